@@ -97,6 +97,8 @@ LOG_KEEP_ENTRIES: Final = 2_000
 CUT_KEYS_PER_TURN: Final = 10_000
 ERASE_NS: Final = 540 * SECOND
 """Erased records leave the log within ten minutes; this leaves one minute to spare."""
+ERASE_AFTER_START_NS: Final = 5 * SECOND
+"""Enough for an election: after a power cut, followers catch up from the log, without snapshots."""
 
 # ---- snapshots
 SNAPSHOT_STALL_NS: Final = 60 * SECOND

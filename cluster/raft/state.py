@@ -76,7 +76,6 @@ class Group:
         # ---- see cluster.snapshots.compaction
         self.erase_index = row.commit if state.entries else 0
         """The log up to here may contain records that were erased since."""
-        self.erase_at: int | None = None
 
     @property
     def is_stamped(self) -> bool:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from cluster.limits import (
     CUT_KEYS_PER_TURN,
+    ERASE_AFTER_START_NS,
     ERASE_NS,
     LOG_CUT_BYTES,
     LOG_CUT_ENTRIES,
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
     from cluster.raft.durability import Durability
     from cluster.raft.state import Group, HostState
     from cluster.snapshots.sender import SnapshotSender
+    from cluster.types import ShardId
 
 
 class Compaction:
@@ -33,17 +35,31 @@ class Compaction:
         self._core = core
         self._durability = durability
         self._sender = sender
+        self._found_at_start = [group.erase_index for group in core.groups]
+        self._planned: dict[ShardId, tuple[int, int]] = {}
+        """For each shard, the index up to which erased data is cut next, and when."""
 
     def tick(self, now: int) -> None:
         """Cut each log as far as necessary and possible."""
         for group in self._core.groups:
-            target = max(_cut_by_size(group), _cut_by_erasure(group, now))
+            target = max(_cut_by_size(group), self._cut_by_erasure(group, now))
             limit = min(
                 group.durable_applied,
                 self._sender.cut_limit(group, now),
                 group.truncated_index + CUT_KEYS_PER_TURN,
             )
             self._cut(group, min(target, limit))
+
+    def _cut_by_erasure(self, group: Group, now: int) -> int:
+        """Plan one cut at a time, so that followers can still get the newest entries.
+
+        An erasure waits for at most two cuts. Entries from before this start may be due already.
+        """
+        at_start = self._found_at_start[group.shard], now + ERASE_AFTER_START_NS
+        index, due = self._planned.setdefault(group.shard, at_start)
+        if index <= group.truncated_index:
+            index, due = self._planned[group.shard] = group.erase_index, now + ERASE_NS // 2
+        return index if now >= due else 0
 
     def _cut(self, group: Group, index: int) -> None:
         if index <= group.truncated_index:
@@ -68,12 +84,3 @@ def _cut_by_size(group: Group) -> int:
         keep = min(LOG_KEEP_ENTRIES, LOG_CUT_BYTES // 2 // per_entry)
         return group.applied - keep
     return group.applied - LOG_KEEP_ENTRIES if entries > LOG_CUT_ENTRIES else 0
-
-
-def _cut_by_erasure(group: Group, now: int) -> int:
-    if group.erase_index <= group.truncated_index:
-        group.erase_at = None
-        return 0
-    if group.erase_at is None:
-        group.erase_at = now + ERASE_NS
-    return group.erase_index if now >= group.erase_at else 0

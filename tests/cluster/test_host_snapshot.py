@@ -327,20 +327,37 @@ def test_erased_bytes_leave_every_log_in_time_also_in_silence(how, monkeypatch):
 
 
 @pytest.mark.slow
-def test_erased_bytes_leave_the_log_also_when_the_node_restarts_before(monkeypatch):
+def test_erased_bytes_leave_the_log_in_time_although_the_node_restarts(monkeypatch):
     monkeypatch.setattr("cluster.snapshots.compaction.ERASE_NS", 30 * limits.SECOND)
     world = World().start()
     account = Account("user")
     register = account.register()
     for command in (register, account.activate(), account.delete(1)):
         world.applied(1, command)
-    world.run(20)
+    world.run(12)
     node = world.nodes[1]
     assert any(register.sealed in value for value in node.store.tables["log"].values())
     node.crash()
     node.start()
-    world.run(33)
+    world.run(10)
     assert not any(register.sealed in value for value in node.store.tables["log"].values())
+
+
+@pytest.mark.slow
+def test_constant_erasures_leave_followers_recent_entries_to_catch_up_from(monkeypatch):
+    monkeypatch.setattr("cluster.snapshots.compaction.ERASE_NS", 8 * limits.SECOND)
+    world = World(shards=1).start()
+    records = []
+    for number in range(24):
+        account = Account(f"user {number}")
+        register = account.register()
+        records.append(register.record_id)
+        for command in (register, account.activate()):
+            world.applied(1, command)
+        world.run(0.5)
+        log = b"".join(world.nodes[1].store.tables["log"].values())
+        assert all(each in log for each in records[-4:])
+        assert not any(each in log for each in records[:-21])
 
 
 def test_the_bound_on_erased_bytes_is_below_ten_minutes():
