@@ -304,7 +304,7 @@ class Runtime:
             self._fail_stop.fail(
                 f"the disk did not finish a batch in {DISK_WATCHDOG_S:g} s: check it"
             )
-        self._check_disk_space()
+        self._call_host(self._check_disk_space)
         self._call_host(self._host.on_tick)
         self._next_tick += TICK_S
         if self._next_tick <= now:
@@ -318,7 +318,7 @@ class Runtime:
         if room is not self._room:
             _log.warning("disk space: %s, was %s", room.value, self._room.value)
             self._room = room
-            self._call_host(self._host.set_room, room)
+            self._host.set_room(room)
 
     def _turn(self) -> None:
         self._turn_scheduled = False

@@ -231,6 +231,14 @@ class LmdbStore:
 
     def space(self) -> Space:
         """Return the used and free space of the map and the disk."""
+        try:
+            return self._space()
+        except (OSError, lmdb.Error) as error:
+            raise StoreError(
+                f"store: cannot read the free space ({error}): check the disk"
+            ) from error
+
+    def _space(self) -> Space:
         info, page = self._env.info(), self._env.stat()["psize"]
         pages = 0
         with self._env.begin() as txn:

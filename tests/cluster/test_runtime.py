@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import hashlib
 from typing import TYPE_CHECKING
 
@@ -307,6 +308,19 @@ async def test_what_leaves_the_host_ends_the_node_in_one_line(vault: Vault) -> N
         with pytest.raises(HostStopped, match="has stopped"):
             node.runtime.host.status()
         assert isinstance(await vault.register(number, "x"), NotAppended)
+        node.fatal.clear()
+
+
+async def test_a_store_that_cannot_tell_its_space_ends_the_node(vault: Vault, monkeypatch) -> None:
+    def broken(_descriptor: int) -> None:
+        raise OSError(errno.EIO, "Input/output error")
+
+    monkeypatch.setattr("os.fstatvfs", broken)
+    await vault.until(lambda: all(node.fatal for node in vault.nodes.values()))
+    for node in vault.nodes.values():
+        assert node.fatal == [
+            "store: cannot read the free space ([Errno 5] Input/output error): check the disk"
+        ]
         node.fatal.clear()
 
 
