@@ -23,6 +23,7 @@ from node.start import EXIT_CONFLICT, StartRefused
 from quorumvault_engines import identifiers
 from quorumvault_engines._engines import __version__, opaque_derive_key_pair
 from quorumvault_engines.encoding import b64u_decode
+from quorumvault_engines.version import commit
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -101,7 +102,7 @@ def assemble(
 
     """
     entry = cluster.node(config.node_id)
-    metrics = Metrics(version=__version__, seats=range(1, len(cluster.nodes) + 1))
+    metrics = Metrics(version=__version__, commit=commit(), seats=range(1, len(cluster.nodes) + 1))
     metrics.add_tenants(each.name for each in config.tenants)
     witness = Witness(config.witness_file, entry.id, entry.seat)
     scheme = Scheme(cluster.cluster_id, entry.seat, len(cluster.nodes), cluster.threshold)

@@ -55,6 +55,7 @@ from node.monitoring.transitions import Observation, transitions
 from node.operator_actions import OperatorActions
 from node.ops import OpsListener
 from quorumvault_engines._engines import __version__
+from quorumvault_engines.version import commit, describe
 
 if TYPE_CHECKING:
     from contextlib import AsyncExitStack
@@ -226,11 +227,12 @@ class Node:
             closing.callback(self._loop.create_task(task).cancel)
         self._events.record(
             "started",
-            f"version {__version__} in {opened.entry.dc}",
+            f"version {describe(__version__, commit())} in {opened.entry.dc}",
             seat=opened.entry.seat,
             dc=opened.entry.dc,
             client=opened.entry.client,
             version=__version__,
+            commit=commit(),
         )
         wanted, limit = opened.config.limits.client_connections, listeners.client_limit
         if limit < wanted:

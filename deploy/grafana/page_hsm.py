@@ -113,7 +113,7 @@ def page() -> dict[str, Any]:
                 stat(
                     "Versions",
                     "More than one is normal only during an upgrade.",
-                    "count(count by (version) (quorumvault_build_info))",
+                    "count(count by (version, commit) (quorumvault_build_info))",
                     ((None, GREEN), (2, ORANGE)),
                 ),
                 stat(

@@ -373,7 +373,7 @@ groups:
             hour. An operator may have forgotten to undrain it.
           runbook_url: docs/runbooks/DrainedLong.md
       - alert: VersionsMixed
-        expr: count(count by (version) (quorumvault_build_info)) > 1
+        expr: count(count by (version, commit) (quorumvault_build_info)) > 1
         for: 2h
         labels:
           severity: ticket

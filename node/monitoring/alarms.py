@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 from node.monitoring.untrusted import cut
 from node.monitoring.verdict import Alarm, ranges
+from quorumvault_engines.version import describe
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -91,7 +92,7 @@ def alarms(
         found += _of_performance(node, report, shards)
         found += _of_tenants(node, report)
         found += _of_certificates(node, report)
-    versions = sorted({report.version for report in reports.values()})
+    versions = sorted({describe(report.version, report.commit) for report in reports.values()})
     if len(versions) > 1:
         text = f"the nodes run different versions: {', '.join(versions)}"
         found.append(Alarm("warning", text, "VersionsMixed", degrades=False))

@@ -62,7 +62,7 @@ CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 class Metrics:
     """All metrics of one node, in a registry of its own."""
 
-    def __init__(self, *, version: str, seats: Iterable[int]) -> None:
+    def __init__(self, *, version: str, seats: Iterable[int], commit: str = "") -> None:
         disable_created_metrics()  # type: ignore[no-untyped-call]  # a second series per counter
         self.registry = CollectorRegistry()
         ProcessCollector(registry=self.registry)
@@ -70,9 +70,9 @@ class Metrics:
         self._add_requests()
         self._add_shares(seats)
         self._add_disk_and_loop()
-        self.gauge("build_info", "1, labelled with the running version.", "version").labels(
-            version
-        ).set(1)
+        self.gauge(
+            "build_info", "1, labelled with the running version and commit.", "version", "commit"
+        ).labels(version, commit).set(1)
 
     def gauge(self, name: str, text: str, *labels: str) -> Gauge:
         """A new gauge."""

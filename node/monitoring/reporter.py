@@ -22,6 +22,7 @@ from node.monitoring.status_report import (
     StatusReport,
 )
 from quorumvault_engines._engines import __version__
+from quorumvault_engines.version import commit
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -134,6 +135,7 @@ class Reporter:
             dc=self._entry.dc,
             cluster_id=str(self._cluster_file.current.cluster_id),
             version=__version__,
+            commit=commit(),
             revision=self._cluster_file.current.revision,
             level=self._cluster_file.current.level,
             levels=list(LEVELS),

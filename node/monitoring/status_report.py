@@ -129,6 +129,8 @@ class StatusReport(Struct, frozen=True):
     limits: LimitsReport
     room: str
     """Free disk space: enough, short or full."""
+    commit: str = ""
+    """The commit that the program was built from; empty if unknown."""
     failed_reload: str = ""
     """Why the last reload was refused; empty when it was accepted, or there was none."""
     leaving: bool = False

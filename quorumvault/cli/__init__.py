@@ -23,6 +23,7 @@ from quorumvault.cli import completion
 from quorumvault.cli.examples import EXAMPLES
 from quorumvault.cli.exits import Exit, Failure, failing
 from quorumvault_engines.inputs import InputError
+from quorumvault_engines.version import commit, describe
 
 COMMANDS: Final = ("demo", "bench", "doctor", "probe", "events", "conformance", "completion")
 """Each is a function in the module of the same name."""
@@ -97,7 +98,7 @@ class _Program(TyperGroup):
 
 def _version(show: bool) -> None:  # noqa: FBT001 - typer's callback signature
     if show:
-        sys.stdout.write(f"quorumvault {VERSION}\n")
+        sys.stdout.write(f"quorumvault {describe(VERSION, commit())}\n")
         raise typer.Exit
 
 

@@ -154,6 +154,11 @@ SAID = {
         {"versions": "warn"},
         "0.1.0 on 1-2, 4-5, 0.2.0 on 3",
     ),
+    "another commit": (
+        lambda told: changed(told, commit="ef448d846a5b"),
+        {"versions": "warn"},
+        "0.1.0 on 1-2, 4-5, 0.1.0+ef448d846a5b on 3",
+    ),
     "an older cluster file": (
         lambda told: changed(told, revision=-1),
         {"cluster": "warn", "cluster file node 3": "warn"},

@@ -7,7 +7,7 @@ tests:
     input_series:
       - series: 'quorumvault_build_info{job="quorumvault",instance="node-1:9090",node="1",dc="frankfurt",version="1"}'
         values: "1x240"
-      - series: 'quorumvault_build_info{job="quorumvault",instance="node-1:9090",node="1",dc="frankfurt",version="2"}'
+      - series: 'quorumvault_build_info{job="quorumvault",instance="node-1:9090",node="1",dc="frankfurt",version="1",commit="ef448d8a41c2"}'
         values: "1x240"
     alert_rule_test:
       - eval_time: 140m

@@ -31,6 +31,7 @@ export class Nodes {
     setAttribute(name.querySelector(".seat"), "class", `seat seat-${node.seat}`);
     setText(name.querySelector("b"), node.dc);
     setText(name.querySelector("small"), `node ${node.node}${status ? ` · ${status.version}` : ""}`);
+    name.querySelector("small").title = status?.commit ? `commit ${status.commit}` : "";
     setIcon(state.querySelector("svg"), tone);
     setAttribute(row, "data-tone", tone);
     setText(state.querySelector("b"), node.label);

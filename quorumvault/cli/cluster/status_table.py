@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from node.monitoring.untrusted import cut
 from node.monitoring.verdict import NodeLine, Silent
 from quorumvault.cli import output
+from quorumvault_engines.version import describe
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -43,6 +44,7 @@ class Row(NodeLine):
     disk_free: int | None = None
     """Free disk space in bytes."""
     version: str = ""
+    commit: str = ""
     uptime_s: float | None = None
     level: int | None = None
     levels: list[int] = field(default_factory=list)
@@ -70,6 +72,7 @@ def _row(line: NodeLine, status: StatusReport | Silent | None) -> Row:
         room=status.room,
         disk_free=status.space.disk_free,
         version=cut(status.version, MAX_VERSION),
+        commit=cut(status.commit, MAX_VERSION),
         uptime_s=status.uptime_s,
         level=status.level,
         levels=status.levels,
@@ -121,7 +124,7 @@ COLUMNS: Final = (
     Column("disk free", 10, lambda r: "-" if r.disk_free is None else output.size(r.disk_free)),
     Column("room", 14, lambda row: row.room if row.version else "-"),
     Column("up", 11, lambda r: duration(None if r.uptime_s is None else r.uptime_s * 1000)),
-    Column("version", 12, lambda row: row.version or "-"),
+    Column("version", 12, lambda row: describe(row.version, row.commit) or "-"),
 )
 
 

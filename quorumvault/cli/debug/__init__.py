@@ -18,6 +18,7 @@ import typer
 from quorumvault._constants import VERSION
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.options import AdminConnection
+from quorumvault_engines.version import commit, describe
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -127,7 +128,7 @@ def _summary(
     manifest = contents.Manifest(
         made=now.isoformat(timespec="seconds").replace("+00:00", "Z"),
         cluster=client.name,
-        version=f"quorumvault {VERSION}",
+        version=f"quorumvault {describe(VERSION, commit())}",
         python=platform.python_version(),
         machine=platform.platform(),
         parts=list(parts),

@@ -38,6 +38,7 @@ from quorumvault.cli.doctor.facts import (
 )
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.files import read_bytes
+from quorumvault_engines.version import commit, describe
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -251,7 +252,7 @@ def machine() -> MachineFacts:
         open_files=open_files(),
         core_bytes=resource.getrlimit(resource.RLIMIT_CORE)[0],
         memory_available=_memory_available(),
-        version=f"quorumvault {VERSION}",
+        version=f"quorumvault {describe(VERSION, commit())}",
         python=platform.python_version(),
     )
 

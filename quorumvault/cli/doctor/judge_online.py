@@ -15,6 +15,7 @@ from cluster.types import NodeId, Seat, ShardId
 from node.monitoring.judge import judge as judge_cluster
 from node.monitoring.verdict import NodeLocation, Silent, ranges
 from quorumvault.cli.doctor.judge import CERTIFICATE_WARN_DAYS, fail, ok, warn
+from quorumvault_engines.version import describe
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -171,7 +172,7 @@ def versions(reports: Reports) -> list[Finding]:
     """Whether all nodes run one version, as they do except during an upgrade."""
     nodes: dict[str, list[int]] = {}
     for _, report in reports:
-        nodes.setdefault(report.version, []).append(report.node)
+        nodes.setdefault(describe(report.version, report.commit), []).append(report.node)
     if len(nodes) == 1:
         return [ok("versions", *nodes)]
     text = ", ".join(f"{version} on {ranges(sorted(nodes[version]))}" for version in sorted(nodes))
