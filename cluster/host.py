@@ -320,6 +320,11 @@ class Host:
         self._timers.reconcile_soon()
         core.ports.wake()
 
+    @property
+    def level(self) -> int:
+        """The level up to which this node may propose commands."""
+        return self._core.level
+
     def status(self) -> HostStatus:
         """The present state; cheap enough to be called once a second."""
         unstamped = "" if self._stamped else "the HSM to stamp this start"

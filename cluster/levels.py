@@ -11,7 +11,9 @@ from typing import Final
 FIRST_LEVEL: Final = 1
 RESTORE_LEVEL: Final = 2
 """From this level on, a cluster file may have `restore`."""
-HIGHEST_LEVEL: Final = 2
+ATTRIBUTION_LEVEL: Final = 3
+"""From this level on, the log may have `Attributed` commands, and the state `ExtendedRecord`s."""
+HIGHEST_LEVEL: Final = 3
 LEVELS: Final = tuple(range(FIRST_LEVEL, HIGHEST_LEVEL + 1))
 
 

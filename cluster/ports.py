@@ -94,10 +94,14 @@ class Worker(Protocol):
 
 
 class Clock(Protocol):
-    """Monotonic time; safety never depends on it (I10)."""
+    """Time; safety never depends on it (I10)."""
 
     def monotonic_ns(self) -> int:
         """Nanoseconds since an arbitrary start."""
+        ...
+
+    def unix_s(self) -> float:
+        """The wall clock, for the audit trail."""
         ...
 
 

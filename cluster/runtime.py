@@ -13,6 +13,7 @@ import contextlib
 import logging
 import random
 import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import TYPE_CHECKING, Final, ParamSpec, TypeVar
@@ -63,6 +64,10 @@ class LoopClock:
     def monotonic_ns(self) -> int:
         """See `Clock`."""
         return int(self._loop.time() * 1e9)
+
+    def unix_s(self) -> float:
+        """See `Clock`."""
+        return time.time()
 
 
 class WorkerThread:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from cluster.levels import ATTRIBUTION_LEVEL
 from cluster.limits import (
     GRACE_PERIOD_NS,
     HASH_PERIOD_NS,
@@ -18,7 +19,7 @@ from cluster.limits import (
     SLOW_DISK_NS,
 )
 from cluster.raft.state import LEADER
-from cluster.state_machine.commands import Barrier, Expire
+from cluster.state_machine.commands import Attributed, Barrier, Expire
 from cluster.storage.disk_space import SpaceLevel
 from cluster.storage.state_hash import encode_hash
 
@@ -116,7 +117,13 @@ class HostTimers:
             if len(parts.shares.servers(group.shard)) < core.config.threshold:
                 continue
             for record_id, era in parts.grace.pass_time(group.shard, elapsed):
-                self._propose(Expire(record_id, era))
+                self._expire(Expire(record_id, era))
+
+    def _expire(self, command: Expire) -> None:
+        if self._core.level < ATTRIBUTION_LEVEL:
+            self._propose(command)
+        else:
+            self._propose(Attributed(command, int(self._core.ports.clock.unix_s() * 1000)))
 
     def _name_hash_points(self, now: int) -> None:
         """As leader, name an index of each shard at which all nodes compare state hashes."""

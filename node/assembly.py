@@ -114,7 +114,7 @@ def assemble(
         cluster=cluster,
         node_id=entry.id,
         seat=entry.seat,
-        replica=Replica(host, cluster, metrics.proposal),
+        replica=Replica(host, cluster, metrics.proposal, record_key, time.time),
         device=hsm,
         exchange=exchange,
         hedge=Hedge(),

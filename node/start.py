@@ -142,7 +142,6 @@ def open_node(path: Path, report: Callable[[str], None] = lambda _: None) -> Ope
             undo.callback(hsm.close)
             store = LmdbStore.open(directory.store, hsm.state_key, map_bytes=config.map_bytes)
             undo.callback(store.close)
-            store.check_level(cluster.level)
             cluster_config = ClusterConfig.from_file(cluster, entry.id)
             state = boot(store, hsm.read_stamp(), cluster_config)
         except BootRefused as error:

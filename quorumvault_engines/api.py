@@ -302,6 +302,7 @@ class Code(StrEnum):
     LEDGER_FULL = "ledger-full"
     DRAINING = "draining"
     ISSUER_UNAVAILABLE = "issuer-unavailable"
+    SIGN_IN_REQUIRED = "sign-in-required"
 
 
 # ---------------------------------------------------------------- JSON

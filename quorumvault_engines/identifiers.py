@@ -31,6 +31,16 @@ def record_id(record_key: bytes, cluster_id: UUID, iss: str, sub: str) -> bytes:
     return hmac.digest(record_key, message, "sha256")
 
 
+def account_key(record_key: bytes, cluster_id: UUID, tenant: str) -> bytes:
+    """Return the key of a tenant's account hashes; the tenant may know it."""
+    return hmac.digest(record_key, enc("account-key", cluster_id.bytes, tenant.encode()), "sha256")
+
+
+def account_hash(key: bytes, sub: str) -> bytes:
+    """Return the 16 bytes that stand for an account in events."""
+    return hmac.digest(key, sub.encode(), "sha256")[:16]
+
+
 def shard_of(record: bytes, shards: int) -> int:
     """Return the Raft group of a record."""
     return int.from_bytes(record[:8], "big") % shards

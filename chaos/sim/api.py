@@ -30,6 +30,7 @@ from node.api.context import CallContext
 from node.api.fields import decode_body
 from node.api.problems import Problem
 from node.api.replica import Replica
+from node.api.tokens import Caller
 from node.evaluation.combine import Hedge
 from node.evaluation.exchange import Exchange
 from node.evaluation.share_service import Scheme, ShareService
@@ -65,6 +66,11 @@ if TYPE_CHECKING:
 def received(body: B) -> B:
     """A request's body as the node decodes it."""
     return decode_body(type(body), encode(body))
+
+
+def caller_of(record_id: bytes) -> Caller:
+    """The verified token of an account."""
+    return Caller("simulated", record_id.hex(), frozenset(), 0.0, record_id)
 
 
 class CheckedHost(Host):
@@ -163,7 +169,7 @@ class NodeApi:
             cluster=api.cluster,
             node_id=node.id,
             seat=seat,
-            replica=Replica(host, api.cluster, api.metrics.proposal),
+            replica=Replica(host, api.cluster, api.metrics.proposal, bytes(32), node.clock.unix_s),
             device=device,
             exchange=self.exchange,
             hedge=Hedge(),

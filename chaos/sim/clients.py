@@ -17,7 +17,7 @@ from msgspec import Struct
 
 from chaos.history import Event, History, Op, Phase, Reply, wrapped_name
 from chaos.sim.account import contents, digest, element, ke1
-from chaos.sim.api import received
+from chaos.sim.api import caller_of, received
 from chaos.sim.event_loop import SimLoop
 from chaos.sim.node import SimClock
 from chaos.sim.plan import Job, Work
@@ -44,6 +44,7 @@ if TYPE_CHECKING:
     from chaos.sim.trace import Trace
     from chaos.sim.world import World
     from node.api.context import CallContext
+    from node.api.tokens import Caller
 
 PARALLEL_CLIENTS: Final = 1_000
 """Client numbers from here on send one attempt at the same time as others."""
@@ -68,7 +69,7 @@ class Ask:
     op: Op
     account: Someone
     handler: Callable[..., Coroutine[Any, Any, Struct]]
-    """Called with the node's context, the record id and the arguments."""
+    """Called with the node's context, the caller and the arguments."""
     arguments: tuple[Struct | bytes | int, ...] = ()
     facts: dict[str, Any] = field(default_factory=dict)
     """Fields of its `invoke` event."""
@@ -76,7 +77,7 @@ class Ask:
     def call(self, node: CallContext) -> Coroutine[Any, Any, Struct]:
         """Handle the request at a node."""
         decoded = (received(a) if isinstance(a, Struct) else a for a in self.arguments)
-        return self.handler(node, self.account.record_id, *decoded)
+        return self.handler(node, caller_of(self.account.record_id), *decoded)
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,9 +111,9 @@ class Someone:
 
 
 def _attempt(
-    node: CallContext, record_id: bytes, body: messages.AttemptBody
+    node: CallContext, caller: Caller, body: messages.AttemptBody
 ) -> Coroutine[Any, Any, Struct]:
-    return Attempt(node, record_id, body).answer()
+    return Attempt(node, caller, body).answer()
 
 
 class Clients:
@@ -344,7 +345,7 @@ class _Client:
         command = Prove(account.record_id, registration, era, guess.id, signature)
         # This skips the checks of the node, as a malicious node or a late copy would, so that only
         # the log decides.
-        unchecked = Ask("prove", account, lambda node, _: proofs.release(node, command), (), facts)
+        unchecked = Ask("prove", account, partial(proofs.release, command=command), (), facts)
         if forged:
             facts["forged"] = True
             if guess.id[0] % 2:

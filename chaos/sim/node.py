@@ -45,6 +45,10 @@ class SimClock:
             return now
         return self._since + self._ahead + int((now - self._since) * self._rate)
 
+    def unix_s(self) -> float:
+        """Local time; a run begins in 1970."""
+        return self.monotonic_ns() / 1e9
+
     def real_ns(self, local_ns: int) -> int:
         """The virtual duration of a local duration."""
         return int(local_ns / self._rate)

@@ -99,7 +99,7 @@ class Durability:
     def _submit(self, now: int) -> None:
         core = self._core
         batch, self.batch = self.batch, Batch()
-        batch.level = core.config.level
+        batch.level = core.level
         in_flight = []
         for shard in sorted(self.dirty):
             group = core.groups[shard]

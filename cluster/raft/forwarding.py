@@ -25,7 +25,13 @@ from cluster.limits import (
 )
 from cluster.raft.messages import Accepted, Forward, Nack
 from cluster.raft.state import LEADER
-from cluster.state_machine.commands import Barrier, Expire, decode_command, encode_command
+from cluster.state_machine.commands import (
+    Barrier,
+    Expire,
+    decode_command,
+    encode_command,
+    unwrapped,
+)
 from cluster.state_machine.log_entry import Proposed, encode_entry
 from cluster.storage.disk_space import SpaceLevel
 from cluster.types import ShardId, check
@@ -89,7 +95,7 @@ class LeaderQueue:
             return False
         if isinstance(command, Barrier):
             return True
-        if isinstance(command, Expire) and offered.origin != self._node_id:
+        if isinstance(unwrapped(command), Expire) and offered.origin != self._node_id:
             return False  # only the leader counts the grace period
         return shard_of(command.record_id, self._shards) == shard
 

@@ -12,6 +12,7 @@ from collections import deque
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from cluster.levels import FIRST_LEVEL
 from cluster.limits import HEARD_NS, MAX_ALARMS, MAX_HELD_MESSAGES
 from cluster.raft.messages import Outbox
 from cluster.raft.proposals import NO_NODE
@@ -186,6 +187,13 @@ class HostState:
     index at that time (rule e)."""
     slow_disk_until: int = 0
     alarms: deque[str] = field(default_factory=lambda: deque(maxlen=MAX_ALARMS))
+    received_level: int = FIRST_LEVEL
+    """The highest level of the entries and snapshots that were stored since the start."""
+
+    @property
+    def level(self) -> int:
+        """The level at which this node writes; the log may bring it before the cluster file."""
+        return max(self.config.level, self.received_level)
 
     @property
     def slow_disk(self) -> bool:

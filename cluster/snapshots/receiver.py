@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from cluster.backup.endings import entry_of
+from cluster.levels import ATTRIBUTION_LEVEL, FIRST_LEVEL
 from cluster.limits import (
     MAX_STAGED_COUNTER,
     SNAPSHOT_PROGRESS_NS,
@@ -33,6 +34,7 @@ from cluster.snapshots.snapshot_file import (
 )
 from cluster.state_machine import ledger
 from cluster.state_machine.record import (
+    ExtendedRecord,
     Record,
     Rules,
     decode_record,
@@ -72,6 +74,8 @@ class Parsed:
     """Number of records in each state."""
     ended: bytes
     """The entries of the locked and deleted records."""
+    level: int
+    """The lowest level whose programs can read the records."""
 
 
 @dataclass(slots=True)
@@ -281,6 +285,7 @@ class SnapshotReceiver:
         if stage.written < 0:
             batch.delete_range("records", *slot_range(shard, slot))
             stage.written = 0
+        self._core.received_level = max(self._core.level, parsed.level)
         prefix = record_prefix(shard, slot)
         end = stage.written + STAGE_RECORDS_PER_BATCH
         for record_id, value in parsed.records[stage.written : end]:
@@ -360,7 +365,7 @@ def _parse(
     pairs = read(files, file, manifest)
     changes: list[LedgerChange] = []
     full: dict[RecordId, int] = {}
-    states, ended = no_records(), bytearray()
+    states, ended, level = no_records(), bytearray(), FIRST_LEVEL
     with store.reading() as view:
         complete = group_row(view, ShardId(shard)).ledger
         own = {
@@ -381,6 +386,8 @@ def _parse(
                 raise SnapshotDamagedError("a record from before the restore")
             if record.active is not None and len(record.attempts) >= rules.limit:
                 full[record_id] = record.era
+            if isinstance(record, ExtendedRecord):
+                level = ATTRIBUTION_LEVEL
             states[state_of(record, rules.limit).state] += 1
             ended += entry_of(record_id, record)
             _change_ledger(
@@ -388,7 +395,7 @@ def _parse(
             )
         for record_id, value in own.items():
             _change_ledger(rules, changes, record_id, value, None, complete=complete)
-    return Parsed(pairs, changes, complete, full, states, bytes(ended))
+    return Parsed(pairs, changes, complete, full, states, bytes(ended), level)
 
 
 def _change_ledger(

@@ -79,13 +79,56 @@ class Barrier(Struct, frozen=True, array_like=True, tag="barrier", forbid_unknow
     """Change nothing; a linearizable read waits until it is applied."""
 
 
-RecordCommand = Register | Activate | Charge | Prove | Expire | Delete
+class Owner(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    """Whose record it is: the tenant's name, and `identifiers.account_hash` of the account."""
+
+    tenant: Annotated[str, Meta(min_length=1, max_length=255)]
+    account: Annotated[bytes, Meta(min_length=16, max_length=16)]
+
+
+class SignIn(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    """The `auth_time` of a guess's token, and its tenant's `guesses_per_sign_in`."""
+
+    auth_time: Counter
+    max_guesses: Annotated[int, Meta(ge=1, lt=MAX_COUNTER)]
+
+
+Attributable = Activate | Charge | Prove | Expire | Delete
+MAX_TIME_MS = 2**47
+"""In the year 6429: every time in the log can be written as a date."""
+
+
+class Attributed(Struct, frozen=True, array_like=True, tag="by", forbid_unknown_fields=True):
+    """A command with who asked for it, and when; from level 3 on."""
+
+    command: Attributable
+    time_ms: Annotated[int, Meta(ge=0, lt=MAX_TIME_MS)]
+    """Unix time of the proposing node, for the audit trail; it decides nothing (I10)."""
+    owner: Owner | None = None
+    """None for Expire: a record with a full list has its owner."""
+    sign_in: SignIn | None = None
+    """For a Charge, if the tenant limits the guesses of a sign-in."""
+
+    @property
+    def record_id(self) -> bytes:
+        """The record of the command."""
+        return self.command.record_id
+
+
+RecordCommand = Register | Attributable | Attributed
 Command = RecordCommand | Barrier
+
+
+def unwrapped(command: RecordCommand) -> Register | Attributable:
+    """Return the command without its attribution."""
+    return command.command if isinstance(command, Attributed) else command
 
 
 def erases_data(command: Command) -> bool:
     """Whether the command may erase a registration, which must then leave the log as well."""
     match command:
+        case Attributed():
+            return erases_data(command.command)
         case Activate() | Expire() | Delete():
             return True
         case Register() | Charge() | Prove() | Barrier():
@@ -107,6 +150,7 @@ class OutcomeStatus(StrEnum):
     NOT_REGISTERED = "not-registered"
     LOCKED = "locked"
     EXHAUSTED = "exhausted"
+    SIGN_IN_REQUIRED = "sign-in-required"
 
 
 class Grant(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
@@ -141,7 +185,7 @@ class ActivateOutcome(Struct, frozen=True, array_like=True, tag="activate"):
 
 
 class ChargeOutcome(Struct, frozen=True, array_like=True, tag="charge"):
-    """DONE (charged), REPLAYED, SUPERSEDED, STALE, NOT_REGISTERED, LOCKED, EXHAUSTED.
+    """DONE, REPLAYED, SUPERSEDED, STALE, NOT_REGISTERED, LOCKED, EXHAUSTED, SIGN_IN_REQUIRED.
 
     `era` is the record's. Only DONE and REPLAYED have a `grant`.
     """

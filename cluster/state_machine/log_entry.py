@@ -12,7 +12,8 @@ import msgspec
 from msgspec import Struct
 
 from cluster.decoding import Decoder
-from cluster.state_machine.commands import Barrier, decode_command
+from cluster.levels import ATTRIBUTION_LEVEL, FIRST_LEVEL
+from cluster.state_machine.commands import Attributed, Barrier, decode_command
 from quorumvault_engines.identifiers import shard_of
 
 NORMAL_ENTRY: Final = 0
@@ -48,6 +49,13 @@ def decode_entry(data: bytes) -> list[Proposed]:
 
     """
     return _decoder.decode(data).commands if data else []
+
+
+def entry_level(data: bytes) -> int:
+    """Return the lowest level whose programs can apply a checked entry."""
+    commands = (decode_command(encoded) for _, _, _, encoded in decode_entry(data))
+    attributed = any(isinstance(command, Attributed) for command in commands)
+    return ATTRIBUTION_LEVEL if attributed else FIRST_LEVEL
 
 
 def check_entry(shard: int, shards: int, data: bytes) -> None:

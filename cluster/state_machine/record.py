@@ -19,12 +19,13 @@ from uuid import UUID
 
 import msgspec
 from msgspec import Meta, Struct
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from cluster.decoding import Decoder
 from cluster.state_machine.commands import (
     Activate,
     ActivateOutcome,
+    Attributed,
     Charge,
     ChargeOutcome,
     Counter,
@@ -35,6 +36,7 @@ from cluster.state_machine.commands import (
     Grant,
     Id32,
     OutcomeStatus,
+    Owner,
     Prove,
     ProveOutcome,
     RecordCommand,
@@ -43,7 +45,9 @@ from cluster.state_machine.commands import (
     RegisterOutcome,
     Sealed,
     Sig64,
+    SignIn,
 )
+from cluster.state_machine.sign_ins import SignIns, admit
 from cluster.state_machine.signatures import verified
 from cluster.types import EPOCH_SPAN, MAX_COUNTER, check
 from quorumvault_engines._engines import ed25519_is_usable
@@ -55,8 +59,8 @@ MAX_LIMIT: Final = 100
 """Guesses. More than a hundred would protect no password; the limit also bounds the record."""
 RECORD_OVERHEAD_BYTES: Final = 256
 """Target for everything except the sealed registration (state-machine.md, Record)."""
-MAX_RECORD_BYTES: Final = 2 * 1332 + 512 + 34 * MAX_LIMIT
-"""Two sealed registrations, all other fields, and a full list (34 bytes an attempt)."""
+MAX_RECORD_BYTES: Final = 2 * 1332 + 512 + 34 * MAX_LIMIT + 1088
+"""Two sealed registrations, other fields, a full list (34 bytes an attempt), and the extension."""
 
 
 class Registration(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
@@ -94,9 +98,18 @@ class Record(Struct, frozen=True, array_like=True, tag=1, forbid_unknown_fields=
     locked: bool
 
 
+class ExtendedRecord(Record, frozen=True, tag=2):
+    """The format of a record while it needs one of these fields; from level 3 on."""
+
+    sign_ins: SignIns
+    owner: Owner | None
+    """Kept while the list is full, because the leader's Expire has no token that names it."""
+
+
+_NO_SIGN_INS: Final = SignIns()
 _ABSENT: Final = Record(0, 0, None, None, (), None, False)
 _encoder = msgspec.msgpack.Encoder()
-_decoder = Decoder(Record)
+_decoder: Decoder[Record] = Decoder(Record | ExtendedRecord)  # type: ignore[arg-type]  # a union
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,6 +129,10 @@ class Rules:
     def first_era(self) -> int:
         """The era and version of an absent account."""
         return self.epoch * EPOCH_SPAN
+
+    def absent(self) -> Record:
+        """Return the state of an account that has no record."""
+        return replace(_ABSENT, version=self.first_era, era=self.first_era)
 
     def in_epoch(self, era: int) -> bool:
         """Whether the era is one of this life; no two lives have one in common."""
@@ -139,6 +156,26 @@ def state_of(record: Record | None, limit: int) -> StateAndGuesses:
     if remaining <= 0:
         return StateAndGuesses(RecordState.EXHAUSTED, 0)
     return StateAndGuesses(RecordState.ACTIVE, remaining)
+
+
+def owner_of(record: Record | None, command: RecordCommand) -> Owner | None:
+    """Return whose account a command is about, given the record before it; None below level 3."""
+    if isinstance(command, Attributed) and command.owner is not None:
+        return command.owner
+    return record.owner if isinstance(record, ExtendedRecord) else None
+
+
+def _sign_ins(record: Record) -> SignIns:
+    return record.sign_ins if isinstance(record, ExtendedRecord) else _NO_SIGN_INS
+
+
+def _extended(record: Record, sign_ins: SignIns, owner: Owner | None) -> Record:
+    """Return the record with these fields, in the shortest format that holds them."""
+    plain = owner is None and sign_ins == _NO_SIGN_INS
+    if plain and not isinstance(record, ExtendedRecord):
+        return record
+    fields = astuple(record)[: len(Record.__struct_fields__)]
+    return Record(*fields) if plain else ExtendedRecord(*(*fields, sign_ins, owner))
 
 
 def no_records() -> dict[RecordState, int]:
@@ -167,6 +204,8 @@ def decode_record(data: bytes) -> Record:
         raise msgspec.DecodeError(f"a record has at most {MAX_RECORD_BYTES} bytes, not {len(data)}")
     record = _decoder.decode(data)
     error = _record_error(record)
+    if error is None and isinstance(record, ExtendedRecord):
+        error = _extension_error(record)
     if error is not None:
         raise msgspec.ValidationError(f"a stored record {error}")
     if _encoder.encode(record) != data:
@@ -180,6 +219,16 @@ def ids_match(record_id: bytes, record: Record) -> bool:
         registration is None or _id_matches(record_id, registration)
         for registration in (record.active, record.pending)
     )
+
+
+def _extension_error(record: ExtendedRecord) -> str | None:
+    known = record.sign_ins
+    if record.active is None or (record.owner is None and known == _NO_SIGN_INS):
+        return "is extended without need"
+    ordered = known.latest > known.blocked_through if known.guesses else known.latest == 0
+    if not ordered or known.guesses > len(record.attempts):
+        return "has sign-ins that do not fit its attempts"
+    return None
 
 
 def _record_error(record: Record) -> str | None:
@@ -229,10 +278,13 @@ def apply(
             node stops.
 
     """
-    before = record or replace(_ABSENT, version=rules.first_era, era=rules.first_era)
+    before = record or rules.absent()
     after, outcome = _transition(rules, before, command)
     if after is before:
         return record, outcome
+    if after.era != before.era and isinstance(before, ExtendedRecord):
+        blocked_through = 0 if after.active is None else before.sign_ins.blocked_through
+        after = _extended(after, SignIns(blocked_through), None)
     error = _record_error(after)
     check(error is None, f"record {command.record_id.hex()} after {type(command).__name__} {error}")
     return after, outcome
@@ -242,12 +294,16 @@ def _transition(
     rules: Rules, record: Record, command: RecordCommand
 ) -> tuple[Record, RecordOutcome]:
     match command:
+        case Attributed():
+            if isinstance(command.command, Charge):
+                return _charge(rules, record, command.command, command.owner, command.sign_in)
+            return _transition(rules, record, command.command)
         case Register():
             return _register(record, command)
         case Activate():
             return _activate(rules, record, command)
         case Charge():
-            return _charge(rules, record, command)
+            return _charge(rules, record, command, None, None)
         case Prove():
             return _prove(rules, record, command)
         case Expire():
@@ -324,7 +380,9 @@ def _not_activated(status: OutcomeStatus, record: Record, command: Activate) -> 
     return ActivateOutcome(status, command.registration_id, record.era, record.version, 0, b"", b"")
 
 
-def _charge(rules: Rules, record: Record, command: Charge) -> tuple[Record, ChargeOutcome]:
+def _charge(
+    rules: Rules, record: Record, command: Charge, owner: Owner | None, sign_in: SignIn | None
+) -> tuple[Record, ChargeOutcome]:
     active, last = record.active, record.last_proof
 
     def answer(
@@ -346,8 +404,13 @@ def _charge(rules: Rules, record: Record, command: Charge) -> tuple[Record, Char
         )
     if len(record.attempts) >= rules.limit:
         return record, answer(OutcomeStatus.EXHAUSTED)
+    remaining = rules.limit - len(record.attempts)
+    sign_ins = _NO_SIGN_INS if sign_in is None else admit(_sign_ins(record), sign_in, remaining)
+    if sign_ins is None:
+        return record, answer(OutcomeStatus.SIGN_IN_REQUIRED)
     attempts = (*record.attempts, command.attempt_id)
     after = replace(record, version=_next_version(record), attempts=attempts)
+    after = _extended(after, sign_ins, owner if remaining == 1 else None)
     grant = _grant(command.record_id, active, after.era)
     return after, answer(OutcomeStatus.DONE, after, grant)
 

@@ -10,6 +10,8 @@ from __future__ import annotations
 from itertools import count, islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from msgspec.structs import replace
+
 from cluster.membership.restore_point import MAX_GUESSES
 from cluster.state_machine.ledger import Current, LedgerRow
 from cluster.state_machine.record import Record
@@ -42,14 +44,13 @@ def restored(rules: Rules, guesses: int, record: Record) -> Record:
     """Return `record`, of an earlier life, as the life of `rules` begins with it."""
     era = rules.first_era + record.era % KEPT_SPAN
     version = rules.first_era + record.version % KEPT_SPAN
-    return Record(
+    return replace(
+        record,
         version=max(version, era + 1),
         era=era,
-        active=record.active,
         pending=None,
         attempts=() if record.active is None else _filled(record.attempts, rules.limit, guesses),
         last_proof=None,
-        locked=record.locked,
     )
 
 

@@ -31,7 +31,6 @@ from cluster.storage.format import (
     Macs,
     StoreDamagedError,
     StoreError,
-    StoreForeignError,
     StoreInUseError,
     TableSum,
     check_format,
@@ -153,19 +152,6 @@ class LmdbStore:
                 raise _unreadable("store", error) from error
             undo.pop_all()
         return store
-
-    def check_level(self, level: int) -> None:
-        """Check the level of the cluster file; the next batch raises a store that is below it.
-
-        Raises:
-            StoreForeignError: the store is above it.
-
-        """
-        if self._level > level:
-            raise StoreForeignError(
-                f"store {self._path} was finalized at level {self._level}, but cluster.json has "
-                f"level {level}: copy the current cluster.json from the operator's directory"
-            )
 
     def get(self, table: Table, key: bytes) -> bytes | None:
         """Return the durable value under `key`, or None. Only for the thread that opened the store.

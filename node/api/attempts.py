@@ -15,8 +15,10 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NoReturn, assert_never
 
 from cluster.api import Applied, NotAppended, Unknown
-from cluster.state_machine.commands import Charge, ChargeOutcome, Grant, OutcomeStatus
+from cluster.state_machine.commands import Charge, ChargeOutcome, Grant, OutcomeStatus, SignIn
+from cluster.state_machine.record import state_of
 from hsm.errors import HsmError, SealBroken
+from node.api import sign_in
 from node.api.problems import Charged, Code, Problem
 from node.api.replica import charged_by, not_applied
 from node.evaluation.combine import (
@@ -34,9 +36,11 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from cluster.api import ShareServer
+    from cluster.state_machine.commands import Command
     from cluster.state_machine.record import Record
     from hsm.sealing import SealedContents
     from node.api.context import CallContext
+    from node.api.tokens import Caller
     from quorumvault_engines.api import AttemptBody
 
 MAX_ROUNDS: Final = 6
@@ -58,12 +62,14 @@ class ChargeState:
 class Attempt:
     """One request."""
 
-    def __init__(self, context: CallContext, record_id: bytes, body: AttemptBody) -> None:
+    def __init__(self, context: CallContext, caller: Caller, body: AttemptBody) -> None:
         self._context = context
-        self._record_id = record_id
+        self._caller = caller
+        self._not_recent = sign_in.why_not_recent(caller, context.replica.clock())
+        self._record_id = caller.record_id
         self._ke1 = body.ke1
         self._verify = body.verify
-        self._attempt_id = identifiers.attempt_id(record_id, body.ke1)
+        self._attempt_id = identifiers.attempt_id(caller.record_id, body.ke1)
         self._so_far = ChargeState()
         self._share_servers: Sequence[ShareServer] = ()
         self._collection: ShareCollection | None = None
@@ -78,11 +84,10 @@ class Attempt:
         """
         self._share_servers = self._context.share_servers(self._record_id)
         record, _ = self._context.replica.view(self._record_id)
-        era = self._context.cluster.first_era if record is None else record.era
         try:
             if self._may_be_charged(record):
-                self._ask_shares(era)
-            applied, outcome, grant = await self._charge(era)
+                self._ask_shares(record.era)
+            applied, outcome, grant = await self._charge(record.era)
             evaluation, verified, contents = await self._evaluate(grant)
         finally:
             if self._collection is not None:
@@ -102,9 +107,9 @@ class Attempt:
             receipt=self._context.replica.receipt(applied.shard, applied.index, outcome.version),
         )
 
-    def _may_be_charged(self, record: Record | None) -> bool:
+    def _may_be_charged(self, record: Record) -> bool:
         """Whether to ask the peers before the charge is applied; only the charge itself decides."""
-        if record is None or record.active is None:
+        if record.active is None or self._not_recent:
             return False
         listed = self._attempt_id in record.attempts
         return listed or len(record.attempts) < self._context.cluster.limit
@@ -135,9 +140,9 @@ class Attempt:
         for _ in range(MAX_ROUNDS):
             if loop.time() > last_start:
                 break
-            result = await self._context.replica.propose(
-                Charge(self._record_id, era, self._attempt_id)
-            )
+            if self._not_recent:
+                era = await self._era_without_new_guess(self._not_recent)
+            result = await self._context.replica.propose(self._command(era))
             match result:
                 case NotAppended():
                     raise not_applied(result, self._so_far.charged)
@@ -165,12 +170,35 @@ class Attempt:
             charged=self._so_far.charged,
         )
 
+    def _command(self, era: int) -> Command:
+        caller, most = self._caller, self._caller.limits.guesses_per_sign_in
+        limit = None if most is None else SignIn(caller.auth_time or 0, most)
+        charge = Charge(self._record_id, era, self._attempt_id)
+        return self._context.replica.attributed(caller, charge, limit)
+
+    async def _era_without_new_guess(self, reason: str) -> int:
+        """Refuse a new guess; else return an era in which the Charge cannot count.
+
+        An old sign-in may still repeat a listed attempt, which may be the last guess. Within one
+        era, a listed attempt stays listed, a full list full, and a missing key missing.
+        """
+        context, charged = self._context, self._so_far.charged
+        record, _ = await context.replica.linearizable(self._record_id)
+        remaining = state_of(record, context.cluster.limit).guesses_remaining
+        if remaining and self._attempt_id not in record.attempts:
+            raise sign_in.refusal(context, self._caller, reason, charged, remaining)
+        return record.era
+
     def _refuse(self, outcome: ChargeOutcome) -> NoReturn:
         """Raise the problem for an outcome without a grant."""
         charged = self._so_far.charged
         match outcome.status:
             case OutcomeStatus.SUPERSEDED:
                 raise _superseded(charged)
+            case OutcomeStatus.SIGN_IN_REQUIRED:
+                raise sign_in.refusal(
+                    self._context, self._caller, "guesses", charged, outcome.guesses_remaining
+                )
             case OutcomeStatus.NOT_REGISTERED:
                 raise Problem(
                     Code.NOT_REGISTERED,

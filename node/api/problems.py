@@ -35,6 +35,10 @@ __all__ = ["KINDS", "Charged", "Code", "Problem", "ProblemKind", "malformed"]
 
 PROBLEM_TYPE_PREFIX: Final = "urn:quorumvault:problem:"
 PROBLEM_CONTENT_TYPE: Final = "application/problem+json"
+STEP_UP_CHALLENGE: Final = (
+    'Bearer realm="quorumvault", error="insufficient_user_authentication", max_age="0"'
+)
+"""RFC 9470, section 3. With a higher `max_age`, the issuer might reuse a blocked sign-in."""
 RETRY_AFTER_S: Final = 1
 """The default Retry-After; an election takes about two seconds, a busy moment less."""
 
@@ -67,6 +71,7 @@ class ProblemKind:
 KINDS: Final[dict[Code, ProblemKind]] = {
     Code.MALFORMED: ProblemKind(400, "The request is malformed", retryable=False),
     Code.TOKEN: ProblemKind(401, "The token is not accepted", retryable=False),
+    Code.SIGN_IN_REQUIRED: ProblemKind(401, "The user must sign in again", retryable=False),
     Code.FORBIDDEN: ProblemKind(403, "The token does not allow this call", retryable=False),
     Code.PROOF_REJECTED: ProblemKind(403, "The signature does not verify", retryable=False),
     Code.NOT_FOUND: ProblemKind(404, "No such call", retryable=False),
@@ -140,6 +145,8 @@ class Problem(Exception):  # noqa: N818 - the name in RFC 9457
         if self.code is Code.TOKEN:
             error = f', error="{self.bearer_error}"' if self.bearer_error else ""
             headers["WWW-Authenticate"] = f'Bearer realm="quorumvault"{error}'
+        if self.code is Code.SIGN_IN_REQUIRED:
+            headers["WWW-Authenticate"] = STEP_UP_CHALLENGE
         if self.allow is not None:
             headers["Allow"] = self.allow
         return headers

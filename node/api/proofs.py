@@ -19,11 +19,12 @@ from quorumvault_engines.api import Bytes32, ProofAnswer, WrappedKey
 if TYPE_CHECKING:
     from cluster.state_machine.record import Record, Registration
     from node.api.context import CallContext
+    from node.api.tokens import Caller
     from quorumvault_engines.api import ProofBody
 
 
 async def prove(
-    context: CallContext, record_id: bytes, attempt_id: bytes, body: ProofBody
+    context: CallContext, caller: Caller, attempt_id: bytes, body: ProofBody
 ) -> ProofAnswer:
     """Answer `POST /v1/attempts/{attempt_id}/proof`.
 
@@ -32,6 +33,7 @@ async def prove(
             409 for an attempt that is not open in this era, 503.
 
     """
+    record_id = caller.record_id
     if identifiers.attempt_id(record_id, body.ke1) != attempt_id:
         raise malformed("attempt_id", "is not the id of this ke1 for this account")
     record, _ = context.replica.view(record_id)
@@ -47,19 +49,18 @@ async def prove(
     if not verified(active.proof_key, message, body.signature):
         raise _rejected()
     context.require_hsm()
-    return await release(
-        context, Prove(record_id, active.registration_id, body.era, attempt_id, body.signature)
-    )
+    command = Prove(record_id, active.registration_id, body.era, attempt_id, body.signature)
+    return await release(context, caller, command)
 
 
-async def release(context: CallContext, command: Prove) -> ProofAnswer:
+async def release(context: CallContext, caller: Caller, command: Prove) -> ProofAnswer:
     """Propose a proof and, if it is accepted, release the wrapped key.
 
     Raises:
         Problem: as `prove`.
 
     """
-    applied = await context.replica.applied(command)
+    applied = await context.replica.applied(context.replica.attributed(caller, command))
     outcome = applied.outcome
     if not isinstance(outcome, ProveOutcome):
         raise TypeError(f"Prove was answered by {type(outcome).__name__}")
@@ -83,14 +84,12 @@ async def release(context: CallContext, command: Prove) -> ProofAnswer:
     )
 
 
-def provable(record: Record | None, attempt_id: bytes, era: int) -> Registration | None:
+def provable(record: Record, attempt_id: bytes, era: int) -> Registration | None:
     """The registration whose key must have signed a proof of this attempt; None if not found.
 
     A stale record is safe here: an era has one active registration, and an activation removes the
     last proof.
     """
-    if record is None or record.active is None:
-        return None
     last = record.last_proof
     listed = record.era == era and attempt_id in record.attempts
     proven = last is not None and last.era == era and last.attempt_id == attempt_id

@@ -13,6 +13,7 @@ from msgspec import UNSET, UnsetType
 from cluster.state_machine.commands import Delete, DeleteOutcome, OutcomeStatus
 from cluster.state_machine.record import state_of
 from hsm.errors import HsmError, SealBroken
+from node.api import sign_in
 from node.api.problems import Code, Problem
 from quorumvault_engines import identifiers
 from quorumvault_engines.api import (
@@ -25,15 +26,16 @@ from quorumvault_engines.api import (
 if TYPE_CHECKING:
     from cluster.state_machine.record import Registration
     from node.api.context import CallContext
+    from node.api.tokens import Caller
 
 
-async def look(context: CallContext, record_id: bytes) -> RecordAnswer:
+async def look(context: CallContext, caller: Caller) -> RecordAnswer:
     """Answer `GET /v1/record`."""
+    record_id = caller.record_id
     record, index = await context.replica.linearizable(record_id)
-    limit, first_era = context.cluster.limit, context.cluster.first_era
+    limit = context.cluster.limit
     state, remaining = state_of(record, limit)
-    active = None if record is None else record.active
-    pending = None if record is None else record.pending
+    active, pending = record.active, record.pending
     described: PendingAnswer | None = None
     if pending is not None:
         described = PendingAnswer(
@@ -43,11 +45,9 @@ async def look(context: CallContext, record_id: bytes) -> RecordAnswer:
     return RecordAnswer(
         state=state,
         pending=described,
-        era=first_era if record is None else record.era,
+        era=record.era,
         limit=limit,
-        receipt=context.replica.receipt(
-            context.replica.shard(record_id), index, first_era if record is None else record.version
-        ),
+        receipt=context.replica.receipt(context.replica.shard(record_id), index, record.version),
         registration_id=UNSET if active is None else Bytes32(active.registration_id),
         content=UNSET if active is None else await _content(context, record_id, active),
         guesses_remaining=UNSET if remaining is None else remaining,
@@ -76,9 +76,11 @@ async def _content(
     )
 
 
-async def delete(context: CallContext, record_id: bytes, era: int) -> DeletionAnswer:
+async def delete(context: CallContext, caller: Caller, era: int) -> DeletionAnswer:
     """Answer `DELETE /v1/record?era=N`."""
-    applied = await context.replica.applied(Delete(record_id, era))
+    sign_in.require_recent(context, caller)
+    command = context.replica.attributed(caller, Delete(caller.record_id, era))
+    applied = await context.replica.applied(command)
     outcome = applied.outcome
     if not isinstance(outcome, DeleteOutcome):
         raise TypeError(f"Delete was answered by {type(outcome).__name__}")

@@ -24,7 +24,8 @@ clients and for reading traces. `GET /openapi.json` on a running node returns it
 - `Authorization: Bearer <JWT>`, signed by the tenant; [tokens.md](tokens.md) has the claims. The
   tenant's name (by default its `iss`) is part of the account for ever. Attempts and proofs need the
   scope `vault:restore`, registrations and deletion `vault:manage`, and reading the record either.
-  The 401 for a refused token has `error="invalid_token"` in `WWW-Authenticate`.
+  The 401 for a refused token has `error="invalid_token"` in `WWW-Authenticate`, and that for
+  `sign-in-required` has `error="insufficient_user_authentication"` (RFC 9470).
 - A node logs the `X-Request-Id` of the request (1 to 64 of `A-Za-z0-9._-`) and returns it. It need
   not be unique: the SDK sends one id with all requests of a call. `X-Vault-Node` in the answer is
   the id of the node.

@@ -19,6 +19,7 @@ from cluster.state_machine.commands import (
 from cluster.state_machine.signatures import verified
 from hsm.errors import HsmError
 from hsm.sealing import SealedContents
+from node.api import sign_in
 from node.api.problems import Charged, Code, Problem, malformed
 from node.evaluation.combine import (
     Settled,
@@ -40,16 +41,19 @@ from quorumvault_engines.api import (
 
 if TYPE_CHECKING:
     from node.api.context import CallContext
+    from node.api.tokens import Caller
     from quorumvault_engines.api import ActivationBody, RegistrationBody, RegistrationStartBody
 
 
 async def start(
-    context: CallContext, record_id: bytes, body: RegistrationStartBody
+    context: CallContext, caller: Caller, body: RegistrationStartBody
 ) -> RegistrationStartAnswer:
     """Answer `POST /v1/registrations`."""
+    sign_in.require_recent(context, caller)
+    record_id = caller.record_id
     context.share_servers(record_id)
     record, _ = await context.replica.linearizable(record_id)
-    era = context.cluster.first_era if record is None else record.era
+    era = record.era
     registration_id = identifiers.registration_id(record_id, era, body.request, body.proof_key)
     settled = await _evaluate(context, record_id, era, registration_id, body)
     response = opaque_registration_response(settled.evaluation, context.ake.public)
@@ -116,9 +120,11 @@ async def _evaluate(
 
 
 async def put(
-    context: CallContext, record_id: bytes, registration_id: bytes, body: RegistrationBody
+    context: CallContext, caller: Caller, registration_id: bytes, body: RegistrationBody
 ) -> RegistrationAnswer:
     """Answer `PUT /v1/registrations/{registration_id}`."""
+    sign_in.require_recent(context, caller)
+    record_id = caller.record_id
     computed = identifiers.registration_id(record_id, body.era, body.request, body.proof_key)
     if computed != registration_id:
         raise malformed(
@@ -158,17 +164,18 @@ async def put(
 
 
 async def activate(
-    context: CallContext, record_id: bytes, registration_id: bytes, body: ActivationBody
+    context: CallContext, caller: Caller, registration_id: bytes, body: ActivationBody
 ) -> ActivationAnswer:
     """Answer `POST /v1/registrations/{registration_id}/activation`."""
-    record, _ = context.replica.view(record_id)
-    pending = None if record is None else record.pending
+    record, _ = context.replica.view(caller.record_id)
+    pending = record.pending
     if pending is not None and pending.registration_id == registration_id:
         # The id includes the proof key, so the signature can be checked against an old state.
         message = identifiers.activation_message(context.cluster.cluster_id, registration_id)
         if not verified(pending.proof_key, message, body.signature):
             raise _rejected()
-    applied = await context.replica.applied(Activate(record_id, registration_id, body.signature))
+    command = Activate(caller.record_id, registration_id, body.signature)
+    applied = await context.replica.applied(context.replica.attributed(caller, command))
     outcome = applied.outcome
     if not isinstance(outcome, ActivateOutcome):
         raise TypeError(f"Activate was answered by {type(outcome).__name__}")

@@ -7,14 +7,26 @@ waiting; what it charged stays charged.
 from __future__ import annotations
 
 import asyncio
+from functools import cache, partial
 from typing import TYPE_CHECKING, Final, assert_never
 
 from cluster.api import Applied, NotAppended, ProposalResult, Unknown
-from cluster.state_machine.commands import Barrier, ChargeOutcome, Command, OutcomeStatus
-from cluster.types import Index, RecordId, ShardId
+from cluster.levels import ATTRIBUTION_LEVEL
+from cluster.state_machine.commands import (
+    Attributable,
+    Attributed,
+    Barrier,
+    ChargeOutcome,
+    Command,
+    OutcomeStatus,
+    Owner,
+    SignIn,
+)
+from cluster.state_machine.record import Rules
+from cluster.types import Index, RecordId, ShardId, check
 from node.api.problems import Charged, Code, Problem
 from quorumvault_engines.api import Receipt
-from quorumvault_engines.identifiers import shard_of
+from quorumvault_engines.identifiers import account_hash, account_key, shard_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -23,6 +35,7 @@ if TYPE_CHECKING:
     from cluster.host import Host
     from cluster.membership.cluster_file import ClusterFile
     from cluster.state_machine.record import Record
+    from node.api.tokens import Caller
 
 PROPOSE_S: Final = 8.0
 """The proposer's deadline (raft-host.md, Constants); an election takes less."""
@@ -42,8 +55,13 @@ class Replica:
         host: Host,
         cluster: ClusterFile,
         count: Callable[[ProposalResult], None],
+        record_key: bytes,
+        clock: Callable[[], float],
     ) -> None:
-        """`count` is called with the result of every command."""
+        """`count` is called with the result of every command; `clock` returns Unix time."""
+        self.clock = clock
+        self._account_key = cache(partial(account_key, record_key, cluster.cluster_id))
+        self._absent = Rules(cluster.cluster_id, cluster.limit, cluster.epoch).absent()
         self._host = host
         self._cluster_id = cluster.cluster_id
         self._epoch = cluster.epoch
@@ -54,9 +72,23 @@ class Replica:
         """The Raft group of the record."""
         return ShardId(shard_of(record_id, self._shards))
 
-    def view(self, record_id: bytes) -> tuple[Record | None, Index]:
-        """The record as this node has applied it; other nodes may be ahead."""
-        return self._host.view(RecordId(record_id))
+    def view(self, record_id: bytes) -> tuple[Record, Index]:
+        """The record as this node has applied it; other nodes may be ahead.
+
+        An account without a record gets an empty one in the first era.
+        """
+        record, index = self._host.view(RecordId(record_id))
+        return record or self._absent, index
+
+    def attributed(
+        self, caller: Caller, command: Attributable, sign_in: SignIn | None = None
+    ) -> Command:
+        """The command with its caller and the time, if the vault's level allows that."""
+        if self._host.level < ATTRIBUTION_LEVEL:
+            check(sign_in is None, "guesses_per_sign_in is set, but the vault is not finalized")
+            return command
+        owner = Owner(caller.tenant, account_hash(self._account_key(caller.tenant), caller.sub))
+        return Attributed(command, int(self.clock() * 1000), owner, sign_in)
 
     def share_servers(self, record_id: bytes) -> list[ShareServer]:
         """The nodes that can give shares for the record."""
@@ -94,7 +126,7 @@ class Replica:
             case _:
                 assert_never(result)
 
-    async def linearizable(self, record_id: bytes) -> tuple[Record | None, Index]:
+    async def linearizable(self, record_id: bytes) -> tuple[Record, Index]:
         """The record with all commands that were committed before this call.
 
         Raises:

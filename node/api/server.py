@@ -59,14 +59,12 @@ _HANDLERS: Final[dict[str, Callable[..., Awaitable[Struct]]]] = {
     "startRegistration": registrations.start,
     "putRegistration": registrations.put,
     "activateRegistration": registrations.activate,
-    "attempt": lambda context, record_id, body: Attempt(context, record_id, body).answer(),
+    "attempt": lambda context, caller, body: Attempt(context, caller, body).answer(),
     "prove": proofs.prove,
     "getRecord": records.look,
     "deleteRecord": records.delete,
 }
-"""Arguments: the context, the record id, and then path id, body and query, if the operation has
-them.
-"""
+"""Arguments: context, caller, and the path id, body and query if the operation has them."""
 
 
 class Api:
@@ -191,7 +189,7 @@ class Api:
             elif body:
                 raise malformed("body", "this call has none; leave it out")
             handler = _HANDLERS[operation.name]
-            call = handler(self._context, caller.record_id, *arguments, *counters.values())
+            call = handler(self._context, caller, *arguments, *counters.values())
             if operation.name == "attempt":
                 return await self._counted(caller.tenant, call)
             answer = await call

@@ -2,7 +2,7 @@
 
 The token does not choose how it is verified: the algorithm belongs to the tenant's key, `none` is
 not accepted, and `kid` only selects among the tenant's keys. Errors name the claim, never its value
-(I11). The clock is used for expiry only (I10).
+(I11). The clock is used for the age of tokens only (I10).
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final
 import jwt
 
 from node.api.problems import Code, Problem
-from node.config.tenants import KeySetUrl
+from node.config.tenants import KeySetUrl, SignInLimits
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -34,6 +34,8 @@ IAT_LEEWAY_S: Final = 60
 """Tolerance for an issuer's clock that is ahead. Expiry has none: issuers can make tokens valid for
 longer.
 """
+AUTH_TIME_LEEWAY_S: Final = 5
+"""How far `auth_time` may be after `iat`, since an issuer may have several servers."""
 MAX_SUB_BYTES: Final = 255
 MAX_CACHED: Final = 8192
 """Verified tokens, about 1 KiB each; a recovery sends its token twice."""
@@ -56,6 +58,9 @@ class Caller:
     scopes: frozenset[str]
     expires: float
     record_id: bytes = field(repr=False)
+    limits: SignInLimits = field(default_factory=SignInLimits)
+    auth_time: int | None = None
+    """When the user signed in; read only if the tenant has limits."""
 
 
 def _by_issuer(tenants: Sequence[Tenant]) -> dict[str, list[Tenant]]:
@@ -151,6 +156,8 @@ class Tokens:
         return Caller(
             tenant=tenant.name,
             sub=sub,
+            limits=tenant.limits,
+            auth_time=_auth_time(claims) if tenant.limits.enabled else None,
             scopes=_scopes(claims, rules),
             expires=expires,
             record_id=self._record_id(tenant.name, sub),
@@ -286,6 +293,19 @@ def _account(claim: str, sub: object) -> str:
     if not 1 <= size <= MAX_SUB_BYTES:
         raise _refused(claim, f"must be 1 to {MAX_SUB_BYTES} bytes")
     return sub
+
+
+def _auth_time(claims: Mapping[str, object]) -> int | None:
+    """In whole seconds. A future time is refused: no sign-in of the owner would be later.
+
+    Using `iat` in its place would make each refreshed token a new sign-in.
+    """
+    if claims.get("auth_time") is None:
+        return None
+    signed_in = _time("auth_time", claims["auth_time"])
+    if signed_in > _time("iat", claims["iat"]) + AUTH_TIME_LEEWAY_S:
+        raise _refused("auth_time", "must be a time in seconds that is not after iat")
+    return int(signed_in)
 
 
 def _time(claim: str, value: object) -> float:

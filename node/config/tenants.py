@@ -12,6 +12,7 @@ from urllib.parse import urlsplit
 
 from msgspec import Meta, Struct
 
+from cluster.state_machine.record import MAX_LIMIT
 from node.config.files import ConfigError, absolute, read_file
 from node.config.public_keys import Algorithm, TokenKey, load_key_set, load_public_key
 from quorumvault_engines.inputs.keys import read_certificates_pem
@@ -46,6 +47,8 @@ class TenantTable(Struct, frozen=True, forbid_unknown_fields=True):
     grant: _Scopes | None = None
     device_claim: _Texts | None = None
     any_device: bool = False
+    max_auth_age_s: Annotated[int, Meta(ge=60, le=365 * 86_400)] | None = None
+    guesses_per_sign_in: Annotated[int, Meta(ge=1, le=MAX_LIMIT)] | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,6 +69,19 @@ class ClaimRules:
 
 
 @dataclass(frozen=True, slots=True)
+class SignInLimits:
+    """What the tokens of one sign-in may do; None: no limit."""
+
+    max_auth_age_s: int | None = None
+    guesses_per_sign_in: int | None = None
+
+    @property
+    def enabled(self) -> bool:
+        """Whether tokens need the claim `auth_time`."""
+        return self.max_auth_age_s is not None or self.guesses_per_sign_in is not None
+
+
+@dataclass(frozen=True, slots=True)
 class KeySetUrl:
     """Where an issuer publishes its keys."""
 
@@ -82,6 +98,7 @@ class Tenant:
     issuers: tuple[str, ...]
     keys: tuple[TokenKey, ...] | KeySetUrl
     claims: ClaimRules = ClaimRules()
+    limits: SignInLimits = SignInLimits()
 
 
 def resolve_tenants(path: Path, tables: Sequence[TenantTable]) -> tuple[Tenant, ...]:
@@ -94,7 +111,10 @@ def resolve_tenants(path: Path, tables: Sequence[TenantTable]) -> tuple[Tenant, 
     tenants: list[Tenant] = []
     for number, table in enumerate(tables):
         try:
-            tenant = Tenant(_name(table), _tuple(table.iss), _keys(path, table), _rules(table))
+            limits = SignInLimits(table.max_auth_age_s, table.guesses_per_sign_in)
+            tenant = Tenant(
+                _name(table), _tuple(table.iss), _keys(path, table), _rules(table), limits
+            )
             for earlier in zip(tables, tenants, strict=False):
                 _check_together(table, tenant, *earlier)
         except ValueError as error:
@@ -168,6 +188,11 @@ def _rules(table: TenantTable) -> ClaimRules:
 def _check_together(
     table: TenantTable, tenant: Tenant, other_table: TenantTable, other: Tenant
 ) -> None:
+    if tenant.name == other.name and tenant.limits != other.limits:
+        raise ValueError(
+            "shares its accounts with an earlier table; give both the same max_auth_age_s and "
+            "guesses_per_sign_in"
+        )
     if set(tenant.issuers).isdisjoint(other.issuers):
         return
     if (tenant.name, tenant.claims) != (other.name, other.claims):

@@ -22,6 +22,7 @@ from prometheus_client.process_collector import ProcessCollector
 
 from cluster.api import Applied, NotAppended, Unknown
 from cluster.state_machine.commands import OutcomeStatus
+from node.api import sign_in
 from node.api.problems import Charged
 from node.evaluation.messages import Reason
 from node.monitoring.collectors import ScrapeCollector
@@ -109,6 +110,12 @@ class Metrics:
         self.tenant_proofs = self._counter(
             "tenant_proofs", "Accepted proofs of a right password, with repeated ones.", "tenant"
         )
+        self.tenant_sign_in_refusals = self._counter(
+            "tenant_sign_in_refusals",
+            "Requests that need a new sign-in, by reason: age, guesses, or missing (auth_time).",
+            "tenant",
+            "reason",
+        )
 
     def add_tenants(self, names: Iterable[str]) -> None:
         """Begin the counters of these tenants at 0, unless they exist."""
@@ -116,6 +123,8 @@ class Metrics:
             self.tenant_proofs.labels(name)
             for charged in Charged:
                 self.tenant_guesses.labels(name, charged)
+            for reason in sign_in.REASONS:
+                self.tenant_sign_in_refusals.labels(name, reason)
 
     def _add_shares(self, seats: Iterable[int]) -> None:
         self._shares = self._counter(

@@ -6,7 +6,7 @@ import pytest
 
 from chaos import faults as f
 from chaos.sim import Account, World
-from chaos.sim.api import SimApi, received
+from chaos.sim.api import SimApi, caller_of, received
 from chaos.sim.disk import TOTAL
 from chaos.sim.inject import Injector
 from chaos.sim.invariants import Invariants
@@ -56,7 +56,7 @@ class Bench:
         body = received(AttemptBody(self.account.ke1(number)))
         self.api.ask(
             node.id,
-            lambda context: Attempt(context, self.account.record_id, body).answer(),
+            lambda context: Attempt(context, caller_of(self.account.record_id), body).answer(),
             replies.append,
         )
         return replies

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import hmac
 import json
 import os
@@ -196,10 +195,10 @@ def edit(path: Path, table: str, change) -> None:
 def test_a_newer_format_and_foreign_data_are_refused(tmp_path: Path) -> None:
     path = tmp_path / "store"
     LmdbStore.open(path, KEY).close()
-    row = b"quorumvault-store\0\5"
+    row = b"quorumvault-store\0\6"
     newer = Macs(KEY).mac("store", b"format", row) + row
     edit(path, "store", lambda txn: txn.put(b"format", newer))
-    with pytest.raises(StoreForeignError, match="has format 5: the vault was finalized at level 3"):
+    with pytest.raises(StoreForeignError, match="has format 6: the vault was finalized at level 4"):
         LmdbStore.open(path, KEY)
     foreign = tmp_path / "foreign"
     foreign.mkdir()
@@ -214,16 +213,14 @@ def test_a_newer_format_and_foreign_data_are_refused(tmp_path: Path) -> None:
 
 
 def test_the_level_rises_with_an_empty_batch_and_never_falls(store, tmp_path: Path) -> None:
-    store.check_level(1)
     rising = Batch()
     rising.level = 2
     store.commit(rising)
     store.commit(batch(("put", "meta", b"key", b"value")))
     store.close()
-    with contextlib.closing(LmdbStore.open(tmp_path / "store", KEY)) as again:
-        again.check_level(2)
-        with pytest.raises(StoreForeignError, match=r"at level 2, but cluster\.json has level 1"):
-            again.check_level(1)
+    rows = []
+    edit(tmp_path / "store", "store", lambda txn: rows.append(txn.get(b"format")))
+    assert rows[0].endswith(b"quorumvault-store\0\4")
 
 
 def test_a_directory_that_cannot_be_used_is_named(tmp_path: Path) -> None:

@@ -117,7 +117,7 @@ def upgrade(stack: Stack) -> None:
     assert "nothing was changed" in stack.refused("operate.sh", "finalize", "--dry-run", code=4)
     assert "still at level 1. 'make finalize'" in stack.must("roll.sh")
     assert on_the_release(stack) == []
-    assert "The vault is at level 2" in stack.must("operate.sh", "finalize")
+    assert "The vault is at level 3" in stack.must("operate.sh", "finalize")
     before = processes(stack)
     assert "knows only level 1" in stack.refused("roll.sh", IMAGE=RELEASED_IMAGE)
     assert processes(stack) == before

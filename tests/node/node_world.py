@@ -35,9 +35,10 @@ from cluster.api import (
     ShareServer,
     Wait,
 )
+from cluster.levels import HIGHEST_LEVEL
 from cluster.membership.cluster_file import ClusterFile, NodeEntry
 from cluster.state_machine import ledger
-from cluster.state_machine.commands import Barrier, BarrierOutcome
+from cluster.state_machine.commands import Barrier, BarrierOutcome, unwrapped
 from cluster.state_machine.ledger import ShareRefusal
 from cluster.state_machine.record import Rules
 from cluster.state_machine.record import apply as apply_command
@@ -115,11 +116,13 @@ class Log:
     """The one log: commands in order."""
 
     def __init__(self) -> None:
-        self.entries = []
+        self.sent = []
+        self.entries = []  # without attribution
         self.hosts: list[TableHost] = []
 
     def append(self, command, shard) -> int:
-        self.entries.append((command, shard))
+        self.sent.append((command, shard))
+        self.entries.append((unwrapped(command), shard))
         for host in self.hosts:
             host.soon()
         return len(self.entries)
@@ -140,6 +143,7 @@ class TableHost:
         self.world = world
         self.node_id = NodeId(node_id)
         self.rules = Rules(CLUSTER_ID, LIMIT)
+        self.level = HIGHEST_LEVEL
         self.applied = 0
         self.records = {}
         self.rows = {}
@@ -160,7 +164,7 @@ class TableHost:
 
     def catch_up(self) -> None:
         while not self.held and self.applied < len(self.world.log.entries):
-            command, shard = self.world.log.entries[self.applied]
+            command, shard = self.world.log.sent[self.applied]
             self.applied += 1
             outcome = BarrierOutcome()
             if not isinstance(command, Barrier):
@@ -175,7 +179,7 @@ class TableHost:
                 done(Applied(outcome, shard, self.applied, self.sends, self.jumped))
 
     def propose(self, command, *, timeout_s, done, shard=None):
-        self.proposed.append(command)
+        self.proposed.append(unwrapped(command))
         proposal = TableProposal()
 
         def answer(result):

@@ -9,6 +9,7 @@ from node_world import CLUSTER_ID, RECORD_KEY
 
 from node.api import proofs, records, registrations
 from node.api.attempts import Attempt
+from node.api.tokens import Caller
 from quorumvault import _sealing
 from quorumvault_engines import _engines, identifiers
 from quorumvault_engines.api import (
@@ -33,6 +34,7 @@ class Phone:
     def __init__(self, world, sub: str = "alice") -> None:
         self.world = world
         self.record_id = identifiers.record_id(RECORD_KEY, CLUSTER_ID, "demo", sub)
+        self.caller = Caller("demo", sub, frozenset(), 0.0, self.record_id)
 
     def parts(self, node: int):
         return self.world.nodes[node].parts
@@ -41,7 +43,7 @@ class Phone:
         state, request = _engines.opaque_registration_start(password)
         proof_key = _engines.ed25519_public_key(seed)
         body = RegistrationStartBody(request, proof_key)
-        answer = await registrations.start(self.parts(node), self.record_id, body)
+        answer = await registrations.start(self.parts(node), self.caller, body)
         return state, body, answer
 
     async def prepare(self, node: int = 1, password: bytes = b"right") -> Registered:
@@ -63,14 +65,14 @@ class Phone:
 
     async def put(self, made: Registered, node: int = 1):
         return await registrations.put(
-            self.parts(node), self.record_id, made.registration_id, made.body
+            self.parts(node), self.caller, made.registration_id, made.body
         )
 
     async def activate(self, made: Registered, node: int = 1):
         message = identifiers.activation_message(CLUSTER_ID, made.registration_id)
         body = ActivationBody(_engines.ed25519_sign(made.seed, message))
         return await registrations.activate(
-            self.parts(node), self.record_id, made.registration_id, body
+            self.parts(node), self.caller, made.registration_id, body
         )
 
     async def register(self, node: int = 1, password: bytes = b"right") -> Registered:
@@ -84,7 +86,7 @@ class Phone:
 
     async def attempt(self, ke1: bytes, node: int = 1, *, verify: bool = False):
         body = AttemptBody(ke1, verify)
-        return await Attempt(self.parts(node), self.record_id, body).answer()
+        return await Attempt(self.parts(node), self.caller, body).answer()
 
     def opened(self, state: bytes, answer, password: bytes = b"right"):
         """(export key, seed): raises OpaqueOpenError for a wrong password."""
@@ -102,7 +104,7 @@ class Phone:
 
     async def prove(self, body: ProofBody, node: int = 1):
         attempt_id = identifiers.attempt_id(self.record_id, body.ke1)
-        return await proofs.prove(self.parts(node), self.record_id, attempt_id, body)
+        return await proofs.prove(self.parts(node), self.caller, attempt_id, body)
 
     async def recover(self, node: int = 1, password: bytes = b"right") -> bytes:
         state, ke1 = self.guess(password)
@@ -112,7 +114,7 @@ class Phone:
         return _sealing.open_backup_key(export_key, released.registration_id, released.wrapped_key)
 
     async def look(self, node: int = 1):
-        return await records.look(self.parts(node), self.record_id)
+        return await records.look(self.parts(node), self.caller)
 
     async def delete(self, era: int, node: int = 1):
-        return await records.delete(self.parts(node), self.record_id, era)
+        return await records.delete(self.parts(node), self.caller, era)

@@ -90,11 +90,11 @@ async def test_another_era_is_superseded(phone, world, proven):
 async def test_an_attempt_id_of_another_ke1_or_account_is_named(phone, world, proven):
     answer, seed, ke1 = proven
     body = phone.proof(answer, seed, ke1)
-    problem = await refused(proofs.prove(phone.parts(1), phone.record_id, bytes(32), body))
+    problem = await refused(proofs.prove(phone.parts(1), phone.caller, bytes(32), body))
     assert (problem.code, problem.detail[:11]) == (Code.MALFORMED, "attempt_id:")
     bob = Phone(world, "bob")
     attempt_id = identifiers.attempt_id(phone.record_id, ke1)
-    problem = await refused(proofs.prove(bob.parts(1), bob.record_id, attempt_id, body))
+    problem = await refused(proofs.prove(bob.parts(1), bob.caller, attempt_id, body))
     assert problem.code is Code.MALFORMED
 
 

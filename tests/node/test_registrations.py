@@ -21,9 +21,7 @@ async def test_a_start_at_every_node_gives_the_same_answer_and_stores_nothing(ph
     seed = bytes(range(32))
     _, request = _engines.opaque_registration_start(b"pw")
     body = RegistrationStartBody(request, _engines.ed25519_public_key(seed))
-    answers = [
-        await registrations.start(phone.parts(n), phone.record_id, body) for n in range(1, 6)
-    ]
+    answers = [await registrations.start(phone.parts(n), phone.caller, body) for n in range(1, 6)]
     assert len(set(answers)) == 1
     assert answers[0].verified
     assert (await phone.look()).state == "none"
@@ -143,7 +141,7 @@ async def test_an_activation_with_a_wrong_signature_proposes_nothing(phone, worl
     for signature in (bytes(64), _engines.ed25519_sign(made.seed, other)):
         problem = await refused(
             registrations.activate(
-                phone.parts(1), phone.record_id, made.registration_id, ActivationBody(signature)
+                phone.parts(1), phone.caller, made.registration_id, ActivationBody(signature)
             )
         )
         assert (problem.code, problem.status) == (Code.PROOF_REJECTED, 403)

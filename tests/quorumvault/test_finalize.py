@@ -43,7 +43,7 @@ class Nodes(AdminServers):
     def give(self, cluster: ClusterFile, *nodes: int) -> None:
         for node in nodes:
             self.files[node] = RunningClusterFile(cluster, self.folder / f"{node}.json", id)
-            self.reports[node] = changed(self.reports[node], level=cluster.level, levels=[1, 2])
+            self.reports[node] = changed(self.reports[node], level=cluster.level, levels=[1, 2, 3])
 
     def downgrade(self, node: int) -> None:
         self.reports[node] = changed(self.reports[node], levels=[1])
@@ -81,8 +81,8 @@ def nodes(tmp_path):
 def test_a_dry_run_and_a_second_run_change_nothing(nodes):
     assert "nodes 1, 2, 3, 4, 5 would take it" in nodes.run("cluster finalize --dry-run")
     assert nodes.state() == [nodes.first] * 6
-    assert "is at level 2" in nodes.run()
-    assert "already at level 2" in nodes.run()
+    assert "is at level 3" in nodes.run()
+    assert "already at level 3" in nodes.run()
     assert nodes.state() == [nodes.final] * 6
 
 
@@ -98,7 +98,7 @@ def test_a_run_that_ended_after_any_node_is_completed(nodes, monkeypatch, reache
         patch.setattr(cluster_directory, "hand_out", dying)
         nodes.run()
     told = json.loads(nodes.run("cluster finalize -o json"))
-    assert told == {"level": 2, "dry_run": False, "changed": NODES[reached:], "away": []}
+    assert told == {"level": 3, "dry_run": False, "changed": NODES[reached:], "away": []}
     assert nodes.state() == [nodes.final] * 6
 
 
@@ -110,7 +110,7 @@ def test_nodes_that_are_away_or_too_old_are_named(nodes, interrupted):
     nodes.refuses(Exit.DEGRADED, r"node 2 \(dc2\) does not answer")
     nodes.start(2)
     nodes.downgrade(4)
-    nodes.refuses(Exit.DEGRADED, r"node 4 \(dc4\) runs a release without level 2")
+    nodes.refuses(Exit.DEGRADED, r"node 4 \(dc4\) runs a release without level 3")
 
 
 def test_no_answer_at_all(nodes):
@@ -119,7 +119,7 @@ def test_no_answer_at_all(nodes):
 
 
 def test_a_node_that_only_claims_the_level_does_not_end_the_way_back(nodes):
-    nodes.reports[1] = changed(nodes.reports[1], level=2)
+    nodes.reports[1] = changed(nodes.reports[1], level=3)
     nodes.downgrade(4)
     nodes.refuses(Exit.DEGRADED, "nothing was changed")
 
@@ -161,6 +161,6 @@ def test_the_newest_replacement_gets_the_level_too(nodes, words):
     nodes.add(6)
     after = replaced(nodes.first, 5, nodes.entry(6, 5))
     nodes.give(after, 1, 2, 3, 4, 6)
-    save(nodes.folder / "cluster.json", at_level(after, 2))
+    save(nodes.folder / "cluster.json", at_level(after, 3))
     nodes.run(words)
-    assert nodes.files[6].current == at_level(after, 2)
+    assert nodes.files[6].current == at_level(after, 3)

@@ -12,7 +12,6 @@ import pytest
 from harness import wait_until
 from released_vault import FACTS, PROGRAM, ReleasedVault, command, killed_at, released_vault
 
-from chaos.process.cluster import ClusterError
 from cluster.membership.cluster_file import encode, load
 from hsm.ceremony import join_seat_key
 from hsm.package import open_package
@@ -23,7 +22,7 @@ from quorumvault.cli.exits import Exit, Failure
 pytestmark = pytest.mark.system
 
 PASSWORD = FACTS["password"]
-KEPT_FOR_LEVEL_2 = {"three-wrong", "nine-wrong", "registering-2", "recovering-2"}
+KEPT_FOR_LEVEL_3 = {"three-wrong", "nine-wrong", "registering-2", "recovering-2"}
 """A login would reset their counts, or end their interrupted calls."""
 
 
@@ -53,7 +52,7 @@ def check_accounts(root: Path, accounts: dict, level: int) -> None:
             if fact["state"] != "active":
                 with pytest.raises(Locked if fact["state"] == "locked" else NotRegistered):
                     vault.recover(PASSWORD)
-            elif level == 2 or name not in KEPT_FOR_LEVEL_2:
+            elif level == 3 or name not in KEPT_FOR_LEVEL_3:
                 assert vault.recover(PASSWORD).hex() == fact["key"], name
                 fact["guesses"] = 10
 
@@ -95,20 +94,17 @@ async def test_the_released_vault_serves_before_and_after_a_finalize_with_crashe
         with pytest.raises(Failure, match="not confirmed by nodes 1, 2") as failed:
             await finalize(vault)
         assert failed.value.exit_code == Exit.DEGRADED
-        for number, left in {1: (1, 3), 2: (2, 3), 3: (2, 4)}.items():
+        for number, left in {1: (1, 3), 2: (3, 3), 3: (3, 5)}.items():
             assert await nodes[number].process.wait() == -signal.SIGKILL
             assert nodes[number].stored() == left
             nodes[number].program = PROGRAM
 
+        # As if the log had brought the level to its store before the file came.
         nodes[3].cluster_file.write_bytes(released_file)
-        with pytest.raises(ClusterError, match=r"exit code 8: .* was finalized at level 2"):
-            await vault.start([3])
-        nodes[3].cluster_file.write_bytes(nodes[2].cluster_file.read_bytes())
-
         await vault.start([1, 2, 3])
-        assert (await finalize(vault))["changed"] == [1]
-        wait_until(lambda: {node.stored() for node in nodes.values()} == {(2, 4)}, "all finalized")
-        await check_facts(vault.root, accounts, level=2)
+        assert (await finalize(vault))["changed"] == [1, 3]
+        wait_until(lambda: {node.stored() for node in nodes.values()} == {(3, 5)}, "all finalized")
+        await check_facts(vault.root, accounts, level=3)
 
 
 async def test_released_words_open_their_packages_and_the_cluster_file_keeps_its_bytes(tmp_path):

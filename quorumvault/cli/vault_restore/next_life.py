@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from cluster.backup.document import time_of
 from cluster.backup.restore_set import DAY_S, next_epoch
-from cluster.levels import RESTORE_LEVEL
+from cluster.levels import HIGHEST_LEVEL
 from cluster.membership.cluster_file import (
     ClusterFileError,
     at_level,
@@ -83,8 +83,8 @@ def cluster_file(
             return before
     epoch = _free_epoch(repository, before, chosen)
     restore = backups.pinned(chosen.lists, epoch, secrets.token_hex(16))
-    level = max(RESTORE_LEVEL, before.level, *(each.summary.level for each in backups.backups))
-    after = replace(at_level(before, level), nodes=nodes, restore=restore)
+    # A backup may have records above the level of its cluster file (versions.md, Finalizing).
+    after = replace(at_level(before, HIGHEST_LEVEL), nodes=nodes, restore=restore)
     with failing({ClusterFileError: Exit.USAGE}):
         return parse(encode(after), "of the restored vault")
 

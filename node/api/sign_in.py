@@ -1,0 +1,58 @@
+"""Checks the age of a caller's sign-in, and asks for a new one (RFC 9470; docs/tokens.md).
+
+The other limit, on the guesses of one sign-in, is in `cluster.state_machine.sign_ins`.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from node.api.problems import Charged, Code, Problem
+
+if TYPE_CHECKING:
+    from node.api.context import CallContext
+    from node.api.tokens import Caller
+
+REASONS: Final = {
+    "missing": "the token does not say when the user signed in",
+    "age": "the sign-in is too old for this call",
+    "guesses": "a further guess needs a later sign-in than the guesses before it",
+}
+"""The label of the metric, and its text for the client."""
+
+
+def why_not_recent(caller: Caller, now: float) -> str | None:
+    """Return the key of REASONS for which the tenant's settings refuse this sign-in, or None."""
+    limits = caller.limits
+    if caller.auth_time is None:
+        return "missing" if limits.enabled else None
+    too_old = limits.max_auth_age_s is not None and now - caller.auth_time > limits.max_auth_age_s
+    return "age" if too_old else None
+
+
+def require_recent(context: CallContext, caller: Caller) -> None:
+    """Check the sign-in for a call that replaces or deletes the key.
+
+    Raises:
+        Problem: 401 sign-in-required.
+
+    """
+    if reason := why_not_recent(caller, context.replica.clock()):
+        raise refusal(context, caller, reason)
+
+
+def refusal(
+    context: CallContext,
+    caller: Caller,
+    reason: str,
+    charged: Charged = Charged.NO,
+    guesses_remaining: int | None = None,
+) -> Problem:
+    """Count a refusal, and return its problem."""
+    context.metrics.tenant_sign_in_refusals.labels(caller.tenant, reason).inc()
+    return Problem(
+        Code.SIGN_IN_REQUIRED,
+        f"auth_time: {REASONS[reason]}; sign in again and repeat the call with the new token",
+        charged=charged,
+        guesses_remaining=guesses_remaining,
+    )
