@@ -320,7 +320,6 @@ class Host:
         self._timers.reconcile_soon()
         core.ports.wake()
 
-    @property
     def level(self) -> int:
         """The level up to which this node may propose commands."""
         return self._core.level

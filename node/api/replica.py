@@ -84,7 +84,7 @@ class Replica:
         self, caller: Caller, command: Attributable, sign_in: SignIn | None = None
     ) -> Command:
         """The command with its caller and the time, if the vault's level allows that."""
-        if self._host.level < ATTRIBUTION_LEVEL:
+        if self._host.level() < ATTRIBUTION_LEVEL:
             check(sign_in is None, "guesses_per_sign_in is set, but the vault is not finalized")
             return command
         owner = Owner(caller.tenant, account_hash(self._account_key(caller.tenant), caller.sub))

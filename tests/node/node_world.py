@@ -143,7 +143,7 @@ class TableHost:
         self.world = world
         self.node_id = NodeId(node_id)
         self.rules = Rules(CLUSTER_ID, LIMIT)
-        self.level = HIGHEST_LEVEL
+        self.level = lambda: HIGHEST_LEVEL
         self.applied = 0
         self.records = {}
         self.rows = {}

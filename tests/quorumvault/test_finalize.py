@@ -32,7 +32,7 @@ class Nodes(AdminServers):
         shutil.copy(folder / "operator.key", folder / "operator" / "key.pem")
         entries = tuple(self.entry(node, node) for node in NODES)
         self.first = changed(FOUNDING, cluster_id=CLUSTER, nodes=entries)
-        self.final = at_level(self.first, 2)
+        self.final = at_level(self.first, 3)
         self.files: dict[int, RunningClusterFile] = {}
         self.give(self.first, *NODES)
         save(folder / "cluster.json", self.first)
@@ -131,7 +131,7 @@ def test_once_a_node_has_the_level_all_that_can_take_it_get_it(nodes):
     nodes.set("PUT /v1/cluster", problem(503, "disk", "cannot be written"), 4)
     with pytest.raises(Failure, match="not confirmed by nodes 4, 5"):
         nodes.run()
-    assert [each.level for each in nodes.state()] == [2, 2, 2, 2, 1, 1]
+    assert [each.level for each in nodes.state()] == [3, 3, 3, 3, 1, 1]
 
 
 def test_an_outdated_directory_is_refused(nodes):

@@ -22,7 +22,7 @@ from quorumvault.cli.exits import Exit, Failure
 pytestmark = pytest.mark.system
 
 PASSWORD = FACTS["password"]
-KEPT_FOR_LEVEL_3 = {"three-wrong", "nine-wrong", "registering-2", "recovering-2"}
+KEPT_FOR_STAGE_2 = {"three-wrong", "nine-wrong", "registering-2", "recovering-2"}
 """A login would reset their counts, or end their interrupted calls."""
 
 
@@ -35,7 +35,7 @@ def client(root: Path, name: str) -> Vault:
     )
 
 
-def check_accounts(root: Path, accounts: dict, level: int) -> None:
+def check_accounts(root: Path, accounts: dict, stage: int) -> None:
     for name, fact in accounts.items():
         with client(root, name) as vault:
             status = vault.status()
@@ -47,32 +47,33 @@ def check_accounts(root: Path, accounts: dict, level: int) -> None:
                     vault.recover("one more")
                 fact["guesses"] -= 1
                 assert wrong.value.remaining == fact["guesses"]
-            if name == f"registering-{level}":
+            if name == f"registering-{stage}":
                 assert vault.resume_registration() is not None
             if fact["state"] != "active":
                 with pytest.raises(Locked if fact["state"] == "locked" else NotRegistered):
                     vault.recover(PASSWORD)
-            elif level == 3 or name not in KEPT_FOR_LEVEL_3:
+            elif stage == 2 or name not in KEPT_FOR_STAGE_2:
                 assert vault.recover(PASSWORD).hex() == fact["key"], name
                 fact["guesses"] = 10
 
 
-def check_phones(root: Path, level: int) -> None:
+def check_phones(root: Path, stage: int) -> None:
     """The released profile restores with its key, and a new phone with the password."""
     by_password = [
         "--password-file", root / "phone" / "password", "--storage", root / "storage",
         "--connection", root / "connection.json", "--account", "phone",
     ]  # fmt: skip
-    for phone, options in (("phone", []), (f"new-phone-{level}", by_password)):
-        target = root / f"restored-{level}-{phone}"
+    for phone, options in (("phone", []), (f"new-phone-{stage}", by_password)):
+        target = root / f"restored-{stage}-{phone}"
         command("backup", "restore", target, *options, XDG_STATE_HOME=str(root / phone / "state"))
         for name, text in FACTS["phone"].items():
             assert (target / "data" / name).read_text() == text
 
 
-async def check_facts(root: Path, accounts: dict, level: int) -> None:
-    await asyncio.to_thread(check_accounts, root, accounts, level)
-    await asyncio.to_thread(check_phones, root, level)
+async def check_facts(root: Path, accounts: dict, stage: int) -> None:
+    """Stage 1 is before the finalize, and stage 2 after it."""
+    await asyncio.to_thread(check_accounts, root, accounts, stage)
+    await asyncio.to_thread(check_phones, root, stage)
 
 
 async def finalize(vault: ReleasedVault) -> dict:
@@ -88,7 +89,7 @@ async def test_the_released_vault_serves_before_and_after_a_finalize_with_crashe
         for number, step in enumerate(("written", "renamed", "stored"), start=1):
             nodes[number].program = killed_at(step)
         await vault.start()
-        await check_facts(vault.root, accounts, level=1)
+        await check_facts(vault.root, accounts, stage=1)
         assert {node.stored() for node in nodes.values()} == {(1, 3)}
 
         with pytest.raises(Failure, match="not confirmed by nodes 1, 2") as failed:
@@ -104,7 +105,7 @@ async def test_the_released_vault_serves_before_and_after_a_finalize_with_crashe
         await vault.start([1, 2, 3])
         assert (await finalize(vault))["changed"] == [1, 3]
         wait_until(lambda: {node.stored() for node in nodes.values()} == {(3, 5)}, "all finalized")
-        await check_facts(vault.root, accounts, level=3)
+        await check_facts(vault.root, accounts, stage=2)
 
 
 async def test_released_words_open_their_packages_and_the_cluster_file_keeps_its_bytes(tmp_path):
