@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import os
 import time
 from typing import TYPE_CHECKING, Any, BinaryIO, Final, cast
 
@@ -17,6 +18,7 @@ import structlog
 
 if TYPE_CHECKING:
     from collections.abc import Callable, MutableMapping
+    from pathlib import Path
 
 LEVELS: Final = {
     "debug": logging.DEBUG,
@@ -90,6 +92,19 @@ def configure(level: str, stream: BinaryIO, node: int) -> structlog.typing.Filte
     root.handlers = [_Bridge(logger)]
     root.setLevel(logging.WARNING)
     return logger
+
+
+def reopen(stream: BinaryIO, path: Path, log: structlog.typing.FilteringBoundLogger) -> None:
+    """Point `stream` at the file that now has this name; if that fails, keep the old file."""
+    try:
+        # Without O_NONBLOCK, a named pipe that has no reader would stop the event loop.
+        new = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NONBLOCK, 0o666)
+    except OSError as error:
+        log.warning("log-file", text=f"log.file was not reopened: {error}; correct it, send SIGHUP")
+        return
+    os.set_blocking(new, True)
+    os.dup2(new, stream.fileno(), inheritable=False)  # atomic for threads that are logging
+    os.close(new)
 
 
 class _Lossy:

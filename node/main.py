@@ -1,4 +1,4 @@
-"""The process of one node: it reloads on SIGHUP, and drains and stops on SIGTERM.
+"""The process of one node: SIGHUP reopens its log and reloads it, SIGTERM drains and stops it.
 
 `quorumvault node run` calls `run`, which returns an exit code (docs/node.md, Exit codes).
 """
@@ -12,7 +12,7 @@ import sys
 from contextlib import AsyncExitStack, suppress
 from typing import TYPE_CHECKING, BinaryIO
 
-from node import logs
+from node import logs, systemd
 from node.hardening import harden
 from node.node import Node
 from node.start import (
@@ -26,8 +26,6 @@ from node.start import (
 if TYPE_CHECKING:
     from pathlib import Path
 
-    import structlog
-
 
 def run(config_path: Path) -> int:
     """Run one node until it is stopped; returns the exit code."""
@@ -35,9 +33,10 @@ def run(config_path: Path) -> int:
     signal.signal(signal.SIGHUP, lambda number, _frame: reloads.append(number))
     try:
         harden()
+        systemd.notify("STATUS=opening the HSM and checking the store")
         opened = open_node(config_path, _print)
         with opened.closing:
-            asyncio.run(_serve(opened, _configure_log(opened), reloads))
+            asyncio.run(_serve(opened, _open_log(opened), reloads))
     except StartRefused as refused:
         _print(str(refused))
         return refused.exit_code
@@ -47,36 +46,40 @@ def run(config_path: Path) -> int:
     return EXIT_OK
 
 
-def _configure_log(opened: OpenedNode) -> structlog.typing.FilteringBoundLogger:
+def _open_log(opened: OpenedNode) -> BinaryIO:
     path = opened.config.log_file
-    stream: BinaryIO = sys.stderr.buffer
-    if path is not None:
-        try:
-            stream = opened.closing.enter_context(path.open("ab"))
-        except OSError as error:
-            raise StartRefused(
-                f"log.file: {error}; correct the path", EXIT_CONFIGURATION
-            ) from error
-    return logs.configure(opened.config.log_level, stream, opened.config.node_id)
+    if path is None:
+        return sys.stderr.buffer
+    try:
+        return opened.closing.enter_context(path.open("ab"))
+    except OSError as error:
+        raise StartRefused(f"log.file: {error}; correct the path", EXIT_CONFIGURATION) from error
 
 
 def _print(line: str) -> None:
+    systemd.notify(f"STATUS={line}")
     with suppress(OSError):  # if there is no standard error, the exit code still tells the reason
         sys.stderr.write(f"quorumvault: {line}\n")
         sys.stderr.flush()
 
 
-async def _serve(
-    opened: OpenedNode, log: structlog.typing.FilteringBoundLogger, reloads: list[int]
-) -> None:
+async def _serve(opened: OpenedNode, stream: BinaryIO, reloads: list[int]) -> None:
+    config = opened.config
+    log = logs.configure(config.log_level, stream, config.node_id)
     node = Node(opened, log)
+
+    def on_hangup() -> None:
+        if config.log_file is not None:
+            logs.reopen(stream, config.log_file, log)
+        node.request_reload()
+
     loop = asyncio.get_running_loop()
     loop.set_exception_handler(node.on_loop_exception)
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, node.request_stop)
-    loop.add_signal_handler(signal.SIGHUP, node.request_reload)
+    loop.add_signal_handler(signal.SIGHUP, on_hangup)
     if reloads:
-        node.request_reload()
+        on_hangup()
     async with AsyncExitStack() as closing:
         closing.callback(setattr, sys, "unraisablehook", sys.unraisablehook)
         # `ssl` reports a server name that is not ASCII this way, so these lines need a limit too.
@@ -86,6 +89,9 @@ async def _serve(
         await node.start(closing)
         gc.collect()
         gc.freeze()  # objects that live from the start on need no further collection
+        systemd.notify(f"READY=1\nSTATUS=node {config.node_id} is running")
+        closing.callback(loop.create_task(systemd.feed_watchdog()).cancel)
         await node.wait_for_stop()
+        systemd.notify("STOPPING=1\nSTATUS=")
         await node.drain()
     log.info("stopped")

@@ -1,0 +1,36 @@
+"""Tells systemd that the node has started and that its event loop runs (sd_notify(3)).
+
+Neither depends on readiness: a restart does not help a node that lacks a quorum or its HSM.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+from contextlib import suppress
+from typing import Final
+
+PINGS_PER_TIMEOUT: Final = 4
+
+
+def notify(message: str) -> None:
+    """Send a message if systemd started this process; never blocks."""
+    address = os.environ.get("NOTIFY_SOCKET")
+    if not address:
+        return
+    if address.startswith("@"):
+        address = "\0" + address[1:]
+    with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
+        sender.sendto(message.encode(errors="replace"), socket.MSG_DONTWAIT, address)
+
+
+async def feed_watchdog() -> None:
+    """Ping until cancelled; returns at once if no watchdog is set for this process."""
+    timeout_us, pid = os.environ.get("WATCHDOG_USEC", ""), str(os.getpid())
+    if not timeout_us.isdecimal() or os.environ.get("WATCHDOG_PID", pid) != pid:
+        return
+    interval_s = int(timeout_us) / 1e6 / PINGS_PER_TIMEOUT
+    while interval_s:
+        notify("WATCHDOG=1")
+        await asyncio.sleep(interval_s)

@@ -1,0 +1,48 @@
+"""What the node tells systemd."""
+
+import asyncio
+import os
+import socket
+import uuid
+
+import pytest
+
+from node import systemd
+
+
+@pytest.fixture(params=["path", "abstract"])
+def manager(request, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)  # a socket's path has at most 108 bytes
+    name = "notify" if request.param == "path" else f"@{uuid.uuid4()}"
+    monkeypatch.setenv("NOTIFY_SOCKET", name)
+    monkeypatch.setenv("WATCHDOG_USEC", "4000")
+    monkeypatch.setenv("WATCHDOG_PID", str(os.getpid()))
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listener:
+        listener.bind(name.replace("@", "\0"))
+        listener.setblocking(False)
+        yield listener
+
+
+async def test_the_event_loop_feeds_the_watchdog(manager):
+    feeding = asyncio.create_task(systemd.feed_watchdog())
+    for _ in range(3):
+        assert await asyncio.get_running_loop().sock_recv(manager, 100) == b"WATCHDOG=1"
+    feeding.cancel()
+
+
+@pytest.mark.parametrize(("name", "value"), [("PID", "0"), ("USEC", "0"), ("USEC", "")])
+async def test_nothing_is_sent_without_a_watchdog_for_this_process(
+    manager, monkeypatch, name, value
+):
+    monkeypatch.setenv(f"WATCHDOG_{name}", value)
+    await systemd.feed_watchdog()
+    with pytest.raises(BlockingIOError):
+        manager.recv(100)
+
+
+def test_a_manager_that_does_not_read_or_is_gone_does_not_stop_the_node(manager):
+    for _ in range(1000):
+        systemd.notify("READY=1")
+    assert manager.recv(100) == b"READY=1"
+    manager.close()
+    systemd.notify("STOPPING=1")
