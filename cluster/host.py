@@ -37,7 +37,7 @@ from cluster.types import HostStopped, Index, ShardId, check
 from quorumvault_engines.identifiers import shard_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Mapping
 
     from cluster.api import (
         HostStatus,
@@ -53,6 +53,7 @@ if TYPE_CHECKING:
     from cluster.raft.proposals import Waiter
     from cluster.state_machine.commands import Command
     from cluster.state_machine.ledger import LedgerRow
+    from cluster.state_machine.outbox import Pending, Position
     from cluster.state_machine.record import Record
     from cluster.types import AttemptId, Era, NodeId, RecordId
 
@@ -240,6 +241,15 @@ class Host:
     def endings(self) -> list[Journal]:
         """The locks and deletions of each shard, as this node has applied them."""
         return self._parts.machine.endings
+
+    def pending_events(self, after: Mapping[int, Position], limit: int) -> Pending:
+        """The account events for the audit trail: at most `limit` of each shard."""
+        applied = [group.durable_applied for group in self._core.groups]
+        return self._core.overlay.outbox.pending(after, applied, limit)
+
+    def release_events(self, positions: Mapping[int, Position], head: bytes) -> None:
+        """With the next batch, delete the events that the audit trail has, and store its head."""
+        self._core.overlay.outbox.release(self._parts.durability.batch, positions, head)
 
     def ledger_row(self, record_id: RecordId) -> LedgerRow | None:
         """This node's durable ledger row."""

@@ -64,8 +64,9 @@ class ReadyHandler:
         durability.add_ready(group, ready.number, must_sync=must_sync, applied=applied)
 
     def _install_snapshot(self, group: Group, data: bytes) -> None:
-        parts, shard = self._parts, group.shard
+        parts, shard, applied = self._parts, group.shard, group.applied
         parsed = parts.receiver.install(group, data)
+        self._core.overlay.outbox.note_snapshot(shard, applied, group.applied)
         parts.hashes.forget(shard)
         parts.reconciler.members_changed(group)
         parts.ledger_receiver.snapshot_installed(shard)

@@ -83,6 +83,7 @@ class HostTimers:
         parts.sender.tick(now)
         parts.receiver.tick(now)
         parts.ledger_receiver.tick(now)
+        self._wait_for_proofs()
         if now >= self._next_reconcile:
             self._next_reconcile = now + RECONCILE_NS
             parts.reconciler.tick(now)
@@ -99,6 +100,16 @@ class HostTimers:
         if now >= self._next_hash:
             self._next_hash = now + HASH_PERIOD_NS
             self._name_hash_points(now)
+
+    def _wait_for_proofs(self) -> None:
+        """Count time only while this node follows the log: it could not see a proof otherwise."""
+        core = self._core
+        if core.room is SpaceLevel.FULL or core.now() < core.slow_disk_until:
+            return
+        for group in core.groups:
+            leader = core.peers.get(group.leader)
+            if group.role == LEADER or (leader is not None and leader.connected):
+                core.overlay.outbox.tick(group.shard)
 
     def _propose(self, command: Command, shard: ShardId | None = None) -> None:
         self._parts.router.propose(

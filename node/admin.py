@@ -26,6 +26,9 @@ from cluster.membership.cluster_file import (
 )
 from cluster.transport.certificates import CertificateError, OperatorIdentity, peer_identity
 from node.api.problems import PROBLEM_CONTENT_TYPE, PROBLEM_TYPE_PREFIX
+from node.audit import acts
+from node.audit.lines import Line
+from node.audit.trail import TrailError
 from node.backup.calls import BY_PATH, MAX_BODY_BYTES, BackupRefused
 from node.config.cluster_updates import ClusterFileConflict
 from node.config.node_toml import ConfigError
@@ -33,6 +36,7 @@ from node.monitoring.events import BadQuery, parse_query
 from node.operator_actions import Stopping, describe
 
 if TYPE_CHECKING:
+    from node.audit.recorder import Recorder
     from node.backup.routes import BackupRoutes
     from node.config.cluster_updates import RunningClusterFile
     from node.config.reload import Reloader
@@ -44,6 +48,7 @@ BODY_S: Final = 10.0
 """Time limit for the whole body; a cluster file has some 3 KiB."""
 MAX_CALL_BYTES: Final = 1024
 """Size limit for the body of any other call; real ones have some 30 bytes."""
+BODY_LIMITS: Final = {"/v1/cluster": MAX_FILE_BYTES} | dict.fromkeys(BY_PATH, MAX_BODY_BYTES)
 TRANSFER_PROBLEMS: Final = {
     NotLeader: (409, "not-leader"),
     NotVoter: (400, "malformed"),
@@ -53,7 +58,8 @@ TRANSFER_PROBLEMS: Final = {
 """HTTP status and problem code for each failed transfer."""
 CALLS: Final = (
     "GET /v1/status, GET /v1/events, POST /v1/drain, POST /v1/undrain, POST /v1/leader/transfer, "
-    "POST /v1/leader/balance, GET /v1/cluster, PUT /v1/cluster, GET /v1/config, POST /v1/reload"
+    "POST /v1/leader/balance, GET /v1/cluster, PUT /v1/cluster, GET /v1/config, POST /v1/reload, "
+    "GET /v1/audit, POST /v1/audit/checkpoint"
 ) + "".join(f", POST {path}" for path in BY_PATH)
 
 
@@ -75,6 +81,7 @@ class Admin:
         reloader: Reloader,
         events: EventLog,
         backups: BackupRoutes,
+        audit: Recorder,
     ) -> None:
         self._cluster_file = cluster_file
         self._cluster_id = cluster_file.current.cluster_id
@@ -83,49 +90,77 @@ class Admin:
         self._reloader = reloader
         self._events = events
         self._backups = backups
+        self._audit = audit
 
     async def serve(self, request: web.BaseRequest) -> web.StreamResponse:
-        """Answer one request."""
-        if "Origin" in request.headers:  # from a web page in the browser of an operator
-            return _problem(403, "forbidden", "browsers are refused; use 'quorumvault'")
-        operator = self._operator(request)
-        if operator is None:
+        """Answer one request. An act is in the audit trail before it takes effect."""
+        certificate = _certificate(request)
+        operator, actor = self._identify(certificate)
+        browser = "Origin" in request.headers  # a web page in the browser of an operator
+        if browser or operator is None:
+            self._audit.record_stranger(actor, acts.describe_request(request, certificate))
+            if browser:
+                return _problem(403, "forbidden", "browsers are refused; use 'quorumvault'")
             return _problem(403, "forbidden", "this needs an operator's certificate")
-        if request.method == "POST" and request.path in BY_PATH:
-            return await self._backup(request, operator)
-        return await self._call(request, operator)
+        body = await _body(request, BODY_LIMITS.get(request.path, MAX_CALL_BYTES))
+        if isinstance(body, web.Response):
+            details = acts.describe_request(request, certificate) | {"status": body.status}
+            self._audit.record_later(Line(kind="refused", actor=actor, details=details))
+            return body
+        try:
+            if not acts.is_act(request):
+                return await self._call(request, body, operator)
+            seq = await self._audit.record(actor, acts.describe_request(request, certificate, body))
+        except TrailError as error:
+            return _problem(503, "disk", f"nothing was done: {error}")
+        response = await self._call(request, body, operator)
+        self._audit.record_later(acts.result_of(actor, seq, response))
+        return response
 
-    async def _call(self, request: web.BaseRequest, operator: str) -> web.Response:
+    async def _call(
+        self, request: web.BaseRequest, body: bytes, operator: str
+    ) -> web.StreamResponse:
+        if request.method == "GET":
+            try:
+                return await self._read(request)
+            except BadQuery as bad:
+                return _problem(400, "malformed", str(bad))
+        if request.method == "POST" and request.path in BY_PATH:
+            return await self._backup(request, body, operator)
+        return await self._change(request, body, operator)
+
+    async def _change(self, request: web.BaseRequest, body: bytes, operator: str) -> web.Response:
         match request.method, request.path:
-            case "GET", path:
-                return self._read(path, request)
+            case "POST", acts.CHECKPOINT_PATH:
+                return _json(200, {"seq": await self._audit.checkpoint()})
             case "POST", "/v1/drain":
                 leads = self._actions.drain(operator)
                 return _json(200, {"draining": True, "leads": leads})
             case "POST", "/v1/undrain":
                 return self._undrain(operator)
             case "POST", "/v1/leader/transfer":
-                return await self._transfer(request, operator)
+                return await self._transfer(body, operator)
             case "POST", "/v1/leader/balance":
                 asked = [int(shard) for shard in self._actions.balance(operator)]
                 return _json(200, {"asked": asked})
             case "PUT", "/v1/cluster":
-                return await self._put_cluster(request)
+                return await self._put_cluster(request, body)
             case "POST", "/v1/reload":
                 return await self._reload(operator)
             case _:
                 return _unknown()
 
-    def _read(self, path: str, request: web.BaseRequest) -> web.Response:
-        match path:
+    async def _read(self, request: web.BaseRequest) -> web.Response:
+        match request.path:
             case "/v1/status":
                 body = msgspec.json.encode(self._reporter.report())
             case "/v1/events":
-                try:
-                    query = parse_query(list(request.query.items()))
-                except BadQuery as bad:
-                    return _problem(400, "malformed", str(bad))
+                query = parse_query(list(request.query.items()))
                 body = msgspec.json.encode(self._events.page(query))
+            case "/v1/audit":
+                lines = await self._audit.trail.read(*parse_query(list(request.query.items())))
+                body = b"".join(line + b"\n" for _, line in lines)
+                return web.Response(body=body, content_type="application/x-ndjson")
             case "/v1/cluster":
                 body = encode(self._cluster_file.current)
             case "/v1/config":
@@ -134,10 +169,9 @@ class Admin:
                 return _unknown()
         return web.Response(body=body, content_type="application/json")
 
-    async def _backup(self, request: web.BaseRequest, operator: str) -> web.StreamResponse:
-        body = await _body(request, MAX_BODY_BYTES)
-        if isinstance(body, web.Response):
-            return body
+    async def _backup(
+        self, request: web.BaseRequest, body: bytes, operator: str
+    ) -> web.StreamResponse:
         try:
             return await self._backups.serve(request, body, operator)
         except BackupRefused as refused:
@@ -150,10 +184,7 @@ class Admin:
             return _problem(409, "conflict", str(late))
         return _json(200, {"draining": False})
 
-    async def _transfer(self, request: web.BaseRequest, operator: str) -> web.Response:
-        body = await _body(request, MAX_CALL_BYTES)
-        if isinstance(body, web.Response):
-            return body
+    async def _transfer(self, body: bytes, operator: str) -> web.Response:
         try:
             wish = msgspec.json.decode(body, type=TransferBody)
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
@@ -169,10 +200,7 @@ class Admin:
         names = {"changed": done.changed, "needs_restart": done.needs_restart}
         return web.Response(body=msgspec.json.encode(names), content_type="application/json")
 
-    async def _put_cluster(self, request: web.BaseRequest) -> web.Response:
-        body = await _body(request, MAX_FILE_BYTES)
-        if isinstance(body, web.Response):
-            return body
+    async def _put_cluster(self, request: web.BaseRequest, body: bytes) -> web.Response:
         try:
             changed = await self._cluster_file.store(body)
         except ClusterFileConflict as conflict:
@@ -191,19 +219,23 @@ class Admin:
                 self._cluster_file.follow()
         return answer
 
-    def _operator(self, request: web.BaseRequest) -> str | None:
-        """The name in the client's certificate; None if it is not an operator's."""
-        channel = request.get_extra_info("ssl_object")
-        if not isinstance(channel, ssl.SSLObject):
-            return None
-        certificate = channel.getpeercert(binary_form=True)
-        if certificate is None:
-            return None
+    def _identify(self, certificate: bytes) -> tuple[str | None, str]:
+        """The operator's name, or None for anybody else; and the actor for the audit trail."""
         try:
             identity = peer_identity(certificate, self._cluster_id)
         except CertificateError:
-            return None
-        return identity.name if isinstance(identity, OperatorIdentity) else None
+            return None, "unknown"
+        if isinstance(identity, OperatorIdentity):
+            return identity.name, f"operator {identity.name}"
+        return None, f"node {identity.node_id}"
+
+
+def _certificate(request: web.BaseRequest) -> bytes:
+    """The client's certificate in DER; empty if there is none."""
+    channel = request.get_extra_info("ssl_object")
+    if not isinstance(channel, ssl.SSLObject):
+        return b""
+    return channel.getpeercert(binary_form=True) or b""
 
 
 def _unknown() -> web.Response:

@@ -32,6 +32,8 @@ from node import logs
 from node.admin import Admin
 from node.api.key_sets import KeySets
 from node.assembly import assemble
+from node.audit.recorder import Recorder
+from node.audit.trail import TrailError
 from node.backup.last_stored import LastStored
 from node.backup.routes import BackupRoutes
 from node.backup.source import BackupSource
@@ -143,6 +145,14 @@ class Node:
             self._key_sets.report,
         )
         self._last_stored = LastStored(opened.directory.path, self._parts.metrics)
+        self._audit = Recorder(
+            opened.trail,
+            self._runtime.host,
+            opened.cluster,
+            lambda: self._reloader.running,
+            self._events,
+            self._parts.metrics,
+        )
         self._add_metrics()
 
     def _add_metrics(self) -> None:
@@ -210,6 +220,7 @@ class Node:
     async def start(self, closing: AsyncExitStack) -> None:
         """Open the listeners and start the host; `closing` undoes it."""
         opened, parts, listeners = self._opened, self._parts, self._listeners
+        await closing.enter_async_context(self._audit.running())
         closing.callback(parts.witness.close)
         self._key_sets.adopt(opened.config.tenants)
         closing.callback(self._key_sets.close)
@@ -278,7 +289,13 @@ class Node:
         closing.callback(source.close)
         backups = BackupRoutes(source, self._last_stored)
         return Admin(
-            self._cluster_file, self._reporter, actions, self._reloader, self._events, backups
+            self._cluster_file,
+            self._reporter,
+            actions,
+            self._reloader,
+            self._events,
+            backups,
+            self._audit,
         )
 
     def _author(self) -> Author:
@@ -353,8 +370,9 @@ class Node:
         while True:
             await self._reload_requested.wait()
             self._reload_requested.clear()
-            with suppress(ConfigError):  # the reloader has already reported the error
-                await self._reloader.reload("SIGHUP")
+            with suppress(ConfigError, TrailError):  # both have been reported already
+                async with self._audit.act("SIGHUP", "reload") as result:
+                    result["changed"] = ", ".join((await self._reloader.reload("SIGHUP")).changed)
 
     def _limit_shutdown(self) -> None:
         """Exit even if closing hangs: everything acknowledged is durable (I4)."""

@@ -34,6 +34,9 @@ from cluster.transport.certificates import (
 )
 from hsm import Hsm, HsmError, HsmSettings, Pin
 from hsm.errors import KeyMismatch
+from node.audit.acts import started
+from node.audit.database import Database, TrailError
+from node.audit.recovery import open_database
 from node.config import public_certificate, reload, tls_files
 from node.config.files import ConfigError, read_file
 from node.wait_for_space import StopRequested, wait_for_space
@@ -63,6 +66,7 @@ EXIT_CODES: Final[dict[type[Exception], int]] = {
     StoreForeignError: EXIT_CONFLICT,
     StoreWrongKeyError: EXIT_CONFLICT,
     StoreError: EXIT_UNEXPECTED,
+    TrailError: EXIT_UNEXPECTED,
 }
 """Exit code for each exception; the first class that matches is used."""
 LISTENERS: Final = ("ops", "client", "peer", "admin")
@@ -96,6 +100,7 @@ class OpenedNode:
     hsm: Hsm
     store: LmdbStore
     state: BootState
+    trail: Database
     closing: ExitStack = field(repr=False)
 
 
@@ -144,6 +149,9 @@ def open_node(path: Path, report: Callable[[str], None] = lambda _: None) -> Ope
             undo.callback(store.close)
             cluster_config = ClusterConfig.from_file(cluster, entry.id)
             state = boot(store, hsm.read_stamp(), cluster_config)
+            trail = open_database(directory.path, store, cluster_config, hsm.state_key)
+            undo.callback(trail.close)
+            trail.append([started(cluster, state.incarnation)])
         except BootRefused as error:
             raise StartRefused(f"{config.data_dir}: {error}", EXIT_CONFLICT) from error
         except tuple(EXIT_CODES) as error:
@@ -164,6 +172,7 @@ def open_node(path: Path, report: Callable[[str], None] = lambda _: None) -> Ope
             hsm=hsm,
             store=store,
             state=state,
+            trail=trail,
             closing=undo.pop_all(),
         )
 

@@ -178,7 +178,7 @@ class ProcessDriver:
         preload: list[str] = []
         if self._wants(NEEDS_SHIM):
             node.data_dir.mkdir(mode=0o700, exist_ok=True)
-            shim = DiskShim(build(self._root), node.folder / "disk.rules", node.data_dir)
+            shim = DiskShim(build(self._root), node.folder / "disk.rules", node.data_dir / "store")
             self._shims[number] = shim
             node.environment |= shim.environment
             preload.append(shim.environment["LD_PRELOAD"])

@@ -37,7 +37,7 @@ UnixTime = Annotated[int, Meta(ge=0, le=2**37)]
 """Seconds; the limit is a date that can still be printed."""
 
 _SIGNATURE: Final = ec.ECDSA(hashes.SHA256())
-_CERTIFICATE_ERRORS: Final = (
+CERTIFICATE_ERRORS: Final = (
     ValueError,
     TypeError,
     UnsupportedAlgorithm,
@@ -99,13 +99,7 @@ class Document(Generic[S]):
 
         Expiry is ignored, because backups outlive certificates.
         """
-        for authority in authorities:
-            try:
-                self.certificate.verify_directly_issued_by(authority)
-            except (InvalidSignature, *_CERTIFICATE_ERRORS):
-                continue
-            return True
-        return False
+        return issued_by(self.certificate, authorities)
 
     def unseal(self, key: bytes) -> bytes:
         """The contents; raises BackupDamagedError."""
@@ -158,8 +152,19 @@ def read_document(data: bytes, kind: type[S], name: str) -> Document[S]:
         raise BackupDamagedError(f"{name} is cut or damaged") from error
     try:
         return Document(envelope.summary, data, envelope.sealed, _signer(envelope))
-    except (InvalidSignature, CertificateError, *_CERTIFICATE_ERRORS) as error:
+    except (InvalidSignature, CertificateError, *CERTIFICATE_ERRORS) as error:
         raise BackupDamagedError(f"{name} is not signed by the node that it names") from error
+
+
+def issued_by(certificate: x509.Certificate, authorities: Iterable[x509.Certificate]) -> bool:
+    """Whether one of the authorities signed the certificate, whatever its dates."""
+    for authority in authorities:
+        try:
+            certificate.verify_directly_issued_by(authority)
+        except (InvalidSignature, *CERTIFICATE_ERRORS):
+            continue
+        return True
+    return False
 
 
 def _signer(envelope: _Envelope[S]) -> x509.Certificate:

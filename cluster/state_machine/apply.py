@@ -75,13 +75,13 @@ class StateMachine:
         try:
             commands = decode_entry(data)
             erased = False
-            for origin, incarnation, seq, encoded in commands:
+            for number, (origin, incarnation, seq, encoded) in enumerate(commands):
                 command = decode_command(encoded)
                 erased = erased or erases_data(command)
                 if isinstance(command, Barrier):
                     outcome: Outcome = _BARRIER_OUTCOME
                 else:
-                    outcome = self._apply(shard, index, command)
+                    outcome = self._apply(shard, index, number, command)
                 if origin == self._node_id and incarnation == self.incarnation:
                     self.outcomes.append((shard, index, seq, encoded, outcome))
         except msgspec.DecodeError as error:
@@ -92,7 +92,7 @@ class StateMachine:
         self.commands_applied += len(commands)
         return erased
 
-    def _apply(self, shard: ShardId, index: int, command: RecordCommand) -> Outcome:
+    def _apply(self, shard: ShardId, index: int, number: int, command: RecordCommand) -> Outcome:
         record_id = RecordId(command.record_id)
         if shard_of(record_id, self._shards) != shard:
             raise HostStopped(f"shard {shard}: its log has a command for a record of another shard")
@@ -103,6 +103,8 @@ class StateMachine:
             self.endings[shard].note(index, record_id, before, after)
             self._update_full(shard, record_id, after)
             self._count(shard, before, after)
+            if before is not None:
+                self._overlay.outbox.note((shard, index, number), command, before, outcome)
         row = self._overlay.row(record_id)
         new_row, alarm = ledger.apply_outcome(self._rules, record_id, row, outcome)
         if new_row is not row and new_row is not None:

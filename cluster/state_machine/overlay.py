@@ -12,6 +12,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from cluster.state_machine import ledger
+from cluster.state_machine.outbox import Outbox
 from cluster.state_machine.record import Record, decode_record, encode_record
 from cluster.storage import state_hash
 from cluster.storage.schema import META_LEDGER, LedgerTotals, encode_row, record_prefix
@@ -60,6 +61,7 @@ class Overlay:
     ) -> None:
         self._store = store
         self.shards = shards
+        self.outbox = Outbox(store, len(shards))
         self._rows = rows
         self._rows_hash = rows_hash
         self.ledger_changed: dict[RecordId, LedgerRow] = {}
@@ -110,6 +112,7 @@ class Overlay:
 
     def write(self, batch: Batch) -> None:
         """Add every change to the batch."""
+        self.outbox.write(batch)
         for records in self.shards:
             for record_id, record in records.changed.items():
                 batch.put("records", records.prefix + record_id, encode_record(record))
@@ -121,6 +124,7 @@ class Overlay:
 
     def mark_durable(self) -> list[RecordId]:
         """The batch is durable; returns the records whose ledger rows it contained."""
+        self.outbox.mark_durable()
         for records in self.shards:
             if records.changed:
                 _cache(self._cached_records, records.changed)

@@ -17,7 +17,7 @@ from msgspec import Meta, Struct
 from cluster.decoding import Decoder
 from cluster.storage.state_hash import EMPTY_HASH, encode_hash
 from cluster.types import NodeId, ShardId
-from quorumvault_engines.encoding import u8, u16, u64
+from quorumvault_engines.encoding import u8, u16, u32, u64
 
 U64 = Annotated[int, Meta(ge=0, le=2**63 - 1)]
 ShardNumber = Annotated[int, Meta(ge=0, lt=256)]
@@ -37,6 +37,7 @@ class ShardMark(Struct, frozen=True, array_like=True, forbid_unknown_fields=True
 
 META_IDENTITY: Final = b"identity"
 META_LEDGER: Final = b"ledger"
+META_AUDIT_HEAD: Final = b"audit-head"
 RECORD_KEY_PREFIX_BYTES: Final = 3
 FIRST_INDEX: Final = 1
 FIRST_TERM: Final = 1
@@ -155,6 +156,16 @@ def record_prefix(shard: ShardId, slot: int) -> bytes:
 def slot_range(shard: ShardId, slot: int) -> tuple[bytes, bytes]:
     """(lo, hi) of one slot of a shard in `records`."""
     return record_prefix(shard, slot), record_prefix(shard, slot + 1)
+
+
+def outbox_key(shard: int, index: int = 0, position: int = 0) -> bytes:
+    """Key of an account event in `meta`, where releases without an audit trail ignore it."""
+    return b"event/" + u16(shard) + u64(index) + u32(position)
+
+
+def outbox_index(key: bytes) -> int:
+    """The log index in an `outbox_key`."""
+    return int.from_bytes(key[-12:-4], "big")
 
 
 def marks_key(node: NodeId) -> bytes:

@@ -86,6 +86,7 @@ def _flat(config: NodeConfig, raw: Mapping[str, Any], folder: Path) -> Iterator[
     for node, address in sorted(config.peer_addresses.items()):
         yield f"peers.{node}", address
     yield "store.map_bytes", config.map_bytes
+    yield "audit.max_mib", config.audit.max_mib
     for number, tenant in enumerate(raw["tenants"]):  # only the file can have tenants
         for name, value in tenant.items():
             is_path = name.endswith("_file")

@@ -10,13 +10,14 @@ from __future__ import annotations
 import os
 import re
 import socket
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
 import msgspec
 from msgspec import Meta, Struct
 
 from cluster.membership.cluster_file import split_address
+from node.audit.settings import AuditSettings
 from node.config import files
 from node.config.environment import overridden
 from node.config.files import ConfigError, read_file
@@ -106,6 +107,7 @@ class _File(Struct, frozen=True, forbid_unknown_fields=True):
     log: _Log = _Log()
     witness: _Witness = _Witness()
     store: _Store = _Store()
+    audit: AuditSettings = AuditSettings()
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,6 +147,7 @@ class NodeConfig:
     """Origins whose pages may call the API."""
     public_cert: Path | None = None
     public_key: Path | None = None
+    audit: AuditSettings = field(default_factory=AuditSettings)
 
 
 def load(path: Path, environment: Mapping[str, str] | None = None) -> NodeConfig:
@@ -251,6 +254,7 @@ def _resolved(path: Path, parsed: _File) -> NodeConfig:
         log_file=absolute(parsed.log.file) if parsed.log.file else None,
         witness_file=absolute(parsed.witness.file) if parsed.witness.file else None,
         map_bytes=parsed.store.map_bytes,
+        audit=parsed.audit,
         origins=clients.origins,
         public_cert=absolute(clients.cert_file) if clients.cert_file else None,
         public_key=absolute(clients.key_file) if clients.key_file else None,

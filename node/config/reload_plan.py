@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from node.config.public_certificate import PublicCertificate
     from node.config.tls_files import TlsPair
 
-RELOADABLE: Final = ("log.level", "limits", "tenants", "clients", "tls")
+RELOADABLE: Final = ("log.level", "limits", "tenants", "clients", "tls", "audit")
 _NAMES: Final = {
     "tls.cert_file": "tls.cert",
     "tls.key_file": "tls.key",
@@ -99,6 +99,7 @@ def _outcome(
         running.config,
         log_level=new.log_level,
         limits=new.limits,
+        audit=new.audit,
         tenants=new.tenants,
         tls_ca=new.tls_ca,
         tls_cert=new.tls_cert,

@@ -52,6 +52,7 @@ Kind = Literal[
     "hash",
     "connections",
     "backup",
+    "audit",
 ]
 KINDS: Final[tuple[Kind, ...]] = get_args(Kind)
 LOGGED_BY_CLUSTER: Final = frozenset({"peer-down", "room"})

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from audited import Audited
 from node_world import World
 from phone import Phone
 
@@ -17,3 +18,10 @@ async def world(tmp_path):
 @pytest.fixture
 def phone(world):
     return Phone(world)
+
+
+@pytest.fixture
+def audited(tmp_path_factory):
+    """The recorder of an idle node."""
+    with Audited(tmp_path_factory.mktemp("data")) as made:
+        yield made

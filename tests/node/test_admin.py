@@ -13,10 +13,10 @@ from node.admin import Admin, TransferBody
 
 
 @pytest.fixture
-async def http():
+async def http(audited):
     cluster_file = SimpleNamespace(current=SimpleNamespace(cluster_id="c"))
     nobody = SimpleNamespace()
-    admin = Admin(cluster_file, nobody, nobody, nobody, nobody, nobody)
+    admin = Admin(cluster_file, nobody, nobody, nobody, nobody, nobody, audited.recorder)
     async with (
         RawTestServer(admin.serve) as server,
         ClientSession(server.make_url("/")) as session,

@@ -154,7 +154,7 @@ class Listener:
 
 
 @pytest.fixture
-async def listener(stored: FileOnDisk, tmp_path: Path) -> AsyncIterator[Listener]:
+async def listener(stored: FileOnDisk, tmp_path: Path, audited) -> AsyncIterator[Listener]:
     authority = create_authority("table")
     (tmp_path / "ca.pem").write_bytes(authority.cert_pem)
     uris = {
@@ -171,7 +171,13 @@ async def listener(stored: FileOnDisk, tmp_path: Path) -> AsyncIterator[Listener
         (tmp_path / who / "cert.pem").write_bytes(issued.cert_pem)
         (tmp_path / who / "key.pem").write_bytes(issued.key_pem)
     admin = Admin(
-        stored.cluster_file, reporter=None, actions=None, reloader=None, events=None, backups=None
+        stored.cluster_file,
+        reporter=None,
+        actions=None,
+        reloader=None,
+        events=None,
+        backups=None,
+        audit=audited.recorder,
     )
     files = TlsFiles(
         tmp_path / "ca.pem", tmp_path / "node" / "cert.pem", tmp_path / "node" / "key.pem"
@@ -317,3 +323,28 @@ async def test_a_cancelled_write_does_not_overwrite_a_newer_file(tmp_path, monke
     assert await second
     assert load(path) == TWO == cluster_file.current
     assert followed[0] == 1, "what was kept for him is followed, though he heard nothing of it"
+
+
+async def test_acts_and_refusals_are_in_the_audit_trail(listener: Listener, audited) -> None:
+    await listener.put(encode(ONE))
+    await listener.put(encode(OTHERWISE))
+    await listener.put(encode(TWO), "peer")
+    lines = await audited.lines()
+    assert [(line.kind, line.actor, line.details.get("status")) for line in lines] == [
+        ("request", "operator ada", None),
+        ("result", "operator ada", 200),
+        ("request", "operator ada", None),
+        ("result", "operator ada", 409),
+        ("refused", "node 2", 403),
+    ]
+    assert sorted(lines[0].details["members"]) == [1, 2, 3, 5, 6]
+
+
+async def test_an_act_that_cannot_be_recorded_is_not_done(listener: Listener, stored, audited):
+    audited.set_writable(writable=False)
+    status, problem = await listener.put(encode(ONE))
+    assert (status, problem["code"]) == (503, "disk")
+    assert stored.cluster_file.current == FOUNDING
+    assert audited.recorder.failure
+    audited.set_writable(writable=True)
+    assert await audited.kinds() == ["refused"]

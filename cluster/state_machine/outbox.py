@@ -1,0 +1,202 @@
+"""Account events on their way from `apply` to the node's audit trail (ADR 17).
+
+An event is written in the same batch as the record that it describes, and deleted once the trail
+has it. So a crash loses none, and no request waits for the trail. The rows are local to this node
+and no decision depends on them.
+
+The vault cannot see that a guess is wrong, only that its proof does not come. So every charge is
+stored as a wrong guess and held back, and a proof that comes in time withdraws it.
+"""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple
+
+from msgspec import Struct
+
+from cluster.decoding import Decoder
+from cluster.limits import TICK_MS
+from cluster.state_machine.commands import (
+    ActivateOutcome,
+    Attributed,
+    ChargeOutcome,
+    DeleteOutcome,
+    ExpireOutcome,
+    Owner,
+    ProveOutcome,
+)
+from cluster.state_machine.record import owner_of
+from cluster.storage.schema import META_AUDIT_HEAD, encode_row, outbox_index, outbox_key
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from cluster.ports import Batch, ReadView
+    from cluster.state_machine.commands import RecordCommand, RecordOutcome
+    from cluster.state_machine.record import Record
+
+PROOF_WAIT_TICKS: Final = 10_000 // TICK_MS
+"""Ten seconds: enough for a slow phone to stretch the password and send its proof."""
+END_OF_ENTRY: Final = 0xFFFF
+"""A position after all events of a log entry."""
+
+Kind = Literal["registered", "replaced", "wrong-guess", "recovered", "locked", "deleted"]
+Position = tuple[int, int]
+"""The log index, and the position within that entry."""
+
+
+class AccountEvent(Struct, frozen=True, array_like=True, tag=1, forbid_unknown_fields=True):
+    """A change of one record. Positions are even: the trail may add a line after an event."""
+
+    shard: int
+    index: int
+    position: int
+    kind: Kind
+    record_id: bytes
+    version: int
+    guesses_remaining: int | None
+    owner: Owner | None
+    time_ms: int
+    """By the clock of the proposing node; 0 if the command has no time."""
+
+
+class Gap(Struct, frozen=True, array_like=True, tag=2, forbid_unknown_fields=True):
+    """This node lacks the events of the entries from `after` + 1 to `index`."""
+
+    shard: int
+    index: int
+    position: int
+    after: int
+
+
+class Pending(NamedTuple):
+    """Durable events in log order; with them the trail is complete up to `through[shard]`."""
+
+    events: list[AccountEvent | Gap]
+    through: list[int]
+
+
+_decoder: Decoder[AccountEvent | Gap] = Decoder(AccountEvent | Gap)  # type: ignore[arg-type]
+
+
+class Outbox:
+    """The events of one store that the trail does not have yet."""
+
+    def __init__(self, store: ReadView, shards: int) -> None:
+        self._store = store
+        self._changed: dict[bytes, AccountEvent | Gap | None] = {}
+        """Rows that are not durable yet; None deletes a row."""
+        self._ticks = [0] * shards
+        self._held: list[dict[bytes, tuple[bytes, int]]] = [{} for _ in range(shards)]
+        """Per shard and record, oldest first: key and deadline of a charge without a proof."""
+        for key, value in store.items("meta", outbox_key(0), outbox_key(shards)):
+            self._hold(key, _decoder.decode(value))
+
+    def note(
+        self,
+        place: tuple[int, int, int],
+        command: RecordCommand,
+        before: Record,
+        outcome: RecordOutcome,
+    ) -> None:
+        """Add the event of a command that changed its record; `place` is shard, index, number."""
+        shard, index, number = place
+        kind: Kind
+        remaining = None
+        match outcome:
+            case ChargeOutcome():
+                kind, remaining = "wrong-guess", outcome.guesses_remaining
+            case ProveOutcome():
+                newest = before.attempts[-1] == outcome.attempt_id
+                withdrawn = newest and self._withdraw(shard, command.record_id)
+                if withdrawn and len(before.attempts) == 1:
+                    return
+                kind, remaining = "recovered", outcome.guesses_remaining
+            case ActivateOutcome():
+                kind = "registered" if before.active is None else "replaced"
+            case ExpireOutcome():
+                kind, remaining = "locked", 0
+            case DeleteOutcome():
+                kind = "deleted"
+            case _:
+                return
+        change = (kind, command.record_id, outcome.version, remaining)
+        owner = owner_of(before, command)
+        time_ms = command.time_ms if isinstance(command, Attributed) else 0
+        self._add(AccountEvent(shard, index, 2 * number, *change, owner, time_ms))
+
+    def note_snapshot(self, shard: int, after: int, index: int) -> None:
+        """Add a gap. It includes the held charges, because their proofs may be in the snapshot."""
+        for record_id, (key, _) in list(self._held[shard].items()):
+            after = min(after, outbox_index(key) - 1)
+            self._withdraw(shard, record_id)
+        self._add(Gap(shard, index, END_OF_ENTRY, after))
+
+    def _add(self, event: AccountEvent | Gap) -> None:
+        key = outbox_key(event.shard, event.index, event.position)
+        self._changed[key] = event
+        self._hold(key, event)
+
+    def _hold(self, key: bytes, event: AccountEvent | Gap) -> None:
+        """Hold a charge back, until its deadline or the next event of its record."""
+        held = self._held[event.shard]
+        if isinstance(event, Gap):
+            held.clear()
+            return
+        held.pop(event.record_id, None)
+        if event.kind == "wrong-guess":
+            held[event.record_id] = key, self._ticks[event.shard] + PROOF_WAIT_TICKS
+
+    def _withdraw(self, shard: int, record_id: bytes) -> bool:
+        held = self._held[shard].pop(record_id, None)
+        if held is not None:
+            self._changed[held[0]] = None
+        return held is not None
+
+    def tick(self, shard: int) -> None:
+        """Count a tick in which this node could have received a proof."""
+        self._ticks[shard] += 1
+        held = self._held[shard]
+        while held and held[oldest := next(iter(held))][1] <= self._ticks[shard]:
+            del held[oldest]
+
+    def write(self, batch: Batch) -> None:
+        """Add every change to the batch."""
+        for key, event in self._changed.items():
+            if event is None:
+                batch.delete("meta", key)
+            else:
+                batch.put("meta", key, encode_row(event))
+
+    def mark_durable(self) -> None:
+        """The batch is durable."""
+        self._changed.clear()
+
+    def pending(self, after: Mapping[int, Position], applied: Sequence[int], limit: int) -> Pending:
+        """At most `limit` events of each shard; `applied` are the durably applied indices."""
+        found = Pending([], list(applied))
+        for shard, held in enumerate(self._held):
+            first_held, _ = next(iter(held.values()), (None, 0))
+            start = _key_after(shard, after.get(shard, (0, 0)))
+            rows = islice(self._store.items("meta", start, outbox_key(shard + 1)), limit + 1)
+            for count, (key, value) in enumerate(rows):
+                if count == limit or key == first_held or key in self._changed:
+                    found.through[shard] = min(applied[shard], outbox_index(key) - 1)
+                    break
+                found.events.append(_decoder.decode(value))
+        return found
+
+    def release(self, batch: Batch, positions: Mapping[int, Position], head: bytes) -> None:
+        """Delete the events that the trail has, and store its head."""
+        for shard, position in positions.items():
+            end = _key_after(shard, position)
+            batch.delete_range("meta", outbox_key(shard), end)
+            held = self._held[shard]
+            while held and held[oldest := next(iter(held))][0] < end:  # held again by a restart
+                del held[oldest]
+        batch.put("meta", META_AUDIT_HEAD, head)
+
+
+def _key_after(shard: int, position: Position) -> bytes:
+    return outbox_key(shard, position[0], position[1] + 1)

@@ -1,0 +1,1 @@
+"""The audit trail: administrative acts and account events in a signed hash chain."""

@@ -1,0 +1,72 @@
+"""What the trail says about a start, a request to the admin listener, and its result."""
+
+from __future__ import annotations
+
+import hashlib
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from aiohttp import web
+
+from cluster.membership.cluster_file import ClusterFileError, parse
+from node.audit.lines import Line
+from node.backup import calls
+from node.monitoring.untrusted import cut
+from quorumvault_engines._engines import __version__
+from quorumvault_engines.version import commit, describe
+
+if TYPE_CHECKING:
+    from cluster.membership.cluster_file import ClusterFile
+    from node.audit.lines import Details
+
+CHECKPOINT_PATH: Final = "/v1/audit/checkpoint"
+MAX_TEXT: Final = 300
+"""Characters of a path, body or answer that are recorded."""
+_READS: Final = (calls.FetchShard.PATH, calls.FetchEnded.PATH, calls.Stored.PATH, CHECKPOINT_PATH)
+"""POST requests that are no acts of their own. A backup is recorded when it begins and ends."""
+
+
+def is_act(request: web.BaseRequest) -> bool:
+    """Whether the request must be recorded. New routes are, unless they use GET."""
+    return request.method != "GET" and request.path not in _READS
+
+
+def describe_request(request: web.BaseRequest, certificate: bytes, body: bytes = b"") -> Details:
+    """The call, its arguments, and where it came from."""
+    details: Details = {"call": cut(f"{request.method} {request.path}", MAX_TEXT)}
+    if body and request.path == "/v1/cluster":
+        with suppress(ClusterFileError):
+            details |= describe_cluster(parse(body, "in the request"))
+        details["sha256"] = hashlib.sha256(body).hexdigest()
+    elif body:
+        details["body"] = _text(body)
+    fingerprint = hashlib.sha256(certificate).hexdigest()
+    return details | {"address": request.remote or "", "certificate": fingerprint}
+
+
+def describe_cluster(cluster: ClusterFile) -> Details:
+    """The parts of a cluster file that a replacement, finalizing and a restore change."""
+    return {
+        "revision": cluster.revision,
+        "level": cluster.level,
+        "epoch": cluster.epoch,
+        "members": [each.id for each in cluster.nodes],
+    }
+
+
+def started(cluster: ClusterFile, incarnation: int) -> Line:
+    """The start of this node."""
+    details: Details = {"version": describe(__version__, commit()), "incarnation": incarnation}
+    return Line(kind="started", details=details | describe_cluster(cluster))
+
+
+def result_of(actor: str, request: int, response: web.StreamResponse) -> Line:
+    """The result of the request in line number `request`."""
+    details: Details = {"request": request, "status": response.status}
+    if isinstance(response, web.Response) and isinstance(response.body, bytes):
+        details["answer"] = _text(response.body)
+    return Line(kind="result", actor=actor, details=details)
+
+
+def _text(data: bytes) -> str:
+    return cut(data.decode(errors="replace"), MAX_TEXT)

@@ -1,0 +1,237 @@
+"""The SQLite file of a node's audit trail. Every call blocks, and every write ends with an fsync.
+
+The head of the chain has a MAC under a key from the HSM. So a node never continues, and never
+signs, a chain that was rewritten on its disk.
+"""
+
+from __future__ import annotations
+
+import hmac
+import sqlite3
+import time
+from contextlib import closing, contextmanager
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from cluster.state_machine.outbox import Position  # noqa: TC001 - msgspec reads it at run time
+from cluster.storage.durable_file import sync_directory
+from node.audit.lines import FIRST_PREV, Line, decode_line, encode_line, timestamp
+from quorumvault_engines.encoding import enc
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator
+    from pathlib import Path
+
+DIRECTORY_NAME: Final = "audit"
+FILE_NAME: Final = "trail.sqlite"
+PRUNE_LINES: Final = 20_000
+"""The most lines that one transaction removes; an operator's call may wait behind it."""
+_GAP_TENANT: Final = ""
+"""Gaps are indexed under this name, which no tenant can have."""
+_SCHEMA: Final = """
+PRAGMA locking_mode = EXCLUSIVE;
+PRAGMA journal_mode = WAL;
+PRAGMA synchronous = FULL;
+PRAGMA temp_store = MEMORY;
+PRAGMA wal_autocheckpoint = 64;
+PRAGMA journal_size_limit = 524288;
+BEGIN;
+CREATE TABLE IF NOT EXISTS lines (
+    seq INTEGER PRIMARY KEY, tenant TEXT, shard INT, entry INT, position INT, line BLOB NOT NULL
+);
+CREATE INDEX IF NOT EXISTS events ON lines (tenant, shard, entry, position) WHERE tenant NOT NULL;
+CREATE TABLE IF NOT EXISTS state (id INTEGER PRIMARY KEY, json BLOB NOT NULL, mac BLOB NOT NULL);
+COMMIT;
+"""
+_EVENTS: Final = """
+SELECT entry, position, line FROM lines
+WHERE tenant = ? AND shard = ? AND (entry, position) > (?, ?) ORDER BY entry, position LIMIT ?
+"""
+
+
+class TrailError(Exception):
+    """The trail cannot be read or written; the message names the next step."""
+
+
+class TrailDamagedError(TrailError):
+    """The file is not as this node wrote it."""
+
+
+class State(Struct):
+    """The head of the chain, and what changes together with it."""
+
+    seq: int = 0
+    hash: str = FIRST_PREV
+    positions: dict[int, Position] = {}
+    """For each shard, the newest event."""
+    pruned: dict[int, Position] = {}
+    """For each shard, the newest event that was removed."""
+    consumers: dict[str, int] = {}
+    """For each sink, the last line that it acknowledged."""
+
+
+class Database:
+    """An open trail, for one thread at a time. Every method may raise TrailError."""
+
+    def __init__(self, directory: Path, life: str, node: int, key: bytes) -> None:
+        self._path = directory / FILE_NAME
+        self._life, self._node, self._key = life, node, key
+        self.loss = ""
+        """Which lines were found missing when the file was opened."""
+        with _errors(self._path):
+            directory.mkdir(mode=0o700, exist_ok=True)
+            self._path.touch(mode=0o600)
+            sync_directory(directory.parent)
+            self._db = sqlite3.connect(self._path, check_same_thread=False)
+            try:
+                self._db.executescript(_SCHEMA)
+                self.state = self._load()
+                """As of the last commit. It is replaced, never changed: any thread may read it."""
+            except BaseException:
+                self._db.close()
+                raise
+
+    def _mac(self, data: bytes) -> bytes:
+        return hmac.digest(self._key, enc("audit-state", self._life.encode(), data), "sha256")
+
+    def _load(self) -> State:
+        row = self._db.execute("SELECT CAST(json AS BLOB), CAST(mac AS BLOB) FROM state").fetchone()
+        if row and not hmac.compare_digest(self._mac(row[0]), row[1]):
+            raise _damaged(self._path, "its head has a wrong MAC")
+        state = msgspec.json.decode(row[0], type=State) if row else State()
+        if self._db.execute("SELECT 1 FROM lines WHERE seq > ?", (state.seq,)).fetchone():
+            raise _damaged(self._path, "it has lines after its head")
+        return state
+
+    @contextmanager
+    def _writing(self) -> Iterator[State]:
+        with _errors(self._path), self._db:
+            state = self._load()  # a commit that reported an error may have taken effect
+            yield state
+            data = msgspec.json.encode(state)
+            self._db.execute("REPLACE INTO state VALUES (1, ?, ?)", (data, self._mac(data)))
+        self.state = state
+
+    def _insert(self, state: State, line: Line, sign: Callable[[Line], Line] | None = None) -> None:
+        if line.shard is not None:
+            position = (line.index or 0, line.position or 0)
+            if position <= state.positions.get(line.shard, (0, 0)):
+                return
+            state.positions[line.shard] = position
+        state.seq += 1
+        now = timestamp(time.time())
+        line = replace(
+            line, seq=state.seq, time=now, life=self._life, node=self._node, prev=state.hash
+        )
+        data, state.hash = encode_line(sign(line) if sign else line)
+        tenant = _GAP_TENANT if line.kind == "gap" else line.tenant
+        row = (state.seq, tenant, line.shard, line.index, line.position, data)
+        self._db.execute("INSERT INTO lines VALUES (?, ?, ?, ?, ?, ?)", row)
+
+    def append(self, lines: Iterable[Line], sign: Callable[[Line], Line] | None = None) -> int:
+        """Add the lines, except events that the trail has already; return the last number."""
+        with self._writing() as state:
+            for line in lines:
+                self._insert(state, line, sign)
+        return state.seq
+
+    def resume_after(self, head: State, lines: Iterable[Line]) -> None:
+        """Continue the chain after `head`, although this file lacks lines up to it."""
+        with self._writing() as state:
+            state.seq, state.hash = head.seq, head.hash
+            for line in lines:
+                self._insert(state, line)
+
+    def read(self, after: int, limit: int) -> list[tuple[int, bytes]]:
+        """Numbers and lines, oldest first."""
+        query = "SELECT seq, CAST(line AS BLOB) FROM lines WHERE seq > ? ORDER BY seq LIMIT ?"
+        with _errors(self._path):
+            return self._db.execute(query, (after, limit)).fetchall()
+
+    def events(self, tenant: str, shard: int, after: Position, limit: int) -> list[Line]:
+        """The tenant's events and the gaps of one shard, in log order."""
+        with _errors(self._path):
+            rows = [
+                row
+                for name in (tenant, _GAP_TENANT)
+                for row in self._db.execute(_EVENTS, (name, shard, *after, limit))
+            ]
+            return [decode_line(data) for _, _, data in sorted(rows)[:limit]]
+
+    def set_consumers(self, names: Iterable[str]) -> None:
+        """Keep the positions of these consumers only; a new one starts at the oldest line."""
+        with self._writing() as state:
+            start = self._oldest() - 1
+            state.consumers = {name: state.consumers.get(name, start) for name in names}
+
+    def acknowledge(self, name: str, seq: int) -> None:
+        """Store that a consumer has all lines up to `seq`."""
+        with self._writing() as state:
+            if name in state.consumers:
+                state.consumers[name] = max(state.consumers[name], seq)
+
+    def _oldest(self) -> int:
+        return int(self._db.execute("SELECT min(seq) FROM lines").fetchone()[0] or 1)
+
+    def size(self) -> int:
+        """The bytes in use. The file does not shrink; its free pages are used again."""
+        with _errors(self._path):
+            pages, free, page_bytes = (
+                int(self._db.execute(f"PRAGMA {name}").fetchone()[0])
+                for name in ("page_count", "freelist_count", "page_size")
+            )
+        return (pages - free) * page_bytes
+
+    def prune(self) -> list[str]:
+        """Remove up to a tenth of the lines; return the consumers that lack some of them."""
+        with self._writing() as state:
+            oldest = self._oldest()
+            through = oldest + min(PRUNE_LINES, (state.seq - oldest) // 10)
+            query = "SELECT shard, entry, position FROM lines WHERE seq <= ? ORDER BY seq"
+            for shard, index, position in self._db.execute(query, (through,)):
+                if shard is not None:
+                    state.pruned[shard] = index, position
+            self._db.execute("DELETE FROM lines WHERE seq <= ?", (through,))
+            behind = sorted(name for name, seq in state.consumers.items() if seq < through)
+            undelivered = {"undelivered": ", ".join(behind)} if behind else {}
+            self._insert(state, Line(kind="pruned", details={"through": through, **undelivered}))
+        return behind
+
+    def close(self) -> None:
+        """Close the file."""
+        self._db.close()
+
+
+def read_stopped(data_dir: Path) -> Iterator[bytes]:
+    """The lines of a node that does not run; needs no HSM. Raises TrailError."""
+    path = data_dir.absolute() / DIRECTORY_NAME / FILE_NAME
+    if not path.is_file():
+        raise TrailError(f"{path} does not exist: give the data_dir of a node")
+    with _errors(path), closing(sqlite3.connect(path, timeout=0)) as db:
+        db.execute("PRAGMA locking_mode = EXCLUSIVE")
+        for (data,) in db.execute("SELECT CAST(line AS BLOB) FROM lines ORDER BY seq"):
+            yield data
+
+
+def _damaged(path: Path, reason: object) -> TrailDamagedError:
+    return TrailDamagedError(
+        f"audit trail {path} is damaged ({reason}): stop the node, move {path.parent} away for"
+        " inspection, and start the node"
+    )
+
+
+@contextmanager
+def _errors(path: Path) -> Iterator[None]:
+    try:
+        yield
+    except (sqlite3.OperationalError, OSError) as error:
+        if getattr(error, "sqlite_errorcode", None) == sqlite3.SQLITE_BUSY:
+            raise TrailError(f"audit trail {path} is in use: stop its node first") from error
+        raise TrailError(
+            f"audit trail {path} cannot be used ({error}): check disk space and permissions"
+        ) from error
+    except (sqlite3.DatabaseError, msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise _damaged(path, error) from error

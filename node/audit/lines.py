@@ -1,0 +1,102 @@
+"""The lines of an audit trail and their hash chain (docs/audit.md, Format)."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from cluster.state_machine.outbox import Gap
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from cluster.state_machine.outbox import AccountEvent
+
+FIRST_PREV: Final = "0" * 64
+"""The `prev` of line 1."""
+_HASH_FIELD: Final = b',"hash":"%s"}'
+_HASH_FIELD_BYTES: Final = len(_HASH_FIELD % FIRST_PREV.encode())
+
+Details = dict[str, str | int | list[int]]
+
+
+class Line(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """One line. Readers ignore unknown fields and kinds; the hash covers them too."""
+
+    seq: int = 0
+    time: str = ""
+    life: str = ""
+    node: int = 0
+    kind: str
+    actor: str | None = None
+    id: str | None = None
+    tenant: str | None = None
+    account: str | None = None
+    record: str | None = None
+    version: int | None = None
+    guesses_remaining: int | None = None
+    at: str | None = None
+    shard: int | None = None
+    after: int | None = None
+    index: int | None = None
+    position: int | None = None
+    details: Details | None = None
+    prev: str = ""
+    hash: str = ""
+
+
+decode_line = msgspec.json.Decoder(Line).decode
+
+
+def encode_line(line: Line) -> tuple[bytes, str]:
+    """Return the line as ASCII with its hash as the last field, and that hash."""
+    fields = msgspec.to_builtins(replace(line, hash=""))
+    start = json.dumps(fields, separators=(",", ":")).encode()[:-1]
+    digest = hashlib.sha256(start).hexdigest()
+    return start + _HASH_FIELD % digest.encode(), digest
+
+
+def hash_matches(data: bytes) -> bool:
+    """Whether an encoded line ends with the hash of the bytes before."""
+    digest = hashlib.sha256(data[:-_HASH_FIELD_BYTES]).hexdigest()
+    return data.endswith(_HASH_FIELD % digest.encode())
+
+
+def timestamp(seconds: float) -> str:
+    """RFC 3339 in UTC, with milliseconds."""
+    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%S.%f}"[:-3] + "Z"
+
+
+def lines_of(event: AccountEvent | Gap, epoch: int) -> Iterator[Line]:
+    """The line of an event; the last wrong guess is followed by `exhausted`."""
+    entry = f"{epoch}-{event.shard}-{event.index}"
+    line = Line(
+        kind="gap",
+        id=f"{entry}-{event.position}",
+        shard=event.shard,
+        index=event.index,
+        position=event.position,
+    )
+    if isinstance(event, Gap):
+        yield replace(line, after=event.after)
+        return
+    line = replace(
+        line,
+        kind=event.kind,
+        tenant=event.owner.tenant if event.owner else None,
+        account=event.owner.account.hex() if event.owner else None,
+        record=event.record_id.hex(),
+        version=event.version,
+        guesses_remaining=event.guesses_remaining,
+        at=timestamp(event.time_ms / 1000) if event.time_ms else None,
+    )
+    yield line
+    if event.kind == "wrong-guess" and event.guesses_remaining == 0:
+        position = event.position + 1
+        yield replace(line, kind="exhausted", id=f"{entry}-{position}", position=position)

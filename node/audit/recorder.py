@@ -1,0 +1,219 @@
+"""Writes a node's audit trail: acts before they take effect, account events, and checkpoints.
+
+While the trail cannot be written, acts are refused and account events wait in the store. Clients
+are served as usual.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from contextlib import asynccontextmanager, suppress
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from cluster.transport.certificates import CertificateError
+from cluster.types import HostStopped
+from node.audit import checkpoints
+from node.audit.acts import MAX_TEXT
+from node.audit.database import Database, TrailError
+from node.audit.lines import Line, lines_of
+from node.audit.trail import Trail
+from node.logs import Throttle
+from node.monitoring.untrusted import cut
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Callable
+
+    from cluster.host import Host
+    from cluster.membership.cluster_file import ClusterFile
+    from node.audit.lines import Details
+    from node.config.reload_plan import RunningConfig
+    from node.monitoring.events import EventLog
+    from node.monitoring.metrics import Metrics
+
+FLUSH_S: Final = 0.25
+EVENTS_PER_FLUSH: Final = 4096
+"""Of all shards together. The event loop reads them, so this bounds its pause."""
+CHECKPOINT_S: Final = 60.0
+"""The longest time for which a line stays unsigned."""
+STRANGERS_PER_SECOND: Final = 2
+WRITE_S: Final = 4.0
+"""An act is refused if its line takes longer; the command line waits 10 s for an answer."""
+
+
+class Recorder:
+    """The only writer of lines to a node's trail."""
+
+    def __init__(
+        self,
+        database: Database,
+        host: Host,
+        cluster: ClusterFile,
+        running: Callable[[], RunningConfig],
+        events: EventLog,
+        metrics: Metrics,
+    ) -> None:
+        self.trail = Trail(database)
+        self._database = database
+        self._host = host
+        self._cluster = cluster
+        self._running = running
+        self._events = events
+        self._queued: list[Line] = []
+        self._strangers = Throttle(STRANGERS_PER_SECOND)
+        self._through: list[int] = []
+        self._released = 0
+        """The head of the trail that the store has."""
+        self._signed: tuple[int, list[int]] = 0, []
+        """Number and log indices of the last checkpoint."""
+        self._sign_at = 0.0
+        self.failure = ""
+        """Why the trail cannot be written or signed; empty if it can."""
+        metrics.gauge(
+            "audit_failing", "1 while the audit trail cannot be written or signed."
+        ).set_function(lambda: bool(self.failure))
+        self._bytes = metrics.gauge("audit_bytes", "Size of the audit trail.")
+        self._lost_at = metrics.gauge(
+            "audit_loss_timestamp_seconds",
+            "When lines of the audit trail were last lost, or removed before a sink had them.",
+        )
+
+    @asynccontextmanager
+    async def running(self) -> AsyncIterator[None]:
+        """Record events until the node stops. Enter it before the host starts."""
+        if self._database.loss:
+            self._report_loss(self._database.loss)
+        self._release()
+        task = asyncio.create_task(self._run())
+        try:
+            yield
+        finally:
+            task.cancel()
+            await asyncio.wait([task])
+            with suppress(TrailError):
+                await self._write(Line(kind="stopped"))
+                await self._sign()
+            self.trail.close()
+
+    async def record(self, actor: str, details: Details) -> int:
+        """Record a request durably and return its number. After TrailError, refuse the request."""
+        line = Line(kind="request", actor=actor, details=details)
+        try:
+            async with asyncio.timeout(WRITE_S):
+                return await self._write(line)
+        except TimeoutError:
+            error = TrailError(f"the audit trail took over {WRITE_S:g} s to write: check the disk")
+        except TrailError as failed:
+            error = failed
+        self._set_failure(str(error))
+        self.record_later(Line(kind="refused", actor=actor, details=details | {"status": 503}))
+        raise error
+
+    @asynccontextmanager
+    async def act(self, actor: str, call: str) -> AsyncIterator[Details]:
+        """Record an act that is no HTTP request; yields the details of its result."""
+        result: Details = {"request": await self.record(actor, {"call": call})}
+        try:
+            yield result
+        except Exception as error:
+            result["error"] = cut(str(error), MAX_TEXT)
+            raise
+        finally:
+            self.record_later(Line(kind="result", actor=actor, details=result))
+
+    def record_later(self, line: Line) -> None:
+        """Record a result or a refusal with the next write."""
+        if len(self._queued) < EVENTS_PER_FLUSH:
+            self._queued.append(line)
+        else:
+            self._report_loss(
+                "the audit trail cannot be written, and too many refusals are waiting"
+            )
+
+    def record_stranger(self, actor: str, details: Details) -> None:
+        """Record a refused request of somebody who is no operator, and so may send a flood."""
+        if self._strangers.admit():
+            details |= {"status": 403, "omitted": self._strangers.take_omitted()}
+            self.record_later(Line(kind="refused", actor=actor, details=details))
+
+    def _report_loss(self, text: str) -> None:
+        self._lost_at.set_to_current_time()
+        self._events.record("audit", text, level="error")
+
+    async def checkpoint(self) -> int:
+        """Write and sign what is due; return the number of the checkpoint. Raises TrailError."""
+        await self.flush()
+        if self._signed != (self.trail.head, self._through):
+            await self._sign()
+        return self._signed[0]
+
+    async def flush(self) -> None:
+        """Move the events that are due from the store to the trail. Raises TrailError."""
+        limit = EVENTS_PER_FLUSH // self._cluster.shards
+        events, through = self._host.pending_events(self.trail.positions, limit)
+        if events or self._queued:
+            await self._write(*(x for each in events for x in lines_of(each, self._cluster.epoch)))
+        self._through = through
+        if self._released != self.trail.head:
+            self._release()
+            await self._limit_size()
+
+    async def _write(self, *lines: Line) -> int:
+        def write(database: Database) -> int:
+            # On the trail's thread, so that a cancelled caller neither loses nor repeats a line.
+            queued = self._queued[:]
+            seq = database.append([*queued, *lines])
+            del self._queued[: len(queued)]
+            return seq
+
+        return await self.trail.run(write)
+
+    def _release(self) -> None:
+        """Let the store delete the events that the trail has."""
+        state = self._database.state
+        self._host.release_events(state.positions, msgspec.json.encode(state))
+        self._released = state.seq
+
+    async def _limit_size(self) -> None:
+        size = await self.trail.run(Database.size)
+        self._bytes.set(size)
+        too_large = size > self._running().config.audit.max_mib << 20
+        if too_large and (behind := await self.trail.run(Database.prune)):
+            self._report_loss(
+                f"audit.max_mib is reached: lines were removed before {', '.join(behind)} had them"
+            )
+
+    async def _sign(self) -> None:
+        pair, through = self._running().pair, self._through
+        details: Details = {"cluster_id": str(self._cluster.cluster_id), "through": through}
+        try:
+            seq = await self.trail.append(
+                [Line(kind="checkpoint", details=details)],
+                lambda line: checkpoints.sign(line, pair.cert_pem, pair.key_pem),
+            )
+        except CertificateError as error:
+            raise TrailError(str(error)) from error
+        self._signed = seq, through
+        self._sign_at = time.monotonic() + CHECKPOINT_S
+
+    async def _run(self) -> None:
+        with suppress(HostStopped):
+            while True:
+                await asyncio.sleep(FLUSH_S)
+                try:
+                    await self.flush()
+                    if self.trail.head > self._signed[0] and time.monotonic() >= self._sign_at:
+                        await self._sign()
+                except TrailError as error:
+                    self._set_failure(str(error))
+                else:
+                    self._set_failure("")
+
+    def _set_failure(self, text: str) -> None:
+        if text and not self.failure:
+            self._events.record("audit", text, level="error")
+        elif self.failure and not text:
+            self._events.record("audit", "the audit trail is written again")
+        self.failure = text

@@ -1,0 +1,164 @@
+"""Every account event reaches the trail once and in order, whatever happens to the node."""
+
+import shutil
+import sqlite3
+from contextlib import closing
+
+import pytest
+from audited import Audited
+
+from chaos.sim import Account, World
+from cluster.state_machine.commands import Attributed, Owner
+from cluster.storage.schema import outbox_key
+from node.audit.lines import Line
+from node.audit.trail import TrailError
+
+OWNER = Owner("shop", bytes(range(16)))
+USER = Account("user")
+
+
+@pytest.fixture
+def world(monkeypatch):
+    monkeypatch.setattr("cluster.state_machine.outbox.PROOF_WAIT_TICKS", 40)  # 2 s
+    made = World(limit=3, grace_s=1.0).start()
+    USER.enrol(made, 2)
+    made.run(0.3)
+    return made
+
+
+@pytest.fixture
+def node(world, tmp_path):
+    with Audited(tmp_path, world) as made:
+        yield made
+
+
+def apply(world, *commands):
+    for command in commands:
+        assert world.applied(2, command).status == "done"
+    world.run(0.3)
+
+
+async def test_a_login_leaves_no_line_and_no_row(world, node):
+    apply(world, USER.charge(1))
+    assert await node.kinds() == ["registered"]
+    apply(world, USER.prove(1))
+    world.run(3)
+    assert await node.kinds() == ["registered"]
+    assert not list(world.nodes[1].store.items("meta", outbox_key(0), outbox_key(2)))
+
+
+async def test_a_guess_without_a_proof_is_reported_before_later_events(world, node):
+    apply(world, USER.charge(1))
+    Account("other").enrol(world, 2)
+    world.run(0.3)
+    assert await node.kinds() == ["registered"]
+    world.run(2)
+    assert await node.kinds() == ["registered", "wrong-guess", "registered"]
+    apply(world, USER.prove(1))
+    assert (await node.kinds())[3:] == ["recovered"]
+
+
+async def test_the_right_password_as_the_last_guess_is_not_exhausted(world, node):
+    apply(world, *map(USER.charge, range(3)), USER.prove(2))
+    apply(world, USER.register(2), USER.activate(2), USER.delete(3))
+    assert (await node.kinds())[1:] == [*["wrong-guess"] * 2, "recovered", "replaced", "deleted"]
+
+
+async def test_a_lockout_has_the_same_ids_and_owner_on_every_node(world, node, tmp_path):
+    apply(world, *(Attributed(USER.charge(n), 1500, OWNER) for n in range(3)))
+    world.run(2)
+    lines = (await node.lines())[1:]
+    assert [line.kind for line in lines] == [*["wrong-guess"] * 3, "exhausted", "locked"]
+    assert [line.guesses_remaining for line in lines] == [2, 1, 0, 0, 0]
+    assert {line.account for line in lines} == {OWNER.account.hex()}
+    assert lines[0].at == "1970-01-01T00:00:01.500Z"
+    assert await node.trail.events("shop", 0, (lines[2].index, lines[2].position), 9) == lines[3:]
+    assert await node.trail.events("bank", 0, (0, 0), 9) == []
+    with Audited(tmp_path / "other", world, 4) as other:
+        assert [line.id for line in await other.lines()][1:] == [line.id for line in lines]
+
+
+async def test_a_node_that_is_cut_off_does_not_report_a_login_as_wrong(world, node):
+    world.nodes[1].host.set_drained(drained=True)
+    world.until(lambda: world.leader() not in (1, None))
+    apply(world, USER.charge(1))
+    world.partition([1], [2, 3, 4, 5])
+    apply(world, USER.prove(1))
+    world.run(4)
+    world.heal()
+    world.until(world.settled)
+    world.run(0.3)
+    assert await node.kinds() == ["registered"]
+
+
+async def test_events_survive_a_failing_trail_and_crashes_and_are_written_once(world, tmp_path):
+    apply(world, USER.delete(1))
+    with Audited(tmp_path, world) as node:
+        node.set_writable(writable=False)
+        with pytest.raises(TrailError, match="check disk space"):
+            await node.recorder.flush()
+        world.run(0.3)
+    for _ in range(2):  # the second crash comes before the store has deleted the events
+        world.nodes[1].crash()
+        with Audited(tmp_path, world) as node:
+            assert await node.kinds() == ["registered", "deleted"]
+
+
+async def test_a_snapshot_leaves_a_gap_that_includes_an_open_guess(world, tmp_path, monkeypatch):
+    monkeypatch.setattr("cluster.snapshots.compaction.LOG_CUT_ENTRIES", 4)
+    monkeypatch.setattr("cluster.snapshots.compaction.LOG_KEEP_ENTRIES", 1)
+    apply(world, USER.charge(1))
+    _, charged_at = world.nodes[1].host.view(USER.record_id)
+    world.nodes[1].crash()
+    world.until(world.led)
+    apply(world, USER.prove(1), *(Account(str(n)).register() for n in range(8)))
+    world.run(2)
+    with Audited(tmp_path, world) as node:
+        world.until(world.settled)
+        world.run(0.3)
+        _, gap = await node.lines()
+        assert gap.after < charged_at < gap.index
+        assert await node.trail.events("shop", 0, (0, 0), 9) == [gap]
+
+
+def rewrite_head(folder):
+    with closing(sqlite3.connect(folder / "trail.sqlite")) as db, db:
+        db.execute("""UPDATE state SET json = '{"seq": 9}'""")
+
+
+@pytest.mark.parametrize(
+    ("damage", "reason"),
+    [
+        (shutil.rmtree, "missing"),
+        (lambda folder: (folder.parent / "copy").rename(folder / "trail.sqlite"), "an old copy"),
+        (lambda folder: (folder / "trail.sqlite").write_bytes(b"x" * 9000), "is kept in"),
+        (rewrite_head, "is kept in"),
+    ],
+)
+async def test_the_chain_continues_after_a_lost_file_and_says_so(world, tmp_path, damage, reason):
+    with Audited(tmp_path, world) as node:
+        await node.lines()
+    shutil.copy(tmp_path / "audit/trail.sqlite", tmp_path / "copy")
+    apply(world, USER.delete(1))
+    with Audited(tmp_path, world) as node:
+        _, deleted = await node.lines()
+    world.run(0.3)
+    damage(tmp_path / "audit")
+    with Audited(tmp_path, world) as node:
+        *_, lost, gap = await node.lines()
+    assert (lost.kind, lost.seq, lost.prev) == ("trail-lost", 3, deleted.hash)
+    assert reason in lost.details["reason"]
+    assert gap.after < deleted.index == gap.index
+
+
+async def test_retention_limits_the_size_and_names_a_sink_that_lacks_lines(node):
+    (registered,) = await node.lines()
+    await node.trail.set_consumers(["quick", "away"])
+    head = await node.trail.append([Line(kind="request", actor="x" * 3000)] * 300)
+    await node.trail.acknowledge("quick", head)
+    for _ in range(4):
+        lines = await node.lines()
+    assert 0.85 < node.database.size() / (1 << 20) <= 1
+    assert lines[-1].details == {"through": lines[0].seq - 1, "undelivered": "away"}
+    assert node.trail.pruned == {0: (registered.index, registered.position)}
+    assert node.metrics.registry.get_sample_value("quorumvault_audit_loss_timestamp_seconds")
