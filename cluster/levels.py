@@ -13,6 +13,8 @@ RESTORE_LEVEL: Final = 2
 """From this level on, a cluster file may have `restore`."""
 ATTRIBUTION_LEVEL: Final = 3
 """From this level on, the log may have `Attributed` commands, and the state `ExtendedRecord`s."""
+ADDRESS_LEVEL: Final = 3
+"""From this level on, the addresses of a member may change."""
 HIGHEST_LEVEL: Final = 3
 LEVELS: Final = tuple(range(FIRST_LEVEL, HIGHEST_LEVEL + 1))
 

@@ -34,7 +34,9 @@ if TYPE_CHECKING:
     from cluster.transport.certificates import Authority, Issued
 
 CERTIFICATE_DAYS: Final = 398
-"""More than a year, so that a yearly renewal may be a month late."""
+STAGGER_DAYS: Final = 7
+"""Between the ends of two seats' certificates, so that a missed renewal stops one node at first.
+The shortest one still lasts more than a year."""
 DEFAULT_SHARDS: Final = 16
 DEFAULT_LIMIT: Final = 10
 DEFAULT_GRACE_S: Final = 120
@@ -72,15 +74,25 @@ def hosts_of(entry: NodeEntry) -> list[str]:
     return sorted({split_address(address)[0] for address in addresses} | set(LOCAL_HOSTS))
 
 
+def staggered_days(entry: NodeEntry) -> int:
+    """The default validity of a node's certificate."""
+    return CERTIFICATE_DAYS - STAGGER_DAYS * (entry.seat - 1)
+
+
 def issue_for_node(
-    authority: Authority, cluster: ClusterFile, entry: NodeEntry, days: int = CERTIFICATE_DAYS
+    authority: Authority,
+    cluster: ClusterFile,
+    entry: NodeEntry,
+    days: int | None = None,
+    *,
+    also: Sequence[str] = (),
 ) -> Issued:
-    """A new certificate and key for a node, with its seat and the mark of a restore."""
+    """A new pair for a node, with its seat, the mark of a restore, and `also` as further hosts."""
     issued = certificates.issue(
         authority,
         uri=certificates.node_uri(cluster.cluster_id, entry.id),
-        hosts=hosts_of(entry),
-        days=days,
+        hosts=sorted({*hosts_of(entry), *also}),
+        days=staggered_days(entry) if days is None else days,
         server=True,
         client=True,
         seat=entry.seat,
@@ -93,10 +105,10 @@ def issue_for_node(
 
 
 def issue_for_operator(
-    authority: Authority, cluster: ClusterFile, name: str, days: int = CERTIFICATE_DAYS
+    authority: Authority, cluster_id: uuid.UUID, name: str, days: int = CERTIFICATE_DAYS
 ) -> Issued:
     """A new certificate and key for an operator."""
-    uri = certificates.operator_uri(cluster.cluster_id, name)
+    uri = certificates.operator_uri(cluster_id, name)
     return certificates.issue(authority, uri=uri, hosts=(), days=days, server=False, client=True)
 
 
@@ -157,7 +169,7 @@ def create(
         write_pair(directory / "nodes" / str(entry.id), issue_for_node(authority, cluster, entry))
         package = directory / "seats" / f"seat-{entry.seat}.package"
         write_private(package, ceremony_result.packages[entry.seat])
-    write_pair(directory / "operator", issue_for_operator(authority, cluster, "operator"))
+    write_pair(directory / "operator", issue_for_operator(authority, cluster_id, "operator"))
     content = json.dumps(connection(cluster), indent=2) + "\n"
     (directory / "operator" / "connection.json").write_text(content)
     save(directory / "cluster.json", cluster)  # last: it marks the directory as complete

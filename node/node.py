@@ -176,6 +176,7 @@ class Node:
         self._events.record("cluster-file", text, revision=cluster.revision)
         self._runtime.adopt(cluster)
         self._parts.api.adopt(cluster)
+        self._reloader.adopt(cluster)
 
     def _apply(self, plan: ReloadPlan) -> None:
         """Apply a reload: the certificate first, because only that can fail."""
@@ -234,7 +235,7 @@ class Node:
         opened.hsm.on_health(self._on_hsm_thread)
         self._update_hsm()
         await listeners.listen(closing, "client", parts.api.serve, opened.client_tls)
-        for task in (self._watch(), self._reload_on_request()):
+        for task in (self._watch(), self._reload_on_request(), self._reloader.watch()):
             closing.callback(self._loop.create_task(task).cancel)
         self._events.record(
             "started",

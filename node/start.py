@@ -123,7 +123,7 @@ def open_node(path: Path, report: Callable[[str], None] = lambda _: None) -> Ope
             if (replaced := cluster.retirement(config.node_id)) is not None:
                 raise StartRefused(replaced, EXIT_CONFLICT)
             entry = cluster.node(config.node_id)
-            tls = TlsFiles(config.tls_ca, config.tls_cert, config.tls_key)
+            tls = running.pair.files
             tls_files.check_identity(running.pair, cluster, entry)
             client_tls = server_context(tls, require_client=False)
             admin_tls = server_context(tls, require_client=True)

@@ -21,6 +21,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from msgspec import Meta, Struct
 
 from cluster.transport.certificates import CertificateError, NodeIdentity, peer_identity
+from cluster.transport.chains import MAX_INTERMEDIATES, authorities_of, intermediates_of
 from quorumvault_engines.encoding import enc
 from quorumvault_engines.stream import Opener, Sealer
 
@@ -72,11 +73,12 @@ class _Format(Struct):
     format: Number
 
 
-class _Envelope(_Format, Generic[S], forbid_unknown_fields=True):
+class _Envelope(_Format, Generic[S], forbid_unknown_fields=True, omit_defaults=True):
     summary: S
     sealed: bytes
     certificate: bytes
     signature: bytes
+    intermediates: Annotated[tuple[bytes, ...], Meta(max_length=MAX_INTERMEDIATES)] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,6 +90,8 @@ class Document(Generic[S]):
     """The stored bytes."""
     sealed: bytes = field(repr=False)
     certificate: x509.Certificate
+    intermediates: tuple[bytes, ...] = field(default=(), repr=False)
+    """Of an external authority, in DER."""
 
     @property
     def sha256(self) -> str:
@@ -99,7 +103,11 @@ class Document(Generic[S]):
 
         Expiry is ignored, because backups outlive certificates.
         """
-        return issued_by(self.certificate, authorities)
+        try:
+            between = [x509.load_der_x509_certificate(each) for each in self.intermediates]
+            return bool(authorities_of(self.certificate, between, list(authorities)))
+        except CERTIFICATE_ERRORS:
+            return False
 
     def unseal(self, key: bytes) -> bytes:
         """The contents; raises BackupDamagedError."""
@@ -128,12 +136,17 @@ class Author:
                 "backups are signed with an ECDSA key, and the node's certificate has another one:"
                 " issue it with 'quorumvault certs'"
             )
-        certificate = x509.load_pem_x509_certificate(self.cert_pem)
-        der = certificate.public_bytes(serialization.Encoding.DER)
+        chain = x509.load_pem_x509_certificates(self.cert_pem)
+        der, *between = (
+            each.public_bytes(serialization.Encoding.DER)
+            for each in (chain[0], *intermediates_of(chain))
+        )
         sealer = Sealer(self.key, _associated(summary))
         sealed = sealer.feed(contents) + sealer.finish()
         signature = private.sign(_signed(summary, sealed, der), _SIGNATURE)
-        return msgspec.json.encode(_Envelope(FORMAT, summary, sealed, der, signature))
+        return msgspec.json.encode(
+            _Envelope(FORMAT, summary, sealed, der, signature, tuple(between))
+        )
 
 
 def read_document(data: bytes, kind: type[S], name: str) -> Document[S]:
@@ -151,7 +164,9 @@ def read_document(data: bytes, kind: type[S], name: str) -> Document[S]:
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise BackupDamagedError(f"{name} is cut or damaged") from error
     try:
-        return Document(envelope.summary, data, envelope.sealed, _signer(envelope))
+        return Document(
+            envelope.summary, data, envelope.sealed, _signer(envelope), envelope.intermediates
+        )
     except (InvalidSignature, CertificateError, *CERTIFICATE_ERRORS) as error:
         raise BackupDamagedError(f"{name} is not signed by the node that it names") from error
 

@@ -24,7 +24,7 @@ from uuid import UUID
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from cluster.levels import FIRST_LEVEL, HIGHEST_LEVEL, RESTORE_LEVEL, unknown_level
+from cluster.levels import ADDRESS_LEVEL, FIRST_LEVEL, HIGHEST_LEVEL, RESTORE_LEVEL, unknown_level
 from cluster.membership.restore_point import Restore  # noqa: TC001 - msgspec reads annotations
 from cluster.storage.durable_file import replace_file
 from cluster.types import EPOCH_SPAN, Era, NodeId, Seat, ShardId
@@ -33,6 +33,7 @@ from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.files import decode_text, parse_json, read_bytes
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
     from pathlib import Path
 
 
@@ -83,7 +84,7 @@ class NodeEntry(Struct, frozen=True, forbid_unknown_fields=True):
 
     Addresses are "host:port", with an IPv6 host in brackets. `joined` is the revision that added
     the node, 0 for founding nodes. `known_as` is the id of a former node of this seat, which the
-    node shows to clients in place of its own.
+    node shows to clients in place of its own. `moves` counts the changes of its addresses.
     """
 
     id: Annotated[NodeId, Meta(ge=1, le=MAX_NODE_ID)]
@@ -95,6 +96,12 @@ class NodeEntry(Struct, frozen=True, forbid_unknown_fields=True):
     ops: Address
     joined: Annotated[int, Meta(ge=0, le=MAX_REVISION)] = 0
     known_as: NodeId | UnsetType = UNSET
+    moves: Annotated[int, Meta(ge=1, le=MAX_NODE_ID)] | UnsetType = UNSET
+
+    @property
+    def addresses(self) -> dict[str, str]:
+        """The address of each listener."""
+        return {"peer": self.peer, "client": self.client, "admin": self.admin, "ops": self.ops}
 
     @property
     def public_id(self) -> NodeId:
@@ -240,7 +247,7 @@ def at_level(cluster: ClusterFile, level: int) -> ClusterFile:
 
 
 def extends(newer: ClusterFile, older: ClusterFile) -> bool:
-    """Whether zero or more replacements and finalizations lead from `older` to `newer`."""
+    """Whether zero or more replacements, moves and finalizations lead from `older` to `newer`."""
     behind = newer.revision < older.revision or newer.level < older.level
     if behind or not same_cluster(newer, older):
         return False
@@ -252,13 +259,45 @@ def extends(newer: ClusterFile, older: ClusterFile) -> bool:
     for entry in older.nodes:
         left = gone.get(entry.id)
         if left is None:
-            if now.get(entry.id) != entry:
+            if entry.id not in now or not _continues(now[entry.id], entry):
                 return False
         elif (left.seat, left.joined) != (entry.seat, entry.joined) or (
             left.retired <= older.revision
         ):
             return False
     return True
+
+
+def address_conflict(newer: ClusterFile, older: ClusterFile) -> NodeId | None:
+    """Return a node that has moved in `older`, in a way that `newer` does not know."""
+    now = {entry.id: entry for entry in newer.nodes}
+    lost = (e.id for e in older.nodes if e.moves and e.id in now and not _continues(now[e.id], e))
+    return next(lost, None)
+
+
+def _continues(newer: NodeEntry, older: NodeEntry) -> bool:
+    if (newer.moves or 0) > (older.moves or 0):
+        older = msgspec.structs.replace(older, moves=newer.moves, **newer.addresses)
+    return newer == older
+
+
+def moved(cluster: ClusterFile, node_id: int, addresses: Mapping[str, str]) -> ClusterFile:
+    """Return the file in which a member has these addresses; `cluster` if it has them already.
+
+    Raises:
+        ClusterFileError: no such member, an address that is in use, or too low a level.
+
+    """
+    old = cluster.node(node_id)
+    new = msgspec.structs.replace(old, **addresses)
+    if new == old:
+        return cluster
+    new = msgspec.structs.replace(new, moves=(old.moves or 0) + 1)
+    nodes = tuple(new if entry is old else entry for entry in cluster.nodes)
+    after = msgspec.structs.replace(cluster, nodes=nodes)
+    if (error := _error(after)) is not None:
+        raise ClusterFileError(f"node {node_id} cannot have these addresses: {error}")
+    return after
 
 
 def replaced(cluster: ClusterFile, old_id: int, new: NodeEntry) -> ClusterFile:
@@ -275,7 +314,7 @@ def replaced(cluster: ClusterFile, old_id: int, new: NodeEntry) -> ClusterFile:
         raise ClusterFileError(
             f"node {old_id} has seat {old.seat}: its replacement must have it, not {new.seat}"
         )
-    new = msgspec.structs.replace(new, joined=revision)
+    new = msgspec.structs.replace(new, joined=revision, moves=UNSET)
     gone = Retired(id=old.id, seat=old.seat, joined=old.joined, retired=revision)
     after = msgspec.structs.replace(
         cluster,
@@ -400,6 +439,8 @@ def _error(cluster: ClusterFile) -> str | None:
         return f"$.nodes: {seats} nodes; there must be five, one per seat (three in small tests)"
     if cluster.threshold != THRESHOLD_OF_SEATS[seats]:
         return f"$.threshold: must be {THRESHOLD_OF_SEATS[seats]} for {seats} seats"
+    if cluster.level < ADDRESS_LEVEL and any(entry.moves for entry in cluster.nodes):
+        return f"$.nodes[...].moves: not allowed below level {ADDRESS_LEVEL}"
     return (
         _error_in_nodes(cluster.nodes)
         or _error_in_history(cluster)
@@ -428,8 +469,7 @@ def _error_in_nodes(nodes: tuple[NodeEntry, ...]) -> str | None:
         ids.add(entry.id)
         if not entry.dc.isprintable():
             return f"$.nodes[{place}].dc: must be printable, because terminals show it"
-        for field in ("peer", "client", "admin", "ops"):
-            address = getattr(entry, field)
+        for field, address in entry.addresses.items():
             where = f"$.nodes[{place}].{field}"
             try:
                 key = split_address(address)

@@ -254,6 +254,15 @@ def restore_mark(der: bytes) -> int:
     return _mark(x509.load_der_x509_certificate(der), "restore")
 
 
+def is_own_authority(authority: x509.Certificate) -> bool:
+    """Whether `create_authority` made it; ca.pem may also have the root of an external one."""
+    names = authority.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
+    limits = x509.BasicConstraints(ca=True, path_length=0)
+    return any(str(each.value).startswith("Quorumvault ") for each in names) and any(
+        each.value == limits for each in authority.extensions
+    )
+
+
 def generation(authority: x509.Certificate) -> int:
     """Return 1 for the first authority of a cluster, and one more for each rotation."""
     return _mark(authority, "authority") or 1

@@ -218,6 +218,8 @@ class PeerLinks:
                 task = asyncio.create_task(link.stop(), name=f"close the link to {peer}")
                 self._closing.add(task)
                 task.add_done_callback(self._closing.discard)
+        for peer, kept in self._outgoing.items():
+            kept.redirect(now[peer])
         for peer in sorted(added):
             if self._events is not None:
                 self._dial(peer, self._events)

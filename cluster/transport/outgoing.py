@@ -129,6 +129,10 @@ class OutgoingLink:
                 await self._task
             self._task = None
 
+    def redirect(self, address: str) -> None:
+        """Dial this address from now on; an open connection stays."""
+        self._url = https_url(address, LINK_PATH)
+
     def retire(self) -> None:
         """Take the link down at once, because the peer was replaced; `stop` still has to follow."""
         self._stopping = True

@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING
 
-from cluster.membership.cluster_file import extends, parse, same_cluster, save
+from cluster.membership.cluster_file import address_conflict, extends, parse, same_cluster, save
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -44,6 +44,11 @@ def refusal(current: ClusterFile, offered: ClusterFile) -> str:
         return (
             f"this node is at level {current.level}, and this file has the older level "
             f"{offered.level}: use the directory in which 'quorumvault cluster finalize' ran"
+        )
+    if node := address_conflict(offered, current):
+        return (
+            f"this file lacks the last addresses of node {node}: use the directory in which "
+            "'quorumvault member update' ran"
         )
     if extends(current, offered):
         return (

@@ -4,29 +4,35 @@ A reload applies everything that can change in a running node, or nothing. Inval
 nothing and raise an alarm until the next successful reload. The files are read in a thread and
 applied in one step on the event loop, so that no request and no handshake sees half of the change.
 The checks are those of a start.
+
+While its certificate is due, a node also looks for a renewed one by itself. That needs no admin
+call, which an expired certificate would make impossible. It reads only the TLS files, so that it
+never applies a node.toml that somebody is still editing.
 """
 
 from __future__ import annotations
 
 import asyncio
 import datetime as dt
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from cluster.transport.certificates import CertificateError, TlsFiles
 from node.config import effective, public_certificate, tls_files
 from node.config.node_toml import ConfigError
-from node.config.reload_plan import RunningConfig, plan
+from node.config.reload_plan import ReloadPlan, RunningConfig, plan
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
     from cluster.membership.cluster_file import ClusterFile, NodeEntry
-    from node.config.reload_plan import ReloadPlan
     from node.monitoring.events import EventLog
 
 READ_S: Final = 10.0
 """Time limit for reading a few small files; a disk that takes longer is considered dead."""
+WATCH_S: Final = 2.0
+"""How often a node whose certificate is due reads its TLS files."""
 ALARM: Final = "configuration"
 """The alarm of a refused reload begins with this word."""
 
@@ -74,8 +80,20 @@ class Reloader:
         self._apply = apply
         self._events = events
         self._lock = asyncio.Lock()
-        self.failed = ""
+        self._reload_error = ""
+        self._renewal_error = ""
+        self._seen_error = ""
+        """From the last look at the TLS files; it counts if the next look finds it again."""
+
+    def adopt(self, cluster: ClusterFile) -> None:
+        """Check against a newer cluster file, in which this node may have other addresses."""
+        self._cluster = cluster
+        self._entry = next((e for e in cluster.nodes if e.id == self._entry.id), self._entry)
+
+    @property
+    def failed(self) -> str:
         """Why the last reload was refused; empty when it was accepted, or there was none."""
+        return self._reload_error or self._renewal_error
 
     @property
     def alarms(self) -> list[str]:
@@ -91,27 +109,58 @@ class Reloader:
         """
         async with self._lock:
             try:
-                found = await self._read()
+                found = await self._read(self._plan)
                 self._apply(found)
             except (ConfigError, CertificateError, OSError) as error:
-                line = " ".join(str(error).split())
-                self.failed = line
-                text = f"by {who}: {line}"
-                self._events.record("reload-refused", text, level="error", by=who, reason=line)
-                raise ConfigError(line) from None
+                self._reload_error = " ".join(str(error).split())
+                self._record_refusal(who, self._reload_error)
+                raise ConfigError(self._reload_error) from None
             self.running = found.outcome
-            self.failed = ""
+            self._reload_error = self._renewal_error = ""
+        self._record(who, found)
+        return found
+
+    async def watch(self) -> None:
+        """Load renewed certificates until cancelled."""
+        while True:
+            await asyncio.sleep(WATCH_S)
+            await self.load_renewal()
+
+    async def load_renewal(self) -> None:
+        """Use the TLS files on disk, if the running certificate is due and they have a new one."""
+        if not tls_files.is_due(self.running.pair.chain, self._entry, dt.datetime.now(dt.UTC)):
+            return
+        async with self._lock:
+            try:
+                found = await self._read(self._plan_renewal)
+                if found.changed:
+                    self._apply(found)
+                    self.running = found.outcome
+                    self._record("renewal", found)
+            except (ConfigError, CertificateError, OSError) as error:
+                line = " ".join(str(error).split())
+                if line == self._seen_error != self._renewal_error:  # not just a copy in progress
+                    self._renewal_error = line
+                    self._record_refusal("renewal", line)
+                self._seen_error = line
+            else:
+                self._seen_error = self._renewal_error = ""
+
+    def _record_refusal(self, who: str, line: str) -> None:
+        text = f"by {who}: {line}"
+        self._events.record("reload-refused", text, level="error", by=who, reason=line)
+
+    def _record(self, who: str, found: ReloadPlan) -> None:
         changed, pending = ", ".join(found.changed), ", ".join(found.needs_restart)
         text = f"by {who}: {changed or 'nothing'} changed"
         if pending:
             text += f"; {pending} needs a restart"
         self._events.record("reload", text, by=who, changed=changed, needs_restart=pending)
-        return found
 
-    async def _read(self) -> ReloadPlan:
+    async def _read(self, make_plan: Callable[[], ReloadPlan]) -> ReloadPlan:
         try:
             async with asyncio.timeout(READ_S):
-                return await asyncio.get_running_loop().run_in_executor(None, self._plan)
+                return await asyncio.get_running_loop().run_in_executor(None, make_plan)
         except TimeoutError:
             raise ConfigError(
                 f"configuration {self._path} and the files that it names could not be read "
@@ -126,6 +175,16 @@ class Reloader:
                 f"configuration {self._path}: node_id is {node_id}, but this is node "
                 f"{self._entry.id}; use the file of this node"
             )
+        return self._checked(offered)
+
+    def _plan_renewal(self) -> ReloadPlan:
+        running, config = self.running, self.running.config
+        pair = tls_files.read(TlsFiles(config.tls_ca, config.tls_cert, config.tls_key))
+        if pair.chain == running.pair.chain:
+            return ReloadPlan((), (), running)
+        return self._checked(replace(running, pair=pair))
+
+    def _checked(self, offered: RunningConfig) -> ReloadPlan:
         new, current = offered.pair, self.running.pair
         tls_files.check_key(new)
         if new.chain != current.chain:

@@ -1,14 +1,14 @@
 """The TLS certificate, key and authorities of a node.
 
-The files are read once, at the start and at a reload, and the node keeps what it read: a file that
-changes on disk changes nothing until the next reload. A new certificate must work wherever the old
-one did, so it is tried first in a TLS handshake with itself, in memory.
+The node keeps what it read at the start: a changed file has no effect until a reload,
+or until the certificate is due. A new certificate must work wherever the old one did, so it is
+tried first in a TLS handshake with itself, in memory.
 """
 
 from __future__ import annotations
 
 import ssl
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final
 
 from cryptography import x509
@@ -17,6 +17,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, load_pem_priv
 from cluster.membership.cluster_file import split_address
 from cluster.transport.certificates import (
     CertificateError,
+    Issued,
     NodeIdentity,
     is_issued_by,
     peer_identity,
@@ -24,11 +25,18 @@ from cluster.transport.certificates import (
     restore_mark,
     to_pem,
 )
+from cluster.transport.chains import authorities_of, intermediates_of
 from node.config.files import ConfigError, read_file
-from quorumvault_engines.inputs.keys import private_pem, read_certificates, read_private_key
+from quorumvault_engines.inputs.keys import (
+    certificate_file,
+    private_pem,
+    read_certificates,
+    read_private_key,
+)
 
 if TYPE_CHECKING:
     import datetime as dt
+    from collections.abc import Sequence
     from pathlib import Path
 
     from cluster.membership.cluster_file import ClusterFile, NodeEntry
@@ -64,12 +72,12 @@ class TlsPair:
     def client_cert_pem(self, entry: NodeEntry) -> bytes:
         """The certificate of the client listener."""
         alias = None if entry.public_id == entry.id else self.alias
-        return self.cert_pem if alias is None else to_pem([alias])
+        return self.cert_pem if alias is None else to_pem([alias, *intermediates_of(self.chain)])
 
     def trusts(self, der: bytes) -> bool:
-        """Whether one of the authorities signed this certificate."""
+        """Whether one of the authorities signed it, directly or through our own intermediates."""
         certificate = x509.load_der_x509_certificate(der)
-        return any(is_issued_by(certificate, each) for each in self.authorities)
+        return bool(authorities_of(certificate, self.chain, self.authorities))
 
 
 def read(files: TlsFiles) -> TlsPair:
@@ -79,6 +87,7 @@ def read(files: TlsFiles) -> TlsPair:
         ConfigError: a file cannot be read, or has no certificate or key.
 
     """
+    files = replace(files, cert=certificate_file(files.cert, files.key))
     chain, cert_pem, key_pem = read_chain("tls", files.cert, files.key)
     authorities = tuple(read_file(read_certificates, files.ca, "tls.ca_file"))
     return TlsPair(files, cert_pem, key_pem, chain, authorities)
@@ -168,17 +177,17 @@ def check_replacement(
             f"tls.cert_file {path} has another type of key than the one in use: "
             "restart the node to use it, or issue it with 'quorumvault certs renew'"
         )
-    wanted = {split_address(address)[0] for address in (entry.client, entry.admin)}
-    missing = sorted(wanted & hosts(current.own) - hosts(own))
+    missing = sorted(missing_hosts(own, entry) - missing_hosts(current.own, entry))
     if missing:
         raise ConfigError(
             f"tls.cert_file {path} lacks {', '.join(missing)}, the address of this node: "
             "issue it with 'quorumvault certs renew'"
         )
+    # With an expired certificate there is no link to protect, and the authority may be expired too.
+    trusted = (new if now >= current.own.not_valid_after_utc else current).authorities
     try:
-        _try_handshake(new, current)
-    except (ssl.SSLError, CertificateError) as error:
-        reason = getattr(error, "verify_message", "") or getattr(error, "reason", "") or error
+        try_handshake(Issued(new.cert_pem, new.key_pem), trusted)
+    except CertificateError as reason:
         raise ConfigError(
             f"tls.cert_file {path} would be refused by the other nodes ({reason}): "
             f"take the files of nodes/{entry.id} of this cluster; if they are from a new "
@@ -221,8 +230,31 @@ def hosts(certificate: x509.Certificate) -> set[str]:
     return addresses | set(names.get_values_for_type(x509.DNSName))
 
 
-def _try_handshake(pair: TlsPair, current: TlsPair) -> None:
-    """Connect `pair` to itself under the authorities in use: checks chain, dates, purposes, key."""
+def missing_hosts(certificate: x509.Certificate, entry: NodeEntry) -> set[str]:
+    """The hosts that clients and operators expect in a node's certificate, and do not find."""
+    return {split_address(each)[0] for each in (entry.client, entry.admin)} - hosts(certificate)
+
+
+def due_at(chain: Sequence[x509.Certificate]) -> dt.datetime:
+    """When the last third of the validity begins; an intermediate may shorten the validity."""
+    ends = min(each.not_valid_after_utc for each in chain)
+    return ends - (ends - chain[0].not_valid_before_utc) / 3
+
+
+def is_due(chain: Sequence[x509.Certificate], entry: NodeEntry | None, now: dt.datetime) -> bool:
+    """Whether a timer renews this certificate, and its node looks for new files."""
+    return now >= due_at(chain) or (entry is not None and bool(missing_hosts(chain[0], entry)))
+
+
+def try_handshake(
+    pair: Issued, trusted: Sequence[x509.Certificate], *, server: bool = True, client: bool = True
+) -> None:
+    """Connect `pair` to itself, verified in these roles: checks chain, dates, purposes and key.
+
+    Raises:
+        CertificateError: the reason that TLS gives.
+
+    """
     sides = []
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     for kind, read_from, write_to in (
@@ -232,11 +264,11 @@ def _try_handshake(pair: TlsPair, current: TlsPair) -> None:
         context = ssl.SSLContext(kind)
         context.minimum_version = ssl.TLSVersion.TLSv1_3
         context.check_hostname = False
-        context.verify_mode = ssl.CERT_REQUIRED
-        trusted = to_pem(current.authorities)
-        context.load_verify_locations(cadata=trusted.decode("ascii"))
-        replace_certificate([context], pair.cert_pem, pair.key_pem)
         is_server = kind is ssl.PROTOCOL_TLS_SERVER
+        verifies = client if is_server else server
+        context.verify_mode = ssl.CERT_REQUIRED if verifies else ssl.CERT_NONE
+        context.load_verify_locations(cadata=to_pem(trusted).decode("ascii"))
+        replace_certificate([context], pair.cert_pem, pair.key_pem)
         sides.append(context.wrap_bio(read_from, write_to, server_side=is_server))
     for _ in range(MAX_FLIGHTS):
         done = [_step(side) for side in sides]
@@ -250,4 +282,6 @@ def _step(side: ssl.SSLObject) -> bool:
         side.do_handshake()
     except ssl.SSLWantReadError:
         return False
+    except ssl.SSLError as error:
+        raise CertificateError(getattr(error, "verify_message", "") or error.reason) from None
     return True

@@ -29,7 +29,7 @@ COMMANDS: Final = ("demo", "bench", "doctor", "probe", "events", "conformance", 
 """Each is a function in the module of the same name."""
 GROUPS: Final = {
     "cluster": "Create, inspect, upgrade, back up and restore a cluster.",
-    "member": "Replace a node that is lost permanently.",
+    "member": "Replace a node that is lost permanently, or change its addresses.",
     "node": "Run or restore a node; drain it, and reload its configuration.",
     "leader": "Move the leadership of shards, or balance it.",
     "hsm": "Provision the HSM of a data center.",

@@ -14,9 +14,10 @@ import typer
 from quorumvault.cli.exits import Exit, Failure, failing
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
 
     from cluster.membership.cluster_file import ClusterFile
+    from node.monitoring.status_report import StatusReport
     from quorumvault.cli.admin.client import AdminClient
 
 Directory = Annotated[
@@ -78,6 +79,8 @@ def check_files(cluster: ClusterFile, client: AdminClient, nodes: Iterable[int])
 
 
 def _difference(ours: ClusterFile, theirs: ClusterFile) -> str:
+    from cluster.membership.cluster_file import address_conflict
+
     if theirs.life_id != ours.life_id:
         return (
             f"belongs to another life of the vault (restore epoch {theirs.epoch}) than the "
@@ -89,11 +92,31 @@ def _difference(ours: ClusterFile, theirs: ClusterFile) -> str:
             f"is at level {theirs.level}, and the directory at level {ours.level}: the vault was "
             "finalized from another copy of the directory; use that one"
         )
+    if node := address_conflict(ours, theirs):
+        return (
+            f"has other addresses of node {node} than the directory: 'member update' ran in "
+            "another copy of the directory; use that one"
+        )
     return (
         f"has revision {theirs.revision} of the cluster file, and the directory's revision "
         f"{ours.revision} is not based on it: a node was replaced from another copy of the "
         "directory; use that one"
     )
+
+
+def check_level(
+    directory: Path, cluster: ClusterFile, statuses: Mapping[int, StatusReport]
+) -> None:
+    """Refuse to complete an interrupted `cluster finalize` after a node went back a release."""
+    members = [statuses[each.id] for each in cluster.nodes if each.id in statuses]
+    older = [each for each in members if cluster.level not in each.levels]
+    if older and all(each.level < cluster.level for each in members):
+        raise Failure(
+            f"an interrupted 'cluster finalize' left level {cluster.level} in {directory}, which "
+            f"the release of node {older[0].node} does not know: nothing was changed; upgrade that "
+            "node, or copy its cluster.json into the directory",
+            Exit.DEGRADED,
+        )
 
 
 def hand_out(

@@ -70,6 +70,10 @@ EXAMPLES: Final[dict[str, tuple[str, ...]]] = {
         "quorumvault member replace 4 --cluster vault --dry-run",
         "quorumvault member replace 4 --cluster vault --wait",
     ),
+    "member update": (
+        "quorumvault member update 3 --cluster vault --host paris.vault.example.com",
+        "quorumvault member update 3 --cluster vault --client vault-3.example.com:443 --dry-run",
+    ),
     "member sync": ("quorumvault member sync --cluster vault",),
     "node run": ("quorumvault node run --config /etc/quorumvault/node.toml",),
     "node drain": ("quorumvault node drain 3 --connection connection.json --wait 30",),
@@ -109,7 +113,10 @@ EXAMPLES: Final[dict[str, tuple[str, ...]]] = {
         "quorumvault certs issue vault --operator ada --out ada",
         "quorumvault certs issue vault --node 3 --out node-3",
     ),
-    "certs renew": ("quorumvault certs renew vault --node 3",),
+    "certs renew": (
+        "quorumvault certs renew vault --node 3",
+        "quorumvault certs renew --config node.toml --if-due --sign-command /usr/local/bin/sign",
+    ),
     "certs authority": (
         "quorumvault certs authority vault --next",
         "quorumvault certs authority vault --switch",

@@ -8,16 +8,18 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from quorumvault.cli import vault_restore
-from quorumvault.cli.exits import Exit, Failure
+from quorumvault.cli.exits import CallFailed, Exit, Failure
 from quorumvault.cli.options import AdminConnection, Format, NodeConfig, NodeId, Output
 from quorumvault.cli.output import print_json
 
 if TYPE_CHECKING:
+    from quorumvault.cli.admin.answers import Reloaded
     from quorumvault.cli.admin.client import AdminClient
 
 app = typer.Typer(no_args_is_help=True)
 
 POLL_S: Final = 0.25
+EXPIRED_WAIT_S: Final = 10.0
 
 
 @app.command("run")
@@ -98,11 +100,9 @@ def reload(node: NodeId, connection: AdminConnection, output: Output = Format.TA
 
     Exit code 2 when they are invalid; the node then keeps the current ones.
     """
-    from quorumvault.cli.admin.answers import Reloaded
     from quorumvault.cli.admin.client import AdminClient
 
-    client = AdminClient.from_connection(connection)
-    reloaded = client.ask(node, "POST", "/v1/reload", Reloaded)
+    reloaded = _reload(AdminClient.from_connection(connection), node)
     if output is Format.JSON:
         print_json({
             "node": node, "changed": reloaded.changed, "needs_restart": reloaded.needs_restart,
@@ -111,6 +111,21 @@ def reload(node: NodeId, connection: AdminConnection, output: Output = Format.TA
     typer.echo(f"node {node}: changed: {', '.join(reloaded.changed) or 'nothing'}")
     if reloaded.needs_restart:
         typer.echo(f"node {node}: needs a restart: {', '.join(reloaded.needs_restart)}")
+
+
+def _reload(client: AdminClient, node: int) -> Reloaded:
+    """An expired certificate is never accepted: wait for the node to load the new one by itself."""
+    from quorumvault.cli.admin.answers import Reloaded
+    from quorumvault.cli.admin.client import EXPIRED
+
+    deadline = time.monotonic() + EXPIRED_WAIT_S
+    while True:
+        try:
+            return client.ask(node, "POST", "/v1/reload", Reloaded)
+        except CallFailed as failure:
+            if failure.problem != EXPIRED or time.monotonic() >= deadline:
+                raise
+        time.sleep(POLL_S)
 
 
 app.command("restore")(vault_restore.node_restore)

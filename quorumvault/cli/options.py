@@ -57,6 +57,10 @@ NodeId = Annotated[
 NodeConfig = Annotated[
     Path, typer.Option("--config", "-c", help="The node's TOML file.", dir_okay=False)
 ]
+AuthorityKey = Annotated[
+    Path | None,
+    typer.Option(help="The CA's key.", show_default="DIR/offline/ca.key", dir_okay=False),
+]
 PasswordFile = Annotated[
     str | None,
     typer.Option("--password-file", help="Read the password from a file; - is stdin."),

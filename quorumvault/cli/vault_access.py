@@ -166,14 +166,20 @@ def _claims(token: str, option: str) -> _Claims:
 
 def _default_state(ca: Path, issuer: str, account: str) -> Path:
     """One file for each vault and account, with a name that reveals neither."""
-    from cluster.transport.certificates import generation, origin
+    from cluster.transport.certificates import generation, is_own_authority, origin
     from quorumvault_engines.inputs.keys import read_certificates
 
     base = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state")
-    newest = max(read_certificates(ca, "CA certificate"), key=generation)
-    if generation(newest) > 1:  # a rotation must not change the name
-        authority = origin(newest)
-    else:
-        authority = hashlib.sha256(read_bytes(ca, "CA certificate")).hexdigest()
-    name = hashlib.sha256(json.dumps([authority, issuer, account]).encode()).hexdigest()[:32]
-    return base / "quorumvault" / f"{name}.json"
+
+    def named(authority: str) -> Path:
+        name = hashlib.sha256(json.dumps([authority, issuer, account]).encode()).hexdigest()[:32]
+        return base / "quorumvault" / f"{name}.json"
+
+    # Neither a rotation nor the added root of an external authority may change the name.
+    trusted = read_certificates(ca, "CA certificate")
+    newest = max(trusted, key=lambda each: (generation(each), is_own_authority(each)))
+    by_origin = named(origin(newest))
+    by_file = named(hashlib.sha256(read_bytes(ca, "CA certificate")).hexdigest())
+    if generation(newest) > 1 or (len(trusted) > 1 and not by_file.exists()):
+        return by_origin
+    return by_file

@@ -34,7 +34,7 @@ def read_private_key(path: Path, what: str) -> PrivateKeyTypes:
             raise InputError(
                 f"{place(path, what)} is encrypted; remove its passphrase ({tool} FILE)"
             ) from None
-    raise _wrong_kind(path, what, data, "private key")
+    raise _wrong_kind(place(path, what), data, "private key")
 
 
 def private_pem(key: PrivateKeyTypes) -> bytes:
@@ -54,17 +54,33 @@ def read_public_key(path: Path, what: str) -> PublicKeyTypes:
     ):
         with contextlib.suppress(ValueError, UnsupportedAlgorithm):
             return load(data)
-    raise _wrong_kind(path, what, data, "public key")
+    raise _wrong_kind(place(path, what), data, "public key")
 
 
 def read_certificates(path: Path, what: str) -> list[x509.Certificate]:
     """All certificates of a file; at least one."""
-    data = _read(path, what)
+    return parse_certificates(read_bytes(path, what), place(path, what))
+
+
+def parse_certificates(data: bytes, where: str) -> list[x509.Certificate]:
+    """All certificates in `data`; at least one."""
+    data = _plain(data, where)
     with contextlib.suppress(ValueError, x509.InvalidVersion):
         return x509.load_pem_x509_certificates(data)
     with contextlib.suppress(ValueError, x509.InvalidVersion):
         return [x509.load_der_x509_certificate(data)]
-    raise _wrong_kind(path, what, data, "certificate")
+    raise _wrong_kind(where, data, "certificate")
+
+
+def certificate_file(cert: Path, key: Path) -> Path:
+    """`cert`, or `cert`.new if a renewal was interrupted after it had replaced the key."""
+    new = cert.parent / f"{cert.name}.new"
+    with contextlib.suppress(InputError):
+        public = read_certificates(new, "certificate")[0].public_key()
+        present = read_certificates(cert, "certificate")[0].public_key()
+        if public == read_private_key(key, "key").public_key() != present:
+            return new
+    return cert
 
 
 def read_certificates_pem(path: Path, what: str) -> str:
@@ -74,7 +90,10 @@ def read_certificates_pem(path: Path, what: str) -> str:
 
 
 def _read(path: Path, what: str) -> bytes:
-    data = read_bytes(path, what)
+    return _plain(read_bytes(path, what), what)
+
+
+def _plain(data: bytes, what: str) -> bytes:
     try:
         text = decode_text(data, what).replace(MARK, "")  # joined files have marks inside
     except InputError:
@@ -82,11 +101,11 @@ def _read(path: Path, what: str) -> bytes:
     return "\n".join(line.strip() for line in text.strip().split("\n")).encode() + b"\n"
 
 
-def _wrong_kind(path: Path, what: str, data: bytes, wanted: str) -> InputError:
+def _wrong_kind(where: str, data: bytes, wanted: str) -> InputError:
     kinds = ("private key", "public key", "certificate request", "certificate")
     found = next((kind for kind in kinds if f"{kind.upper()}-----".encode() in data), wanted)
     cause = "damaged or of an unknown form" if found == wanted else f"a {found}"
     return InputError(
-        f"{place(path, what)} is not a PEM {wanted} (it is {cause if data.strip() else 'empty'});"
+        f"{where} is not a PEM {wanted} (it is {cause if data.strip() else 'empty'});"
         " correct the path, or export it again"
     )

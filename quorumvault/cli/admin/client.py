@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, TypeVar
+from uuid import UUID
 
 import msgspec
 from msgspec import Struct, field
@@ -34,6 +35,8 @@ CALL_TIMEOUT_S: Final = 10.0
 """A node answers a leadership transfer within 5 s, and a reload once it has read every file."""
 MAX_DETAIL: Final = 400
 """Characters of a node's explanation that are shown."""
+EXPIRED: Final = "certificate-expired"
+"""`CallFailed.problem` when the node's certificate has expired."""
 
 _EXIT_CODES: Final = {
     400: Exit.USAGE,
@@ -116,6 +119,35 @@ def _nodes(found: _ConnectionFile, where: str) -> list[ClusterNode]:
     ]
 
 
+def _read(path: Path) -> tuple[_ConnectionFile, list[ClusterNode]]:
+    try:
+        found = msgspec.convert(read_json(path, "--connection"), _ConnectionFile)
+        nodes = _nodes(found, f"--connection {path}")
+    except InputError as error:
+        raise Failure(str(error), Exit.USAGE) from error
+    except ValueError as error:
+        raise Failure(
+            f"{path} is not a connection file with admin access ({error}); use the demo's, "
+            "deploy/run/connection.json of 'make up', or operator/connection.json of 'cluster "
+            "create'",
+            Exit.USAGE,
+        ) from error
+    return found, nodes
+
+
+def operator_files(path: Path) -> tuple[UUID, Path, Path, Path]:
+    """The cluster id in a connection file, and its files: authorities, certificate and key."""
+    found, folder = _read(path)[0], folder_of(path)
+    try:
+        cluster_id = UUID(str(found.cluster_id))
+    except ValueError:
+        raise InputError(
+            f"--connection {path} has no valid cluster_id: copy it from cluster.json"
+        ) from None
+    admin = found.admin
+    return cluster_id, folder / found.ca_file, folder / admin.cert_file, folder / admin.key_file
+
+
 class AdminClient:
     """Calls the nodes of one cluster."""
 
@@ -134,18 +166,7 @@ class AdminClient:
     @classmethod
     def from_connection(cls, path: Path) -> AdminClient:
         """Use the nodes and the operator's certificate of a connection file."""
-        try:
-            found = msgspec.convert(read_json(path, "--connection"), _ConnectionFile)
-            nodes = _nodes(found, f"--connection {path}")
-        except InputError as error:
-            raise Failure(str(error), Exit.USAGE) from error
-        except ValueError as error:
-            raise Failure(
-                f"{path} is not a connection file with admin access ({error}); use the demo's, "
-                "deploy/run/connection.json of 'make up', or operator/connection.json of 'cluster "
-                "create'",
-                Exit.USAGE,
-            ) from error
+        found, nodes = _read(path)
         folder = folder_of(path)
         context = https.operator_context(
             folder / found.ca_file,
@@ -235,6 +256,13 @@ class AdminClient:
             yield piece
 
     def _unanswered(self, node: int, answer: Silent) -> CallFailed:
+        if isinstance(answer, https.Expired):
+            return CallFailed(
+                f"{self.label(node)}: {answer.reason}; renew it with 'quorumvault certs renew' and "
+                "copy the pair to the node, which loads it or logs why not (docs/certificates.md)",
+                Exit.CONNECTION,
+                EXPIRED,
+            )
         if isinstance(answer, https.OtherNode):
             return CallFailed(
                 f"{self.label(node)}: {answer.reason} {self.nodes[node].admin}, so nothing was "

@@ -22,7 +22,11 @@ from node.monitoring.untrusted import cut
 from node.monitoring.verdict import Silent
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault_engines.inputs import InputError
-from quorumvault_engines.inputs.keys import read_certificates_pem, read_private_key
+from quorumvault_engines.inputs.keys import (
+    certificate_file,
+    read_certificates_pem,
+    read_private_key,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -36,6 +40,7 @@ MAX_BYTES: Final = 4 << 20
 MAX_REASON: Final = 200
 """Characters of an error text that are kept."""
 PIECE_BYTES: Final = 1 << 20
+X509_V_ERR_CERT_HAS_EXPIRED: Final = 10
 _CUT: Final = Silent("the connection was closed in the middle of the answer")
 
 
@@ -62,6 +67,10 @@ class OtherNode(Silent):
 
 class Rejected(Silent):
     """The listener was reached, but TLS failed or it closed the connection without an answer."""
+
+
+class Expired(Rejected):
+    """The listener's certificate has expired, so nothing was sent to it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -238,6 +247,8 @@ def _exchange(
 
 
 def _silent(error: Exception) -> Silent:
+    if getattr(error, "verify_code", None) == X509_V_ERR_CERT_HAS_EXPIRED:
+        return Expired("its certificate has expired")
     text = getattr(error, "strerror", None) or str(error)
     rejected = isinstance(error, ssl.SSLError | ConnectionResetError | BrokenPipeError)
     return (Rejected if rejected else Silent)(cut(text, MAX_REASON) or type(error).__name__)
@@ -262,6 +273,7 @@ def _clock_ahead(date: str, began: float, ended: float) -> float | None:
 
 def operator_context(authority: Path, certificate: Path, key: Path, hint: str) -> ssl.SSLContext:
     """TLS 1.3 with an operator's certificate."""
+    certificate = certificate_file(certificate, key)
     try:
         trusted = read_certificates_pem(authority, "CA certificate")
         read_certificates_pem(certificate, "operator's certificate")  # ssl names no file or cause

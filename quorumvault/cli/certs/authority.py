@@ -143,7 +143,7 @@ def _check_nodes(rotation: Rotation, step: Step) -> None:
     from quorumvault.cli.admin import https
 
     new, nodes = rotation.new_authority(), rotation.cluster.nodes
-    pair = issue_for_operator(new, rotation.cluster, "rotation", days=1)
+    pair = issue_for_operator(new, rotation.cluster.cluster_id, "rotation", days=1)
     with files_in_memory(new.cert_pem, pair.cert_pem, pair.key_pem) as files:
         trusted = files.ca if step == "finish" else rotation.directory / "ca.pem"
         context = client_context(trusted, files.cert, files.key)

@@ -1,30 +1,36 @@
 """A certificate and its key on disk: read, and replaced by new ones.
 
 Two files cannot be replaced atomically. So both new files are durable on disk before either
-replaces an old one, and the old pair is kept as `.old`. A reader in between finds a certificate and
-a key that do not match, which every TLS context here rejects (cluster.transport.certificates); a
-crash in between loses nothing.
+replaces an old one, and the old pair is kept as `.old`. After a crash between the two renames, the
+certificate of the new key is in `cert.pem.new`, where readers find it (`certificate_file`).
 """
 
 from __future__ import annotations
 
+import contextlib
 import datetime as dt
+import os
+import stat
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from cluster.transport.certificates import Authority, OperatorIdentity, peer_identity
-from quorumvault._files import write_new
 from quorumvault._platform import sync_folder
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault_engines.inputs import InputError
-from quorumvault_engines.inputs.keys import private_pem, read_certificates, read_private_key
+from quorumvault_engines.inputs.keys import (
+    certificate_file,
+    private_pem,
+    read_certificates,
+    read_private_key,
+)
 
 if TYPE_CHECKING:
-    from cryptography import x509
+    from uuid import UUID
 
-    from cluster.membership.cluster_file import ClusterFile
     from cluster.transport.certificates import Issued
 
 CERT_NAME = "cert.pem"
@@ -36,9 +42,27 @@ def certificate(path: Path) -> x509.Certificate:
     return read_certificates(path, "certificate")[0]
 
 
+def files(folder: Path) -> tuple[Path, Path]:
+    """The certificate and the key in a folder."""
+    return folder / CERT_NAME, folder / KEY_NAME
+
+
+def uris(found: x509.Certificate) -> list[str]:
+    """The URIs in a certificate."""
+    try:
+        names = found.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    except x509.ExtensionNotFound:
+        return []
+    return names.get_values_for_type(x509.UniformResourceIdentifier)
+
+
 def authority(directory: Path, key_file: Path | None = None) -> Authority:
-    """The CA's key, and the certificate in ca.pem that belongs to it."""
-    path, key_file = directory / "ca.pem", key_file or directory / "offline" / "ca.key"
+    """The authority in the directory of 'cluster create'."""
+    return read_authority(directory / "ca.pem", key_file or directory / "offline" / "ca.key")
+
+
+def read_authority(path: Path, key_file: Path) -> Authority:
+    """The CA's key, and the certificate in `path` that belongs to it."""
     found = read_certificates(path, "CA certificate")
     key = read_private_key(key_file, "CA key")
     own = [each for each in found if each.public_key() == key.public_key()]
@@ -57,14 +81,14 @@ def authority(directory: Path, key_file: Path | None = None) -> Authority:
     return Authority(newest.public_bytes(Encoding.PEM), private_pem(key))
 
 
-def operator_name(directory: Path, cluster: ClusterFile, wanted: str | None) -> str:
-    """The operator's name in the certificate in operator/, which must be `wanted` if given."""
-    path = directory / "operator" / CERT_NAME
+def operator_name(path: Path, cluster_id: UUID, wanted: str | None) -> str:
+    """The operator's name in a certificate, which must be `wanted` if given."""
     der = certificate(path).public_bytes(Encoding.DER)
-    identity = peer_identity(der, cluster.cluster_id)
+    identity = peer_identity(der, cluster_id)
     if not isinstance(identity, OperatorIdentity) or wanted not in (None, identity.name):
+        who = f"operator {wanted}" if wanted else "an operator"
         raise Failure(
-            f"{path} is not the certificate of operator {wanted}: create one for another operator "
+            f"{path} is not the certificate of {who}: create one for another operator "
             "with 'quorumvault certs issue --operator'",
             Exit.USAGE,
         )
@@ -72,31 +96,56 @@ def operator_name(directory: Path, cluster: ClusterFile, wanted: str | None) -> 
 
 
 def exchange(folder: Path, issued: Issued) -> None:
-    """Replace the folder's certificate and key; keep the old ones as `.old` if they match.
+    """Replace the pair in a folder, which is created if needed."""
+    exchange_files(*files(folder), issued)
+
+
+def exchange_files(cert: Path, key: Path, issued: Issued) -> None:
+    """Replace a certificate and its key; keep the old ones as `.old` if they match.
 
     Raises:
         OSError: the folder cannot be written; the old files are still there.
 
     """
-    folder.mkdir(parents=True, exist_ok=True, mode=0o700)
-    cert, key = folder / CERT_NAME, folder / KEY_NAME
+    if cert == key:
+        raise InputError(f"{cert} has both certificate and key; keep them in two files")
+    cert.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+    complete(cert, key)
     new_cert = _write_new(cert, issued.cert_pem, 0o644)
     new_key = _write_new(key, issued.key_pem, 0o600)
-    # After an interrupted exchange they do not match, and `.old` has the good pair.
     if match(cert, key):
         for path in (cert, key):
             old = path.with_name(f"{path.name}.old")
             old.unlink(missing_ok=True)
             old.hardlink_to(path)
+    sync_folder(cert.parent)
     new_key.replace(key)
+    sync_folder(key.parent)
     new_cert.replace(cert)
-    sync_folder(folder)
+    sync_folder(cert.parent)
+
+
+def complete(cert: Path, key: Path) -> None:
+    """Do the last rename of an interrupted exchange."""
+    if (found := certificate_file(cert, key)) != cert:
+        found.replace(cert)
+        sync_folder(cert.parent)
 
 
 def _write_new(path: Path, data: bytes, mode: int) -> Path:
+    """Keep owner and group: a node must be able to read what root has renewed."""
     new = path.with_name(f"{path.name}.new")
     new.unlink(missing_ok=True)
-    write_new(new, data, mode)
+    with open(new, "xb", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
+        before = (path if path.exists() else path.parent).stat()
+        with contextlib.suppress(PermissionError):
+            os.fchown(file.fileno(), before.st_uid, before.st_gid)
+            if stat.S_ISREG(before.st_mode):
+                mode |= before.st_mode & stat.S_IRGRP
+        os.fchmod(file.fileno(), mode)
+        file.write(data)
+        file.flush()
+        os.fsync(file.fileno())
     return new
 
 

@@ -14,7 +14,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, Literal
 
 from cluster.storage.durable_file import replace_file, sync_directory
-from cluster.transport.certificates import create_authority, generation, is_issued_by, to_pem
+from cluster.transport.certificates import (
+    create_authority,
+    generation,
+    is_issued_by,
+    is_own_authority,
+    to_pem,
+)
 from node.creation import issue_for_node, issue_for_operator
 from quorumvault import _files
 from quorumvault.cli.certs import key_pair
@@ -42,8 +48,9 @@ class Rotation:
         self.key_file = key_file or directory / "offline" / "ca.key"
         self.next_key_file = self.key_file.with_suffix(f".next{self.key_file.suffix}")
         self._trusted = read_certificates(directory / "ca.pem", "CA certificate")
-        self._newest = max(self._trusted, key=generation)
-        self._older = [c for c in self._trusted if generation(c) < generation(self._newest)]
+        own = [each for each in self._trusted if is_own_authority(each)] or self._trusted
+        self._newest = max(own, key=generation)
+        self._older = [each for each in own if generation(each) < generation(self._newest)]
 
     def due(self) -> Step:
         """The only step that may follow; raises InputError without the new authority's key."""
@@ -82,13 +89,17 @@ class Rotation:
         authority, operator = self.new_authority(), self.directory / "operator"
         name = "operator"
         if (operator / key_pair.CERT_NAME).exists():
-            name = key_pair.operator_name(self.directory, self.cluster, None)
+            name = key_pair.operator_name(
+                operator / key_pair.CERT_NAME, self.cluster.cluster_id, None
+            )
         for entry in self.cluster.nodes:
             folder = self.directory / "nodes" / str(entry.id)
             if not self._is_switched(folder):
                 key_pair.exchange(folder, issue_for_node(authority, self.cluster, entry))
         if not self._is_switched(operator):
-            key_pair.exchange(operator, issue_for_operator(authority, self.cluster, name))
+            key_pair.exchange(
+                operator, issue_for_operator(authority, self.cluster.cluster_id, name)
+            )
         self.next_key_file.replace(self.key_file)
         sync_directory(self.key_file.parent)
 
@@ -104,7 +115,8 @@ class Rotation:
 
     def _is_switched(self, folder: Path) -> bool:
         """A repeated step must keep `*.old`, which is the way back."""
-        cert, key = folder / key_pair.CERT_NAME, folder / key_pair.KEY_NAME
+        cert, key = key_pair.files(folder)
+        key_pair.complete(cert, key)
         return key_pair.match(cert, key) and is_issued_by(key_pair.certificate(cert), self._newest)
 
     def finish(self) -> None:
@@ -112,7 +124,7 @@ class Rotation:
         path = self.directory / FORMER_NAME
         former = read_certificates(path, "former CA certificates") if path.exists() else []
         replace_file(path, to_pem(dict.fromkeys([*former, *self._older])), 0o644)
-        self._trust(to_pem([self._newest]))
+        self._trust(to_pem(each for each in self._trusted if each not in self._older))
 
     def _trust(self, pem: bytes) -> None:
         """Write ca.pem, after its copies in the folders of new nodes."""

@@ -15,7 +15,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 from cluster.membership.cluster_file import split_address
 from cluster.storage.data_dir import FORMAT_VERSION
 from cluster.storage.disk_space import SpaceLevel, bytes_to_start, space_level
-from cluster.transport.certificates import is_issued_by
+from cluster.transport.chains import authorities_of
 from node.config import tls_files
 from node.config.node_toml import ConfigError
 from quorumvault.cli.doctor.facts import Finding, Level
@@ -259,7 +259,7 @@ def tls(pair: TlsPair, cluster: ClusterFile, entry: NodeEntry, now: dt.datetime)
 
 def _issuers(pair: TlsPair) -> list[x509.Certificate]:
     """The authorities in tls.ca_file that signed the node's certificate."""
-    return [each for each in pair.authorities if is_issued_by(pair.own, each)]
+    return authorities_of(pair.own, pair.chain, pair.authorities)
 
 
 def _certificate(

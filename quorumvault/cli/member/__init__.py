@@ -15,14 +15,21 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from quorumvault.cli.cluster_directory import Directory, check_files, exclusive, hand_out, load
+from quorumvault.cli.cluster_directory import (
+    Directory,
+    check_files,
+    check_level,
+    exclusive,
+    hand_out,
+    load,
+)
 from quorumvault.cli.exits import Exit, Failure, failing
 from quorumvault.cli.member import output as show
 from quorumvault.cli.member import plan
 from quorumvault.cli.member.plan import Change, change_of
-from quorumvault.cli.options import Format, Output
+from quorumvault.cli.member.update import update as update_command
+from quorumvault.cli.options import AuthorityKey, Format, Output
 from quorumvault.cli.output import print_json
-from quorumvault_engines.inputs.values import join_address, parse_address
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Mapping
@@ -60,10 +67,7 @@ def replace(
             help="Show clients the old node's id, for those that pin ids (SDK 0.1.0).",
         ),
     ] = False,
-    authority_key: Annotated[
-        Path | None,
-        typer.Option(help="The CA's key.", show_default="DIR/offline/ca.key", dir_okay=False),
-    ] = None,
+    authority_key: AuthorityKey = None,
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Show the quorum at each step; change nothing.")
     ] = False,
@@ -83,12 +87,7 @@ def replace(
     Exit code 4 when a node did not receive the new cluster file, 5 when the quorum would be lost, 7
     when there is no such node, 8 when another replacement is in progress.
     """
-    addresses = {"peer": peer, "client": client, "admin": admin, "ops": ops}
-    given = {
-        name: join_address(*parse_address(value, f"--{name} {value!r}"))
-        for name, value in addresses.items()
-        if value is not None
-    }
+    given = plan.parse_addresses(peer=peer, client=client, admin=admin, ops=ops)
     if dry_run:
         change = change_of(load(directory), old, new_id, given, keep_client_id=keep_client_id)
         show.show_plan(change, _checked_statuses(directory, change), output)
@@ -108,7 +107,10 @@ def replace(
             "old": change.old, "new": change.new, "revision": change.after.revision,
             "folder": str(folder), "away": sorted(map(str, failed)),
         })  # fmt: skip
-    _check_distributed(failed)
+    show.check_distributed(failed)
+
+
+app.command("update")(update_command)
 
 
 @app.command("sync")
@@ -121,8 +123,8 @@ def sync(directory: Directory) -> None:
 
     cluster = load(directory)
     statuses = show.answering(AdminClient.from_directory(directory, cluster.nodes))
-    _check_level(directory, cluster, statuses)
-    _check_distributed(_distribute(directory, cluster, statuses, None))
+    check_level(directory, cluster, statuses)
+    show.check_distributed(_distribute(directory, cluster, statuses, None))
 
 
 # ---------------------------------------------------------------- commands of other systems
@@ -184,23 +186,8 @@ def _checked_statuses(directory: Path, change: Change) -> dict[int, StatusReport
                 Exit.CONNECTION,
             )
         _check(directory, change, client, statuses)
-    _check_level(directory, change.after, statuses)
+    check_level(directory, change.after, statuses)
     return statuses
-
-
-def _check_level(
-    directory: Path, cluster: ClusterFile, statuses: Mapping[int, StatusReport]
-) -> None:
-    """Refuse to complete an interrupted `cluster finalize` after a node went back a release."""
-    members = [statuses[each.id] for each in cluster.nodes if each.id in statuses]
-    older = [each for each in members if cluster.level not in each.levels]
-    if older and all(each.level < cluster.level for each in members):
-        raise Failure(
-            f"an interrupted 'cluster finalize' left level {cluster.level} in {directory}, which "
-            f"the release of node {older[0].node} does not know: nothing was changed; upgrade that "
-            "node, or copy its cluster.json into the directory",
-            Exit.DEGRADED,
-        )
 
 
 def _check(
@@ -264,12 +251,3 @@ def _distribute(
         if isinstance(last.call(old.id, "PUT", "/v1/cluster", encode(cluster)), bytes):
             typer.echo(f"node {old.id} was informed that it is replaced, and stops", err=True)
     return failed
-
-
-def _check_distributed(failed: list[int]) -> None:
-    if failed:
-        raise Failure(
-            f"node {', '.join(map(str, failed))} did not receive the cluster file: when it is "
-            "back, run 'quorumvault member sync --cluster DIR'",
-            Exit.DEGRADED,
-        )

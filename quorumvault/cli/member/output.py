@@ -32,6 +32,16 @@ def answering(client: AdminClient) -> dict[int, StatusReport]:
     }
 
 
+def check_distributed(failed: list[int]) -> None:
+    """End with exit code 4 if these nodes lack the cluster file."""
+    if failed:
+        raise Failure(
+            f"node {', '.join(map(str, failed))} did not receive the cluster file: when it is "
+            "back, run 'quorumvault member sync --cluster DIR'",
+            Exit.DEGRADED,
+        )
+
+
 def show_next_steps(directory: Path, change: Change, folder: Path) -> None:
     """Print what the operator has to do, on stderr."""
     from node import replacement

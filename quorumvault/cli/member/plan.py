@@ -11,6 +11,7 @@ from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING, Any
 
 from quorumvault.cli.exits import Exit, Failure, failing
+from quorumvault_engines.inputs.values import join_address, parse_address
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
@@ -192,6 +193,15 @@ class Change:
     def old_entry(self) -> NodeEntry | None:
         """The old node's entry, unless an earlier run has removed it."""
         return next((entry for entry in self.before.nodes if entry.id == self.old), None)
+
+
+def parse_addresses(**options: str | None) -> dict[str, str]:
+    """The given ones of --peer, --client, --admin and --ops, in their usual form."""
+    return {
+        name: join_address(*parse_address(value, f"--{name} {value!r}"))
+        for name, value in options.items()
+        if value is not None
+    }
 
 
 def change_of(

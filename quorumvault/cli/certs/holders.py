@@ -1,0 +1,120 @@
+"""Whose certificate `certs renew` replaces, and where its files are."""
+
+from __future__ import annotations
+
+import datetime as dt
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from cryptography.hazmat.primitives.serialization import Encoding
+
+from cluster.membership.cluster_file import load
+from cluster.transport import certificates
+from node import creation
+from node.config import node_toml, tls_files
+from quorumvault.cli.admin.client import operator_files
+from quorumvault.cli.certs import key_pair
+from quorumvault.cli.exits import Exit, Failure
+from quorumvault_engines.inputs import InputError
+from quorumvault_engines.inputs.keys import read_certificates
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from pathlib import Path
+    from uuid import UUID
+
+    from cluster.membership.cluster_file import ClusterFile, NodeEntry
+    from cluster.transport.certificates import Authority, Issued
+
+
+@dataclass(frozen=True, kw_only=True)
+class Holder:
+    """A node or an operator; `name` is `node-3` or `operator-ada`, `days` the default validity."""
+
+    name: str
+    uri: str
+    cert: Path
+    key: Path
+    issue: Callable[[Authority, int], Issued]
+    days: int = creation.CERTIFICATE_DAYS
+    entry: NodeEntry | None = None
+    epoch: int = 0
+
+    def is_due(self) -> bool:
+        """Whether the pair is unusable, or old enough to be renewed."""
+        if not key_pair.match(self.cert, self.key):
+            return True
+        chain = read_certificates(self.cert, "certificate")
+        return tls_files.is_due(chain, self.entry, dt.datetime.now(dt.UTC))
+
+    def check_owner(self) -> None:
+        """Refuse to overwrite the pair of somebody else, or of another life of the vault."""
+        try:
+            present = key_pair.certificate(self.cert)
+        except InputError:
+            return
+        mark = certificates.restore_mark(present.public_bytes(Encoding.DER))
+        if key_pair.uris(present) != [self.uri] or mark != self.epoch:
+            raise Failure(
+                f"{self.cert} is not the certificate of {self.name} in this life of this vault: "
+                "nothing was changed; correct the path or the id, or move the file away",
+                Exit.CONFLICT,
+            )
+
+
+def of_node(cluster: ClusterFile, node: int, cert: Path, key: Path) -> Holder:
+    """A member of the cluster."""
+    entry = cluster.node(node)
+    return Holder(
+        name=f"node-{node}",
+        uri=certificates.node_uri(cluster.cluster_id, node),
+        cert=cert,
+        key=key,
+        issue=lambda authority, days: creation.issue_for_node(authority, cluster, entry, days),
+        days=creation.staggered_days(entry),
+        entry=entry,
+        epoch=cluster.epoch,
+    )
+
+
+def of_operator(cluster_id: UUID, name: str, cert: Path, key: Path) -> Holder:
+    """An operator of this name."""
+    return Holder(
+        name=f"operator-{name}",
+        uri=certificates.operator_uri(cluster_id, name),
+        cert=cert,
+        key=key,
+        issue=lambda authority, days: creation.issue_for_operator(
+            authority, cluster_id, name, days
+        ),
+    )
+
+
+def in_directory(
+    directory: Path, node: int | None, operator: str | None, folder: Path | None
+) -> list[Holder]:
+    """This node or this operator, or else everybody; `folder` replaces theirs in `directory`."""
+    cluster = load(directory / "cluster.json")
+    ids = [each.id for each in cluster.nodes if operator is None] if node is None else [node]
+    found = [
+        of_node(cluster, each, *key_pair.files(folder or directory / "nodes" / str(each)))
+        for each in ids
+    ]
+    if node is None:
+        cert, key = key_pair.files(folder or directory / "operator")
+        name = key_pair.operator_name(cert, cluster.cluster_id, operator)
+        found.append(of_operator(cluster.cluster_id, name, cert, key))
+    return found
+
+
+def of_config(path: Path) -> tuple[Holder, Path]:
+    """The node of a node.toml, and its file of authorities."""
+    config = node_toml.load(path)
+    holder = of_node(load(config.cluster_file), config.node_id, config.tls_cert, config.tls_key)
+    return holder, config.tls_ca
+
+
+def of_connection(path: Path) -> tuple[Holder, Path]:
+    """The operator of a connection file, and its file of authorities."""
+    cluster_id, ca, cert, key = operator_files(path)
+    return of_operator(cluster_id, key_pair.operator_name(cert, cluster_id, None), cert, key), ca
