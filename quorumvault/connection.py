@@ -165,6 +165,11 @@ def load(path: Path) -> ConnectionFile:
     return file
 
 
+def load_as(path: Path, tenant: TenantSigner) -> ConnectionFile:
+    """Read the file of one vault, and sign as another tenant; raises ConnectionFileError."""
+    return _with_key(msgspec.structs.replace(read(path), tenant=tenant), path)
+
+
 def read_vaults(path: Path) -> tuple[Located, Located | RetiredVault | None]:
     """The current and the previous vault of a file, without keys; raises ConnectionFileError."""
     found = _decode(path)

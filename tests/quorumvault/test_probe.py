@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import signal
 import subprocess
@@ -15,7 +16,9 @@ from chaos.conformance.wire import problem
 from quorumvault.cli import app
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.probe import output
-from quorumvault.cli.probe.rounds import ProbeResult, ProbeStep, verdict
+from quorumvault.cli.probe.exporter import ProbeMetrics
+from quorumvault.cli.probe.rounds import Probe, ProbeResult, ProbeStep, verdict
+from quorumvault.connection import load
 
 
 class Prober:
@@ -218,3 +221,23 @@ def test_the_exit_code_for_all_results(codes, ends):
 )
 def test_quantiles_are_values_that_were_seen(values, q, is_):
     assert output.quantile(values, q) == is_
+
+
+def test_the_exporter_registers_once_and_drops_the_series_of_a_former_node(prober):
+    one, metrics = Probe(load(prober.path), "probe-kept", 10), ProbeMetrics()
+
+    async def recover():
+        return [each async for each in one.round(keep_key=True)]
+
+    results = asyncio.run(recover())
+    assert [ProbeStep.REGISTER in each.times_ms for each in results] == [True, *[False] * 4]
+    metrics.add(results)
+    metrics.add([*results[:4], ProbeResult(6, "dc-5", failed=ProbeStep.LOOK)])
+    success = next(iter(metrics.registry.collect())).samples
+    assert {int(s.labels["node"]): s.value for s in success} == {1: 1, 2: 1, 3: 1, 4: 1, 6: 0}
+
+
+def test_an_unknown_node_is_refused_instead_of_passing_without_a_request(prober):
+    failure = prober.run("--node", "9").exception
+    assert failure.exit_code == Exit.USAGE
+    assert "has the nodes 1, 2, 3, 4, 5" in str(failure)

@@ -7,6 +7,7 @@ counted, a right one, and a deletion. It uses an account of its own, which it de
 from __future__ import annotations
 
 import secrets
+from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
@@ -16,14 +17,19 @@ from quorumvault.cli.options import Format, OutputLines, TenantConnection
 from quorumvault.cli.output import print_json
 
 if TYPE_CHECKING:
+    from collections.abc import Awaitable
+
     from quorumvault.cli.probe.output import ProbeTotals
     from quorumvault.cli.probe.rounds import Probe
+    from quorumvault.connection import ConnectionFile
 
 PREFIX: Final = "probe-"
 """Prefix that the account's name must have: a probe deletes keys, and must never delete a
 person's.
 """
 MAX_ACCOUNT_BYTES: Final = 255
+ISSUER: Final = "quorumvault-probe"
+"""A tenant of its own, so that the probe's key opens no user's account."""
 
 
 def probe(
@@ -32,7 +38,8 @@ def probe(
         bool, typer.Option("--forever", help="Repeat until Ctrl-C; then print a summary.")
     ] = False,
     every: Annotated[
-        float, typer.Option(min=1, max=86_400, help="Seconds between rounds, with --forever.")
+        float,
+        typer.Option(min=1, max=86_400, help="Seconds between rounds, with --forever or --listen."),
     ] = 10.0,
     account: Annotated[
         str | None,
@@ -42,6 +49,23 @@ def probe(
         ),
     ] = None,
     timeout: Annotated[float, typer.Option(min=1, max=120, help="Seconds for each step.")] = 10.0,
+    node: Annotated[
+        int | None, typer.Option(min=1, help="Probe only the node with this id.")
+    ] = None,
+    key: Annotated[
+        Path | None,
+        typer.Option(
+            help=f"Sign tokens as the tenant '{ISSUER}' with this Ed25519 private key.",
+            show_default="the tenant of the connection file",
+            dir_okay=False,
+        ),
+    ] = None,
+    listen: Annotated[
+        str | None,
+        typer.Option(
+            metavar="HOST:PORT", help="Repeat recoveries until stopped, and serve /metrics here."
+        ),
+    ] = None,
     output: OutputLines = Format.TABLE,
 ) -> None:
     """Register, guess wrong, guess right and delete, through every node; shows the milliseconds.
@@ -52,8 +76,8 @@ def probe(
     import asyncio
 
     from quorumvault.cli.probe.rounds import Probe
-    from quorumvault.connection import load
     from quorumvault.errors import VaultError
+    from quorumvault_engines.inputs.values import parse_address
 
     name = account or PREFIX + secrets.token_hex(8)
     if not name.startswith(PREFIX) or len(name.encode()) > MAX_ACCOUNT_BYTES:
@@ -62,20 +86,57 @@ def probe(
             f"{PREFIX!r} and have at most {MAX_ACCOUNT_BYTES} bytes",
             Exit.USAGE,
         )
+    address = None if listen is None else parse_address(listen, "--listen")
     with failing({VaultError: Exit.USAGE}):
-        one = Probe(load(connection), name, timeout)
-    raise typer.Exit(asyncio.run(_run(one, every if forever else None, output)))
+        one = Probe(_load(connection, key, node), name, timeout, node)
+    if address is None:
+        raise typer.Exit(_print_rounds(one, every if forever else None, output))
+    from quorumvault.cli.probe.exporter import export
+
+    work = export(one, lambda: _load(connection, key, node), address, every)
+    asyncio.run(_until_signal(one, work))
 
 
-async def _run(one: Probe, every: float | None, output: Format) -> int:
-    """Run the rounds until a signal, clean up, and return the exit code."""
+def _load(path: Path, key: Path | None, node: int | None) -> ConnectionFile:
+    from quorumvault import connection
+
+    if key is None:
+        file = connection.load(path)
+    else:
+        file = connection.load_as(
+            path, connection.TenantSigner(ISSUER, "EdDSA", str(key.absolute()))
+        )
+    nodes = [each.node for each in file.endpoints]
+    if node is not None and node not in nodes:
+        raise connection.ConnectionFileError(
+            f"--node {node}: {path} has the nodes {', '.join(map(str, nodes))}; name one of them"
+        )
+    return file
+
+
+def _print_rounds(one: Probe, every: float | None, output: Format) -> int:
+    """Run one round, or rounds until a signal, and return the exit code."""
     import asyncio
-    import signal
 
     from quorumvault.cli.probe import output as show
 
     totals = show.ProbeTotals()
-    work = asyncio.ensure_future(_rounds(one, every, output, totals))
+    signal = asyncio.run(_until_signal(one, _rounds(one, every, output, totals)))
+    if every is None:
+        return 128 + signal if signal else totals.exit_code
+    if output is Format.JSON:
+        print_json(show.summary_json(totals))
+    else:
+        typer.echo(show.summary(totals))
+    return totals.exit_code
+
+
+async def _until_signal(one: Probe, rounds: Awaitable[None]) -> int:
+    """Run the rounds and clean up; return the signal that ended them, or 0."""
+    import asyncio
+    import signal
+
+    work = asyncio.ensure_future(rounds)
     signals: list[int] = []
 
     def stop(number: int) -> None:
@@ -92,14 +153,7 @@ async def _run(one: Probe, every: float | None, output: Format) -> int:
             raise
     finally:
         await _clean(one)
-    if every is not None:
-        if output is Format.JSON:
-            print_json(show.summary_json(totals))
-        else:
-            typer.echo(show.summary(totals))
-    elif signals:
-        return 128 + signals[0]
-    return totals.exit_code
+    return signals[0] if signals else 0
 
 
 async def _rounds(one: Probe, every: float | None, output: Format, totals: ProbeTotals) -> None:

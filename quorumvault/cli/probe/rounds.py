@@ -3,6 +3,9 @@
 Status, guesses and deletion go to one node alone; a registration needs three data centers, so it
 also goes to the next two that answer. A node's round has one wrong guess, and ends by deleting the
 record. So a probe cannot lock its account (I1), whatever fails.
+
+The exporter keeps its key and only recovers it, so that it does not fill the audit trail and the
+backups with deletions. It registers a new key after a failed recovery, which may have cost a guess.
 """
 
 from __future__ import annotations
@@ -100,8 +103,14 @@ def verdict(codes: Sequence[Exit]) -> Exit:
 class Probe:
     """The probe's account at one vault."""
 
-    def __init__(self, connection: ConnectionFile, account: str, timeout_s: float) -> None:
-        self._connection = connection
+    def __init__(
+        self, connection: ConnectionFile, account: str, timeout_s: float, node: int | None = None
+    ) -> None:
+        """With `node`, only that node is probed."""
+        self._node = node
+        self._kept: tuple[bytes, bytes] | None = None
+        """Password and key of a registration whose last recovery succeeded."""
+        self.connection = connection
         self.account = account
         self._timeout_s = timeout_s
         self._may_exist = False
@@ -110,17 +119,17 @@ class Probe:
     def _vault(self, *endpoints: Endpoint, timeout_s: float | None = None) -> AsyncVault:
         return AsyncVault(
             endpoints,
-            ca_file=self._connection.ca_file,
-            token=lambda: self._connection.token(self.account),
+            ca_file=self.connection.ca_file,
+            token=lambda: self.connection.token(self.account),
             state_file=None,
-            cluster_id=self._connection.cluster_id,
+            cluster_id=self.connection.cluster_id,
             timeout_s=timeout_s or self._timeout_s,
             hazmat_identity_ksf=True,  # measures the vault, not Argon2id; the key is random
         )
 
-    async def round(self) -> AsyncIterator[ProbeResult]:
-        """Probe one node after the other."""
-        endpoints = self._connection.endpoints
+    async def round(self, *, keep_key: bool = False) -> AsyncIterator[ProbeResult]:
+        """Probe one node after the other; with `keep_key`, by a recovery alone."""
+        endpoints = self.connection.endpoints
         results = [ProbeResult(each.node or 0, each.dc or "") for each in endpoints]
         vaults = [self._vault(each) for each in endpoints]
         try:
@@ -128,10 +137,12 @@ class Probe:
             limits = await asyncio.gather(*map(self._look, vaults, results))
             answering = [e for e, each in zip(endpoints, results, strict=True) if each.well]
             for at, result in enumerate(results):
+                if self._node not in (None, result.node):
+                    continue
                 if result.well:
                     first = answering.index(endpoints[at])
                     three = [*answering[first:], *answering[:first]][:SEATS]
-                    await self._through(vaults[at], three, result, limits[at])
+                    await self._through(vaults[at], three, result, limits[at], keep_key=keep_key)
                 yield result
         finally:
             for vault in vaults:
@@ -149,11 +160,21 @@ class Probe:
         return seen.limit
 
     async def _through(
-        self, vault: AsyncVault, three: list[Endpoint], result: ProbeResult, limit: int
+        self,
+        vault: AsyncVault,
+        three: list[Endpoint],
+        result: ProbeResult,
+        limit: int,
+        *,
+        keep_key: bool,
     ) -> None:
         """The other steps through one node; the first failure ends them."""
-        password, key = secrets.token_bytes(16), secrets.token_bytes(32)
-        for step in (ProbeStep.REGISTER, ProbeStep.WRONG, ProbeStep.RIGHT, ProbeStep.DELETE):
+        kept, self._kept = self._kept, None
+        password, key = kept or (secrets.token_bytes(16), secrets.token_bytes(32))
+        steps = [ProbeStep.REGISTER, ProbeStep.WRONG, ProbeStep.RIGHT, ProbeStep.DELETE]
+        if keep_key:
+            steps = [ProbeStep.RIGHT] if kept else [ProbeStep.REGISTER, ProbeStep.RIGHT]
+        for step in steps:
             began = time.monotonic()
             try:
                 match step:
@@ -171,6 +192,8 @@ class Probe:
                 result.fail(step, error)
                 return
             result.times_ms[step] = _ms(began)
+        if keep_key:
+            self._kept = password, key
 
     async def _register(self, three: list[Endpoint], password: bytes, key: bytes) -> None:
         if len(three) < SEATS:
@@ -189,7 +212,7 @@ class Probe:
         """Delete the record that a failed round may have left; returns the error, or None."""
         if not self._may_exist:
             return None
-        phone = self._vault(*self._connection.endpoints, timeout_s=CLEANUP_S)
+        phone = self._vault(*self.connection.endpoints, timeout_s=CLEANUP_S)
         try:
             await phone.delete()
         except VaultError as error:

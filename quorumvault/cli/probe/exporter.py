@@ -1,0 +1,122 @@
+"""``quorumvault probe --listen``: recover a key through every node, and report it to Prometheus."""
+
+from __future__ import annotations
+
+import asyncio
+import datetime as dt
+import time
+from typing import TYPE_CHECKING, Final
+
+import typer
+from aiohttp import web
+from prometheus_client import (
+    CONTENT_TYPE_LATEST,
+    CollectorRegistry,
+    Counter,
+    Gauge,
+    Histogram,
+    generate_latest,
+)
+
+from cluster.transport.http_get import failure_reason
+from quorumvault.cli.exits import Exit, Failure
+from quorumvault.cli.probe.output import round_line
+from quorumvault.cli.probe.rounds import ProbeStep
+from quorumvault.errors import VaultError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from quorumvault.cli.probe.rounds import Probe, ProbeResult
+    from quorumvault.connection import ConnectionFile
+
+BUCKETS_S: Final = (0.025, 0.05, 0.1, 0.2, 0.4, 0.8, 1.6, 3.2, 6.4)
+
+
+class ProbeMetrics:
+    """The results of the rounds, by node."""
+
+    def __init__(self) -> None:
+        self.registry = registry = CollectorRegistry()
+        labels = ("node", "dc")
+        self._nodes: set[tuple[int, str]] = set()
+        self._success = Gauge(
+            "quorumvault_probe_success",
+            "1 when the last recovery through this node returned the key.",
+            labels,
+            registry=registry,
+        )
+        self._failures = Counter(
+            "quorumvault_probe_failures", "Rounds that failed here.", labels, registry=registry
+        )
+        self._seconds = Histogram(
+            "quorumvault_probe_recovery_seconds",
+            "Time of a successful recovery, without Argon2id.",
+            labels,
+            buckets=BUCKETS_S,
+            registry=registry,
+        )
+        self._finished = Gauge(
+            "quorumvault_probe_timestamp_seconds",
+            "When the last round ended, as Unix time.",
+            registry=registry,
+        )
+
+    def add(self, results: Sequence[ProbeResult]) -> None:
+        """Record a round, and drop the series of nodes that were replaced."""
+        nodes = {(each.node, each.dc) for each in results}
+        for gone in self._nodes - nodes:
+            for metric in (self._success, self._failures, self._seconds):
+                metric.remove(*gone)
+        self._nodes = nodes
+        for each in results:
+            self._success.labels(each.node, each.dc).set(each.well)
+            self._failures.labels(each.node, each.dc).inc(not each.well)
+            seconds = self._seconds.labels(each.node, each.dc)
+            if each.well:
+                seconds.observe(each.times_ms[ProbeStep.RIGHT] / 1000)
+        self._finished.set_to_current_time()
+
+    async def serve(self, request: web.BaseRequest) -> web.Response:
+        """Answer one request."""
+        if request.path == "/metrics":
+            body = generate_latest(self.registry)
+            return web.Response(body=body, headers={"Content-Type": CONTENT_TYPE_LATEST})
+        if request.path == "/livez":
+            return web.Response(text="ok\n")
+        return web.Response(status=404, text="no such page: /metrics, /livez\n")
+
+
+async def export(
+    probe: Probe, reread: Callable[[], ConnectionFile], address: tuple[str, int], every_s: float
+) -> None:
+    """Serve the metrics and run rounds until cancelled; print a line when the outcome changes."""
+    metrics = ProbeMetrics()
+    runner = web.ServerRunner(web.Server(metrics.serve, access_log=None))
+    await runner.setup()
+    try:
+        try:
+            await web.TCPSite(runner, *address).start()
+        except OSError as error:
+            where = f"--listen {address[0]}:{address[1]}"
+            text = f"{where}: {failure_reason(error)}; choose another address"
+            raise Failure(text, Exit.USAGE) from None
+        printed: object = None
+        while True:
+            began = time.monotonic()
+            try:
+                probe.connection = reread()
+                results = [each async for each in probe.round(keep_key=True)]
+            except VaultError as error:  # a file is being replaced; ProbeDown fires if it lasts
+                outcome: object = str(error)
+                line = f"no round: {error}"
+            else:
+                metrics.add(results)
+                outcome = [(each.node, each.code) for each in results]
+                line = round_line(results, dt.datetime.now(dt.UTC))
+            if outcome != printed:
+                typer.echo(line)
+                printed = outcome
+            await asyncio.sleep(max(0.0, began + every_s - time.monotonic()))
+    finally:
+        await runner.cleanup()
