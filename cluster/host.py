@@ -357,6 +357,10 @@ class Host:
         self._core.drained = drained
         self._core.ports.wake()
 
+    def set_certificate(self, *, valid: bool) -> None:
+        """Avoid leadership while the certificate is invalid: a lost link would not come back."""
+        self._core.certificate_valid = valid
+
     def transfer(self, shard: int, to: int, done: Callable[[TransferResult], None]) -> None:
         """Transfer a shard that this node leads to node `to`; `done` is called within 5 s."""
         self._parts.transfers.start(shard, to, done)

@@ -17,7 +17,7 @@ from node.evaluation.exchange import Exchange
 from node.evaluation.share_service import Scheme, ShareService
 from node.evaluation.witness import Witness
 from node.monitoring.collectors import health_metrics, host_metrics
-from node.monitoring.health import Health, HealthInputs
+from node.monitoring.health import Health, HealthCheck, HealthInputs
 from node.monitoring.metrics import Metrics
 from node.start import EXIT_CONFLICT, StartRefused
 from quorumvault_engines import identifiers
@@ -82,6 +82,7 @@ def assemble(
     log: structlog.typing.FilteringBoundLogger,
     fatal: Callable[[str], None],
     key_sets: Mapping[KeySetUrl, KeySet] | None = None,
+    client_checks: Callable[[], tuple[HealthCheck, ...]] = tuple,
 ) -> Assembly:
     """Create the parts of the node that `config` describes.
 
@@ -95,6 +96,7 @@ def assemble(
         log: the node's logger.
         fatal: ends the process with one line.
         key_sets: has the keys of each tenant with a URL.
+        client_checks: returns the readiness checks that need sockets or certificates.
 
     Raises:
         StartRefused: see `ake_keys`.
@@ -152,6 +154,7 @@ def assemble(
                 len(distinct_seats(host.share_servers(shard))) for shard in cluster.shard_ids()
             ),
             threshold=cluster.threshold,
+            client_checks=client_checks(),
         )
         gate.disk_short = inputs.is_short
         gate.disk_slow = inputs.status.slow_disk

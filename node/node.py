@@ -53,6 +53,7 @@ from node.monitoring.collectors import (
 )
 from node.monitoring.events import EventLog
 from node.monitoring.reporter import Reporter, Timings
+from node.monitoring.self_check import SelfCheck
 from node.monitoring.transitions import Observation, transitions
 from node.operator_actions import OperatorActions
 from node.ops import OpsListener
@@ -128,6 +129,7 @@ class Node:
             log=log,
             fatal=self._exit,
             key_sets=self._key_sets.by_url,
+            client_checks=lambda: self._self_check.checks(),  # noqa: PLW0108 - created below
         )
         self._reloader = Reloader(
             opened.path, opened.running, opened.cluster, opened.entry, self._apply, self._events
@@ -135,6 +137,10 @@ class Node:
         self._cluster_file = RunningClusterFile(
             opened.cluster, config.cluster_file, self._follow_cluster_file
         )
+        self._self_check: SelfCheck = SelfCheck(
+            self._reloader, self._cluster_file, self._links, self._key_sets.report
+        )
+        self._links.certificate_problem = self._self_check.certificate_problem
         self._reporter = Reporter(
             self._cluster_file,
             self._reloader,
@@ -166,6 +172,10 @@ class Node:
             "configuration_refused",
             "1 when the last reload was refused and the earlier configuration is in use.",
         ).set_function(lambda: bool(self._reloader.failed))
+        metrics.gauge(
+            "clock_offset_seconds",
+            "How far the clock is ahead of the median of all nodes; negative if behind.",
+        ).set_function(lambda: self._self_check.clock_offset_s)
 
     def _exit(self, line: str) -> None:
         end_process(for_node(line, self._opened.entry.id))
@@ -235,7 +245,13 @@ class Node:
         opened.hsm.on_health(self._on_hsm_thread)
         self._update_hsm()
         await listeners.listen(closing, "client", parts.api.serve, opened.client_tls)
-        for task in (self._watch(), self._reload_on_request(), self._reloader.watch()):
+        self_checks = self._self_check.watch_listener(), self._self_check.watch_clock()
+        for task in (
+            *self_checks,
+            self._watch(),
+            self._reload_on_request(),
+            self._reloader.watch(),
+        ):
             closing.callback(self._loop.create_task(task).cancel)
         self._events.record(
             "started",
@@ -333,6 +349,7 @@ class Node:
         while True:
             self._update_hsm()  # an HSM that hangs makes no callback
             self._key_sets.tick()
+            self._runtime.host.set_certificate(valid=not self._self_check.certificate_problem())
             inputs, checks = self._parts.health.current()
             now = Observation(
                 inputs.status,

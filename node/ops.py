@@ -1,8 +1,8 @@
 """The ops listener: plain HTTP for the internal network. It only reads, and shows no secret.
 
-`/livez`: the process runs. `/readyz`: the node can serve; `?verbose` lists every check. `/metrics`:
-Prometheus. `/console/`: the console, with names and addresses of nodes, states, counts and reasons,
-but never an account, a record or a key (I11).
+`/livez`: the process runs. `/readyz`: the node can serve; `?verbose` lists every check, and
+`?exclude=NAME` ignores one. `/metrics`: Prometheus. `/console/`: the console, with names and
+addresses of nodes, states, counts and reasons, but never an account, a record or a key (I11).
 
 A foreign web page must not read the console through an operator's browser by letting its own name
 resolve to this node (DNS rebinding). So the console answers only to names that no public DNS can
@@ -72,15 +72,16 @@ class OpsListener:
             case "/livez":
                 return web.Response(text="ok\n")
             case "/readyz":
-                return self._ready(verbose="verbose" in request.query)
+                excluded = request.query.getall("exclude", ())
+                return self._ready(excluded, verbose="verbose" in request.query)
             case "/metrics":
                 body = self._metrics.render()
                 return web.Response(body=body, headers={"Content-Type": CONTENT_TYPE})
             case _:
                 return web.Response(status=404, text=NOT_FOUND)
 
-    def _ready(self, *, verbose: bool) -> web.Response:
-        _, checks = self._health.current()
+    def _ready(self, excluded: Container[str], *, verbose: bool) -> web.Response:
+        checks = [check for check in self._health.current()[1] if check.name not in excluded]
         ready = all(check.ok for check in checks)
         lines = [
             f"[{'+' if check.ok else '-'}] {check.name}: {check.detail}"

@@ -490,13 +490,16 @@ class ProcessCluster:
                 start_new_session=True,  # Ctrl-C must reach only the demo, which drains the nodes.
             )
 
-    async def until_ready(self, which: Iterable[int], timeout_s: float = READY_TIMEOUT_S) -> None:
-        """Wait until /readyz of each of these nodes answers 200.
+    async def until_ready(
+        self, which: Iterable[int], timeout_s: float = READY_TIMEOUT_S, exclude: Iterable[str] = ()
+    ) -> None:
+        """Wait until /readyz of each of these nodes answers 200, without the checks in `exclude`.
 
         Raises:
             ClusterError: a node ended, or the time is over.
         """
         waiting = set(which)
+        query = "&".join(f"exclude={name}" for name in exclude)
         try:
             async with asyncio.timeout(timeout_s), aiohttp.ClientSession() as session:
                 while waiting:
@@ -504,7 +507,7 @@ class ProcessCluster:
                         node = self.nodes[number]
                         if not node.running:
                             raise ClusterError(self._why_it_ended(node))
-                        if await answers(session, f"http://{node.entry.ops}/readyz"):
+                        if await answers(session, f"http://{node.entry.ops}/readyz?{query}"):
                             waiting.discard(number)
                     if waiting:
                         await asyncio.sleep(POLL_S)

@@ -27,6 +27,7 @@ from chaos.process.clock import WallClock, ahead_s
 from chaos.process.cluster import ClusterError, ProcessCluster
 from chaos.process.disk import NodeDisk, why_no_mount
 from chaos.process.disk_shim import DiskShim, DiskShimError, build
+from node.monitoring.client_checks import CLIENT_CHECKS
 from node.monitoring.verdict import Silent
 from quorumvault.cli.admin.client import AdminClient
 
@@ -309,7 +310,8 @@ class ProcessDriver:
         if not self.cluster.nodes[number].running:
             return False
         with contextlib.suppress(ClusterError):
-            await self.cluster.until_ready([number], READY_S)
+            # A node with a wrong clock refuses clients, but the quorum can count on it.
+            await self.cluster.until_ready([number], READY_S, CLIENT_CHECKS)
             return True
         return False
 
@@ -472,7 +474,7 @@ class ProcessDriver:
         with contextlib.suppress(
             ClusterError
         ):  # The start must be complete; otherwise the copy has no incarnation of its own.
-            await self.cluster.until_ready([node], REFUSAL_S)
+            await self.cluster.until_ready([node], REFUSAL_S, CLIENT_CHECKS)
         await self._kill(node)
         await asyncio.to_thread(disk.use_copy)
         codes = (EXIT_CONFLICT, EXIT_FATAL)
@@ -490,7 +492,7 @@ class ProcessDriver:
         """Start a node on a changed disk; it must refuse it, unless the change has no effect."""
         self._excuses[node] |= excuses
         await self._spawn(node)
-        ready = asyncio.create_task(self.cluster.until_ready([node], REFUSAL_S))
+        ready = asyncio.create_task(self.cluster.until_ready([node], REFUSAL_S, CLIENT_CHECKS))
         code = await self._ended_or_ready(node, ready)
         if code is None:
             # The changed byte may still be read later, which then ends the node.

@@ -52,7 +52,7 @@ def why_unfit(core: HostState, group: Group, node: NodeId) -> str:
     if not peer.hsm:
         return "has no working HSM"
     if peer.reluctant:
-        return "is drained, short of disk space, or has a slow disk"
+        return "is drained, short of disk space, or has a slow disk or an invalid certificate"
     if peer.revision < group.revision:
         return "follows an older cluster file than the shard"
     if not is_server(core, peer, group.shard, core.now()):

@@ -178,6 +178,7 @@ class HostState:
     """The node is stopping."""
     drained: bool = False
     """An operator drained the node."""
+    certificate_valid: bool = True
     stopped: bool = False
     """Nothing is sent or called back any more."""
     room: SpaceLevel = SpaceLevel.ENOUGH
@@ -213,7 +214,9 @@ class HostState:
     def reluctant(self) -> bool:
         """This node avoids leadership: it hands over what it leads, and campaigns last."""
         short = self.room is not SpaceLevel.ENOUGH
-        return self.draining or self.drained or short or self.slow_disk
+        return (
+            self.draining or self.drained or short or self.slow_disk or not self.certificate_valid
+        )
 
     def outdated(self, group: Group) -> bool:
         """The shard's members come from a newer cluster file than this node's.

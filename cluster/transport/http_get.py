@@ -35,14 +35,18 @@ def failure_reason(error: aiohttp.ClientError | OSError) -> str:
     if isinstance(error, aiohttp.ClientConnectorDNSError):
         return str(error.os_error)
     if isinstance(error, aiohttp.ClientConnectorCertificateError):
-        return str(error)
-    if isinstance(error, aiohttp.ClientSSLError | aiohttp.ClientConnectorError):
-        number = error.os_error.errno
-        if isinstance(error.os_error, ssl.SSLEOFError):
-            return "the connection was closed during the TLS handshake"
-        if not isinstance(error.os_error, ssl.SSLError) and number is not None and number > 0:
-            return os.strerror(number)
-    return str(error) or type(error).__name__
+        return _certificate_reason(error.certificate_error)
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return _certificate_reason(error)
+    cause = error.os_error if isinstance(error, aiohttp.ClientConnectorError) else error
+    if isinstance(cause, ssl.SSLEOFError):
+        return "the connection was closed during the TLS handshake"
+    number = 0 if isinstance(cause, ssl.SSLError | aiohttp.ClientError) else cause.errno or 0
+    return os.strerror(number) if number > 0 else str(error) or type(error).__name__
+
+
+def _certificate_reason(error: Exception) -> str:
+    return f"certificate verify failed: {getattr(error, 'verify_message', error)}"
 
 
 class _PeerResponse(aiohttp.ClientResponse):

@@ -117,6 +117,8 @@ class PeerLinks:
         self._closing: set[asyncio.Task[None]] = set()
         self._say_replaced: set[NodeId] = set()
         """Peers that refuse this node because it was replaced."""
+        self.certificate_problem: Callable[[], str] = str
+        """Returns why this node's certificate is invalid, or nothing; set it before `start`."""
 
     @property
     def node_id(self) -> NodeId:
@@ -173,6 +175,7 @@ class PeerLinks:
             on_up=self._came_up,
             on_down=events.on_link_down,
             on_replaced=self._on_replaced,
+            certificate_problem=self.certificate_problem,
         )
         self._outgoing[peer] = link
         link.start()
@@ -242,6 +245,11 @@ class PeerLinks:
         """Whether frames to `peer` can be sent."""
         link = self._outgoing.get(peer)
         return link is not None and link.connected
+
+    async def read_clock(self, peer: NodeId) -> float | None:
+        """See `OutgoingLink.read_clock`."""
+        link = self._outgoing.get(peer)
+        return None if link is None else await link.read_clock()
 
     def cut(self, peer: NodeId, reason: str) -> None:
         """Close both links with a peer that broke the protocol; it may connect again."""

@@ -14,6 +14,7 @@ import logging
 import secrets
 import socket
 from collections import deque
+from email.utils import parsedate_to_datetime
 from typing import TYPE_CHECKING, Final, NoReturn
 
 import aiohttp
@@ -50,6 +51,8 @@ SLOW_WRITE_S: Final = 0.25
 """A write that had to wait this long and then succeeded shows that a slow connection is alive."""
 MAX_REASON_BYTES: Final = 512
 """A peer's reason for refusing this node is cut to this length for the log."""
+MAX_LOGGED_REASONS: Final = 8
+"""Reasons that a link remembers while it is down, to log each only once."""
 BAD_REQUEST: Final = 400
 FORBIDDEN: Final = 403
 GONE: Final = 410
@@ -78,8 +81,11 @@ class OutgoingLink:
         on_up: Callable[[NodeId], None],
         on_down: Callable[[NodeId], None],
         on_replaced: Callable[[NodeId, str], None],
+        certificate_problem: Callable[[], str] = str,
     ) -> None:
         """`on_replaced(peer, reason)`: the peer says that this node was replaced."""
+        self._certificate_problem = certificate_problem
+        self._logged: deque[str] = deque(maxlen=MAX_LOGGED_REASONS)
         self._peer = peer
         self._url = https_url(address, LINK_PATH)
         self.context = context
@@ -166,6 +172,22 @@ class OutgoingLink:
             self._cut_reason = reason
             self._connection.cancel()
 
+    async def read_clock(self) -> float | None:
+        """The peer's Unix time in whole seconds; None without a valid answer.
+
+        It is the Date header of a 404, which every version sends.
+        """
+        url = self._url.removesuffix(LINK_PATH)
+        try:
+            async with (
+                asyncio.timeout(CONNECT_TIMEOUT_S),
+                get_with_certificate(self.context, url) as (certificate, response),
+            ):
+                self._verify(certificate)
+                return parsedate_to_datetime(response.headers.get("Date", "")).timestamp()
+        except (LinkLostError, aiohttp.ClientError, OSError, ValueError, OverflowError):
+            return None
+
     async def _keep(self) -> None:
         try:
             while not self._stopping:  # a connection that ends by itself may swallow a cancel
@@ -180,10 +202,7 @@ class OutgoingLink:
                     reason = f"ended with {type(error).__name__}: {error}"
                 finally:
                     self._went_down()
-                self.failures += 1
-                if reason != self.last_reason:
-                    _log.warning("link to node %d: %s", self._peer, reason)
-                    self.last_reason = reason
+                self._failed(reason)
                 spread = BACKOFF_MAX_MS - BACKOFF_MIN_MS
                 await asyncio.sleep((BACKOFF_MIN_MS + secrets.randbelow(spread + 1)) / 1000)
         finally:
@@ -191,6 +210,16 @@ class OutgoingLink:
                 self._connection.cancel()
                 with contextlib.suppress(asyncio.CancelledError):
                     await self._connection
+
+    def _failed(self, reason: str) -> None:
+        self.failures += 1
+        # A peer that refuses this node's certificate only closes the connection. The node logs
+        # that cause itself, once for all links.
+        problem = self._certificate_problem()
+        self.last_reason = problem or reason
+        if not problem and reason not in self._logged:
+            self._logged.append(reason)
+            _log.warning("link to node %d: %s", self._peer, reason)
 
     def _went_down(self) -> None:
         self._queue.clear()
@@ -291,6 +320,7 @@ class OutgoingLink:
         if self.last_reason:
             _log.info("link to node %d: connected again", self._peer)
             self.last_reason = ""
+            self._logged.clear()
         self._on_up(self._peer)
 
     async def _receive(self, websocket: aiohttp.ClientWebSocketResponse) -> None:

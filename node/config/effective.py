@@ -63,6 +63,7 @@ def _flat(config: NodeConfig, raw: Mapping[str, Any], folder: Path) -> Iterator[
     yield "cluster_file", str(config.cluster_file)
     yield "data_dir", str(config.data_dir)
     yield "drain_s", config.drain_s
+    yield "self_check_address", config.self_check_address
     yield "hsm.module", str(config.hsm_module)
     yield "hsm.token_label", config.hsm_token_label
     yield "hsm.pin_file", str(config.hsm_pin_file)

@@ -101,6 +101,7 @@ class _File(Struct, frozen=True, forbid_unknown_fields=True):
     listen: _Listen
     tenants: Annotated[tuple[TenantTable, ...], Meta(min_length=1)]
     drain_s: Annotated[float, Meta(ge=0, le=600)] = 10.0
+    self_check_address: str | None = None
     peers: dict[str, str] = {}
     clients: _Clients = _Clients()
     limits: Limits = Limits()
@@ -148,6 +149,8 @@ class NodeConfig:
     public_cert: Path | None = None
     public_key: Path | None = None
     audit: AuditSettings = field(default_factory=AuditSettings)
+    self_check_address: str = ""
+    """Where the node dials its own client listener; empty: at its address in the cluster file."""
 
 
 def load(path: Path, environment: Mapping[str, str] | None = None) -> NodeConfig:
@@ -176,8 +179,8 @@ def resolve(path: Path, raw: dict[str, Any], environment: Mapping[str, str]) -> 
         parsed = msgspec.convert(raw, _File)
     except msgspec.ValidationError as error:
         raise ConfigError(f"configuration {path}: {error}; correct that key") from None
-    for section in ("hsm", "listen", "peers", "clients"):
-        for key, value in raw.get(section, {}).items():
+    for section in ("", "hsm", "listen", "peers", "clients"):
+        for key, value in (raw.get(section, {}) if section else raw).items():
             try:
                 _check(section, key, value)
             except ValueError as error:
@@ -218,6 +221,8 @@ def _check(section: str, key: str, value: Any) -> None:
             raise ValueError(f"peers.{key[:40]} must be a node id")
     if section in ("listen", "peers"):
         _check_address(f"{section}.{key}", value)
+    elif key == "self_check_address" and value:
+        _check_address(key, value)
     elif key == "token_label" and len(value.encode()) > MAX_LABEL_BYTES:
         raise ValueError(f"hsm.token_label must have at most {MAX_LABEL_BYTES} bytes in UTF-8")
     elif key == "origins":
@@ -255,6 +260,7 @@ def _resolved(path: Path, parsed: _File) -> NodeConfig:
         witness_file=absolute(parsed.witness.file) if parsed.witness.file else None,
         map_bytes=parsed.store.map_bytes,
         audit=parsed.audit,
+        self_check_address=parsed.self_check_address or "",
         origins=clients.origins,
         public_cert=absolute(clients.cert_file) if clients.cert_file else None,
         public_key=absolute(clients.key_file) if clients.key_file else None,

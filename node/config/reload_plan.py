@@ -16,7 +16,15 @@ if TYPE_CHECKING:
     from node.config.public_certificate import PublicCertificate
     from node.config.tls_files import TlsPair
 
-RELOADABLE: Final = ("log.level", "limits", "tenants", "clients", "tls", "audit")
+RELOADABLE: Final = (
+    "log.level",
+    "limits",
+    "tenants",
+    "clients",
+    "tls",
+    "audit",
+    "self_check_address",
+)
 _NAMES: Final = {
     "tls.cert_file": "tls.cert",
     "tls.key_file": "tls.key",
@@ -104,6 +112,7 @@ def _outcome(
         tls_ca=new.tls_ca,
         tls_cert=new.tls_cert,
         tls_key=new.tls_key,
+        self_check_address=new.self_check_address,
         origins=new.origins,
         public_cert=new.public_cert,
         public_key=new.public_key,

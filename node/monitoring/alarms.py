@@ -61,6 +61,7 @@ def alarms(
         if not node.reachable
     ]
     found += [*_of_shards(shards), *_of_links(answering, links), *_of_clocks(answering, reports)]
+    found += _of_readiness(answering, shards, links)
     newest = max((report.revision for report in reports.values()), default=0)
     level = max((report.level for report in reports.values()), default=0)
     leaderless = {line.shard for line in shards if line.leader is None}
@@ -72,6 +73,8 @@ def alarms(
         unled = {group.shard for group in report.groups if not group.leader}
         if unled and unled <= leaderless:  # the alarm about the shards already covers this
             covered |= {"quorum"}
+        if (certificate := report.checks.get("certificate")) and not certificate.ok:
+            covered |= {"client-listener"}  # its handshake fails for the same reason
         others = [
             f"{name} ({check.detail})"
             for name, check in report.checks.items()
@@ -105,7 +108,7 @@ def _of_shards(shards: Sequence[ShardLine]) -> Iterator[Alarm]:
         yield Alarm("critical", f"no leader for shard {ranges(leaderless)}", "NoLeader")
     weak = [line.shard for line in shards if line.leader is not None and not line.served]
     if weak:
-        text = f"too few voters with an HSM are heard by the leader of shard {ranges(weak)}"
+        text = f"too few working voters are heard by the leader of shard {ranges(weak)}"
         yield Alarm("critical", text, "ShareGiversShort")
     odd = [line.shard for line in shards if line.state_hash == "differs"]
     if odd:
@@ -114,6 +117,16 @@ def _of_shards(shards: Sequence[ShardLine]) -> Iterator[Alarm]:
     if any(line.served for line in shards) and any(line.tolerated == 0 for line in shards):
         text = "the next node that fails stops the vault"
         yield Alarm("critical", text, "QuorumAtRisk", degrades=False)
+
+
+def _of_readiness(
+    answering: Sequence[NodeLine], shards: Sequence[ShardLine], links: Reachability
+) -> Iterator[Alarm]:
+    """Raft works, but too few nodes serve clients."""
+    ready, needed = sum(node.ready for node in answering), links.members // 2 + 1
+    if ready < needed and shards and all(line.served for line in shards):
+        text = f"{ready} of {links.members} nodes are ready, and clients need {needed}"
+        yield Alarm("critical", text, "ClientsRefused")
 
 
 def _of_links(answering: Sequence[NodeLine], links: Reachability) -> Iterator[Alarm]:
@@ -154,7 +167,9 @@ def _of_clocks(
         if abs(at - middle) > CLOCK_S:
             off = f"{abs(at - middle):.0f} s {'ahead of' if at > middle else 'behind'} the others"
             yield Alarm(
-                "warning", f"{name}: its clock is {off}; synchronise it, tokens depend on it"
+                "warning",
+                f"{name}: its clock is {off}; synchronise it, tokens depend on it",
+                "ClockSkew",
             )
 
 

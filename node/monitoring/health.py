@@ -1,14 +1,14 @@
 """Whether this node can serve: named checks, each with its reason (I9).
 
-A ready node can answer any request, whether it leads the shard or follows. `/readyz`, the status
-report and the metrics show these checks; `node.monitoring.judge` puts the reports of all nodes
-together.
+Ready means that a client with the cluster file and a valid token is served here, whether the node
+leads the shard or follows. `/readyz`, the status report and the metrics show these checks;
+`node.monitoring.judge` puts the reports of all nodes together.
 """
 
 from __future__ import annotations
 
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final
 
 from cluster.limits import SLOW_DISK_MS
@@ -16,13 +16,16 @@ from cluster.storage.disk_space import SpaceLevel
 from node.monitoring.verdict import ranges
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Mapping
 
     from cluster.api import HostStatus
     from cluster.storage.disk_space import Space
 
 MAX_AGE_S: Final = 0.5
 """How long a result is reused; probes come every few seconds."""
+ELECTION_S: Final = 3.0
+"""A shard counts as led for this long after it last had a leader: requests wait up to 8 s for the
+next one, so a handover refuses no client."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +52,9 @@ class HealthInputs:
     threshold: int
     drained: bool = False
     """An operator drained this node; it keeps running."""
+    client_checks: tuple[HealthCheck, ...] = ()
+    electing: Mapping[int, int] = field(default_factory=dict)
+    """The former leader of each shard that has had none for less than ELECTION_S."""
 
     @property
     def is_short(self) -> bool:
@@ -59,7 +65,8 @@ class HealthInputs:
 def checks(inputs: HealthInputs) -> tuple[HealthCheck, ...]:
     """All checks, in a fixed order."""
     status, space = inputs.status, inputs.space
-    leaderless = [group.shard for group in status.groups if not group.leader]
+    led = _reached_leaders(status).keys() | inputs.electing.keys()
+    leaderless = [group.shard for group in status.groups if group.shard not in led]
     behind = [group.shard for group in status.groups if group.catching_up]
     in_flight = status.batch_in_flight_ms
     free = min(space.disk_free, space.map_total - space.map_used)
@@ -70,7 +77,7 @@ def checks(inputs: HealthInputs) -> tuple[HealthCheck, ...]:
         HealthCheck(
             "quorum",
             bool(status.groups) and not leaderless,
-            f"no leader known for shard {ranges(leaderless)}" if leaderless else "ok",
+            f"no leader reached for shard {ranges(leaderless)}" if leaderless else "ok",
         ),
         HealthCheck(
             "caught-up",
@@ -94,7 +101,14 @@ def checks(inputs: HealthInputs) -> tuple[HealthCheck, ...]:
             status.hash_agreement,
             "ok" if status.hash_agreement else "differs from the peers'",
         ),
+        *inputs.client_checks,
     )
+
+
+def _reached_leaders(status: HostStatus) -> dict[int, int]:
+    """The leader of each shard, if this node can send to it; hearing it is not enough."""
+    reached = {status.node_id, *(peer.node_id for peer in status.peers if peer.connected)}
+    return {group.shard: group.leader for group in status.groups if group.leader in reached}
 
 
 def _serving(inputs: HealthInputs) -> str:
@@ -115,6 +129,8 @@ class Health:
     ) -> None:
         self._read = read
         self._clock = clock
+        self._last_led: dict[int, tuple[int, float]] = {}
+        """By shard: its last known leader, and when that was seen."""
         self._read_at = float("-inf")
         self._result: tuple[HealthInputs, tuple[HealthCheck, ...]] | None = None
 
@@ -126,7 +142,15 @@ class Health:
 
     def refresh(self) -> tuple[HealthInputs, tuple[HealthCheck, ...]]:
         """Like `current`, but read now: for callers that must see the effect of an earlier call."""
-        inputs = self._read()
+        inputs, now = self._read(), self._clock()
+        led = _reached_leaders(inputs.status)
+        self._last_led |= {shard: (leader, now) for shard, leader in led.items()}
+        electing = {
+            shard: leader
+            for shard, (leader, seen_at) in self._last_led.items()
+            if shard not in led and now - seen_at < ELECTION_S
+        }
+        inputs = replace(inputs, electing=electing)
         self._result = inputs, checks(inputs)
-        self._read_at = self._clock()
+        self._read_at = now
         return self._result

@@ -2,20 +2,24 @@
 
 `cluster status`, `doctor --online` and the console all show this result. Operators use it to decide
 which node they can switch off next, so it counts a node as working only if the node answers, votes,
-has its HSM, is not about to stop, and exchanges frames with the leader of the shard. A data center
-that is cut off counts as a failure although its node still answers.
+has its HSM and a valid certificate, is not about to stop, and exchanges frames with the leader of
+the shard. A data center that is cut off counts as a failure although its node still answers.
 """
 
 from __future__ import annotations
 
+from statistics import mode
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from node.monitoring.alarms import alarms
+from node.monitoring.client_checks import CLIENT_CHECKS
 from node.monitoring.reachability import Reachability
 from node.monitoring.verdict import LEADER, NodeLine, Overview, ShardLine, Silent
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Iterable, Mapping, Sequence
 
     from node.monitoring.status_report import GroupLine, StatusReport
     from node.monitoring.verdict import Agreement, NodeLocation, NodeState, Verdict
@@ -28,7 +32,8 @@ def judge(places: Sequence[NodeLocation], answers: Mapping[int, StatusReport | S
     groups: dict[int, dict[int, GroupLine]] = {}
     for node, report in reports.items():
         for group in report.groups:
-            groups.setdefault(group.shard, {})[node] = group
+            leader = group.leader or report.electing.get(group.shard, 0)
+            groups.setdefault(group.shard, {})[node] = replace(group, leader=leader)
     shards = [_shard_line(shard, groups[shard], reports, links) for shard in sorted(groups)]
     nodes = [_node_line(place, answers[place.node], shards, links) for place in places]
     found = alarms(nodes, reports, shards, links)
@@ -67,6 +72,8 @@ def _shard_line(
     seats = {reports[node].seat for node in sound if groups[node].ledger_complete}
     threshold = links.members // 2 + 1  # cluster_file.THRESHOLD_OF_SEATS
     spare = min(len(sound) - (len(seen.voters) // 2 + 1), len(seats) - threshold)
+    # A registration needs the client listeners of `threshold` nodes.
+    usable = sum(_passes(reports[node], CLIENT_CHECKS) for node in sound)
     return ShardLine(
         shard=shard,
         leader=leader,
@@ -76,7 +83,7 @@ def _shard_line(
         applied_min=min(group.applied for group in groups.values()),
         state_hash=_agreement([(g.hash_index, g.hash) for g in groups.values() if g.hash]),
         served=leader is not None and spare >= 0,
-        tolerated=max(0, spare),
+        tolerated=max(0, min(spare, usable - threshold)),
         voters=list(seen.voters),
     )
 
@@ -84,12 +91,17 @@ def _shard_line(
 def _leader(groups: Mapping[int, GroupLine], links: Reachability) -> int | None:
     """The leader, according to its own report or else to the nodes that follow it now.
 
-    During an election two nodes may claim to lead: the one with the higher term is right.
+    During an election two nodes may claim to lead: the one with the higher term is right. During a
+    handover none may claim it: then the node that most others name counts.
     """
     claims = {node: group.term for node, group in groups.items() if group.role == LEADER}
     for node, group in groups.items():
         if group.leader not in groups and links.hears(node, group.leader):
             claims[group.leader] = max(claims.get(group.leader, 0), group.term)
+    named = [group.leader for group in groups.values() if group.leader in groups]
+    if not claims and len(named) > links.members // 2:
+        leader = mode(named)
+        return leader if groups[leader].leader and not links.in_minority(leader) else None
     return max(claims, key=lambda node: claims[node], default=None)
 
 
@@ -100,8 +112,13 @@ def _is_sound(report: StatusReport) -> bool:
         and report.hash_agreement == "agrees"
         and report.room != "full"
         and not report.leaving
-        and all(report.checks[name].ok for name in ("raft", "caught-up") if name in report.checks)
+        and _passes(report, ("raft", "caught-up", "certificate"))
     )
+
+
+def _passes(report: StatusReport, checks: Iterable[str]) -> bool:
+    """None of these checks fails; an older version does not report all of them."""
+    return all(report.checks[name].ok for name in checks if name in report.checks)
 
 
 def _agreement(hashes: Sequence[tuple[int, str]]) -> Agreement:

@@ -145,6 +145,7 @@ class Reporter:
             incarnation=status.incarnation,
             hsm=HsmReport(inputs.hsm, inputs.hsm_reason),
             draining=inputs.draining or inputs.drained,
+            electing=dict(inputs.electing),
             leaving=inputs.draining,
             groups=msgspec.convert(status.groups, list[GroupLine], from_attributes=True),
             peers=[

@@ -149,3 +149,5 @@ class StatusReport(Struct, frozen=True):
     """The levels that its program knows."""
     restore_epoch: int = 0
     """0 unless the vault was restored."""
+    electing: dict[int, int] = {}
+    """The former leader of each shard whose election has just begun."""

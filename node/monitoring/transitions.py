@@ -10,6 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from cluster.storage.disk_space import SpaceLevel
+from node.monitoring.client_checks import CLIENT_CHECKS, NOT_CHECKED
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -62,10 +63,19 @@ def transitions(before: Observation | None, now: Observation) -> Iterator[Transi
 def _readiness(before: Observation | None, now: Observation) -> Iterator[Transition]:
     failing = [f"{check.name} ({check.detail})" for check in now.checks if not check.ok]
     was = None if before is None else all(check.ok for check in before.checks)
-    if failing and was is not False:
+    new_cause = before is not None and _client_faults(now) - _client_faults(before)
+    if failing and (was is not False or new_cause):
         yield Transition("not-ready", f"not ready: {', '.join(failing)}", "warning")
     elif not failing and was is not True:
         yield Transition("ready", "ready: every check passes")
+
+
+def _client_faults(seen: Observation) -> frozenset[str]:
+    """The failed client checks, which have no events of their own."""
+    failed = {each.name for each in seen.checks if not each.ok and each.detail != NOT_CHECKED}
+    if "certificate" in failed:
+        failed.discard("client-listener")  # its handshake fails for the same reason
+    return CLIENT_CHECKS & failed
 
 
 def _leaders(before: Observation | None, status: HostStatus) -> Iterator[Transition]:

@@ -47,7 +47,7 @@ class ShardLine:
     served: bool
     """The leader reaches a majority, and enough seats can give shares."""
     tolerated: int
-    """How many more nodes may fail while `served` stays true."""
+    """How many more nodes may fail while `served` stays true and clients can register."""
     voters: list[int]
 
 

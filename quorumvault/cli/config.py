@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from quorumvault.cli.exits import Exit, failing
+from quorumvault.cli.exits import Exit, Failure, failing
 from quorumvault.cli.options import NodeConfig
 from quorumvault.cli.output import print_json
 
@@ -33,13 +33,27 @@ class ConfigFormat(StrEnum):
 
 
 @app.command("validate")
-def validate(config: NodeConfig) -> None:
+def validate(
+    config: NodeConfig,
+    strict: Annotated[
+        bool, typer.Option("--strict", help="Treat warnings as errors; use it before a restart.")
+    ] = False,
+) -> None:
     """Check a node's file, the environment variables over it, and the keys of its tenants.
 
-    Exit code 0, or 2 with one line that names the invalid setting.
+    Warns if the cluster file or a certificate is unusable, or if a listener is not at its address
+    in the cluster file. Exit code 0, or 2 with one line that names the invalid setting.
     """
-    node_id = _load(config).config.node_id
-    typer.echo(f"{config}: the configuration of node {node_id} is valid", err=True)
+    from node.config import preflight
+
+    loaded = _load(config).config
+    problems = list(preflight.problems(loaded))
+    if strict and problems:
+        raise Failure(f"configuration {config}: {problems[0]}", Exit.USAGE)
+    for each in problems:
+        typer.echo(f"warning: {each}", err=True)
+    result = "is well-formed, but the node may not serve with it" if problems else "is valid"
+    typer.echo(f"{config}: the configuration of node {loaded.node_id} {result}", err=True)
 
 
 @app.command("show")

@@ -22,7 +22,7 @@ from node.evaluation.combine import MAX_HEDGE_S, MIN_HEDGE_S, Hedge, settle
 from node.evaluation.witness import Witness
 from node.monitoring import metrics_page
 from node.monitoring.collectors import health_metrics
-from node.monitoring.health import MAX_AGE_S, Health, HealthInputs, checks
+from node.monitoring.health import ELECTION_S, MAX_AGE_S, Health, HealthInputs, checks
 from node.ops import OpsListener
 
 GIB = 1 << 30
@@ -76,6 +76,24 @@ async def test_a_shard_without_a_leader_or_behind_is_named(inputs):
         status = msgspec.structs.replace(inputs.status, groups=groups)
         (check,) = [c for c in checks(replace(inputs, status=status)) if not c.ok]
         assert (check.name, check.detail.endswith("shard 0")) == (name, True)
+
+
+async def test_a_leader_that_is_heard_but_not_reached_does_not_count(inputs):
+    change = msgspec.structs.replace
+    status = change(
+        inputs.status,
+        groups=[change(each, leader=2) for each in inputs.status.groups],
+        peers=[change(each, connected=each.node_id != 2) for each in inputs.status.peers],
+    )
+    assert failing(replace(inputs, status=status)) == ["quorum"]
+
+
+async def test_a_node_stays_ready_during_a_short_election_but_not_before_its_first(inputs):
+    groups = [msgspec.structs.replace(each, leader=0) for each in inputs.status.groups]
+    electing = replace(inputs, status=msgspec.structs.replace(inputs.status, groups=groups))
+    reads, times = [electing, inputs, electing, electing], [0, 1, 2, 1 + ELECTION_S]
+    health = Health(iter(reads).__next__, iter(times).__next__)
+    assert [failing(health.refresh()[0]) for _ in reads] == [["quorum"], [], [], ["quorum"]]
 
 
 async def test_probes_share_a_result_and_an_operator_gets_a_new_one(inputs):

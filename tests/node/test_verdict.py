@@ -148,7 +148,7 @@ CASES = {
     "two HSMs are away": (hsm_away(3, 4), "degraded", 0, ["node 3 (paris): HSM away"]),
     "three HSMs are away": (
         hsm_away(3, 4, 5), "no-quorum", 0,
-        ["too few voters with an HSM are heard by the leader of shard 0-2"],
+        ["too few working voters are heard by the leader of shard 0-2"],
     ),
     "a data center is cut off, and its node answers": (
         dc_cut_off(5), "degraded", 1,
@@ -230,7 +230,7 @@ CASES = {
     ),
     "one says that it leads, and nobody else knows of a leader": (
         alone_with_a_claim, "no-quorum", 0,
-        ["too few voters with an HSM are heard by the leader of shard 0-2"],
+        ["too few working voters are heard by the leader of shard 0-2"],
     ),
     "a node missed the finalize": (
         lambda told: told.update({n: f.changed(r, level=2) for n, r in told.items() if n != 2}),
@@ -453,3 +453,30 @@ def test_a_public_certificate_is_an_alarm_only_in_its_last_week(days, runbooks):
     told = f.five()
     told[2] = f.changed(told[2], public_certificate_days_left=days)
     assert [alarm.runbook for alarm in judge(f.PLACES, told).alarms] == runbooks
+
+
+def test_a_handover_does_not_degrade_the_cluster():
+    told = {
+        node: f.changed(f.with_groups(each, role="follower", leader=0), electing={0: 1, 1: 2, 2: 3})
+        for node, each in f.five().items()
+    }
+    assert judge(f.PLACES, told).headline == "healthy: 2 more nodes may fail"
+    told[1] = Silent("refused")
+    assert judge(f.PLACES, told).verdict == "degraded"
+
+
+@pytest.mark.parametrize(
+    ("check", "nodes", "verdict", "tolerated", "runbook"),
+    [
+        ("clock", 1, "degraded", 1, "NodeNotReady"),
+        ("client-listener", 3, "degraded", 0, "ClientsRefused"),
+        ("certificate", 5, "no-quorum", 0, "NodeNotReady"),
+    ],
+)
+def test_a_node_that_clients_cannot_use_is_no_reserve(check, nodes, verdict, tolerated, runbook):
+    told = {
+        n: f.failing(each, check, "why") if n <= nodes else each for n, each in f.five().items()
+    }
+    found = judge(f.PLACES, told)
+    assert (found.verdict, found.failures_tolerated) == (verdict, tolerated)
+    assert runbook in {alarm.runbook for alarm in found.alarms}

@@ -138,7 +138,7 @@ def test_a_healthy_node_has_no_problem_and_is_not_changed(copy):
 
 def test_it_recognises_the_running_node(second_life):
     _, findings = second_life.found
-    assert bad(findings) | bad(findings, "warn") == set()
+    assert bad(findings) | bad(findings, "warn") == {"readiness"}, "it has no peers"
     assert "the node runs as process" in findings["data directory"]["found"]
     assert "used by the running node" in findings["port client"]["found"]
     assert "not compared" in findings["HSM stamp"]["found"]

@@ -158,6 +158,9 @@ def _examine_member(config: NodeConfig, cluster: ClusterFile) -> Sequence[Findin
     findings += clients.key_sets(config)
     listen = {name: getattr(config.listen, name) for name in LISTENERS}
     findings += [judge.port(facts, data.holder) for facts in gather.ports(listen)]
+    findings += clients.addresses(config, entry)
+    if data.holder:
+        findings.append(clients.readiness(config))
     trip = hsm.round_trip(config, cluster, entry, data.holder)
     enrolled = f"node {entry.id} of cluster {cluster.life_id}"
     founder = entry.id in cluster.founders()

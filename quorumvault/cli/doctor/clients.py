@@ -1,17 +1,22 @@
-"""Checks of the optional settings for clients: key sets of issuers, and the public certificate."""
+"""Checks of what clients need: addresses, readiness, key sets of issuers, public certificate."""
 
 from __future__ import annotations
 
 import asyncio
 import os
+import ssl
+from http import HTTPStatus
 from typing import TYPE_CHECKING
 
 from node.api.key_sets import download
-from node.config import public_certificate, tls_files
+from node.config import preflight, public_certificate, tls_files
 from node.config.files import ConfigError
 from node.config.public_keys import NO_USABLE_KEY, parse_key_set
 from node.config.tenants import KeySetUrl
 from node.monitoring.alarms import PAGE_DAYS
+from node.monitoring.untrusted import cut
+from node.monitoring.verdict import Silent
+from quorumvault.cli.admin import https
 from quorumvault.cli.doctor import gather
 from quorumvault.cli.doctor.judge import fail, file, ok, warn
 
@@ -20,8 +25,30 @@ if TYPE_CHECKING:
 
     from cryptography import x509
 
+    from cluster.membership.cluster_file import NodeEntry
     from node.config.node_toml import NodeConfig
     from quorumvault.cli.doctor.facts import Finding
+
+
+def addresses(config: NodeConfig, entry: NodeEntry) -> list[Finding]:
+    """Compare the listeners with the cluster file; a port mapping may explain a difference."""
+    return [
+        warn(f"address {each.listener}", each.found, each.next_step)
+        for each in preflight.mismatches(config, entry)
+    ]
+
+
+def readiness(config: NodeConfig) -> Finding:
+    """Ask the node that runs on this machine for its own checks."""
+    host, port = config.listen.ops
+    url = f"http://{f'[{host}]' if ':' in host else host}:{port}/readyz"
+    (answer,) = https.get_all(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), [url])
+    if isinstance(answer, Silent):
+        return warn("readiness", f"{url}: {answer.reason}", "docs/runbooks/NodeDown.md")
+    if answer.status == HTTPStatus.OK:
+        return ok("readiness", "the running node is ready")
+    found = cut(answer.body.decode(errors="replace").removesuffix("\nnot ready\n"))
+    return warn("readiness", f"not ready: {found}", "docs/runbooks/NodeNotReady.md")
 
 
 def key_sets(config: NodeConfig) -> list[Finding]:

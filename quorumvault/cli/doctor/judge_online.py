@@ -120,7 +120,7 @@ def certificates(nodes: Sequence[NodeFacts], now: dt.datetime) -> list[Finding]:
     ]
     if authorities:
         check, text = "authority dates", f"{min(authorities)} days left"
-        step = "plan a new cluster: clients pin the CA certificate"
+        step = "rotate it with 'quorumvault certs authority' (docs/rotation.md)"
         good = min(authorities) >= CERTIFICATE_WARN_DAYS
         findings.append(ok(check, text) if good else warn(check, text, step))
     return findings

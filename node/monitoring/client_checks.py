@@ -1,0 +1,75 @@
+"""The readiness checks for faults that stop clients although Raft works (pure).
+
+Each function returns the problem, or an empty string. The checks only report: the node still
+answers every client that arrives. `node.monitoring.self_check` makes the measurements.
+"""
+
+from __future__ import annotations
+
+from statistics import median_low
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    import datetime as dt
+    from collections.abc import Collection, Iterable
+
+    from cryptography import x509
+
+    from node.config.tls_files import TlsPair
+    from node.monitoring.status_report import TenantLine
+
+CLIENT_CHECKS: Final = frozenset(
+    {"certificate", "public-certificate", "client-listener", "clock", "tenant-keys"}
+)
+NOT_CHECKED: Final = "not checked yet"
+MAX_CLOCK_OFFSET_S: Final = 30
+"""Half of the leeway of tokens; the other half is for the issuer's clock."""
+
+
+def dates_problem(name: str, certificate: x509.Certificate, now: dt.datetime) -> str:
+    """Why the certificate is not valid at `now`."""
+    begins, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    if now < begins:
+        return f"{name} is not valid before {begins:%Y-%m-%d %H:%M} UTC; check the clock"
+    if now >= ends:
+        return f"{name} expired {ends:%Y-%m-%d %H:%M} UTC; renew it"
+    return ""
+
+
+def certificate_problem(pair: TlsPair, now: dt.datetime) -> str:
+    """Check the dates of the node's chain and of its authority; other authorities do not matter."""
+    issuers = {each.issuer for each in pair.chain}
+    authorities = [
+        dates_problem("the authority's certificate", each, now)
+        for each in pair.authorities
+        if each.subject in issuers
+    ]
+    if authorities and all(authorities):
+        return authorities[0]
+    own = (dates_problem("the node's certificate", each, now) for each in pair.chain)
+    return next(filter(None, own), "")
+
+
+def clock_offset_s(ahead_of_peers_s: Collection[float], members: int) -> float:
+    """How far this node's clock is ahead of the median of all members.
+
+    A peer without a measurement counts as agreeing. So only a majority of the members can show that
+    this clock is wrong: two wrong or dishonest peers cannot, even if the other two are down.
+    """
+    return median_low([*ahead_of_peers_s, *[0.0] * (members - len(ahead_of_peers_s))])
+
+
+def clock_problem(offset_s: float) -> str:
+    """Check the result of `clock_offset_s`."""
+    if abs(offset_s) <= MAX_CLOCK_OFFSET_S:
+        return ""
+    direction = "ahead of" if offset_s > 0 else "behind"
+    return f"{abs(offset_s):.0f} s {direction} the other nodes; synchronise it"
+
+
+def tenant_keys_problem(tenants: Iterable[TenantLine]) -> str:
+    """Name a tenant whose tokens cannot be verified; saved keys are enough."""
+    for each in tenants:
+        if not each.keys:
+            return f"no keys of tenant {each.name}: jwks_url {each.error or 'is being fetched'}"
+    return ""

@@ -1,0 +1,80 @@
+"""The checks of clock, certificates, tenants' keys and addresses; tests/deploy has real faults."""
+
+from __future__ import annotations
+
+import datetime as dt
+from types import SimpleNamespace
+from uuid import UUID
+
+import pytest
+from cryptography.x509 import load_pem_x509_certificate
+from reissue import DAY, reissue
+
+from cluster.membership.cluster_file import split_address
+from cluster.transport.certificates import create_authority, node_uri
+from node.config import preflight
+from node.config.node_toml import Listen
+from node.monitoring import client_checks
+from node.monitoring.status_report import TenantLine
+
+
+@pytest.mark.parametrize(
+    ("ahead_of_peers_s", "problem"),
+    [
+        ([], ""),
+        ([120, 120, 0, 0], ""),
+        ([120, 120], ""),
+        ([120, 120, -120, -120], ""),
+        ([30, 30, 30, 30], ""),
+        ([31, 40, 1e9], "31 s ahead of"),
+        ([-120, -120, -120, 0], "120 s behind"),
+    ],
+)
+def test_only_three_peers_can_show_that_a_clock_is_wrong(ahead_of_peers_s, problem):
+    found = client_checks.clock_problem(client_checks.clock_offset_s(ahead_of_peers_s, 5))
+    assert found.partition(" the other")[0] == problem
+
+
+@pytest.mark.parametrize(
+    ("day", "problem"),
+    [
+        (0, "the node's certificate is not valid before"),
+        (10, ""),
+        (35, "the node's certificate expired"),
+        (50, "the authority's certificate expired"),
+    ],
+)
+def test_the_dates_of_the_own_chain_count_but_not_those_of_a_former_authority(day, problem):
+    former, authority = create_authority("former", days=5), create_authority("own", days=40)
+    own = reissue(authority, node_uri(UUID(int=1), 1), ["localhost"], begins_in=DAY)
+    chain = [load_pem_x509_certificate(each.cert_pem) for each in (own, former, authority)]
+    pair = SimpleNamespace(chain=chain[:1], authorities=chain[1:])
+    found = client_checks.certificate_problem(pair, dt.datetime.now(dt.UTC) + day * DAY)
+    assert found.partition(" 20")[0] == problem
+
+
+def test_saved_keys_of_a_tenant_are_enough():
+    saved, without = TenantLine("one", 1, "is down"), TenantLine("two", 0, "is down")
+    assert not client_checks.tenant_keys_problem([saved])
+    assert "tenant two: jwks_url is down" in client_checks.tenant_keys_problem([saved, without])
+
+
+@pytest.mark.parametrize(
+    ("listen", "declared", "reported"),
+    [
+        ("[::]:443", "", False),
+        ("10.0.0.1:443", "", False),
+        ("[::]:8443", "", True),
+        ("127.0.0.1:443", "", True),
+        ("[::]:8443", "vault:443", False),
+        ("[::]:8443", "127.0.0.1:8443", False),
+        ("[::]:8444", "127.0.0.1:8443", True),
+    ],
+)
+def test_a_listener_may_differ_from_the_cluster_file_if_that_is_declared(
+    listen, declared, reported
+):
+    entry = SimpleNamespace(client="vault:443", peer="vault:1", admin="vault:2", ops="vault:3")
+    listeners = Listen(split_address(listen), ("::", 1), ("::1", 2), ("::1", 3))
+    config = SimpleNamespace(listen=listeners, self_check_address=declared)
+    assert [each.listener for each in preflight.mismatches(config, entry)] == ["client"] * reported
