@@ -26,10 +26,16 @@ receivers:
 inhibit_rules:
   # Without a leader the vault does not answer. The others are causes or effects of that.
   - source_matchers: ['alertname = "NoLeader"']
-    target_matchers: ['alertname =~ "QuorumAtRisk|ShareGiversShort|ErrorsHigh|NodeDown|NodeNotReady|PeerLinkDown|ReplicaLags|LeaderFlapping|SlowRequests"']
+    target_matchers: ['alertname =~ "ClientsRefused|QuorumAtRisk|ShareGiversShort|ErrorsHigh|NodeDown|NodeNotReady|PeerLinkDown|ReplicaLags|LeaderFlapping|SlowRequests"']
   # A lost node takes its HSM with it; notify only once.
   - source_matchers: ['alertname = "QuorumAtRisk"']
     target_matchers: ['alertname = "ShareGiversShort"']
+  # The probe fails wherever clients do.
+  - source_matchers: ['alertname = "ClientsRefused"']
+    target_matchers: ['alertname = "ProbeFailing"']
+  - source_matchers: ['alertname =~ "NodeDown|NodeNotReady"']
+    target_matchers: ['alertname = "ProbeFailing"']
+    equal: [dc]
   # These say why the node is not ready.
   - source_matchers: ['alertname =~ "HSMDown|DiskFull|DiskSlow|StateHashMismatch"']
     target_matchers: ['alertname =~ "NodeNotReady|HSMErrors|DiskFillsSoon"']

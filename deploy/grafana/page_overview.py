@@ -18,7 +18,7 @@ def page() -> dict[str, Any]:
             [
                 stat(
                     "Tolerated failures",
-                    "How many more nodes may fail before the vault stops: 2 when all five are healthy. Counts connected Raft members and working HSMs, and shows the smaller result.",
+                    "How many more nodes may fail before the vault stops: 2 when all five are healthy. Counts connected Raft members that clients can use and working HSMs, and shows the smaller result.",
                     "quorumvault:failures_tolerated:min",
                     ((None, RED), (1, ORANGE), (2, GREEN)),
                 ),
@@ -70,6 +70,32 @@ def page() -> dict[str, Any]:
                     "Shards led",
                     "Healthy nodes share the leaderships. A node that is draining or short of disk space leads none.",
                     ((f"sum by (node) ({here('quorumvault_raft_leader')})", "node {{node}}"),),
+                ),
+            ],
+            [
+                states(
+                    "Probe",
+                    "A real client recovers a key through this node.",
+                    here("quorumvault_probe_success"),
+                    "{{node}} {{dc}}",
+                ),
+                Panel(
+                    "Probe latency, p90",
+                    "A whole recovery as a client sees it, without Argon2id.",
+                    (
+                        (
+                            quantile(0.9, "quorumvault_probe_recovery_seconds", "node"),
+                            "node {{node}}",
+                        ),
+                    ),
+                    unit="s",
+                ),
+                Panel(
+                    "Clock offset",
+                    "Distance from the median clock. ClockSkew opens a ticket above 10 s.",
+                    ((f"abs({here('quorumvault_clock_offset_seconds')})", "node {{node}}"),),
+                    unit="s",
+                    steps=((None, GREEN), (10, RED)),
                 ),
             ],
             [

@@ -25,6 +25,10 @@ scrape_configs:
         labels: {node: "4", dc: dublin}
       - targets: ["node-5:9090"]
         labels: {node: "5", dc: stockholm}
+  # Its metrics have the labels node and dc of the node that was probed.
+  - job_name: quorumvault-probe
+    static_configs:
+      - targets: ["probe:9091"]
   - job_name: prometheus
     static_configs:
       - targets: ["localhost:9090"]

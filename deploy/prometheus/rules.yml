@@ -9,15 +9,22 @@ groups:
         expr: |-
           count(up{job="quorumvault"})
       # A node that is cut off from its peers still answers Prometheus. It counts only if it reaches
-      # a majority.
+      # a majority and has a valid certificate.
       - record: quorumvault:nodes_taking_part:count
         expr: |-
-          count(quorumvault_stepping == 1 and on (instance) avg by (instance) (quorumvault_peer_connected) >= 0.5)
+          count(quorumvault_stepping == 1 and on (instance) avg by (instance) (quorumvault_peer_connected) >= 0.5
+            unless on (instance) quorumvault_check{check="certificate"} == 0)
+          or vector(0)
+      # Those of them that clients can use (node/monitoring/client_checks.py).
+      - record: quorumvault:nodes_usable:count
+        expr: |-
+          count(quorumvault_stepping == 1 and on (instance) avg by (instance) (quorumvault_peer_connected) >= 0.5
+            unless on (instance) quorumvault_check{check=~"certificate|client-listener|clock|public-certificate|tenant-keys"} == 0)
           or vector(0)
       - record: quorumvault:failures_tolerated:min
         expr: |-
           clamp_min(
-            quorumvault:nodes_taking_part:count - floor(quorumvault:nodes:count / 2) - 1
+            quorumvault:nodes_usable:count - floor(quorumvault:nodes:count / 2) - 1
             < (max(quorumvault_share_givers) - max(quorumvault_share_threshold))
             or max(quorumvault_share_givers) - max(quorumvault_share_threshold)
             or vector(0), 0)
@@ -67,6 +74,56 @@ groups:
             Node {{ $labels.node }} ({{ $labels.dc }}) runs, but a check of /readyz has failed for
             five minutes. `/readyz?verbose` names it.
           runbook_url: docs/runbooks/NodeNotReady.md
+      - alert: ClientsRefused
+        expr: |-
+          sum(quorumvault_ready) < max(quorumvault_share_threshold)
+          or sum(max by (node) (quorumvault_probe_success)) < max(quorumvault_share_threshold)
+        for: 1m
+        labels:
+          severity: page
+        annotations:
+          summary: "Fewer than three nodes serve clients"
+          description: >-
+            Fewer than three nodes are ready, or the probe succeeds at fewer than three. Clients
+            cannot register, and may be unable to recover their keys.
+          runbook_url: docs/runbooks/ClientsRefused.md
+      - alert: ProbeFailing
+        expr: |-
+          avg_over_time(quorumvault_probe_success[2m]) < 0.8
+          unless on (dc) quorumvault_draining == 1
+        for: 3m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "The probe fails at node {{ $labels.node }} ({{ $labels.dc }})"
+          description: >-
+            More than one in five recoveries through node {{ $labels.node }} ({{ $labels.dc }})
+            fail. The log of the probe has the reason.
+          runbook_url: docs/runbooks/ProbeFailing.md
+      - alert: ProbeDown
+        expr: |-
+          up{job="quorumvault-probe"} == 0
+          or time() - quorumvault_probe_timestamp_seconds > 600
+        for: 5m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "The probe does not report"
+          description: >-
+            Prometheus cannot reach the probe, or the probe has finished no round for ten minutes.
+          runbook_url: docs/runbooks/ProbeDown.md
+      - alert: ClockSkew
+        expr: |-
+          abs(quorumvault_clock_offset_seconds) > 10
+        for: 2m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "The clock of node {{ $labels.node }} ({{ $labels.dc }}) is wrong"
+          description: >-
+            The clock of node {{ $labels.node }} ({{ $labels.dc }}) differs from most others by over
+            10 s. Above 30 s the node is not ready.
+          runbook_url: docs/runbooks/ClockSkew.md
       - alert: QuorumAtRisk
         expr: |-
           quorumvault:nodes_taking_part:count <= (quorumvault:nodes:count + 1) / 2

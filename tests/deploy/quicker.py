@@ -50,9 +50,9 @@ def rules(document: dict[str, Any], factor: int) -> dict[str, Any]:
 
 
 def prometheus(
-    document: dict[str, Any], nodes: dict[str, str], alertmanager: str
+    document: dict[str, Any], nodes: dict[str, str], alertmanager: str, probe: str
 ) -> dict[str, Any]:
-    """prometheus.yml, its nodes and Alertmanager at these addresses; node id to host:port."""
+    """prometheus.yml, with its targets at these addresses; `nodes` maps ids to host:port."""
     quick = copy.deepcopy(document)
     quick["global"] = {
         "scrape_interval": f"{SCRAPE_MS}ms",
@@ -63,7 +63,9 @@ def prometheus(
     vault = next(job for job in quick["scrape_configs"] if job["job_name"] == "quorumvault")
     for place in vault["static_configs"]:
         place["targets"] = [nodes[place["labels"]["node"]]]
-    quick["scrape_configs"] = [vault]
+    probes = next(job for job in quick["scrape_configs"] if job["job_name"] == "quorumvault-probe")
+    probes["static_configs"] = [{"targets": [probe]}]
+    quick["scrape_configs"] = [vault, probes]
     return quick
 
 

@@ -12,7 +12,7 @@ from accounts import Account
 from disk_vault import DiskVault
 from harness import wait_until
 from vault_backup_kit import result_of
-from watch import Watch
+from watch import PROBE_TENANT, Watch
 
 from chaos.process.disk import why_no_mount
 
@@ -26,7 +26,12 @@ MANY = 24
 @pytest.fixture(scope="module")
 def vault(tmp_path_factory):
     vault = DiskVault(
-        tmp_path_factory.mktemp("watched-vault"), wan="none", shards=4, limit=GUESSES, grace_s=1
+        tmp_path_factory.mktemp("watched-vault"),
+        wan="none",
+        shards=4,
+        limit=GUESSES,
+        grace_s=1,
+        settings=PROBE_TENANT,
     )
     yield vault
     vault.close()
@@ -54,6 +59,7 @@ def _all_well_again(vault):
 def test_of_a_healthy_vault_only_the_watchdog_fires(vault, watch):
     wait_until(lambda: watch.told("Watchdog", "firing"), "a notification of the watchdog")
     wait_until(lambda: watch.query("quorumvault:failures_tolerated:min == 2"), "two nodes may fail")
+    wait_until(lambda: watch.query("sum(quorumvault_probe_success) == 5"), "the probe is served")
     assert {told.receiver for told in watch.told("Watchdog", "firing")} == {"watchdog"}
     wait_until(lambda: watch.firing() == {"Watchdog"}, "the watchdog alone fires")
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import shutil
 import subprocess
+import sys
 import threading
 import time
 import urllib.error
@@ -34,6 +35,11 @@ FACTOR = 20
 """A minute is three seconds: three scrapes."""
 RESEND = "1m"
 """Prometheus' own default; alerts that fire before it has found Alertmanager wait so long."""
+PROBE_TENANT = """[[tenants]]
+iss = "quorumvault-probe"
+alg = "EdDSA"
+public_key_file = "../tenant/public.pem"
+"""
 FIRES_S = 45.0
 CLEARS_S = 90.0
 
@@ -102,11 +108,13 @@ class Watch:
         self._root = root
         self.prometheus = f"127.0.0.1:{self._ports.base + 1}"
         self.alertmanager = f"127.0.0.1:{self._ports.base + 2}"
+        self.probe = f"127.0.0.1:{self._ports.base + 3}"
         with ExitStack() as opened:
             opened.callback(self._ports.guard.close)
             self.listener = Listener()
             opened.callback(self.listener.close)
             self._write(vault)
+            opened.callback(self._end, self._start_probe(vault))
             opened.callback(self._end, self._start_alertmanager())
             opened.callback(self._end, self._start_prometheus())
             for address in (self.prometheus, self.alertmanager):
@@ -137,7 +145,7 @@ class Watch:
         files = {
             "rules.yml": quicker.rules(shipped("prometheus/rules.yml"), FACTOR),
             "prometheus.yml": quicker.prometheus(
-                shipped("prometheus/prometheus.yml"), nodes, self.alertmanager
+                shipped("prometheus/prometheus.yml"), nodes, self.alertmanager, self.probe
             ),
             "alertmanager.yml": quicker.alertmanager(
                 shipped("alertmanager/alertmanager.yml"), FACTOR, self.listener.url
@@ -145,6 +153,15 @@ class Watch:
         }
         for name, document in files.items():
             (self._root / name).write_text(yaml.safe_dump(document, sort_keys=False))
+
+    def _start_probe(self, vault: Vault5) -> subprocess.Popen[bytes]:
+        """It has the operator's connection file, which names no tenant."""
+        return self._start(
+            sys.executable,
+            *("-m", "quorumvault.cli", "probe", "--every=4", f"--listen={self.probe}"),
+            f"--connection={vault.root / 'cluster' / 'operator' / 'connection.json'}",
+            f"--key={vault.root / 'tenant' / 'private.pem'}",
+        )
 
     def _start_prometheus(self) -> subprocess.Popen[bytes]:
         return self._start(
@@ -165,7 +182,7 @@ class Watch:
         )
 
     def _start(self, name: str, *arguments: str) -> subprocess.Popen[bytes]:
-        with (self._root / f"{name}.log").open("wb") as log:
+        with (self._root / f"{Path(name).name}.log").open("wb") as log:
             return subprocess.Popen([program(name), *arguments], stdout=log, stderr=log)
 
     def _end(self, process: subprocess.Popen[bytes]) -> None:
