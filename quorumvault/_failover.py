@@ -10,6 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from quorumvault._effects import Flow, Reply, Request, Send, Sleep
+from quorumvault._refusals import ABOUT_THE_TOKEN
 from quorumvault._session import Checked, Refusal, Session
 from quorumvault.errors import Refused, Tampered
 from quorumvault_engines.api import Code
@@ -193,8 +194,12 @@ def _add_refusal(session: Session, refusals: list[Checked[Refusal]], refusal: Re
 
 def _may_be_its_clock(session: Session, refusal: Checked[Refusal]) -> bool:
     """Whether a node refused the token, and another one may yet accept it."""
-    return refusal.value.code == Code.TOKEN and any(
-        not (each.distrusted or each.failed_connections or each.last_error.startswith(Code.TOKEN))
+    return refusal.value.code in ABOUT_THE_TOKEN and any(
+        not (
+            each.distrusted
+            or each.failed_connections
+            or each.last_error.startswith(ABOUT_THE_TOKEN)
+        )
         for each in session.endpoints
     )
 
@@ -277,7 +282,7 @@ def _ask_at_once(
         answer = session.record_reply(reply, request)
         if isinstance(answer, Refusal):
             _add_refusal(session, refusals, answer)
-            of_token = answer.code == Code.TOKEN
+            of_token = answer.code in ABOUT_THE_TOKEN
             if session.refused_by > 1 if of_token else session.refused_by >= confirmed_by:
                 raise answer.error
             session.ask_last(reply.endpoint)

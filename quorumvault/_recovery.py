@@ -23,6 +23,7 @@ from quorumvault.errors import (
     LastGuesses,
     Locked,
     NotRegistered,
+    SignInRequired,
     Superseded,
     Unavailable,
     VaultError,
@@ -52,6 +53,9 @@ USED_UP_S: Final = 120.0
 _OTHER_FORM_NOT_TRIED: Final = (
     "Its other Unicode form, which an earlier client may have registered, was not tried: see"
     " docs/passwords.md"
+)
+_OTHER_FORM_WAITS: Final = (
+    "One Unicode form of the password was wrong and counted; that call tries only the other form"
 )
 _FINAL: Final = (Exhausted, Locked, NotRegistered, Superseded, Conflict, WrongPassword)
 """Errors after which repeating the attempt cannot help."""
@@ -153,6 +157,9 @@ def _try_forms(session: Session, guess: Guess, form: bytes) -> Flow[bytes]:
         return (yield from _prove(session, form))
     except WrongPassword as error:
         raise WrongPassword(error.remaining, verified=error.verified, counted=2) from None
+    except SignInRequired as error:
+        extend(error, _OTHER_FORM_WAITS)
+        raise
 
 
 def _prove(session: Session, password: bytes) -> Flow[bytes]:

@@ -12,6 +12,7 @@ from quorumvault.errors import (
     Locked,
     NotRegistered,
     Refused,
+    SignInRequired,
     Superseded,
     Tampered,
     UnavailableReason,
@@ -24,6 +25,9 @@ if TYPE_CHECKING:
     from quorumvault._wire import ProblemAnswer
 
 MAX_DETAIL_CHARS: Final = 300
+
+ABOUT_THE_TOKEN: Final = (Code.TOKEN, Code.SIGN_IN_REQUIRED)
+"""Refusals that a wrong clock of one node can cause."""
 
 REASONS: Final[dict[str, UnavailableReason]] = {
     Code.BUSY: "busy",
@@ -42,6 +46,7 @@ REASON_ORDER: Final[tuple[UnavailableReason, ...]] = (
 
 _ERRORS: Final[dict[str, type[VaultError]]] = {
     Code.TOKEN: Denied,
+    Code.SIGN_IN_REQUIRED: SignInRequired,
     Code.FORBIDDEN: Denied,
     Code.PROOF_REJECTED: Tampered,
     Code.NOT_REGISTERED: NotRegistered,
@@ -53,6 +58,7 @@ _ERRORS: Final[dict[str, type[VaultError]]] = {
 }
 _NEXT_STEPS: Final[dict[type[VaultError], str]] = {
     Denied: "get a fresh token with the scope of this call",
+    SignInRequired: "sign in again and repeat the call with the new token",
     NotRegistered: "register first",
     Conflict: "look at the record's status and start the call again",
     Superseded: "type the password again",

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 import msgspec
 
 from quorumvault._effects import Answer, Flow, NoAnswer, Reply, Request, Save
-from quorumvault._refusals import REASON_ORDER, REASONS, error_of, printable
+from quorumvault._refusals import ABOUT_THE_TOKEN, REASON_ORDER, REASONS, error_of, printable
 from quorumvault._wire import decode_answer, decode_problem
 from quorumvault.errors import (
     Charged,
@@ -28,7 +28,7 @@ from quorumvault.errors import (
     combined,
     extend,
 )
-from quorumvault_engines.api import KSF, SUITE, Bytes32, Code, Receipt, VaultAnswer
+from quorumvault_engines.api import KSF, SUITE, Bytes32, Receipt, VaultAnswer
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -301,7 +301,7 @@ class Session:
             each.retry_at = reply.now + (reply.retry_after or 0.0)
             self._unavailable(REASONS.get(problem.code, "unreachable"), reply.endpoint)
             return None
-        if problem.code == Code.TOKEN:  # perhaps its clock is wrong
+        if problem.code in ABOUT_THE_TOKEN:  # perhaps its clock is wrong
             self.ask_last(reply.endpoint)
         error = error_of(problem, reply, self.name_of(reply.endpoint), self.charged)
         return Refusal(problem.code, error, reply)

@@ -111,14 +111,15 @@ class ConnectionFile:
         self._connection = connection
         self._private_key = private_key
 
-    def token(self, account: str) -> str:
-        """Sign a token for one account of the tenant."""
+    def token(self, account: str, *, auth_time: int | None = None) -> str:
+        """Sign a token for an account whose user signed in at `auth_time`, by default now."""
         now, tenant = int(time.time()), self._tenant
         claims = {
             "iss": tenant.iss,
             "sub": account,
             "aud": self._connection.name,
             "iat": now,
+            "auth_time": now if auth_time is None else auth_time,
             "exp": now + TOKEN_LIFE_S,
             "scope": SCOPES,
             "device": "primary",

@@ -123,6 +123,13 @@ class Denied(VaultError):
     """The token is missing, expired, for another cluster, or lacks the scope."""
 
 
+class SignInRequired(Denied):
+    """The user must sign in again; a refreshed token of the same sign-in is refused too.
+
+    The refused request counted no guess. Repeat the call with the new token.
+    """
+
+
 class Refused(VaultError):
     """The vault does not understand this client: a malformed call or another cipher suite."""
 

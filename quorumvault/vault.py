@@ -257,6 +257,7 @@ class AsyncVault:
         Raises:
             WrongPassword: with the number of guesses that remain.
             Exhausted, Locked, NotRegistered: no guess is possible.
+            SignInRequired: the user must sign in again; then repeat this call.
             LastGuesses: few remain, and this client has no state file and under 10 s for a call.
             Superseded: other devices were faster for too long; type the password again.
             Unavailable: `charged` tells whether a guess was counted. The next call with the same

@@ -45,6 +45,7 @@ class RecoveryClient(ProfileClient):
 
         Raises:
             WrongPassword: `remaining` is the number of guesses left.
+            SignInRequired: the user must sign in again; then repeat this call.
             Exhausted, Locked, NotRegistered: the key was destroyed, or there never was one.
             Unavailable, Superseded, Tampered, RollbackDetected, Denied: see quorumvault.errors.
             WrongKey: the password is right, but the storage holds only backups of other keys.

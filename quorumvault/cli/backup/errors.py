@@ -10,7 +10,14 @@ from quorumvault.backup.errors import BackupError
 from quorumvault.cli import exits, vault_errors
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.output import one_line
-from quorumvault.errors import Exhausted, Locked, Unavailable, VaultError, WrongPassword
+from quorumvault.errors import (
+    Exhausted,
+    Locked,
+    SignInRequired,
+    Unavailable,
+    VaultError,
+    WrongPassword,
+)
 
 _CODES: Final[dict[type[Exception], Exit]] = {
     errors.WrongKey: Exit.DENIED,
@@ -82,6 +89,8 @@ def message(error: BackupError | VaultError) -> str:
     if isinstance(error, Locked):
         return NO_GUESSES
     text = one_line(str(error))
+    if isinstance(error, SignInRequired) and error.charged == "no":
+        text += ". No guess was counted."
     if isinstance(error, Unavailable) and error.charged == "unknown":
         text += (
             " It is unknown whether this guess was counted: typing the same password again repeats"
