@@ -23,7 +23,7 @@ from cluster.state_machine.commands import (
     SignIn,
 )
 from cluster.state_machine.record import Rules
-from cluster.types import Index, RecordId, ShardId, check
+from cluster.types import Index, RecordId, ShardId
 from node.api.problems import Charged, Code, Problem
 from quorumvault_engines.api import Receipt
 from quorumvault_engines.identifiers import account_hash, account_key, shard_of
@@ -85,7 +85,12 @@ class Replica:
     ) -> Command:
         """The command with its caller and the time, if the vault's level allows that."""
         if self._host.level() < ATTRIBUTION_LEVEL:
-            check(sign_in is None, "guesses_per_sign_in is set, but the vault is not finalized")
+            if sign_in is not None:  # cluster.json was replaced by hand, and node.toml reloaded
+                raise Problem(
+                    Code.INTERNAL,
+                    "this node cannot enforce guesses_per_sign_in until the vault is finalized; "
+                    "ask another node",
+                )
             return command
         owner = Owner(caller.tenant, account_hash(self._account_key(caller.tenant), caller.sub))
         return Attributed(command, int(self.clock() * 1000), owner, sign_in)

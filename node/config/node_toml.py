@@ -21,7 +21,7 @@ from node.audit.settings import AuditSettings
 from node.config import files
 from node.config.environment import overridden
 from node.config.files import ConfigError, read_file
-from node.config.tenants import Tenant, TenantTable, resolve_tenants
+from node.config.tenants import Tenant, TenantTable, check_level, resolve_tenants
 from node.hardening import MIN_CLIENTS
 from quorumvault_engines.inputs.files import read_toml
 from quorumvault_engines.inputs.values import parse_address
@@ -189,7 +189,9 @@ def resolve(path: Path, raw: dict[str, Any], environment: Mapping[str, str]) -> 
         raise ConfigError(
             f"configuration {path}: set both clients.cert_file and clients.key_file, or neither"
         )
-    return _resolved(path, parsed)
+    config = _resolved(path, parsed)
+    check_level(path, config.tenants, config.cluster_file)
+    return config
 
 
 def read_table(path: Path) -> dict[str, Any]:

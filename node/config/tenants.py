@@ -12,6 +12,8 @@ from urllib.parse import urlsplit
 
 from msgspec import Meta, Struct
 
+from cluster.levels import ATTRIBUTION_LEVEL
+from cluster.membership import cluster_file
 from cluster.state_machine.record import MAX_LIMIT
 from node.config.files import ConfigError, absolute, read_file
 from node.config.public_keys import Algorithm, TokenKey, load_key_set, load_public_key
@@ -48,7 +50,7 @@ class TenantTable(Struct, frozen=True, forbid_unknown_fields=True):
     device_claim: _Texts | None = None
     any_device: bool = False
     max_auth_age_s: Annotated[int, Meta(ge=60, le=365 * 86_400)] | None = None
-    guesses_per_sign_in: Annotated[int, Meta(ge=1, le=MAX_LIMIT)] | None = None
+    guesses_per_sign_in: Annotated[int, Meta(ge=2, le=MAX_LIMIT)] | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,6 +124,28 @@ def resolve_tenants(path: Path, tables: Sequence[TenantTable]) -> tuple[Tenant, 
             raise ConfigError(f"configuration {path}: {where} {error}") from None
         tenants.append(tenant)
     return tuple(tenants)
+
+
+def check_level(path: Path, tenants: Sequence[Tenant], cluster_path: Path) -> None:
+    """Refuse a setting that the vault cannot enforce at the level of its cluster file.
+
+    Raises:
+        ConfigError: one line.
+
+    """
+    name = next((each.name for each in tenants if each.limits.guesses_per_sign_in), None)
+    if name is None:
+        return
+    needs = f"configuration {path}: guesses_per_sign_in of {name!r} needs level {ATTRIBUTION_LEVEL}"
+    try:
+        level = cluster_file.load(cluster_path).level
+    except cluster_file.ClusterFileError as error:
+        raise ConfigError(f"{needs}, which cannot be checked: {error}") from None
+    if level < ATTRIBUTION_LEVEL:
+        raise ConfigError(
+            f"{needs}, but {cluster_path} has level {level}; remove the setting until "
+            "'quorumvault cluster finalize' has reached this node"
+        )
 
 
 def _tuple(value: str | tuple[str, ...] | None) -> tuple[str, ...]:

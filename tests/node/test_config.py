@@ -8,7 +8,9 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from node_toml import SOFTHSM, node_toml
+from table_cluster import FOUNDING
 
+from cluster.membership.cluster_file import at_level, save
 from node.config.node_toml import ConfigError, load
 from node.config.public_keys import load_public_key
 
@@ -194,3 +196,16 @@ def test_a_tenant_key_may_be_der_or_openssh(tmp_path, form):
     key = ed25519.Ed25519PrivateKey.generate().public_key()
     (tmp_path / "key").write_bytes(key.public_bytes(*form))
     assert load_public_key(tmp_path / "key", "EdDSA") == key
+
+
+def test_a_sign_in_limit_that_would_not_be_enforced_is_refused(folder):
+    limited = GOOD + "guesses_per_sign_in = 3\n"
+    assert "cannot be checked" in refused(folder, limited)
+    save(folder / "cluster.json", at_level(FOUNDING, 2))
+    assert "has level 2; remove the setting until 'quorumvault cluster finalize'" in refused(folder)
+    save(folder / "cluster.json", at_level(FOUNDING, 3))
+    assert load(folder / "node.toml", {}).tenants[0].limits.guesses_per_sign_in == 3
+    unlimited = '[[tenants]]\nname = "demo"\niss = "other"\njwks_url = "https://example.com/"\n'
+    assert "give both the same max_auth_age_s" in refused(folder, limited + unlimited)
+    for key in ("max_auth_age_s", "guesses_per_sign_in"):
+        assert f"tenants[0].{key}" in refused(folder, f"{GOOD}{key} = 0\n")

@@ -1,0 +1,113 @@
+"""A tenant's sign-in limits, from the token to the answer."""
+
+import asyncio
+import time
+from dataclasses import replace
+
+import pytest
+from node_world import LIMIT, NAME, until
+from phone import KEY, Phone
+
+from cluster.state_machine.commands import Attributed
+from node.api.problems import Problem
+from node.api.tokens import Scope, Tokens
+from node.config.node_toml import Limits
+from node.config.tenants import SignInLimits
+
+AGE, GUESSES = SignInLimits(max_auth_age_s=600), SignInLimits(guesses_per_sign_in=3)
+
+
+def with_claim(world, limits, auth_time):
+    phone = Phone(world)
+    tenant = replace(world.config(1, Limits()).tenants[0], limits=limits)
+    tokens = Tokens([tenant], NAME, lambda *_: phone.record_id)
+    token = world.token(time.time(), auth_time=auth_time)
+    phone.caller = tokens.caller(f"Bearer {token}", frozenset(Scope))
+    return phone
+
+
+def signed_in(world, limits, age_s):
+    return with_claim(world, limits, None if age_s is None else time.time() - age_s)
+
+
+async def refused(call, code="sign-in-required"):
+    with pytest.raises(Problem) as raised:
+        await call
+    assert (raised.value.code, raised.value.charged) == (code, "no")
+    return raised.value
+
+
+async def test_a_stolen_token_gets_three_guesses_and_a_new_sign_in_goes_on(world, phone):
+    await phone.register()
+    thief = signed_in(world, GUESSES, 100)
+    for node in (1, 2, 3):
+        await thief.attempt(thief.guess(b"wrong")[1], node)
+    problem = await refused(thief.recover(4))
+    assert (problem.status, problem.guesses_remaining) == (401, LIMIT - 3)
+    assert problem.headers()["WWW-Authenticate"] == (
+        'Bearer realm="quorumvault", error="insufficient_user_authentication", max_age="0"'
+    )
+    given = [each for each in world.all_witnessed() if each["result"] == "given"]
+    assert len({each["attempt_id"] for each in given if each["kind"] == "attempt"}) == 3
+    assert await signed_in(world, GUESSES, 0).recover() == KEY
+    await refused(thief.recover(4))
+    assert (
+        phone.parts(4).metrics.tenant_sign_in_refusals.labels("demo", "guesses")._value.get() == 2
+    )
+
+
+@pytest.mark.parametrize(("limits", "age_s"), [(AGE, 602), (AGE, None), (GUESSES, None)])
+async def test_an_old_or_unknown_sign_in_can_only_read_and_finish(world, phone, limits, age_s):
+    old = signed_in(world, limits, age_s)
+    await refused(old.recover(), "not-registered")
+    await phone.register()
+    made, before = await phone.prepare(), await old.look()
+    for call in (old.recover(), old.prepare(), old.put(made), old.delete(before.era)):
+        await refused(call)
+    assert (await old.look()).receipt.version == before.receipt.version
+    for _ in range(LIMIT):
+        state, ke1 = phone.guess()
+        await phone.attempt(ke1)
+        answer = await old.attempt(ke1, 2)
+    await refused(old.recover(), "exhausted")
+    await old.prove(old.proof(answer, old.opened(state, answer)[1], ke1))
+    assert await signed_in(world, limits, 300).recover() == KEY
+
+
+async def test_an_old_sign_in_is_not_charged_when_a_proof_overtakes_its_replay(world, phone):
+    await phone.register()
+    ke1 = phone.guess(b"wrong")[1]
+    await phone.attempt(ke1)
+    replica, waiting, proven = phone.parts(5).replica, [], asyncio.Event()
+    propose = replica.propose
+
+    async def delayed(command, shard=None):
+        if isinstance(command, Attributed):
+            waiting.append(command)
+            await proven.wait()
+        return await propose(command, shard)
+
+    replica.propose = delayed
+    replay = asyncio.create_task(signed_in(world, AGE, 700).attempt(ke1, 5))
+    await until(lambda: waiting)
+    await phone.recover()
+    proven.set()
+    assert (await refused(replay)).guesses_remaining == LIMIT
+
+
+async def test_a_wrong_auth_time_is_an_invalid_token_only_where_it_is_used(world):
+    for value in (time.time() + 50, time.time() * 1000, "1700000000", True, -1, [], float("nan")):
+        with pytest.raises(Problem, match="auth_time: must be a time") as raised:
+            with_claim(world, GUESSES, value)
+        assert 'error="invalid_token"' in raised.value.headers()["WWW-Authenticate"]
+        assert with_claim(world, SignInLimits(), value).caller.auth_time is None
+
+
+async def test_below_level_3_no_new_command_is_proposed_and_no_limit_ignored(world, phone):
+    world.nodes[1].host.level = lambda: 2
+    await phone.register()
+    await refused(signed_in(world, AGE, 700).recover())
+    await refused(signed_in(world, GUESSES, 0).recover(), "internal")
+    assert await signed_in(world, AGE, 0).recover() == KEY
+    await phone.delete(2)
+    assert not any(isinstance(command, Attributed) for command, _ in world.log.sent)
