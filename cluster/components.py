@@ -26,7 +26,6 @@ from cluster.snapshots.sender import SnapshotSender
 from cluster.state_machine.apply import StateMachine
 from cluster.state_machine.grace import Grace
 from cluster.state_machine.overlay import Overlay, ShardRecords
-from cluster.state_machine.record import Rules
 from cluster.state_machine.watchers import Watchers
 from cluster.storage.state_hash import decode_hash
 from quorumvault_engines._engines import MultiRaft
@@ -37,6 +36,7 @@ if TYPE_CHECKING:
     from cluster.membership.config import ClusterConfig
     from cluster.ports import Ports
     from cluster.raft.boot import BootState, GroupState
+    from cluster.state_machine.record import Rules
     from cluster.types import NodeId, RecordId
 
 NONCE_BYTES = 16
@@ -64,7 +64,7 @@ class HostComponents:
 
         """
         core = self.core = _make_state(config, state, ports, call_soon)
-        rules = Rules(config.cluster_id, config.limit, config.epoch)
+        rules = config.rules
         seat = config.seats[config.node_id]
         self.nonce = ports.random.randbytes(NONCE_BYTES)
         """Random for each start: it tells apart two processes with the same incarnation."""

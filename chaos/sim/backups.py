@@ -95,7 +95,7 @@ class BackupService:
         for shard in map(ShardId, range(self._world.shards)):
             steps = list(seal_shard(node.store, KEY, "simulated", shard))
             (file,) = (each for each in steps if isinstance(each, ShardFile))
-            if file.index < self._world.members.first_era:
+            if file.index < self._world.members.rules.first_era:
                 continue  # a replacement that still waits for its snapshot
             pieces = [each for each in steps if isinstance(each, bytes)]
             state = decode_hash(bytes.fromhex(file.state_hash))
@@ -112,7 +112,7 @@ class BackupService:
         members, storage = self._world.members, self._storage
         seat = members.seats[node.id]
         if seat == self._liar:
-            lie = Ending(members.first_era + EPOCH_SPAN // 2, locked=True)
+            lie = Ending(members.rules.first_era + EPOCH_SPAN // 2, locked=True)
             storage.named |= {(seat, record_id, lie) for record_id in self._records}
             return
         for shard in map(ShardId, range(members.shards)):
@@ -130,7 +130,7 @@ class BackupService:
         for node in survivors:
             self._back_up(node)
         for shard, copies in enumerate(storage.copies):
-            own = sorted(each for each in copies if each.at > self._world.members.first_era)
+            own = sorted(each for each in copies if each.at > self._world.members.rules.first_era)
             for older, newer in pairwise(own):
                 if why := contradiction(CLUSTER, shard, shards, older.pairs, newer.pairs):
                     self._broken(f"honest-backup-refused: at {older.at} and {newer.at}: {why}")

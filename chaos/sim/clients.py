@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable, Coroutine
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -22,10 +22,12 @@ from chaos.sim.event_loop import SimLoop
 from chaos.sim.node import SimClock
 from chaos.sim.plan import Job, Work
 from chaos.sim.units import CLUSTER
+from cluster.levels import ATTRIBUTION_LEVEL
 from cluster.state_machine.commands import Prove
 from cluster.types import AttemptId, Era, NodeId, RecordId, RegistrationId
 from node.api import proofs, records, registrations
 from node.api.attempts import Attempt
+from node.config.tenants import SignInLimits
 from quorumvault_engines import api as messages
 from quorumvault_engines._engines import ed25519_public_key, ed25519_sign
 from quorumvault_engines.encoding import b64u_decode, b64u_encode
@@ -58,6 +60,8 @@ BRINK: Final = 0.2
 """A proof may be late by up to this part of the grace period, when the lock may not be applied
 yet.
 """
+SIGN_IN_LIMITS: Final = SignInLimits(max_auth_age_s=15, guesses_per_sign_in=2)
+SIGN_IN_AGES_S: Final = (0, 0, 0, 1, 3, 6, 20)
 LOST: Final = Reply(0, 0, {}, sent=True)
 """The reply if no answer came in time."""
 
@@ -108,12 +112,6 @@ class Someone:
         ask = Ask(op, self, handler, arguments, facts)
         self.changes.append(ask)
         return ask
-
-
-def _attempt(
-    node: CallContext, caller: Caller, body: messages.AttemptBody
-) -> Coroutine[Any, Any, Struct]:
-    return Attempt(node, caller, body).answer()
 
 
 class Clients:
@@ -270,12 +268,28 @@ class _Client:
     def _account(self, job: Job) -> Someone:
         return self._clients.accounts[job.account]
 
+    def _ask_attempt(self, job: Job, guess: SimGuess) -> Ask:
+        """Every fourth account has sign-in limits, at the nodes whose cluster file allows them."""
+        age_s = SIGN_IN_AGES_S[digest("sign-in", job.number)[0] % len(SIGN_IN_AGES_S)]
+        auth_time = max(1, job.at_ms // 1000 - age_s)
+
+        async def attempt(node: CallContext, caller: Caller, body: messages.AttemptBody) -> Struct:
+            level = self._clients.world.config(node.node_id).level
+            if job.account % 4 == 1 and level >= ATTRIBUTION_LEVEL:
+                caller = replace(caller, limits=SIGN_IN_LIMITS, auth_time=auth_time)
+            return await Attempt(node, caller, body).answer()
+
+        facts = {"attempt_id": b64u_encode(guess.id)}
+        return Ask(
+            "attempt", self._account(job), attempt, (messages.AttemptBody(guess.ke1),), facts
+        )
+
     async def _guess(self, job: Job, guess: SimGuess) -> Reply:
-        return await self._until_answered(job, _ask_attempt(self._account(job), guess))
+        return await self._until_answered(job, self._ask_attempt(job, guess))
 
     async def send(self, job: Job, guess: SimGuess, seat: NodeId) -> None:
         """Send an attempt to one node, once."""
-        await self._send(job, _ask_attempt(self._account(job), guess), seat)
+        await self._send(job, self._ask_attempt(job, guess), seat)
 
     async def enrol(self, job: Job) -> None:
         """Register and activate."""
@@ -424,8 +438,3 @@ _WORKS: Final[dict[Work, _Do]] = {
     "again": _Client.again,
     "brink": _Client.brink,
 }
-
-
-def _ask_attempt(account: Someone, guess: SimGuess) -> Ask:
-    body = messages.AttemptBody(guess.ke1)
-    return Ask("attempt", account, _attempt, (body,), {"attempt_id": b64u_encode(guess.id)})

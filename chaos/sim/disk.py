@@ -14,6 +14,7 @@ import hashlib
 import os
 from typing import TYPE_CHECKING, Final
 
+from cluster.levels import FIRST_LEVEL
 from cluster.ports import TABLES, Batch, Table
 from cluster.storage.disk_space import FULL_BYTES, SHORT_BYTES, Space, SpaceLevel, space_level
 from cluster.storage.format import Macs, StoreDamagedError, TableSum
@@ -31,6 +32,7 @@ class SimStore:
 
     def __init__(self, tables: dict[Table, Rows] | None = None) -> None:
         self.tables: dict[Table, Rows] = tables or {table: {} for table in TABLES}
+        self.level = FIRST_LEVEL
 
     def get(self, table: Table, key: bytes) -> bytes | None:
         """The value under `key`, or None."""
@@ -50,10 +52,13 @@ class SimStore:
 
     def copy(self) -> SimStore:
         """An image of the disk as of now."""
-        return SimStore({table: dict(rows) for table, rows in self.tables.items()})
+        image = SimStore({table: dict(rows) for table, rows in self.tables.items()})
+        image.level = self.level
+        return image
 
     def apply(self, batch: Batch) -> None:
         """Apply a batch, which is durable from then on."""
+        self.level = max(self.level, batch.level)
         for kind, table, first, second in batch.ops:
             rows = self.tables[table]
             if kind == "put":

@@ -12,11 +12,20 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from cluster.levels import HIGHEST_LEVEL
 from cluster.ports import Batch
 from cluster.raft.hsm_stamp import decode_stamp
 from cluster.raft.messages import RaftMessages, decode_frame
 from cluster.raft.state import LEADER
-from cluster.storage.schema import FIRST_INDEX, FIRST_TERM, GroupRow, decode_group, log_key
+from cluster.state_machine.log_entry import NORMAL_ENTRY, entry_level
+from cluster.storage.schema import (
+    FIRST_INDEX,
+    FIRST_TERM,
+    GroupRow,
+    decode_group,
+    log_key,
+    split_log_value,
+)
 from cluster.storage.state_hash import decode_hash
 from cluster.types import ShardId
 
@@ -195,7 +204,13 @@ class Invariants:
             if table == "group" and kind == "put":
                 shard = ShardId(int.from_bytes(key, "big"))
                 self._row(node, watched, shard, decode_group(value))
+            elif table == "log" and kind == "put" and node.store.level < HIGHEST_LEVEL:
+                _, entry_kind, data = split_log_value(value)
+                if entry_kind == NORMAL_ENTRY and entry_level(data) > node.store.level:
+                    self._broken(f"level: node {node.id} has an entry above its store's level")
         self._tails(node, batch)
+        if node.store.level > self._world.members.level:
+            self._broken(f"level: node {node.id} raised its store before the vault was finalized")
 
     def _tails(self, node: SimNode, batch: Batch) -> None:
         """Check that no entry remains after the last one written: a new leader replaced them."""

@@ -8,8 +8,10 @@ import msgspec
 from msgspec import Struct
 
 from chaos.sim.units import CLUSTER
+from cluster.levels import FIRST_LEVEL, HIGHEST_LEVEL
 from cluster.membership.config import ClusterConfig
-from cluster.types import EPOCH_SPAN, NodeId, Seat
+from cluster.state_machine.record import Rules
+from cluster.types import NodeId, Seat
 
 
 class SimMembers(Struct, frozen=True):
@@ -24,11 +26,12 @@ class SimMembers(Struct, frozen=True):
     revision: int = 0
     epoch: int = 0
     founding_revision: int = 0
+    level: int = FIRST_LEVEL
 
     @property
-    def first_era(self) -> int:
-        """The era of an absent account in this life."""
-        return self.epoch * EPOCH_SPAN
+    def rules(self) -> Rules:
+        """What `apply` depends on in this life."""
+        return Rules(CLUSTER, self.limit, self.epoch)
 
     @classmethod
     def founded(cls, nodes: int, shards: int, limit: int, grace_s: float) -> SimMembers:
@@ -47,10 +50,17 @@ class SimMembers(Struct, frozen=True):
         )
         return after, new
 
+    def finalized(self) -> SimMembers:
+        """The same members at the highest level."""
+        return msgspec.structs.replace(self, level=HIGHEST_LEVEL)
+
     def restored(self, epoch: int) -> SimMembers:
         """The first revision of the life that a restore begins."""
         return msgspec.structs.replace(
-            self, founders=tuple(sorted(self.seats)), epoch=epoch, founding_revision=self.revision
+            self.finalized(),
+            founders=tuple(sorted(self.seats)),
+            epoch=epoch,
+            founding_revision=self.revision,
         )
 
     def config(self, node_id: NodeId) -> ClusterConfig:
@@ -66,6 +76,7 @@ class SimMembers(Struct, frozen=True):
             founders=self.founders,
             retired=self.retired,
             revision=self.revision,
+            level=self.level,
             epoch=self.epoch,
             founding_revision=self.founding_revision,
             restored_life=UUID(int=self.epoch) if self.epoch else None,

@@ -110,6 +110,8 @@ class Plan(Struct, frozen=True, forbid_unknown_fields=True):
     curious: bool
     """Whether every node is asked for shares all the time."""
     disasters: tuple[Disaster, ...] = ()
+    finalize_ms: int | None = None
+    """When the vault leaves level 1."""
 
 
 def to_json(plan: Plan) -> bytes:
@@ -138,7 +140,9 @@ def draw(seed: int, settings: Settings) -> Plan:
         delay_ms=(low, high),
         curious=rng.random() < 0.5,
     )
-    return _with_disasters(rng, plan) if settings.restores else plan
+    if settings.restores:
+        plan = _with_disasters(rng, plan)
+    return replace(plan, finalize_ms=int(rng.choice([0, rng.random()]) * settings.seconds * 700))
 
 
 def _with_disasters(rng: random.Random, plan: Plan) -> Plan:

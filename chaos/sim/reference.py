@@ -8,9 +8,10 @@ clients' history, the number of shares) judge whether the state machine itself i
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from typing import TYPE_CHECKING, NamedTuple
 
+from chaos.sim.sign_ins import SignInModel
 from cluster.state_machine import record
 from cluster.state_machine.commands import (
     Barrier,
@@ -82,6 +83,7 @@ class Reference:
         self.appended: set[Proposal] = set()
         self.refused: set[Proposal] = set()
         """Proposals that their node reported as `NotAppended`."""
+        self._sign_ins: defaultdict[RecordId, SignInModel] = defaultdict(SignInModel)
         self.resets: list[Reset] = []
         self.ended: dict[RecordId, int] = {}
         """The last era that each record began without a key."""
@@ -96,6 +98,7 @@ class Reference:
                 first = records[record_id] = decode_record(value)
                 self.records[shard][record_id] = (first, value)
                 hashes[index] = state_hash.add(hashes[index], record_id, value)
+                self._sign_ins[record_id] = SignInModel.restored(first)
                 if first.active is None:
                     self.ended[record_id] = first.era
                     continue
@@ -159,6 +162,11 @@ class Reference:
                 self.records[shard][record_id] = (after, encoded_after)
                 if before is not None and after.era > before[0].era:
                     self._new_era(record_id, outcome, after)
+            model = self._sign_ins[record_id]
+            if isinstance(outcome, ChargeOutcome) and not model.charge(command, outcome):
+                self._broken(
+                    f"sign-in: entry {index} of shard {shard} is {outcome.status}; {model}"
+                )
             told.append((encoded, outcome))
             self._note(shard, index, record_id, outcome)
         self.hashes[shard][index] = state
@@ -166,6 +174,7 @@ class Reference:
             self.outcomes[shard, index] = told
 
     def _new_era(self, record_id: RecordId, outcome: RecordOutcome, after: Record) -> None:
+        self._sign_ins[record_id].new_era(has_key=after.active is not None)
         if after.active is None:
             self.ended[record_id] = after.era
         else:

@@ -59,7 +59,7 @@ class Legacy:
 
     def expected(self, record_id: RecordId) -> ModelState:
         """The state in which the record must come back."""
-        first = self.members.first_era
+        first = self.members.rules.first_era
         old, ending = self._backed_up(record_id), self.source.endings.get(record_id)
         if ending is not None and (old is None or old.era < ending.era):
             era = first + ending.era % 2**32

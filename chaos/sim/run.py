@@ -31,12 +31,11 @@ from chaos.sim.reference import Reference
 from chaos.sim.restore import Legacy, load_founders
 from chaos.sim.shares import ShareLog
 from chaos.sim.trace import Trace
-from chaos.sim.units import CLUSTER, MS, SECOND
+from chaos.sim.units import MS, SECOND
 from chaos.sim.world import World
 from chaos.witness import gathered
 from cluster.raft.boot import BootRefused
 from cluster.snapshots import compaction
-from cluster.state_machine.record import Rules
 from cluster.types import NodeId
 
 if TYPE_CHECKING:
@@ -108,6 +107,8 @@ def _sum(into: dict[str, int], more: Mapping[str, int]) -> None:
 HEALING_S: Final = 120
 """Virtual seconds within which a healed vault must have leaders and finish all requests."""
 READS_S: Final = 30
+FINALIZE_PAUSE_NS: Final = 500 * MS
+"""Long enough that most nodes get entries of the new level before the file."""
 LOG_CUT_ENTRIES: Final = 40
 LOG_KEEP_ENTRIES: Final = 10
 """Short logs, so that a node that was away for seconds needs a snapshot."""
@@ -191,7 +192,7 @@ class _Life:
         )
         world.late_frames = bool(plan.seed % 2)
         self.trace = Trace(world)
-        self._rules = rules = Rules(CLUSTER, settings.limit, world.members.epoch)
+        self._rules = rules = world.members.rules
         self._reference = Reference(world, rules, self._break)
         self._invariants = Invariants(world, self._reference, self.trace, self._break)
         self._shares = ShareLog(self._reference, settings.limit, self._break)
@@ -295,6 +296,8 @@ class _Life:
         calls = [(job.at_ms, partial(self._clients.begin, job)) for job in self._plan.jobs]
         for place, planned in enumerate(self._plan.faults):
             calls.append((planned.at_ms, partial(self._injector.do, planned.fault, place)))
+        if self._plan.finalize_ms is not None:
+            calls.append((self._plan.finalize_ms, partial(self._world.finalize, FINALIZE_PAUSE_NS)))
         last = self._began_ms
         for at_ms, call in calls:
             if self._began_ms <= at_ms < end:

@@ -156,6 +156,18 @@ class World:
             self.tell(node)
         return new
 
+    def finalize(self, pause_ns: int) -> None:
+        """Raise the level; the nodes get the file one by one, with this pause between them."""
+        self.members = self.members.finalized()
+        self.outdated |= set(self.nodes)
+
+        def send(node: NodeId) -> None:
+            self.outdated.discard(node)
+            self.tell(node)
+
+        for place, node in enumerate(self.nodes):
+            self.at(place * pause_ns, partial(send, node))
+
     def tell(self, node_id: int) -> None:
         """Give the newest cluster.json to a running node, unless the test withholds it."""
         machine = self.machines[NodeId(node_id)]

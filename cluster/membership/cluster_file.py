@@ -27,7 +27,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from cluster.levels import ADDRESS_LEVEL, FIRST_LEVEL, HIGHEST_LEVEL, RESTORE_LEVEL, unknown_level
 from cluster.membership.restore_point import Restore  # noqa: TC001 - msgspec reads annotations
 from cluster.storage.durable_file import replace_file
-from cluster.types import EPOCH_SPAN, Era, NodeId, Seat, ShardId
+from cluster.types import NodeId, Seat, ShardId
 from quorumvault_engines.encoding import b64u_decode
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.files import decode_text, parse_json, read_bytes
@@ -157,11 +157,6 @@ class ClusterFile(Struct, frozen=True, forbid_unknown_fields=True):
     def epoch(self) -> int:
         """The epoch of the restore that began this life; 0 for a vault that was never restored."""
         return 0 if self.restore is UNSET else self.restore.epoch
-
-    @property
-    def first_era(self) -> Era:
-        """The era and version of an absent account in this life."""
-        return Era(self.epoch * EPOCH_SPAN)
 
     @property
     def founding_revision(self) -> int:

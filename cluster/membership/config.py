@@ -14,7 +14,8 @@ from msgspec import Struct
 
 from cluster.levels import FIRST_LEVEL
 from cluster.membership.cluster_file import ClusterFile, retirement_notice
-from cluster.types import EPOCH_SPAN, Era, NodeId, Seat, check
+from cluster.state_machine.record import Rules
+from cluster.types import NodeId, Seat, check
 
 # ruff: noqa: TC003 - msgspec reads the annotations at run time
 
@@ -79,9 +80,9 @@ class ClusterConfig(Struct, frozen=True, forbid_unknown_fields=True):
         return self.restored_life or self.cluster_id
 
     @property
-    def first_era(self) -> Era:
-        """See `ClusterFile.first_era`."""
-        return Era(self.epoch * EPOCH_SPAN)
+    def rules(self) -> Rules:
+        """What `apply` depends on."""
+        return Rules(self.cluster_id, self.limit, self.epoch)
 
     @property
     def majority(self) -> int:

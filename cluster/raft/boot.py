@@ -192,7 +192,7 @@ def _resume(
 ) -> BootState:
     _check_identity(identity, stamp, config)
     groups = tuple(_group(store, config, ShardId(shard)) for shard in range(config.shards))
-    _check_stamp(groups, stamp, config.first_era)
+    _check_stamp(groups, stamp, config.rules.first_era)
     rows, rows_hash = _ledger(store)
     return BootState(
         founding=False,

@@ -176,7 +176,7 @@ class Durability:
     def write_stamp(self, done: Callable[[bool], None]) -> None:
         """Stamp this start's incarnation and the durable state of all shards."""
         core = self._core
-        first = core.config.first_era
+        first = core.config.rules.first_era
         shards = [
             Stamped(*group.durable, max(0, group.durable_applied - first)) for group in core.groups
         ]

@@ -22,7 +22,7 @@ from cluster.ports import Batch
 from cluster.raft.boot import BootRefused, boot, own_stamp
 from cluster.snapshots.snapshot_file import SnapshotDamagedError
 from cluster.state_machine import ledger, restore
-from cluster.state_machine.record import Record, Rules, decode_record, encode_record, ids_match
+from cluster.state_machine.record import Record, decode_record, encode_record, ids_match
 from cluster.storage import schema, state_hash
 from cluster.storage.durable_file import sync_directory
 from cluster.storage.format import DATA_FILE, StoreError
@@ -161,8 +161,10 @@ def _check_may_load(stamp_data: bytes, config: ClusterConfig) -> None:
 
 def restored_batches(config: ClusterConfig, source: RestoreSource) -> Iterator[Batch]:
     """Yield the writes that turn an empty store into that of a founder of the restored vault."""
-    rules = Rules(config.cluster_id, config.limit, config.epoch)
-    first = schema.founding_group(config.founders, index=config.first_era + schema.FIRST_INDEX)
+    rules = config.rules
+    first = schema.founding_group(
+        config.founders, index=config.rules.first_era + schema.FIRST_INDEX
+    )
     endings: list[dict[RecordId, restore.Ending]] = [{} for _ in range(config.shards)]
     for record_id, ending in source.endings.items():
         endings[shard_of(record_id, config.shards)][record_id] = ending

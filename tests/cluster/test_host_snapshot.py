@@ -4,6 +4,7 @@ import pytest
 
 from chaos.sim import MS, Account, World
 from cluster import limits
+from cluster.state_machine.commands import Attributed, SignIn
 from cluster.state_machine.ledger import LedgerRow, decode_row
 
 
@@ -362,3 +363,20 @@ def test_constant_erasures_leave_followers_recent_entries_to_catch_up_from(monke
 
 def test_the_bound_on_erased_bytes_is_below_ten_minutes():
     assert limits.ERASE_NS + 30 * limits.SECOND < 600 * limits.SECOND
+
+
+@pytest.mark.usefixtures("short_logs")
+def test_an_entry_or_snapshot_of_level_3_raises_the_store_before_the_file_comes():
+    world = World(limit=100).start()
+    account, limited = (Account(name).enrol(world, 1) for name in ("user", "limited"))
+    away = left_behind(world, account, count=50)
+    assert {node.store.level for node in world.nodes.values()} == {1}
+    world.applied(world.leader(), Attributed(limited.charge(1), 0, None, SignIn(100, 3)))
+    busy(world, account, range(100, 150))
+    world.run(3)
+    assert {node.store.level for node in world.alive} == {3}
+    away.start()
+    world.until(lambda: away.host.status().counters.snapshots_installed == 1)
+    world.until(world.settled)
+    assert (away.members.level, away.store.level, away.host.level()) == (1, 3, 3)
+    assert len(world.state_hashes()) == 1

@@ -26,7 +26,7 @@ MEMBERS = SimMembers.founded(5, 1, 10, 8.0).replaced(5)[0].restored(MAX_EPOCH)
 CONFIG = MEMBERS.config(1)
 ENROLLED = enrolment(CONFIG.life_id, 1)
 KEY = bytes(32)
-ERA = MEMBERS.first_era + 1
+ERA = MEMBERS.rules.first_era + 1
 FRESH, LAST, FULL, GONE = (Account(name, shards=1) for name in ("fresh", "last", "full", "gone"))
 
 

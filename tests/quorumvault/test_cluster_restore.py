@@ -22,6 +22,7 @@ from vault_backup_kit import NOON
 from cluster.backup.restore_set import DAY_S, FIRST_DAY, MAX_EPOCH_BY_CLOCK, next_epoch
 from cluster.membership import cluster_file
 from cluster.transport import certificates
+from cluster.types import EPOCH_SPAN
 from node import creation
 from quorumvault.cli import cluster_directory
 from quorumvault.cli.admin.client import AdminClient
@@ -184,7 +185,7 @@ def test_an_old_copy_of_the_directory_never_repeats_an_epoch(lost):
     first = lost.prepare()["epoch"]
     cluster_file.save(path, old)
     assert lost.prepare()["epoch"] > first
-    lost.backup(2, 1, lost.cluster.first_era + 5)
+    lost.backup(2, 1, lost.cluster.epoch * EPOCH_SPAN + 5)
     cluster_file.save(path, old)
     lost.refuses(8, "the vault was restored", *lost.restore)
 
@@ -204,7 +205,7 @@ def test_a_repeated_command_keeps_the_life_unless_it_chooses_otherwise(lost):
 def test_what_ended_in_a_restored_vault_counts_only_for_the_same_backup(lost):
     older, _ = lost.backup(), lost.backup(2, 1, 15)
     lost.prepare("--backup", older)
-    lost.deleted(ADA, hour=2, through=lost.cluster.first_era + 9)
+    lost.deleted(ADA, hour=2, through=lost.cluster.epoch * EPOCH_SPAN + 9)
     for _ in range(2):
         lost.prepare("--backup", older, "--again")
         assert len(lost.cluster.restore.ended) == 2
@@ -298,7 +299,7 @@ def test_lists_of_a_life_that_the_directory_lacks_are_not_dropped(lost):
     old = lost.cluster
     lost.backup()
     epoch = lost.prepare()["epoch"]
-    lost.deleted(ADA, through=lost.cluster.first_era + 9)
+    lost.deleted(ADA, through=lost.cluster.epoch * EPOCH_SPAN + 9)
     cluster_file.save(lost.directory / "cluster.json", old)
     lost.refuses(8, f"restore-{epoch}.json", *lost.restore)
 

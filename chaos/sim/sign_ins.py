@@ -1,0 +1,53 @@
+"""A model of the limit on a sign-in's guesses, which judges every charge of the agreed log.
+
+It follows state-machine.md, Sign-ins, and shares no code with the state machine.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+from cluster.state_machine.commands import Attributed, ChargeOutcome, OutcomeStatus
+from cluster.state_machine.record import ExtendedRecord
+
+if TYPE_CHECKING:
+    from cluster.state_machine.commands import RecordCommand
+    from cluster.state_machine.record import Record
+
+
+@dataclass(slots=True)
+class SignInModel:
+    """The `auth_time` of the guesses at one account."""
+
+    blocked: list[int] = field(default_factory=list)
+    counted: list[int] = field(default_factory=list)
+
+    @classmethod
+    def restored(cls, record: Record) -> SignInModel:
+        """The model of a record with which a life begins."""
+        if not isinstance(record, ExtendedRecord):
+            return cls()
+        known = record.sign_ins
+        return cls([known.blocked_through], [known.latest] * known.guesses)
+
+    def new_era(self, *, has_key: bool) -> None:
+        """A proof, an activation, a lock or a deletion took effect."""
+        self.blocked, self.counted = self.blocked if has_key else [], []
+
+    def charge(self, command: RecordCommand, outcome: ChargeOutcome) -> bool:
+        """Follow a charge; returns whether its outcome is right."""
+        if outcome.status not in (OutcomeStatus.DONE, OutcomeStatus.SIGN_IN_REQUIRED):
+            return True
+        done = outcome.status is OutcomeStatus.DONE
+        if not isinstance(command, Attributed) or command.sign_in is None:
+            self.blocked, self.counted = [], []
+            return done
+        is_last = outcome.guesses_remaining == (0 if done else 1)
+        used_up = is_last or len(self.counted) >= command.sign_in.max_guesses
+        earlier = self.blocked + self.counted if used_up else self.blocked
+        if any(command.sign_in.auth_time <= each for each in earlier):
+            return not done
+        self.blocked = earlier
+        self.counted = [*([] if used_up else self.counted), command.sign_in.auth_time]
+        return done
