@@ -4,6 +4,7 @@ import pytest
 
 from chaos.sim import SECOND, Account, World
 from cluster.api import Give
+from cluster.state_machine.commands import Attributed, Expire
 
 
 def full(world, name="user", node=1):
@@ -96,3 +97,12 @@ def test_a_lock_survives_snapshots_failover_and_restart():
         world.until(world.settled)
         assert locked(world, account)
         assert world.applied(leader, account.charge(7, era=2)).status == "locked"
+
+
+def test_a_follower_cannot_end_the_grace_with_an_attributed_expire():
+    world = World(grace_s=60.0).start()
+    account = full(world)
+    follower = next(node.id for node in world.alive if node.id != world.leader())
+    world.outcome(follower, Attributed(Expire(account.record_id, 1), 0))
+    world.run(1)
+    assert not locked(world, account)
