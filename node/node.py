@@ -30,6 +30,7 @@ from cluster.types import NodeId
 from hsm.errors import HsmAway, HsmBusy
 from node import logs
 from node.admin import Admin
+from node.api.events import TenantEvents
 from node.api.key_sets import KeySets
 from node.assembly import assemble
 from node.audit.recorder import Recorder
@@ -43,6 +44,8 @@ from node.config.node_toml import ConfigError
 from node.config.reload import Reloader
 from node.console.state import ClusterSurvey, NodeView, counts
 from node.console.stream import Streams
+from node.delivery.service import Deliveries
+from node.delivery.webhooks import Peers
 from node.listeners import Listeners
 from node.monitoring.collectors import (
     certificate_metrics,
@@ -159,7 +162,29 @@ class Node:
             self._events,
             self._parts.metrics,
         )
+        self._add_deliveries()
         self._add_metrics()
+
+    def _add_deliveries(self) -> None:
+        opened, trail, own_id = self._opened, self._audit.trail, self._opened.entry.id
+        self._leaders: dict[int, NodeId] = {}
+        peers = Peers(
+            opened.entry.seat,
+            leads=lambda shard: self._leaders.get(shard) == own_id,
+            ids=lambda: [each.id for each in self._cluster_file.current.nodes if each.id != own_id],
+            send=self._runtime.send_service,
+        )
+        folder = opened.directory.path
+        self._deliveries = Deliveries(trail, opened.cluster, folder, peers, self._events)
+        self._deliveries.add_metrics(self._parts.metrics)
+        self._deliveries.adopt(opened.config)
+        self._parts.api.events = TenantEvents(
+            trail,
+            opened.cluster,
+            opened.hsm.record_key,
+            is_current=lambda: any(self._leaders.values()) and not self._audit.failure,
+        )
+        self._parts.api.events.adopt(opened.config.subscriptions)
 
     def _add_metrics(self) -> None:
         metrics = self._parts.metrics
@@ -200,6 +225,7 @@ class Node:
         logs.threshold.set(config.log_level)
         self._key_sets.adopt(config.tenants)
         self._parts.api.retune(config)
+        self._deliveries.adopt(config)
         self._listeners.set_client_limit(config.limits.client_connections)
 
     def _change_authorities(self, pair: TlsPair) -> None:
@@ -215,7 +241,8 @@ class Node:
             self._links.reconnect("an authority was removed from tls.ca_file")
 
     def _on_service(self, peer: NodeId, payload: bytes) -> None:
-        self._parts.exchange.on_frame(peer, payload)
+        if not self._deliveries.on_frame(peer, payload):
+            self._parts.exchange.on_frame(peer, payload)
 
     def _on_peer_down(self, peer: NodeId) -> None:
         self._parts.exchange.on_link_down(peer)
@@ -242,6 +269,8 @@ class Node:
         # The host must run by now, because an operator may send a new cluster file at once.
         await listeners.listen(closing, "admin", self._admin(closing).serve, opened.admin_tls)
         closing.callback(parts.exchange.close)
+        self._deliveries.start()
+        closing.push_async_callback(self._deliveries.stop)
         opened.hsm.on_health(self._on_hsm_thread)
         self._update_hsm()
         await listeners.listen(closing, "client", parts.api.serve, opened.client_tls)
@@ -351,6 +380,7 @@ class Node:
             self._key_sets.tick()
             self._runtime.host.set_certificate(valid=not self._self_check.certificate_problem())
             inputs, checks = self._parts.health.current()
+            self._leaders = {group.shard: group.leader for group in inputs.status.groups}
             now = Observation(
                 inputs.status,
                 checks,

@@ -88,7 +88,7 @@ def parse(call: Call, body: bytes) -> None:
     path, _, query = call.path.partition("?")
     for operation in OPERATIONS:
         found = re.fullmatch(re.sub(r"\{(\w+)\}", r"(?P<\1>[^/]*)", operation.path), path)
-        if found and operation.method == call.method:
+        if found and operation.method == call.method and not operation.subscription:
             break
     else:
         raise Problem(Code.NOT_FOUND, "no call has this method and path")

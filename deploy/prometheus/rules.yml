@@ -371,6 +371,17 @@ groups:
             Node {{ $labels.node }} ({{ $labels.dc }}) cannot fetch the keys of {{ $labels.tenant }}.
             It uses the last ones for 7 days, and cannot verify tokens with a newer key.
           runbook_url: docs/runbooks/IssuerUnavailable.md
+      - alert: DeliveryBacklog
+        expr: quorumvault_delivery_backlog_seconds > 300
+        for: 5m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Node {{ $labels.node }} ({{ $labels.dc }}) is behind with a sink or webhook"
+          description: >-
+            A {{ $labels.kind }} of node {{ $labels.node }} ({{ $labels.dc }}) is over 5 minutes behind.
+            The audit trail keeps the backlog, within its retention limits.
+          runbook_url: docs/runbooks/DeliveryBacklog.md
       - alert: ListenerFull
         expr: >-
           sum without (reason) (rate(quorumvault_connections_cut_total{reason=~"room|refused"}[5m]))

@@ -152,17 +152,23 @@ def decode_query(raw_query: str, names: Sequence[str]) -> dict[str, int]:
         Problem: 400 naming the parameter.
 
     """
-    found: dict[str, int] = {}
+    found = {name: _decimal(name, text) for name, text in split_query(raw_query, names).items()}
+    for name in names:
+        if name not in found:
+            raise malformed(name, "is missing from the query")
+    return found
+
+
+def split_query(raw_query: str, names: Sequence[str]) -> dict[str, str]:
+    """The parameters of a query string; raises Problem for an unknown or repeated one."""
+    found: dict[str, str] = {}
     for part in raw_query.split("&") if raw_query else ():
         name, _, text = part.partition("=")
         if name not in names:
             raise malformed(_echo(name), "is not a parameter of this call; leave it out")
         if name in found:
             raise malformed(name, "occurs twice; send each parameter once")
-        found[name] = _decimal(name, text)
-    for name in names:
-        if name not in found:
-            raise malformed(name, "is missing from the query")
+        found[name] = text
     return found
 
 

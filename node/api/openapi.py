@@ -120,16 +120,19 @@ def _responses(operation: ApiOperation) -> Schema:
 def _call(operation: ApiOperation) -> Schema:
     places = [("path", name, _ID) for name in re.findall(r"{(\w+)}", operation.path)]
     places += [("query", name, _COUNTER) for name in operation.query]
+    places += [("query", name, {"type": "string"}) for name in operation.options]
     call: Schema = {
         "operationId": operation.name,
         "summary": operation.summary,
         "parameters": [
-            {"name": name, "in": place, "required": True, "schema": schema}
+            {"name": name, "in": place, "required": name not in operation.options, "schema": schema}
             for place, name, schema in places
         ],
         "responses": _responses(operation),
         "security": [{"token": []}] if operation.scopes else [],
     }
+    if operation.subscription:
+        call["security"] = [{"subscription": []}]
     if operation.body is not None:
         call["requestBody"] = {
             "required": True,
@@ -158,7 +161,8 @@ def document() -> bytes:
             "components": {
                 "schemas": schemas,
                 "securitySchemes": {
-                    "token": {"type": "http", "scheme": "bearer", "bearerFormat": "JWT"}
+                    "token": {"type": "http", "scheme": "bearer", "bearerFormat": "JWT"},
+                    "subscription": {"type": "http", "scheme": "bearer"},
                 },
             },
         }

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from node.api.problems import Code
 from node.api.tokens import Scope
-from quorumvault_engines import api
+from quorumvault_engines import api, events
 
 if TYPE_CHECKING:
     from msgspec import Struct
@@ -20,8 +20,10 @@ class ApiOperation:
     Attributes:
         name: the `operationId`.
         problems: codes of this operation, in addition to those that all operations share.
-        scopes: the token needs one of them; if empty, the operation needs no token.
+        scopes: the token needs one of them; if empty, the operation needs no user's token.
         query: the names of its query parameters; all are counters and required.
+        options: the names of optional query parameters, which are text.
+        subscription: it needs the token of a tenant's subscription instead of a user's.
 
     """
 
@@ -34,6 +36,8 @@ class ApiOperation:
     scopes: frozenset[Scope] = frozenset()
     body: type[Struct] | None = None
     query: tuple[str, ...] = ()
+    options: tuple[str, ...] = ()
+    subscription: bool = False
 
 
 _RESTORE: Final = frozenset({Scope.RESTORE})
@@ -123,5 +127,24 @@ OPERATIONS: Final = (
         (Code.SIGN_IN_REQUIRED, Code.STALE),
         _MANAGE,
         query=("era",),
+    ),
+    ApiOperation(
+        "readEvents",
+        "GET",
+        "/v1/events",
+        "Read the events of the tenant's accounts after a cursor.",
+        events.EventsAnswer,
+        (Code.MALFORMED, Code.TOKEN, Code.NO_QUORUM),
+        options=("cursor", "skip"),
+        subscription=True,
+    ),
+    ApiOperation(
+        "getAccountKey",
+        "GET",
+        "/v1/events/account-key",
+        "Read the key of the account hashes in the tenant's events.",
+        events.AccountKeyAnswer,
+        (Code.MALFORMED, Code.TOKEN),
+        subscription=True,
     ),
 )

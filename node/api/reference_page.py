@@ -89,9 +89,14 @@ def _call(path: str, method: str, call: Json) -> str:
     lines = [f"### {method.upper()} {path}", "", call["summary"]]
     if not call["security"]:
         lines[-1] += " No token."
+    elif "subscription" in call["security"][0]:
+        lines[-1] += " Takes the token of a [subscription](events.md#cursor)."
     lines.append("")
-    queries = [each["name"] for each in call["parameters"] if each["in"] == "query"]
-    lines += [f"- query: `{name}`, required" for name in queries]
+    lines += [
+        f"- query: `{each['name']}`, {'required' if each['required'] else 'optional'}"
+        for each in call["parameters"]
+        if each["in"] == "query"
+    ]
     if "requestBody" in call:
         body = call["requestBody"]["content"]["application/json"]["schema"]
         lines.append(f"- body: {_type(body)}")

@@ -44,6 +44,7 @@ if TYPE_CHECKING:
     from cluster.membership.cluster_file import ClusterFile
     from node.api.admission import AccountRate, RequestGate, RequestSlots
     from node.api.context import CallContext
+    from node.api.events import TenantEvents
     from node.api.tokens import Tokens
     from node.config.node_toml import NodeConfig
 
@@ -90,11 +91,17 @@ class Api:
         self._max_body = max_body
         self._origins = origins
         self._fatal = fatal
+        self.events: TenantEvents | None = None
+        """Set by a node that has an audit trail."""
         self._node = str(context.node_id)
         self._documents = {"/openapi.json": document()}
         """Served without a token."""
         self.adopt(context.cluster)
-        self._operations = {(each.method, each.path): each for each in OPERATIONS if each.scopes}
+        self._operations = {
+            (each.method, each.path): each
+            for each in OPERATIONS
+            if each.scopes or each.subscription
+        }
         self._methods: dict[str, list[str]] = {path: ["GET"] for path in self._documents}
         for method, path in self._operations:
             self._methods.setdefault(path, []).append(method)
@@ -123,6 +130,8 @@ class Api:
         self._max_body = limits.body_bytes
         self._origins = config.origins
         self._tokens.adopt(config.tenants)
+        if self.events is not None:
+            self.events.adopt(config.subscriptions)
         self._context.metrics.add_tenants(each.name for each in config.tenants)
 
     async def serve(self, request: web.BaseRequest) -> web.Response:
@@ -141,6 +150,8 @@ class Api:
                 body = self._preflight(request)
             elif operation is None:
                 body = self._document(request.method, path, query)
+            elif operation.subscription:
+                body = encode(await self._answer_tenant(request, operation, query))
             else:
                 body = encode(await self._answer(request, operation, path_id, query))
         except Problem as raised:
@@ -196,6 +207,18 @@ class Api:
             if operation.name == "prove":
                 self._context.metrics.tenant_proofs.labels(caller.tenant).inc()
             return answer
+
+    async def _answer_tenant(
+        self, request: web.BaseRequest, operation: ApiOperation, query: str
+    ) -> Struct:
+        self._gate.check()
+        authorization = request.headers.get("Authorization", "")
+        if self.events is None or (tenant := self.events.tenant(authorization)) is None:
+            detail = "Authorization: must be 'Bearer <token>', from a subscription's token_file"
+            raise Problem(Code.TOKEN, detail, bearer_error=authorization and "invalid_token")
+        self._rate.admit(tenant.encode())
+        with self._slots:
+            return await self.events.answer(operation, tenant, query)
 
     async def _counted(self, tenant: str, attempt: Awaitable[Struct]) -> Struct:
         """Count an attempt however it ends: a guesser must not hide by hanging up."""

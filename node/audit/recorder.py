@@ -156,6 +156,7 @@ class Recorder:
         if events or self._queued:
             await self._write(*(x for each in events for x in lines_of(each, self._cluster.epoch)))
         self._through = through
+        self.trail.through = dict(enumerate(through))
         if self._released != self.trail.head:
             self._release()
             await self._limit_size()

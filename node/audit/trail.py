@@ -27,6 +27,8 @@ class Trail:
         self._database = database
         self._thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="audit")
         self._changed = asyncio.Event()
+        self.through: dict[int, int] = {}
+        """For each shard, the log index up to which no further event can come."""
 
     @classmethod
     def open(cls, directory: Path, *, life: str, node: int, key: bytes) -> Trail:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 from msgspec import Struct
 
 from node.config import node_toml as configuration
-from node.config.environment import PREFIX
+from node.config.environment import ARRAYS, PREFIX
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -88,16 +88,20 @@ def _flat(config: NodeConfig, raw: Mapping[str, Any], folder: Path) -> Iterator[
         yield f"peers.{node}", address
     yield "store.map_bytes", config.map_bytes
     yield "audit.max_mib", config.audit.max_mib
-    for number, tenant in enumerate(raw["tenants"]):  # only the file can have tenants
-        for name, value in tenant.items():
-            is_path = name.endswith("_file")
-            key = f"tenants.{number}.{name}"
-            yield key, str(folder / Path(value).expanduser()) if is_path else value
+    yield from _arrays(raw, folder)
+
+
+def _arrays(raw: Mapping[str, Any], folder: Path) -> Iterator[tuple[str, Value]]:
+    for section in ARRAYS:
+        for number, table in enumerate(raw.get(section, ())):
+            for name, value in table.items():
+                shown = str(folder / Path(value).expanduser()) if name.endswith("file") else value
+                yield f"{section}.{number}.{name}", shown
 
 
 def _source(key: str, raw: Mapping[str, Any], environment: Mapping[str, str]) -> str:
     section, dot, name = key.partition(".")
-    if section == "tenants":
+    if section in ARRAYS:
         return "file"
     wanted = key.replace(".", "_")
     for variable in sorted(environment, reverse=True):  # the last one wins

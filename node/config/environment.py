@@ -20,6 +20,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
 PREFIX: Final = "QUORUMVAULT_"
+ARRAYS: Final = ("tenants", "sinks", "subscriptions")
+"""Arrays of tables; only the file can have them."""
 SIMILARITY: Final = 0.86
 """DATADIR and DATA_DRI resemble DATA_DIR; NODE_IP does not resemble NODE_ID."""
 _Keys = dict[str, tuple[str, FieldInfo]]
@@ -68,7 +70,7 @@ def _keys(shape: type[Struct]) -> _Keys:
     for field in fields(shape):
         if isinstance(inspect.type_info(field.type), inspect.StructType):
             keys |= {f"{field.name}_{each.name}": (field.name, each) for each in fields(field.type)}
-        elif field.name not in ("peers", "tenants"):
+        elif field.name not in ("peers", *ARRAYS):
             keys[field.name] = ("", field)
     return keys
 
@@ -80,8 +82,8 @@ def _setting(name: str, text: str, keys: _Keys) -> tuple[str, str, object] | Non
     section, _, key = name.partition("_")
     if section == "peers":
         return section, key, _plain(text)
-    if section == "tenants":
-        raise ValueError("tenants can be set only in the file")
+    if section in ARRAYS:
+        raise ValueError(f"{section} can be set only in the file")
     if section and (known := [field.name for each, field in keys.values() if each == section]):
         raise ValueError(f"{section} has no key {key!r}, only {', '.join(known)}")
     if similar := difflib.get_close_matches(name, keys, 1, SIMILARITY):

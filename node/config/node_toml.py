@@ -18,7 +18,7 @@ from msgspec import Meta, Struct
 
 from cluster.membership.cluster_file import split_address
 from node.audit.settings import AuditSettings
-from node.config import files
+from node.config import delivery, files
 from node.config.environment import overridden
 from node.config.files import ConfigError, read_file
 from node.config.tenants import Tenant, TenantTable, check_level, resolve_tenants
@@ -109,6 +109,8 @@ class _File(Struct, frozen=True, forbid_unknown_fields=True):
     witness: _Witness = _Witness()
     store: _Store = _Store()
     audit: AuditSettings = AuditSettings()
+    sinks: Annotated[tuple[delivery.SinkTable, ...], Meta(max_length=8)] = ()
+    subscriptions: tuple[delivery.SubscriptionTable, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,6 +153,8 @@ class NodeConfig:
     audit: AuditSettings = field(default_factory=AuditSettings)
     self_check_address: str = ""
     """Where the node dials its own client listener; empty: at its address in the cluster file."""
+    sinks: tuple[delivery.Sink, ...] = ()
+    subscriptions: tuple[delivery.Subscription, ...] = ()
 
 
 def load(path: Path, environment: Mapping[str, str] | None = None) -> NodeConfig:
@@ -242,6 +246,7 @@ def _resolved(path: Path, parsed: _File) -> NodeConfig:
         return files.absolute(path, text)
 
     clients = parsed.clients
+    tenants = resolve_tenants(path, parsed.tenants)
     return NodeConfig(
         node_id=parsed.node_id,
         cluster_file=absolute(parsed.cluster_file),
@@ -255,7 +260,9 @@ def _resolved(path: Path, parsed: _File) -> NodeConfig:
         tls_key=absolute(parsed.tls.key_file),
         listen=Listen(*map(split_address, msgspec.structs.astuple(parsed.listen))),
         peer_addresses={int(node): address for node, address in parsed.peers.items()},
-        tenants=resolve_tenants(path, parsed.tenants),
+        tenants=tenants,
+        sinks=delivery.resolve_sinks(path, parsed.sinks),
+        subscriptions=delivery.resolve_subscriptions(path, parsed.subscriptions, tenants),
         limits=parsed.limits,
         log_level=parsed.log.level,
         log_file=absolute(parsed.log.file) if parsed.log.file else None,

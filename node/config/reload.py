@@ -21,6 +21,7 @@ from cluster.transport.certificates import CertificateError, TlsFiles
 from node.config import effective, public_certificate, tls_files
 from node.config.node_toml import ConfigError
 from node.config.reload_plan import ReloadPlan, RunningConfig, plan
+from node.delivery.probe import probe_receivers
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -110,6 +111,7 @@ class Reloader:
         async with self._lock:
             try:
                 found = await self._read(self._plan)
+                await probe_receivers(self._path, found.outcome.config, self.running.config)
                 self._apply(found)
             except (ConfigError, CertificateError, OSError) as error:
                 self._reload_error = " ".join(str(error).split())

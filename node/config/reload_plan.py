@@ -1,6 +1,6 @@
 """What a reload changes: the difference between the running configuration and the files (pure).
 
-Log level, limits, tenants, origins and certificates change in a running node. Other differences are
+The settings of `RELOADABLE` change in a running node. Other differences are
 reported, at every reload until the node restarts.
 """
 
@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
 from node.config.effective import Loaded
+from node.config.environment import ARRAYS
 
 if TYPE_CHECKING:
     from node.config.effective import Setting
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
 RELOADABLE: Final = (
     "log.level",
     "limits",
-    "tenants",
+    *ARRAYS,
     "clients",
     "tls",
     "audit",
@@ -76,7 +77,8 @@ def is_reloadable(name: str) -> bool:
 
 
 def _name(key: str) -> str:
-    return "tenants" if key.startswith("tenants.") else _NAMES.get(key, key)
+    section = key.partition(".")[0]
+    return section if section in ARRAYS else _NAMES.get(key, key)
 
 
 def _changed_files(running: RunningConfig, offered: RunningConfig) -> set[str]:
@@ -89,8 +91,7 @@ def _changed_files(running: RunningConfig, offered: RunningConfig) -> set[str]:
         found.add("tls.key")
     if old.authorities != new.authorities:
         found.add("tls.ca")
-    if running.config.tenants != offered.config.tenants:
-        found.add("tenants")
+    found |= {x for x in ARRAYS if getattr(running.config, x) != getattr(offered.config, x)}
     if running.public != offered.public:
         found.add("clients.cert")
     return found
@@ -109,6 +110,8 @@ def _outcome(
         limits=new.limits,
         audit=new.audit,
         tenants=new.tenants,
+        sinks=new.sinks,
+        subscriptions=new.subscriptions,
         tls_ca=new.tls_ca,
         tls_cert=new.tls_cert,
         tls_key=new.tls_key,

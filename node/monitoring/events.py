@@ -47,6 +47,7 @@ Kind = Literal[
     "reload-refused",
     "cluster-file",
     "tenant-keys",
+    "delivery",
     "snapshot",
     "lockouts",
     "hash",

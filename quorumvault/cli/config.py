@@ -38,6 +38,9 @@ def validate(
     strict: Annotated[
         bool, typer.Option("--strict", help="Treat warnings as errors; use it before a restart.")
     ] = False,
+    offline: Annotated[
+        bool, typer.Option("--offline", help="Do not check that sinks and webhooks answer.")
+    ] = False,
 ) -> None:
     """Check a node's file, the environment variables over it, and the keys of its tenants.
 
@@ -46,7 +49,7 @@ def validate(
     """
     from node.config import preflight
 
-    loaded = _load(config).config
+    loaded = _load(config, probe=not offline).config
     problems = list(preflight.problems(loaded))
     if strict and problems:
         raise Failure(f"configuration {config}: {problems[0]}", Exit.USAGE)
@@ -77,12 +80,19 @@ def show(
         typer.echo("\n".join(_toml(rows)))
 
 
-def _load(path: Path) -> Loaded:
+def _load(path: Path, *, probe: bool = False) -> Loaded:
+    import asyncio
+
     from node.config import effective
     from node.config.node_toml import ConfigError
 
     with failing({ConfigError: Exit.USAGE}):
-        return effective.load(path)
+        loaded = effective.load(path)
+        if probe and (loaded.config.sinks or loaded.config.subscriptions):
+            from node.delivery.probe import probe_receivers
+
+            asyncio.run(probe_receivers(path, loaded.config))
+        return loaded
 
 
 def _toml(rows: list[Setting]) -> list[str]:
@@ -92,7 +102,8 @@ def _toml(rows: list[Setting]) -> list[str]:
         table, _, name = row.key.rpartition(".")
         if table != current:
             current = table
-            lines += ["", "[[tenants]]" if table.startswith("tenants.") else f"[{table}]"]
+            array, _, number = table.partition(".")
+            lines += ["", f"[[{array}]]" if number.isdigit() else f"[{table}]"]
         # JSON strings are TOML strings, except for surrogates and DEL.
         value = json.dumps(row.value, ensure_ascii=False).replace("\x7f", "\\u007f")
         lines.append(f"{name} = {value}  # {row.source}")

@@ -128,6 +128,10 @@ def test_the_configuration_page_shows_every_key_that_a_node_knows_and_no_other()
     known = _keys(node_toml._File)
     tokens = (pages.ROOT / "docs/tokens.md").read_text(encoding="utf-8")
     told |= known & {f"tenants.{key}" for key in re.findall(r"`(\w+)[` ]", tokens)}
+    events = (pages.ROOT / "docs/events.md").read_text(encoding="utf-8")
+    for block in re.findall(r"^```toml\n(.*?)^```", events, re.MULTILINE | re.DOTALL):
+        for name, array in tomllib.loads(block).items():
+            told |= {f"{name}.{key}" for table in array for key in table}
     assert told == known
 
 

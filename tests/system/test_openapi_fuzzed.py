@@ -36,6 +36,11 @@ CALLS = {
     "getRecord": ("/v1/record", "GET"),
     "deleteRecord": ("/v1/record", "DELETE"),
 }
+TENANT_CALLS = {
+    "readEvents": ("/v1/events", "GET"),
+    "getAccountKey": ("/v1/events/account-key", "GET"),
+}
+"""They need a subscription; test_tenant_events.py fuzzes them."""
 PROBLEM = "application/problem+json"
 
 
@@ -62,13 +67,13 @@ def operations(document: dict[str, Any]) -> dict[str, APIOperation]:
     return {name: schema[path][method] for name, (path, method) in CALLS.items()}
 
 
-def test_every_call_of_the_document_is_fuzzed_here(document: dict[str, Any]) -> None:
+def test_every_call_of_the_document_is_fuzzed(document: dict[str, Any]) -> None:
     said = {
         call["operationId"]: (path, method.upper())
         for path, calls in document["paths"].items()
         for method, call in calls.items()
     }
-    assert said == CALLS
+    assert said == CALLS | TENANT_CALLS
 
 
 CHECKS = (

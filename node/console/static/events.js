@@ -12,6 +12,7 @@ const KINDS = [
   "started", "ready", "not-ready", "leader", "peer-up", "peer-down", "hsm-away", "hsm-back", "room",
   "slow-disk", "alarm", "alarm-cleared", "drain", "undrain", "transfer", "reload", "reload-refused",
   "cluster-file", "tenant-keys", "snapshot", "lockouts", "hash", "connections", "backup", "audit",
+  "delivery",
 ];
 
 export class Events {

@@ -1,0 +1,102 @@
+"""One tenant's view of this node's trail, for webhooks and for the cursor.
+
+A position is a place in the log of a shard, so it means the same at every node. A read never
+passes a gap: the caller asks another node, or reports the gap.
+"""
+
+from __future__ import annotations
+
+import time
+from dataclasses import dataclass
+from itertools import takewhile
+from typing import TYPE_CHECKING, Final
+
+from cluster.state_machine.outbox import END_OF_ENTRY
+from node.audit.lines import timestamp
+from quorumvault_engines.api import Counter
+from quorumvault_engines.events import MISSING, Event, EventData, Gap
+
+if TYPE_CHECKING:
+    from uuid import UUID
+
+    from node.audit.lines import Line
+    from node.audit.trail import Trail
+
+Position = tuple[Counter, Counter]
+"""A log index, and the number of an event in that entry."""
+START: Final = (0, 0)
+
+
+def end_of(index: int) -> Position:
+    """The position after all events of a log entry."""
+    return index, END_OF_ENTRY
+
+
+def position_of(line: Line) -> Position:
+    """The position of an account event."""
+    return line.index or 0, line.position or 0
+
+
+@dataclass(frozen=True, slots=True)
+class Page:
+    """All events of the tenant up to `end`; `gap` follows directly."""
+
+    lines: list[Line]
+    end: Position
+    gap: Gap | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Feed:
+    """The events of one tenant."""
+
+    trail: Trail
+    cluster_id: UUID
+    tenant: str
+
+    def head(self, shard: int) -> Position:
+        """Every event that the trail gets later has a higher position."""
+        newest = self.trail.positions.get(shard, START)
+        return max(newest, end_of(self.trail.through.get(shard, 0)))
+
+    def oldest(self, shard: int) -> Position:
+        """Retention has removed no event after this position."""
+        return self.trail.pruned.get(shard, START)
+
+    def has_more(self, shard: int, after: Position) -> bool:
+        """Whether a gap, or an event of any tenant, follows; reads no disk."""
+        return self.trail.positions.get(shard, START) > after
+
+    async def read(self, shard: int, after: Position, limit: int) -> Page:
+        """At most `limit` events; raises TrailError."""
+        head, found = self.head(shard), []
+        if self.has_more(shard, after):
+            found = await self.trail.events(self.tenant, shard, after=after, limit=limit)
+        if after < self.oldest(shard):
+            return Page([], after, Gap(shard, after[0], self.oldest(shard)[0]))
+        lines = list(takewhile(lambda line: line.kind != "gap", found))
+        end = position_of(lines[-1]) if lines else after
+        if len(lines) < len(found):
+            gap = found[len(lines)]
+            end = max(end, end_of(gap.after or 0))
+            return Page(lines, end, Gap(shard, end[0], gap.index or 0))
+        return Page(lines, end if len(lines) == limit else max(end, head))
+
+    def event(self, line: Line) -> Event:
+        """What the tenant may see of a line."""
+        return Event(
+            f"{self.cluster_id.hex[:8]}-{line.id}",
+            f"account.{line.kind.replace('-', '_')}",
+            line.at or line.time,
+            EventData(self.tenant, line.account, line.guesses_remaining, line.version),
+        )
+
+    def missing(self, gap: Gap) -> Event:
+        """The event that reports a gap."""
+        expired = gap.until <= self.oldest(gap.shard)[0]
+        return Event(
+            f"{self.cluster_id.hex[:8]}-missing-{gap.shard}-{gap.after}-{gap.until}",
+            MISSING,
+            timestamp(time.time()),
+            EventData(self.tenant, reason="expired" if expired else "gap"),
+        )

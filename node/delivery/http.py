@@ -1,0 +1,89 @@
+"""POST requests to sinks and webhooks: no redirect, no proxy, no cookies; no body is read."""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import re
+import ssl
+from http import HTTPStatus
+from typing import TYPE_CHECKING, Final
+from urllib.parse import urlsplit
+
+import aiohttp
+
+from cluster.transport.certificates import files_in_memory
+from cluster.transport.http_get import failure_reason
+from node.delivery.loop import DeliveryError
+from node.monitoring.untrusted import cut
+
+if TYPE_CHECKING:
+    from collections.abc import Container, Mapping
+
+    from node.config.delivery import Http, Tls
+
+SEND_S: Final = 15.0
+"""Time limit for one batch."""
+MAX_CONNECTIONS: Final = 16
+
+
+@functools.lru_cache(maxsize=32)
+def tls_context(tls: Tls) -> ssl.SSLContext:
+    """A context that verifies the server's name; blocks while it reads the system's authorities."""
+    context = ssl.create_default_context(cadata=tls.authorities)
+    if tls.cert:
+        with files_in_memory(b"", tls.cert, tls.key) as files:
+            context.load_cert_chain(files.cert, files.key)
+    return context
+
+
+class HttpClient:
+    """Keeps the connections to one endpoint."""
+
+    def __init__(self, target: Http) -> None:
+        self._target = target
+        self._host = urlsplit(target.address).netloc
+        self._context: ssl.SSLContext | None = None
+        self._session = aiohttp.ClientSession(
+            connector=aiohttp.TCPConnector(limit=MAX_CONNECTIONS),
+            cookie_jar=aiohttp.DummyCookieJar(),
+            auto_decompress=False,
+            headers={"User-Agent": "quorumvault"},
+        )
+        if target.authorization:
+            self._session.headers["Authorization"] = target.authorization
+
+    async def post(
+        self, body: bytes, headers: Mapping[str, str], *, accept: Container[int] = ()
+    ) -> None:
+        """Send a request; raises DeliveryError unless the status is 2xx or in `accept`."""
+        try:
+            if self._target.tls and not self._context:
+                self._context = await asyncio.to_thread(tls_context, self._target.tls)
+            async with (
+                asyncio.timeout(SEND_S),
+                self._session.post(
+                    self._target.address,
+                    data=body,
+                    headers=headers,
+                    ssl=self._context or True,
+                    allow_redirects=False,
+                ) as answer,
+            ):
+                status, pause = answer.status, answer.headers.get("Retry-After", "")
+        except TimeoutError:
+            raise DeliveryError(f"{self._host} does not answer within {SEND_S:.0f} s") from None
+        except aiohttp.ClientConnectorCertificateError as error:
+            raise DeliveryError(f"{self._host}: {cut(str(error.certificate_error))}") from None
+        except OSError as error:
+            raise DeliveryError(f"{self._host}: {cut(failure_reason(error))}") from None
+        except (aiohttp.ClientError, aiohttp.http.HttpProcessingError):
+            # The library's text quotes the answer, which may echo the Authorization header.
+            raise DeliveryError(f"{self._host} sends no valid HTTP answer") from None
+        if not (HTTPStatus.OK <= status < HTTPStatus.MULTIPLE_CHOICES or status in accept):
+            pause_s = int(pause) if re.fullmatch(r"[0-9]{1,9}", pause) else 0
+            raise DeliveryError(f"{self._host} answers with HTTP status {status}", pause_s)
+
+    async def aclose(self) -> None:
+        """Close the connections."""
+        await self._session.close()

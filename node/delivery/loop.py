@@ -1,0 +1,92 @@
+"""The delivery loop of sinks and webhooks: in order, at least once, with back-off.
+
+The trail is the queue. A position advances only after the receiver has accepted the batch.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import datetime as dt
+import random
+from typing import TYPE_CHECKING, Final, Protocol
+
+from node.audit.trail import TrailError
+
+if TYPE_CHECKING:
+    from node.monitoring.events import EventLog
+
+FIRST_RETRY_S: Final = 1.0
+MAX_RETRY_S: Final = 60.0
+MAX_RETRY_AFTER_S: Final = 600.0
+"""The longest pause that a receiver can ask for."""
+
+
+class DeliveryError(Exception):
+    """The receiver did not accept a batch; the message has no secret."""
+
+    def __init__(self, message: str, retry_after_s: float = 0.0) -> None:
+        super().__init__(message)
+        self.retry_after_s = min(retry_after_s, MAX_RETRY_AFTER_S)
+
+
+class Stream(Protocol):
+    """An ordered part of the trail, with a position and a receiver."""
+
+    async def wait(self) -> None:
+        """Return when there may be something after the position."""
+
+    async def send_next(self) -> bool:
+        """Send a batch and advance; False if nothing advanced. Raises DeliveryError, TrailError."""
+
+
+class ReceiverStatus:
+    """The backlog of one sink or webhook; records when its outage begins and ends."""
+
+    def __init__(self, name: str, events: EventLog) -> None:
+        self._name = name
+        self._events = events
+        self._waiting_since: dict[Stream, float] = {}
+        self.failing: set[Stream] = set()
+
+    def backlog_s(self, now: float) -> float:
+        """The age of the oldest line that is not delivered; `now` is Unix time."""
+        return now - min([now, *self._waiting_since.values()])
+
+    def waiting(self, stream: Stream, written: str) -> None:
+        """The next line of the stream was written at this time (RFC 3339)."""
+        self._waiting_since[stream] = dt.datetime.fromisoformat(written).timestamp()
+
+    def failed(self, stream: Stream, reason: str) -> None:
+        """A batch was not delivered."""
+        if not self.failing:
+            self._events.record("delivery", f"{self._name} fails: {reason}", level="warning")
+        self.failing.add(stream)
+
+    def advanced(self, stream: Stream) -> None:
+        """A batch was delivered."""
+        if self.failing == {stream}:
+            self._events.record("delivery", f"{self._name} works again")
+        self.failing.discard(stream)
+        self._waiting_since.pop(stream, None)
+
+
+async def deliver(stream: Stream, status: ReceiverStatus) -> None:
+    """Deliver a stream until the task is cancelled."""
+    delay_s = FIRST_RETRY_S
+    while True:
+        asked_s = 0.0
+        try:
+            await stream.wait()
+            if await stream.send_next():
+                status.advanced(stream)
+                delay_s = FIRST_RETRY_S
+            continue
+        except DeliveryError as error:
+            reason, asked_s = str(error), error.retry_after_s
+        except TrailError as error:
+            reason = str(error)
+        except Exception as error:  # noqa: BLE001 - a delivery must not end unnoticed
+            reason = f"unexpected {type(error).__name__}"
+        status.failed(stream, reason)
+        await asyncio.sleep(max(asked_s, delay_s * random.uniform(0.5, 1)))  # noqa: S311 - jitter
+        delay_s = min(2 * delay_s, MAX_RETRY_S)

@@ -1,0 +1,88 @@
+"""How far the webhooks of a shard are delivered: the message between nodes, and the file."""
+
+from __future__ import annotations
+
+import hashlib
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+from msgspec import Struct
+
+from cluster.decoding import Decoder
+from cluster.storage.durable_file import replace_file
+from node.delivery.feed import Position  # noqa: TC001 - msgspec reads the annotations
+from quorumvault_engines.api import Counter  # noqa: TC001 - msgspec reads the annotations
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+    from pathlib import Path
+
+FRAME_PREFIX: Final = b"webhook/1"
+"""Distinguishes these service frames from those about shares, which are msgpack arrays."""
+
+
+class Progress(Struct, frozen=True, array_like=True):
+    """All events up to `position` are delivered, for a webhook that was added at `since_ms`."""
+
+    since_ms: Counter
+    position: Position
+
+    def merged(self, other: Progress) -> Progress:
+        """The further one; but a node that got the webhook later must not skip the backlog."""
+        return max(self, other, key=lambda each: (-each.since_ms, each.position))
+
+
+class Report(Struct, frozen=True, array_like=True):
+    """What a node tells its peers about one shard of one webhook."""
+
+    tenant: str
+    shard: Counter
+    progress: Progress
+    sending: bool
+    gap_until: Counter
+    """The node lacks the next events up to this index; 0: it lacks none."""
+    wants_reply: bool
+
+
+_decoder = Decoder(Report)
+
+
+def encode_report(report: Report) -> bytes:
+    """The service frame."""
+    return FRAME_PREFIX + msgspec.msgpack.encode(report)
+
+
+def decode_report(frame: bytes) -> Report | None:
+    """None for any other frame."""
+    if not frame.startswith(FRAME_PREFIX):
+        return None
+    try:
+        return _decoder.decode(frame[len(FRAME_PREFIX) :])
+    except msgspec.DecodeError:
+        return None
+
+
+class ProgressFiles:
+    """One file for each webhook in the data directory; the methods block and raise OSError."""
+
+    def __init__(self, folder: Path) -> None:
+        self._folder = folder
+
+    def _path(self, tenant: str) -> Path:
+        return self._folder / f"webhook-{hashlib.sha256(tenant.encode()).hexdigest()[:32]}.json"
+
+    def load(self, tenant: str) -> dict[int, Progress]:
+        """The progress by shard; empty for a new webhook. Raises DecodeError if it is damaged."""
+        try:
+            return msgspec.json.decode(self._path(tenant).read_bytes(), type=dict[int, Progress])
+        except FileNotFoundError:
+            return {}
+
+    def save(self, tenant: str, progress: dict[int, Progress]) -> None:
+        """Replace the file durably."""
+        replace_file(self._path(tenant), msgspec.json.encode(progress), 0o600)
+
+    def keep_only(self, tenants: Iterable[str]) -> None:
+        """Delete the files of webhooks that were removed."""
+        for path in set(self._folder.glob("webhook-*.json")) - set(map(self._path, tenants)):
+            path.unlink()

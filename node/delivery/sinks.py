@@ -1,0 +1,194 @@
+"""Sends every line of this node's trail, unchanged, to a file, to syslog or to an HTTP endpoint."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import fcntl
+import os
+import re
+import socket
+import ssl
+import stat
+import termios
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import aclosing, suppress
+from functools import partial
+from http import HTTPStatus
+from typing import TYPE_CHECKING, Final
+
+from cluster.storage.durable_file import sync_directory
+from node.audit.lines import decode_line
+from node.config.delivery import Http, LogFile, Syslog
+from node.delivery.http import SEND_S, HttpClient, tls_context
+from node.delivery.loop import DeliveryError, deliver
+from quorumvault_engines.inputs.values import join_address
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+    from pathlib import Path
+
+    from node.audit.trail import Trail
+    from node.config.delivery import Sink
+    from node.delivery.loop import ReceiverStatus
+
+BATCH_LINES: Final = 120
+"""A line has at most 8 KiB, so a batch stays below 1 MB, a common limit of proxies."""
+SOCKET_S: Final = 5.0
+"""Time limit for each operation on a syslog socket."""
+PRIORITY: Final = 13 * 8 + 5
+"""Facility "log audit", severity "notice" (RFC 5424, 6.2.1)."""
+
+
+def _check_file(path: Path) -> None:
+    """Creates nothing, because root may validate the configuration of another user."""
+    try:
+        if not stat.S_ISREG(path.stat().st_mode):
+            raise OSError(errno.EINVAL, "Not a regular file")
+    except FileNotFoundError:
+        path = path.parent
+        path.stat()
+    if not os.access(path, os.R_OK | os.W_OK):
+        raise OSError(errno.EACCES, os.strerror(errno.EACCES))
+
+
+def _append(path: Path, lines: Sequence[bytes]) -> None:
+    """Open the file for each batch, so that a rotation needs no signal."""
+    _check_file(path)
+    if not lines:
+        return
+    with open(path, "a+b", opener=partial(os.open, mode=0o640)) as file:
+        size = file.tell()
+        if size and os.pread(file.fileno(), 1, size - 1) != b"\n":
+            file.write(b"\n")  # after a crash or a full disk
+        file.write(b"\n".join(lines) + b"\n")
+        file.flush()
+        os.fsync(file.fileno())
+    if not size:
+        sync_directory(path.parent)
+
+
+def _syslog_messages(lines: Sequence[bytes]) -> list[bytes]:
+    host = re.sub(r"[^!-~]", "", socket.gethostname()) or "-"
+    return [
+        f"<{PRIORITY}>1 {line.time} {host} quorumvault - {line.kind[:32]} - ".encode() + text
+        for text, line in zip(lines, map(decode_line, lines), strict=True)
+    ]
+
+
+def _send_local(path: str, lines: Sequence[bytes]) -> None:
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as channel:
+        channel.settimeout(SOCKET_S)
+        channel.connect(path)
+        for message in _syslog_messages(lines):
+            channel.send(message)
+
+
+def _send_remote(address: tuple[str, int], target: Syslog, lines: Sequence[bytes]) -> None:
+    """Send with octet counting (RFC 5425, RFC 6587), over one connection for each batch.
+
+    Syslog has no acknowledgement. But a server that closes after us, without a reset, has read
+    everything.
+    """
+    data = b"".join(b"%d %b" % (len(each), each) for each in _syslog_messages(lines))
+    channel = socket.create_connection(address, SOCKET_S)
+    if target.tls is not None:
+        with channel as plain:
+            channel = tls_context(target.tls).wrap_socket(plain, server_hostname=address[0])
+    with channel:
+        channel.sendall(data)
+        if isinstance(channel, ssl.SSLSocket):
+            with suppress(ssl.SSLEOFError):  # many servers close without close_notify
+                channel.unwrap()
+        else:
+            channel.shutdown(socket.SHUT_WR)
+            if channel.recv(1):
+                raise OSError(errno.EPROTO, "Not a plain syslog server")
+        _wait_for_tcp_acknowledgement(channel)
+
+
+def _wait_for_tcp_acknowledgement(channel: socket.socket) -> None:
+    """Notice a server that had closed before the data arrived, such as a proxy without backend."""
+    deadline = time.monotonic() + SOCKET_S
+    while any(fcntl.ioctl(channel, termios.TIOCOUTQ, bytes(4))):
+        if error := channel.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
+            raise OSError(error, os.strerror(error))
+        if time.monotonic() > deadline:
+            raise TimeoutError
+        time.sleep(0.01)
+
+
+class _ThreadWriter:
+    """Writes in a thread of its own, so that a sink that hangs delays nothing else."""
+
+    def __init__(self, address: str, write: Callable[[Sequence[bytes]], None]) -> None:
+        self._address = address
+        self._write = write
+        self._thread = ThreadPoolExecutor(1, "sink")
+
+    async def write(self, lines: Sequence[bytes]) -> None:
+        try:
+            async with asyncio.timeout(SEND_S):
+                await asyncio.wrap_future(self._thread.submit(self._write, lines))
+        except TimeoutError:
+            raise DeliveryError(f"{self._address} does not answer in time") from None
+        except OSError as error:
+            raise DeliveryError(f"{self._address}: {error.strerror or error}") from None
+
+    async def aclose(self) -> None:
+        self._thread.shutdown(wait=False, cancel_futures=True)
+
+
+class _HttpWriter(HttpClient):
+    async def write(self, lines: Sequence[bytes]) -> None:
+        await self.post(
+            b"".join(line + b"\n" for line in lines),
+            {"Content-Type": "application/x-ndjson"},
+            accept=() if lines else (HTTPStatus.BAD_REQUEST,),  # it may refuse an empty batch
+        )
+
+
+def _writer(target: LogFile | Syslog | Http) -> _ThreadWriter | _HttpWriter:
+    if isinstance(target, Http):
+        return _HttpWriter(target)
+    if isinstance(target, LogFile):
+        return _ThreadWriter(str(target.address), partial(_append, target.address))
+    address = target.address
+    if isinstance(address, str):
+        return _ThreadWriter(address, partial(_send_local, address))
+    return _ThreadWriter(join_address(*address), partial(_send_remote, address, target))
+
+
+async def probe_sink(sink: Sink) -> None:
+    """Send an empty batch; raises DeliveryError."""
+    async with aclosing(_writer(sink.target)) as writer:
+        await writer.write([])
+
+
+class SinkStream:
+    """The trail after the position of one sink."""
+
+    def __init__(self, sink: Sink, trail: Trail, status: ReceiverStatus) -> None:
+        self._name = sink.name
+        self._trail = trail
+        self._status = status
+        self._writer = _writer(sink.target)
+
+    async def run(self) -> None:
+        """Deliver until the task is cancelled."""
+        async with aclosing(self._writer):
+            await deliver(self, self._status)
+
+    async def wait(self) -> None:
+        """Wait for a new line."""
+        await self._trail.wait(self._trail.consumers[self._name])
+
+    async def send_next(self) -> bool:
+        """Send one batch, then save the position."""
+        batch = await self._trail.read(self._trail.consumers[self._name], BATCH_LINES)
+        lines = [line for _, line in batch]
+        self._status.waiting(self, decode_line(lines[0]).time)
+        await self._writer.write(lines)
+        await self._trail.acknowledge(self._name, batch[-1][0])
+        return True

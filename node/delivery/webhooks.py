@@ -1,0 +1,241 @@
+"""Sends a tenant's events to its webhook, normally from one node only.
+
+Every node has every event. The leader of a shard sends first and reports its progress. The other
+nodes wait, each for a different time, then ask their peers, and send if no peer does. So delivery
+survives a node that dies, lacks events, or cannot reach the receiver. A lost report causes a
+duplicate, never a lost event. Nodes exchange nothing while no event waits.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from contextlib import aclosing
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from node.audit.lines import timestamp
+from node.delivery.feed import end_of, position_of
+from node.delivery.http import HttpClient
+from node.delivery.loop import ReceiverStatus, deliver
+from node.delivery.progress import Progress, Report, encode_report
+from quorumvault_engines.events import TEST, Event, EventData, Gap, signature
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Sequence
+
+    from cluster.types import NodeId
+    from node.config.delivery import Http
+    from node.delivery.feed import Feed, Page, Position
+    from node.delivery.progress import ProgressFiles
+    from node.monitoring.events import EventLog
+
+BATCH_EVENTS: Final = 100
+REPLY_S: Final = 0.5
+"""Time for peers to reply; more than a round trip between continents."""
+STANDBY_S: Final = 1.0
+"""A follower waits this long for the leader, and as long again for each seat up to its own."""
+GAP_S: Final = 60.0
+"""Time for a peer that has the missing events to restart, before a gap is reported."""
+SAVE_S: Final = 1.0
+"""The least time between two writes of the progress."""
+
+
+@dataclass(frozen=True, slots=True)
+class Peers:
+    """What webhooks need of the cluster."""
+
+    seat: int
+    leads: Callable[[int], bool]
+    ids: Callable[[], Iterable[NodeId]]
+    send: Callable[[NodeId, bytes], object]
+
+
+class WebhookClient(HttpClient):
+    """Signs and sends events."""
+
+    def __init__(self, target: Http, secrets: Sequence[bytes]) -> None:
+        super().__init__(target)
+        self._secrets = secrets
+
+    async def send(self, event: Event) -> None:
+        """Send one event; raises DeliveryError."""
+        body, now = msgspec.json.encode(event), int(time.time())
+        signatures = (signature(key, event.id, now, body) for key in self._secrets)
+        headers = {
+            "Content-Type": "application/json",
+            "webhook-id": event.id,
+            "webhook-timestamp": str(now),
+            "webhook-signature": " ".join(signatures),
+        }
+        await self.post(body, headers)
+
+
+async def probe_webhook(tenant: str, target: Http, secrets: Sequence[bytes]) -> None:
+    """Send a test event; raises DeliveryError."""
+    event = Event(f"test-{os.urandom(8).hex()}", TEST, timestamp(time.time()), EventData(tenant))
+    async with aclosing(WebhookClient(target, secrets)) as client:
+        await client.send(event)
+
+
+class Webhook:
+    """The webhook of one tenant; its shards are delivered independently of each other."""
+
+    def __init__(self, feed: Feed, client: WebhookClient, peers: Peers, events: EventLog) -> None:
+        self.feed = feed
+        self.client = client
+        self.peers = peers
+        self.status = ReceiverStatus(f"the webhook of {feed.tenant}", events)
+        self.streams: dict[int, ShardStream] = {}
+        self.unsaved = asyncio.Event()
+        self._events = events
+
+    async def run(self, files: ProgressFiles, shards: int) -> None:
+        """Deliver until the task is cancelled; a new webhook begins with the next event."""
+        now_ms = int(time.time() * 1000)
+        start = {shard: Progress(now_ms, self.feed.head(shard)) for shard in range(shards)}
+        async with aclosing(self.client), asyncio.TaskGroup() as tasks:
+            try:
+                start |= await asyncio.to_thread(files.load, self.feed.tenant)
+            except (OSError, ValueError, msgspec.DecodeError) as error:
+                self._warn(f"cannot be read ({error}); the peers' position is used")
+                start = {shard: Progress(now_ms, self.feed.oldest(shard)) for shard in start}
+            for shard in range(shards):
+                self.streams[shard] = ShardStream(self, shard, start[shard])
+                tasks.create_task(deliver(self.streams[shard], self.status))
+            tasks.create_task(self._save(files))
+            while True:
+                await self.feed.trail.wait(self.feed.trail.head)
+                for stream in self.streams.values():
+                    stream.wake.set()
+
+    async def _save(self, files: ProgressFiles) -> None:
+        while True:
+            self.unsaved.clear()
+            progress = {shard: each.progress for shard, each in self.streams.items()}
+            try:
+                await asyncio.to_thread(files.save, self.feed.tenant, progress)
+            except OSError as error:
+                self._warn(f"cannot be saved ({error.strerror}); a restart may repeat events")
+            await asyncio.sleep(SAVE_S)
+            await self.unsaved.wait()
+
+    def _warn(self, text: str) -> None:
+        text = f"the position of the webhook of {self.feed.tenant} {text}"
+        self._events.record("delivery", text, level="warning")
+
+
+class ShardStream:
+    """The events of one tenant in one shard."""
+
+    def __init__(self, webhook: Webhook, shard: int, progress: Progress) -> None:
+        self._webhook = webhook
+        self._feed = webhook.feed
+        self._shard = shard
+        self.progress = progress
+        self.wake = asyncio.Event()
+        self._pending = False
+        self._sending = False
+        self._gap: Gap | None = None
+        self._gap_deadline = 0.0
+        self._replies: dict[NodeId, Report] = {}
+
+    async def wait(self) -> None:
+        """Wait for an event or a gap."""
+        while not (self._pending or self._feed.has_more(self._shard, self.progress.position)):
+            self.wake.clear()
+            await self.wake.wait()
+
+    async def send_next(self) -> bool:
+        """Send the next events, unless a peer does."""
+        before, self._pending = self.progress, True
+        try:
+            page = await self._feed.read(self._shard, before.position, BATCH_EVENTS)
+            if page.lines:
+                await self._send_events(before, page)
+            elif page.gap and page.end == before.position:
+                await self._pass_gap(before, page.gap)
+            else:
+                self._pending = self._sending = False
+                self._advance(before, page.end)
+        except Exception:
+            self._sending = False
+            raise
+        return self.progress != before or not self._pending
+
+    async def _send_events(self, before: Progress, page: Page) -> None:
+        self._gap = None
+        self._webhook.status.waiting(self, page.lines[0].time)
+        if not self._sending and not await self._take_over(before):
+            return
+        for line in page.lines:
+            if self.progress != before:  # a peer is sending too
+                self._sending = False
+                return
+            await self._webhook.client.send(self._feed.event(line))
+            before = self._advance(before, position_of(line))
+            self._sending = True
+            self._report(self._webhook.peers.ids())
+
+    async def _take_over(self, before: Progress) -> bool:
+        failing = self in self._webhook.status.failing
+        if not failing and not self._webhook.peers.leads(self._shard):
+            await self._stand_by()
+        if self.progress != before:
+            return False
+        self._sending = not failing  # a node that fails must not keep the others from trying
+        if any(each.sending for each in await self._ask_peers()):
+            self._sending = False
+            return False
+        return True
+
+    async def _pass_gap(self, before: Progress, gap: Gap) -> None:
+        """Leave the events to a peer that has them; report the part that all nodes lack."""
+        self._sending = False
+        if gap != self._gap:
+            self._gap, self._gap_deadline = gap, time.monotonic() + GAP_S
+            self._webhook.status.waiting(self, timestamp(time.time()))
+        await self._stand_by()
+        until = min([gap.until, *(each.gap_until for each in await self._ask_peers())])
+        all_lack = until > 0 and end_of(until) > before.position
+        if all_lack and self.progress == before and time.monotonic() >= self._gap_deadline:
+            await self._webhook.client.send(self._feed.missing(Gap(gap.shard, gap.after, until)))
+            self._advance(before, end_of(until))
+            self._report(self._webhook.peers.ids())
+
+    async def _stand_by(self) -> None:
+        await asyncio.sleep(STANDBY_S * (1 + self._webhook.peers.seat))
+
+    async def _ask_peers(self) -> list[Report]:
+        self._replies.clear()
+        self._report(self._webhook.peers.ids(), wants_reply=True)
+        await asyncio.sleep(REPLY_S)
+        return list(self._replies.values())
+
+    def on_report(self, peer: NodeId, report: Report) -> None:
+        """Adopt the progress of a peer."""
+        self._replies[peer] = report
+        self._advance(report.progress, report.progress.position)
+        if report.wants_reply:
+            if not self._feed.has_more(self._shard, self.progress.position):
+                self._advance(self.progress, self._feed.head(self._shard))
+            self._report([peer])
+
+    def _advance(self, start: Progress, position: Position) -> Progress:
+        reached = Progress(start.since_ms, position)
+        if self.progress.merged(reached) != self.progress:
+            self.progress = reached
+            self._webhook.unsaved.set()
+            self.wake.set()
+        return reached
+
+    def _report(self, to: Iterable[NodeId], *, wants_reply: bool = False) -> None:
+        until = self._gap.until if self._gap else 0
+        frame = encode_report(
+            Report(self._feed.tenant, self._shard, self.progress, self._sending, until, wants_reply)
+        )
+        for peer in to:
+            self._webhook.peers.send(peer, frame)

@@ -1,0 +1,192 @@
+"""For a tenant's server: verify webhooks, read events by a cursor, and find an event's user.
+
+docs/events.md describes the events.
+"""
+
+from __future__ import annotations
+
+import hmac
+import os
+import re
+import time
+from dataclasses import dataclass
+from http import HTTPStatus
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, Self, TypeVar
+from urllib.parse import urlencode
+
+from quorumvault import _background, connection
+from quorumvault._effects import Answer, Request
+from quorumvault._wire import decode_answer, decode_problem
+from quorumvault.errors import Denied, Refused, Unavailable, VaultError
+from quorumvault.vault import _connect
+from quorumvault_engines import identifiers
+from quorumvault_engines.events import (
+    AccountKeyAnswer,
+    Event,
+    EventsAnswer,
+    parse_secret,
+    signature,
+)
+from quorumvault_engines.inputs import InputError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping, Sequence
+
+    from quorumvault._session import Endpoint
+    from quorumvault.errors import UnavailableReason
+
+__all__ = ["Event", "EventPage", "EventReader", "InvalidWebhook", "account_hash", "verify_webhook"]
+
+TOLERANCE_S: Final = 300
+T = TypeVar("T")
+
+
+class InvalidWebhook(VaultError):  # noqa: N818 - like the other errors of the SDK
+    """The request is not signed with the secret, or its timestamp is not current."""
+
+
+def verify_webhook(secret: str, headers: Mapping[str, str], body: bytes) -> Event:
+    """Return the event in a request; `body` must be the bytes as they were received.
+
+    Raises:
+        InvalidWebhook: answer with status 401.
+        ValueError: `secret` is malformed.
+
+    """
+    key = parse_secret(secret)
+    found = {name.lower(): value for name, value in headers.items() if value.isascii()}
+    sent = found.get("webhook-timestamp", "")
+    if not re.fullmatch(r"[0-9]{1,12}", sent) or abs(time.time() - int(sent)) > TOLERANCE_S:
+        raise InvalidWebhook(f"webhook-timestamp is not within {TOLERANCE_S} s; check the clocks")
+    expected = signature(key, found.get("webhook-id", ""), int(sent), body)
+    if not any(
+        hmac.compare_digest(expected, x) for x in found.get("webhook-signature", "").split()
+    ):
+        raise InvalidWebhook("webhook-signature does not verify; check the secret")
+    return decode_answer(Event, body, "the webhook's sender")
+
+
+def account_hash(account_key: bytes, account: str) -> str:
+    """The `data.account` of a user's events; `account` is the account claim of a token."""
+    return identifiers.account_hash(account_key, account).hex()
+
+
+@dataclass(frozen=True, slots=True)
+class EventPage:
+    """Handle `events`, then store `cursor`; if `more`, read again at once."""
+
+    events: list[Event]
+    cursor: str
+    more: bool
+
+
+class EventReader:
+    """Reads a tenant's events from any node that has them. Its methods block.
+
+    Args:
+        endpoints: as for `Vault`.
+        ca_file: as for `Vault`.
+        token: of the tenant's subscription.
+        timeout_s: for each node.
+
+    """
+
+    def __init__(
+        self,
+        endpoints: Sequence[str | Endpoint],
+        *,
+        ca_file: str | os.PathLike[str],
+        token: str,
+        timeout_s: float = 5.0,
+    ) -> None:
+        if not re.fullmatch(r"[!-~]+", token.strip()):
+            raise ValueError("the token must be one line of the subscription's token_file")
+        pool = _connect(
+            endpoints, ca_file, None, None, timeout_s=timeout_s, hazmat_identity_ksf=False
+        )
+        self._transport = pool.transport
+        self._order = list(range(len(endpoints)))
+        self._authorization = f"Bearer {token.strip()}"
+        self._timeout_s = timeout_s
+
+    @classmethod
+    def from_connection(cls, path: str | os.PathLike[str], *, token: str) -> Self:
+        """A reader for the vault of a connection file; raises VaultError."""
+        file = connection.Located(connection.read(Path(path)), Path(path))
+        try:
+            return cls(file.connection.listeners(), ca_file=file.authority(), token=token)
+        except InputError as error:
+            raise connection.ConnectionFileError(f"the connection file {path}: {error}") from error
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Close the connections."""
+        _background.run(self._transport.close())
+
+    def account_key(self) -> bytes:
+        """The key for `account_hash`; it never changes. Raises as `read` does."""
+        _, answer = next(self._answers(AccountKeyAnswer, "/v1/events/account-key", {}))
+        return bytes(answer.account_key)
+
+    def read(self, cursor: str = "oldest") -> EventPage:
+        """The events after a cursor: that of the last page, "oldest" or "now".
+
+        Events that a node lacks are read from the others. If no node that answers has them, the
+        page has an event of type `events.missing`.
+
+        Raises:
+            Denied: no node accepts the token.
+            Refused: the cursor is not of this vault and tenant.
+            Unavailable: no node answers.
+
+        """
+        query = {"cursor": cursor, "skip": "none"}
+        events: list[Event] = []
+        gaps: dict[int, dict[tuple[int, int], int]] = {}
+        for node, answer in self._answers(EventsAnswer, "/v1/events", query):
+            events += answer.events
+            query["cursor"] = answer.cursor
+            if not answer.gaps:
+                return EventPage(events, answer.cursor, answer.more)
+            gaps[node] = {(gap.shard, gap.after): gap.until for gap in answer.gaps}
+        for start in set.intersection(*map(set, gaps.values())):
+            _, node = min((each[start], node) for node, each in gaps.items())  # the shortest gap
+            answer = self._get(node, EventsAnswer, "/v1/events", query | {"skip": str(start[0])})
+            return EventPage(events + answer.events, answer.cursor, more=True)
+        return EventPage(events, query["cursor"], more=True)
+
+    def _answers(self, kind: type[T], path: str, query: dict[str, str]) -> Iterator[tuple[int, T]]:
+        """Ask node after node; the next call begins with another, in case one is behind."""
+        self._order = order = [*self._order[1:], self._order[0]]
+        errors: list[VaultError] = []
+        for node in order:
+            try:
+                yield node, self._get(node, kind, path, query)
+            except VaultError as error:
+                errors.append(error)
+        if len(errors) == len(order):
+            raise min(errors, key=lambda error: isinstance(error, Unavailable))
+
+    def _get(self, node: int, kind: type[T], path: str, query: dict[str, str]) -> T:
+        request = Request("GET", f"{path}?{urlencode(query)}".removesuffix("?"))
+        headers = {"Authorization": self._authorization, "X-Request-Id": os.urandom(8).hex()}
+        reply = _background.run(self._transport.send(node, request, self._timeout_s, headers))
+        if not isinstance(reply, Answer):
+            text = f"events cannot be read: {reply.detail}; try again"
+            raise Unavailable(text, reason="unreachable", charged="no")
+        if reply.status == HTTPStatus.OK:
+            return decode_answer(kind, reply.body, f"node {reply.node}")
+        problem = decode_problem(reply.body)
+        text = f"node {reply.node}: {problem.detail or reply.status}"
+        if reply.status == HTTPStatus.UNAUTHORIZED:
+            raise Denied(text)
+        if reply.status in (HTTPStatus.BAD_REQUEST, HTTPStatus.NOT_FOUND):
+            raise Refused(text)
+        reason: UnavailableReason = "no-quorum" if problem.code == "no-quorum" else "busy"
+        raise Unavailable(text, reason=reason, charged="no", retry_after=reply.retry_after)

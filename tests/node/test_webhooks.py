@@ -1,0 +1,137 @@
+"""Webhooks arrive in order, normally once, and whichever node has the events."""
+
+from __future__ import annotations
+
+import pytest
+from delivery_kit import event, gap, summary, trail_nodes, until
+from receiver import SECRET, receiving
+
+from node.config.delivery import Http, Subscription
+from node.delivery.progress import FRAME_PREFIX, ProgressFiles, decode_report
+from quorumvault import events
+from quorumvault_engines.events import parse_secret, signature
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+async def app():
+    async with receiving() as receiver:
+        yield receiver
+
+
+def hook(app):
+    return [Subscription("app", (), Http(app.url), (bytes(32), parse_secret(SECRET)))]
+
+
+@pytest.fixture
+async def nodes(app, tmp_path, monkeypatch):
+    async with trail_nodes(3, tmp_path, monkeypatch) as made:
+        for node in made:
+            await node.trail.append([event(1)])  # older than the webhook
+            await node.start(subscriptions=hook(app))
+        yield made
+
+
+async def append(nodes, *lines):
+    for node in nodes:
+        await node.trail.append(lines)
+
+
+async def saved(nodes, index):
+    files = [ProgressFiles(node.folder) for node in nodes]
+    await until(lambda: all(each.load("app")[0].position[0] >= index for each in files))
+
+
+def first_arrivals(app):
+    return summary({each.id: each for each in app.events}.values())
+
+
+async def test_one_node_sends_the_new_events_of_the_tenant(app, nodes):
+    await append(nodes, event(2, tenant="other"))
+    await saved(nodes, 2)
+    assert not any(node.frames for node in nodes)
+    await append(nodes, *map(event, range(3, 120)))
+    await saved(nodes, 119)
+    assert summary(app.events) == list(range(3, 120))
+
+
+async def test_a_follower_continues_where_the_dead_leader_stopped(app, nodes):
+    await append(nodes, event(2))
+    await saved(nodes, 2)
+    await nodes[0].stop()
+    await append(nodes, event(3))
+    await saved(nodes[1:], 3)
+    await nodes[0].start(subscriptions=hook(app))
+    await saved(nodes, 3)
+    assert summary(app.events) == [2, 3]
+
+
+async def test_a_follower_sends_if_the_leader_cannot_reach_the_app(app, nodes):
+    async with receiving() as blocked:
+        blocked.status = 502
+        await nodes[0].stop()
+        await nodes[0].start(subscriptions=hook(blocked))
+        await append(nodes[:1], event(2))
+        await until(lambda: blocked.refused and nodes[0].backlog("seconds", kind="webhook"))
+        await append(nodes[1:], event(2))
+        await until(lambda: nodes[0].backlog("seconds", kind="webhook") == 0)
+    assert summary(app.events) == [2]
+
+
+async def test_a_backlog_survives_restarts_and_a_node_that_gets_the_webhook_later(app, nodes):
+    app.status = 500
+    await append(nodes, event(2), event(3))
+    for node in nodes:
+        await node.stop()
+    await nodes[0].start()
+    await nodes[0].stop()
+    for node in nodes:
+        await node.start(subscriptions=hook(app))
+    app.status = 204
+    await until(lambda: first_arrivals(app) == [2, 3])
+
+
+async def test_only_the_part_of_a_gap_that_all_nodes_lack_is_reported(app, nodes):
+    await nodes[0].trail.append([gap(1, 9), event(10)])
+    await nodes[1].trail.append([event(2), gap(3, 9), event(10)])
+    await nodes[2].trail.append([gap(1, 5), event(7), event(10)])
+    await saved(nodes, 10)
+    assert first_arrivals(app) == [2, "gap", 7, 10]
+
+
+async def test_a_damaged_position_repeats_events_and_loses_none(app, nodes):
+    for node in nodes:
+        await node.stop()
+    await append(nodes, event(2))
+    next(nodes[0].folder.glob("webhook-*")).write_text("{")
+    await nodes[0].start(subscriptions=hook(app))
+    await until(lambda: summary(app.events) == [1, 2])
+
+
+def test_a_malformed_report_is_not_taken():
+    assert decode_report(FRAME_PREFIX + b"\x91\xa1\xff") is None
+
+
+def test_the_signature_equals_that_of_the_standardwebhooks_library():
+    assert (
+        signature(parse_secret(SECRET), "id-1", 1_800_000_000, b"{}")
+        == "v1,5bPUXi0S/vjw7m/0HRlNGTuNRQsX0/dGIvyO6gtj7T8="
+    )
+
+
+async def test_a_changed_or_old_request_does_not_verify(app, nodes):
+    await append(nodes, event(2))
+    await until(lambda: app.accepted)
+    headers, body = app.accepted[0]
+    old = int(headers["webhook-timestamp"]) - 301
+    signed = signature(parse_secret(SECRET), headers["webhook-id"], old, body)
+    for request in (
+        (headers, body + b" "),
+        ({}, body),
+        (headers | {"webhook-id": "other"}, body),
+        (headers | {"webhook-signature": "v1,é"}, body),
+        (headers | {"webhook-timestamp": str(old), "webhook-signature": signed}, body),
+    ):
+        with pytest.raises(events.InvalidWebhook):
+            events.verify_webhook(SECRET, *request)
