@@ -5,6 +5,7 @@ connects.
 from __future__ import annotations
 
 import asyncio
+import socket
 from typing import TYPE_CHECKING
 
 import aiohttp
@@ -12,7 +13,8 @@ import pytest
 from aiohttp import web
 from link_mesh import LinkNode, Mesh, free_ports
 
-from cluster.membership.cluster_file import ClusterFile, NodeEntry, replaced
+from cluster.levels import ADDRESS_LEVEL
+from cluster.membership.cluster_file import ClusterFile, NodeEntry, at_level, moved, replaced
 from cluster.transport.certificates import client_context
 from cluster.transport.framing import LINK_PATH, SNAPSHOT_PATH
 from cluster.types import InvariantError
@@ -115,6 +117,25 @@ async def test_the_new_node_is_dialled_and_heard(three: list[LinkNode], mesh: Me
     await one.heard.until(lambda: (4, 1, b"hello") in one.heard.frames)
     assert one.links.send(4, 1, b"welcome")
     await four.heard.until(lambda: (1, 1, b"welcome") in four.heard.frames)
+
+
+async def test_a_moved_node_is_dialled_by_a_name_that_is_resolved_each_time(
+    three: list[LinkNode], mesh: Mesh, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    one, _, node = three
+    resolve, records, (port,) = socket.getaddrinfo, {"three.test": "127.0.0.2"}, free_ports(1)
+    monkeypatch.setattr(
+        socket, "getaddrinfo", lambda host, *a, **k: resolve(records.get(host, host), *a, **k)
+    )
+    mesh.cluster = moved(at_level(mesh.cluster, ADDRESS_LEVEL), 3, {"peer": f"three.test:{port}"})
+    one.links.adopt(mesh.cluster)
+    assert one.links.connected(3)
+    for links, address in enumerate(("127.0.0.2", "127.0.0.3"), start=2):
+        await node.stop()
+        records["three.test"] = address
+        node = mesh.node(3)
+        await node.start()
+        await one.heard.until(lambda links=links: one.heard.up.count(3) == links)
 
 
 async def test_both_sides_say_why_a_node_is_not_known_yet(

@@ -106,6 +106,44 @@ def ground(tmp_path):
     return Ground(tmp_path)
 
 
+# ---- renewal without an operator
+
+
+def run_with(ground, **dates):
+    ground.put(ground.renewed(begins_in=-300 * DAY, **dates))
+    ground.reloader.running = reload.read(ground.path)
+
+
+@pytest.mark.parametrize(("days_left", "loads"), [(151, 0), (149, 1), (-1, 1)])
+async def test_a_node_loads_only_the_tls_files_and_only_when_due(ground, days_left, loads):
+    run_with(ground, ends_in=days_left * DAY)
+    await ground.reloader.load_renewal()
+    ground.put(ground.renewed())
+    ground.edit('"info"', '"debug"')
+    await ground.reloader.load_renewal()
+    assert [each.changed for each in ground.used] == [("tls.cert", "tls.key")] * loads
+
+
+async def test_half_a_renewal_is_reported_once_and_only_if_it_lasts(ground):
+    run_with(ground, ends_in=DAY)
+    new = ground.renewed()
+    ground.tls.cert.write_bytes(new.cert_pem)
+    for reports in (0, 1, 1):
+        await ground.reloader.load_renewal()
+        assert len(ground.reloader.alarms) == len(ground.logged) == reports
+    ground.put(new)
+    await ground.reloader.load_renewal()
+    assert (len(ground.used), ground.reloader.alarms) == (1, [])
+
+
+@pytest.mark.parametrize(("days_left", "loads"), [(1, 0), (-1, 1)])
+async def test_only_an_expired_node_changes_authority_and_pair_at_once(ground, days_left, loads):
+    run_with(ground, ends_in=days_left * DAY)
+    write_tls(ground.root, create_authority("next"), NODE)
+    await ground.reloader.load_renewal()
+    assert len(ground.used) == loads
+
+
 # ---- changes
 
 

@@ -15,7 +15,8 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
-from harness import vault5
+from external_ca import ExternalCa, age
+from harness import vault5, wait_until
 from membership import until_linked
 from typer.testing import CliRunner
 
@@ -125,6 +126,40 @@ def replace_node(vault, old, *options):
     run("member", "replace", old, "--cluster", vault.root / "cluster", "--wait", "--timeout", 60)
 
 
+def use_external_authority(vault, clients, folder):
+    """Returns the options with which it signs."""
+    directory, external = vault.root / "cluster", ExternalCa(folder)
+    external.trust(directory / "ca.pem")
+    reload(vault, *vault.ids)
+    if OLD_PYTHON:
+        clients.stop("old")
+        clients.start("old", OLD_PYTHON)
+    sign = "--sign-command", external.command()
+    run("certs", "renew", directory, "--all", *sign)
+    reload(vault, *vault.ids)
+    clients.work("external authority", "three")
+    return sign
+
+
+def move_and_revive(vault, number, sign):
+    """A node comes back at new addresses with an expired certificate, and is not restarted."""
+    directory, node = vault.root / "cluster", vault.cluster.nodes[number]
+    vault.kill(number)
+    peer = node.entry.peer.replace("127.0.0.1", "127.0.0.2")
+    run("member", "update", number, "--cluster", directory, "--peer", peer)
+    shutil.copy(directory / "cluster.json", node.cluster_file)
+    node.config.write_text(node.config.read_text().replace(node.entry.peer, peer))
+    age(directory, f"nodes/{number}", days_left=-1)
+    vault.spawn(number)
+    admin = AdminClient.from_connection(vault.connection_file)
+    wait_until(
+        lambda: isinstance(admin.call(number, "GET", "/v1/status"), https.Expired), "a start"
+    )
+    run("certs", "renew", "--config", node.config, "--if-due", *sign)
+    reload(vault, number)
+    until_linked(vault)
+
+
 def test_no_call_fails_while_authority_custodians_and_a_node_change(tmp_path):
     with (
         vault5(tmp_path / "vault", shards=1) as vault,
@@ -143,6 +178,8 @@ def test_no_call_fails_while_authority_custodians_and_a_node_change(tmp_path):
         reload(vault, 6)
         shown = https.request(admin.context, f"{vault.url(6)}/v1/vault", "GET", None, 10, node=3)
         assert b'"node":3,' in shown.body
+        move_and_revive(vault, 4, use_external_authority(vault, clients, tmp_path))
+        clients.work("node 4 moved", "three")
         if OLD_PYTHON:
             replace_node(vault, 2)
             clients.work("node 2 replaced")

@@ -258,8 +258,9 @@ class AdminClient:
     def _unanswered(self, node: int, answer: Silent) -> CallFailed:
         if isinstance(answer, https.Expired):
             return CallFailed(
-                f"{self.label(node)}: {answer.reason}; renew it with 'quorumvault certs renew' and "
-                "copy the pair to the node, which loads it or logs why not (docs/certificates.md)",
+                f"the certificate of {self.label(node)} has expired: run 'quorumvault certs renew' "
+                "and copy the pair to the node, which loads it or logs why not "
+                "(docs/certificates.md)",
                 Exit.CONNECTION,
                 EXPIRED,
             )

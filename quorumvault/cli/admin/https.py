@@ -247,9 +247,9 @@ def _exchange(
 
 
 def _silent(error: Exception) -> Silent:
-    if getattr(error, "verify_code", None) == X509_V_ERR_CERT_HAS_EXPIRED:
-        return Expired("its certificate has expired")
     text = getattr(error, "strerror", None) or str(error)
+    if getattr(error, "verify_code", None) == X509_V_ERR_CERT_HAS_EXPIRED:
+        return Expired(cut(text, MAX_REASON))
     rejected = isinstance(error, ssl.SSLError | ConnectionResetError | BrokenPipeError)
     return (Rejected if rejected else Silent)(cut(text, MAX_REASON) or type(error).__name__)
 

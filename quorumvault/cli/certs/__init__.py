@@ -9,8 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from quorumvault.cli.certs.authority import authority as authority_command
-from quorumvault.cli.certs.renew import Days, exit_codes
-from quorumvault.cli.certs.renew import renew as renew_command
+from quorumvault.cli.certs.renewal import Days, exit_codes, renew
 from quorumvault.cli.exits import Exit, Failure, failing
 from quorumvault.cli.options import Format, Output
 from quorumvault.cli.output import print_json, table
@@ -67,7 +66,7 @@ def issue(
     typer.echo(f"{holder.uri}: {out}/cert.pem and {out}/key.pem, valid for {days} days", err=True)
 
 
-app.command("renew")(renew_command)
+app.command("renew")(renew)
 app.command("authority")(authority_command)
 
 

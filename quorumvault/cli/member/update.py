@@ -160,7 +160,7 @@ def _write(
     from node.creation import hosts_of, issue_for_node
     from node.replacement import save_directory
     from quorumvault.cli.certs import key_pair
-    from quorumvault.cli.certs.renew import exit_codes
+    from quorumvault.cli.certs.renewal import exit_codes
 
     with failing(exit_codes()):
         if authority is not None:
