@@ -2,7 +2,7 @@
 # Install system packages with apt-get, or name them where that is not allowed.
 #   --build      a C compiler. Python and cargo must be there
 #   (no option)  SoftHSM's PKCS#11 module
-#   --test       also libsodium, for the tests' independent client
+#   --test       also libsodium, for the tests' independent client, and NSS and PKCS#11 headers
 #   --test-all   also Prometheus and Alertmanager (for the alerts), Chromium and fonts (for the
 #                console), docker-compose, and those of --base
 #   --base       only mmdebstrap and Debian's keys, for image/base.sh
@@ -40,6 +40,8 @@ for_the_base() {
 }
 
 for_the_tests() {
+    [ -e /usr/include/p11-kit-1/p11-kit/pkcs11.h ] || need libp11-kit-dev
+    [ -n "$(find /usr/lib -maxdepth 3 -name libsoftokn3.so 2>/dev/null)" ] || need libnss3
     for library in /usr/lib/libsodium.so.23 /usr/lib/*/libsodium.so.23; do
         [ -e "$library" ] && return
     done

@@ -1,8 +1,7 @@
 """The vault's keys in a PKCS#11 HSM.
 
 A node uses `Hsm`. Operators use `run_ceremony`, `init_token`, `provision` and `destroy` to set up
-and retire it. A device needs random numbers, HMAC-SHA-512, the import of a secret key, and one
-small data object.
+and retire it. A device needs random numbers, HMAC-SHA-512, and the import of secret keys.
 """
 
 from hsm.ceremony import Ceremony, run_ceremony

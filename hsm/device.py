@@ -3,8 +3,8 @@
 Requests of the event loop wait in a queue. The PKCS#11 thread takes them in batches and returns the
 results with one callback for each batch and event loop. After any unexpected error of the session
 or device, the HSM counts as away: waiting requests fail with HsmAway, nothing is computed (I9), and
-the thread tries to open and verify the token again until that succeeds. It stops after a refused
-PIN, because tokens lock themselves.
+the thread tries to open and verify the token again until that succeeds. A refused PIN is not tried
+again: the HSM stays away until the PIN file has another one.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ from hsm.errors import (
     HsmBusy,
     HsmClosed,
     HsmError,
+    HsmRefused,
     NodeKeyChanged,
-    PinLocked,
-    PinWrong,
 )
 from hsm.module import get_module
+from hsm.pkcs11_thread import STUCK_S
 from hsm.probe import Seat, SeatKeys, check_device, check_health, open_keys
 from hsm.requests import HsmStats, Operation, OperationStats
 from hsm.token import OpenToken, open_token
@@ -49,9 +49,6 @@ BATCH: Final = 32
 """Requests per batch, so that timers and other tokens are served within milliseconds."""
 HEALTH_EVERY_S: Final = 1.0
 """Shorter than the 2 s for which other nodes count this one as a share server (crypto.md, HSM)."""
-STUCK_S: Final = 3.0
-"""A PKCS#11 call that lasts longer makes the HSM count as away until it returns. An evaluation has
-8 s in all (crypto.md, HSM), and the PKCS#11 thread cannot check the device meanwhile."""
 REOPEN_FIRST_S: Final = 0.05
 REOPEN_MOST_S: Final = 2.0
 
@@ -108,6 +105,9 @@ class Hsm:
         self._listeners: list[Callable[[bool], None]] = []
         self._healthy = False
         self._reason = "not opened yet"
+        self._refusal: HsmRefused | None = None
+        self._stamp_refused = False
+        """The device refused the last stamp, so it is not healthy until it takes one."""
         self._closed = False
         self._timer = 0
         """The number of the latest scheduled check; earlier ones do nothing."""
@@ -127,7 +127,7 @@ class Hsm:
         """
         if self._closed:
             raise HsmClosed
-        module = get_module(self._settings.module)
+        module = get_module(self._settings.module, self._settings.init_args)
         module.call(partial(self._open_first, module))
 
     def close(self) -> None:
@@ -254,7 +254,15 @@ class Hsm:
             HsmAway, HsmBusy: try again later; the stamp is then the old or the new one. HsmClosed.
 
         """
-        await self._ask("write_stamp", lambda token, _: stamps.write(token, data))
+        await self._ask("write_stamp", lambda token, _: self._write_stamp(token, data))
+
+    def _write_stamp(self, token: OpenToken, data: bytes) -> None:
+        try:
+            stamps.write(token, data)
+        except HsmRefused:
+            self._stamp_refused = True
+            raise
+        self._stamp_refused = False
 
     def read_stamp(self) -> bytes:
         """Return the newest stamp; blocks. Raises StampMissing, HsmAway, HsmClosed."""
@@ -272,7 +280,7 @@ class Hsm:
         module = self._opened()
         module.check_process()
         if not self.healthy:
-            raise HsmAway(self.reason)
+            raise self._unavailable()
         loop = asyncio.get_running_loop()
         future: asyncio.Future[_T] = loop.create_future()
         with self._lock:
@@ -285,6 +293,12 @@ class Hsm:
         if wake:
             module.thread.post(self._serve_batch)
         return await future
+
+    def _unavailable(self) -> HsmAway:
+        refusal = self._refusal
+        if refusal is None:
+            return HsmAway(self.reason)
+        return HsmRefused(refusal.what, refusal.next_step, refusal.code)
 
     def _opened(self) -> Module:
         if self._module is None or self._closed:
@@ -318,7 +332,7 @@ class Hsm:
             result = request.work(*self._session())
         except HsmAway as error:
             self._mark_away(error)
-            failure = HsmAway(self._reason)
+            failure = self._unavailable()
         except Exception as error:  # noqa: BLE001 - the caller of the request gets it
             failure = error
         with self._lock:
@@ -333,15 +347,15 @@ class Hsm:
         if self._closed:
             raise HsmAway("closed")
         if not self._healthy:
-            raise HsmAway(self._reason)
+            raise self._unavailable()
         if self._token is not None and not self._token.is_current:
             try:
                 self._open(reinitialise=False)
             except HsmError as error:
                 self._mark_away(error)
-                raise HsmAway(self._reason) from error
+                raise self._unavailable() from error
         if self._token is None or self._keys is None:
-            raise HsmAway(self._reason)
+            raise self._unavailable()
         return self._token, self._keys
 
     # ---------------------------------------------------------------- PKCS#11 thread: health
@@ -351,7 +365,7 @@ class Hsm:
             return
         self._module = module
         self._open(reinitialise=False)
-        self._set_health(healthy=True, reason="")
+        self._set_health(None)
         self._schedule_check(HEALTH_EVERY_S)
 
     def _open(self, *, reinitialise: bool) -> None:
@@ -366,8 +380,10 @@ class Hsm:
         try:
             check_device(token)
             keys = open_keys(token, self._seat)
-            stamps.read(token)
+            stamp = stamps.read(token)
             self._check_same_node(token, keys)
+            if self._stamp_refused:
+                self._write_stamp(token, stamp)
         except Exception:
             token.close()
             raise
@@ -403,37 +419,33 @@ class Hsm:
     def _reopen(self) -> None:
         try:
             self._open(reinitialise=True)
-        except (PinWrong, PinLocked) as error:
-            self._timer += 1  # no further attempt
-            self._set_health(healthy=False, reason=str(error))
         except HsmError as error:
-            self._set_health(healthy=False, reason=_reason(error))
+            self._set_health(error)
             self._backoff_s = min(self._backoff_s * 2, REOPEN_MOST_S)
             self._schedule_check(self._backoff_s)
         else:
             self._stats.reopened += 1
             self._backoff_s = REOPEN_FIRST_S
-            self._set_health(healthy=True, reason="")
+            self._set_health(None)
             self._schedule_check(HEALTH_EVERY_S)
 
     def _mark_away(self, error: HsmError) -> None:
         if not self._healthy:
             return
         self._stats.lost += 1
-        self._set_health(healthy=False, reason=_reason(error))
-        if isinstance(error, PinWrong | PinLocked):
-            self._timer += 1
-        else:
-            self._schedule_check(0.0)
+        self._set_health(error)
+        self._schedule_check(0.0)
 
     def _schedule_check(self, after_s: float) -> None:
         self._timer += 1
         if self._module is not None:
             self._module.thread.post(partial(self._run_check, self._timer), after_s)
 
-    def _set_health(self, *, healthy: bool, reason: str) -> None:
+    def _set_health(self, error: HsmError | None) -> None:
+        healthy = error is None
         changed = healthy != self._healthy
-        self._reason = reason
+        self._refusal = error if isinstance(error, HsmRefused) else None
+        self._reason = "" if error is None else _reason(error)
         self._healthy = healthy
         if changed and self._module is not None:
             for listener in self._listeners:  # posted, so that an exception cannot end this method
@@ -441,7 +453,7 @@ class Hsm:
 
     def _close(self) -> None:
         self._closed = True
-        self._set_health(healthy=False, reason="closed")
+        self._set_health(HsmAway("closed"))
         if self._token is not None:
             self._token.close()
             self._token = None

@@ -28,7 +28,7 @@ class ModuleDown(HsmError):
     def __init__(self, module: object, why: str) -> None:
         super().__init__(
             f"PKCS#11 module {module} cannot be initialised ({why}): check its device or token "
-            "directory (for SoftHSM, see SOFTHSM2_CONF)"
+            "directory (for SoftHSM, see SOFTHSM2_CONF; for NSS, hsm.init_args)"
         )
 
 
@@ -76,8 +76,8 @@ class PinWrong(HsmError):
     def __init__(self, label: str) -> None:
         super().__init__(
             f"token {label!r} refused the PIN; it was tried once and will not be tried again: "
-            "correct the PIN file (hsm.pin_file, --pin-file) and restart; if version 0.1.0 took "
-            "this file, add .verbatim to its name"
+            "write the correct PIN to the PIN file (hsm.pin_file, --pin-file) and restart; if "
+            "version 0.1.0 took this file, add .verbatim to its name"
         )
 
 
@@ -88,6 +88,26 @@ class PinLocked(HsmError):
         super().__init__(
             f"the user PIN of token {label!r} is locked or not set: the security officer must "
             "set it again"
+        )
+
+
+class PinFinalTry(HsmError):
+    """One more wrong PIN would lock the user, so none was tried."""
+
+    def __init__(self, label: str) -> None:
+        super().__init__(
+            f"token {label!r} locks its user after one more wrong PIN, so none was tried: log in "
+            "once with the vendor's tool, or let the security officer set the PIN again"
+        )
+
+
+class PinChangeUnconfirmed(HsmError):
+    """The device failed during a change of the PIN."""
+
+    def __init__(self, label: str, why: str) -> None:
+        super().__init__(
+            f"token {label!r} has the old or the new PIN ({why}): keep both files, and run this "
+            "command again"
         )
 
 
@@ -173,6 +193,15 @@ class HsmAway(HsmError):
     def __init__(self, why: str) -> None:
         super().__init__(f"HSM away ({why}): this node reopens it automatically")
         self.why = why
+
+
+class HsmRefused(HsmAway):
+    """The device refuses a call until an operator acts; `code` is its return value, if any."""
+
+    def __init__(self, what: str, next_step: str, code: int | None = None) -> None:
+        self.what, self.next_step, self.code = what, next_step, code
+        self.why = f"the HSM refuses permanently ({what}): {next_step}"
+        HsmError.__init__(self, self.why)
 
 
 class HsmBusy(HsmError):

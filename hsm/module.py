@@ -1,47 +1,62 @@
 """A loaded PKCS#11 library, and the functions that python-pkcs11 lacks.
 
-python-pkcs11 initialises a library without CKF_OS_LOCKING_OK, cannot initialise a token, and
-releases the GIL twice for each signature. Beside a busy event loop, getting it back takes up to
-5 ms: 150 HMACs a second instead of 30,000. So this module calls those functions through ctypes
-(PKCS#11 2.40, CK_FUNCTION_LIST). It holds the GIL for devices that answer in microseconds.
+python-pkcs11 lists tokens and logs in. It cannot pass arguments to C_Initialize or initialise a
+token. Those functions, and the ones of `hsm.calls`, are called through ctypes (PKCS#11 2.40,
+CK_FUNCTION_LIST).
 """
 
 from __future__ import annotations
 
+import contextlib
 import ctypes
 import os
 import threading
 from typing import TYPE_CHECKING, Final, TypeVar
 
 import pkcs11
+from pkcs11 import _pkcs11
 from pkcs11.exceptions import (
+    FunctionNotSupported,
     GeneralError,
+    PinInvalid,
+    PinLenRange,
     PKCS11Error,
     TokenNotPresent,
     TokenNotRecognised,
+    TokenWriteProtected,
 )
-from pkcs11.mechanisms import Mechanism
 
-from hsm.errors import HsmAway, LoadedBeforeFork, ModuleDown, ModuleMissing
+from hsm.errors import HsmAway, HsmRefused, LoadedBeforeFork, ModuleDown, ModuleMissing
 from hsm.pkcs11_thread import Pkcs11Thread
-from hsm.prf import PRF_BYTES
+from hsm.return_codes import CHECK_POLICY, OK, describe
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
     from pathlib import Path
 
 _T = TypeVar("_T")
 
-_CKR_OK: Final = 0
 _CKF_OS_LOCKING_OK: Final = 2
 _TOKEN_LABEL_BYTES: Final = 32
 
 # Positions in CK_FUNCTION_LIST, after its version (PKCS#11 2.40, pkcs11f.h).
-_C_INITIALIZE: Final = 0
-_C_FINALIZE: Final = 1
-_C_INIT_TOKEN: Final = 9
-_C_SIGN_INIT: Final = 42
-_C_SIGN: Final = 43
+_POSITIONS: Final = {
+    "C_Initialize": 0,
+    "C_Finalize": 1,
+    "C_InitToken": 9,
+    "C_SetPIN": 11,
+    "C_CreateObject": 20,
+    "C_CopyObject": 21,
+    "C_DestroyObject": 22,
+    "C_GetAttributeValue": 24,
+    "C_FindObjectsInit": 26,
+    "C_FindObjects": 27,
+    "C_FindObjectsFinal": 28,
+    "C_SignInit": 42,
+    "C_Sign": 43,
+    "C_GenerateKey": 58,
+    "C_GenerateRandom": 64,
+}
 _FUNCTIONS: Final = 68
 
 
@@ -56,37 +71,36 @@ class _InitializeArgs(ctypes.Structure):
         ("lock_mutex", ctypes.c_void_p),
         ("unlock_mutex", ctypes.c_void_p),
         ("flags", ctypes.c_ulong),
-        ("reserved", ctypes.c_void_p),
+        ("reserved", ctypes.c_char_p),
+        ("nss_reserved", ctypes.c_void_p),  # NSS declares one more field
     )
 
 
-class _Mechanism(ctypes.Structure):
-    _fields_ = (
-        ("mechanism", ctypes.c_ulong),
-        ("parameter", ctypes.c_void_p),
-        ("parameter_len", ctypes.c_ulong),
-    )
-
-
-_RV: Final = ctypes.c_ulong
-_ULONG: Final = ctypes.c_ulong
-_POINTER: Final = ctypes.c_void_p
-_SIGN_INIT_ARGS: Final = (_ULONG, _POINTER, _ULONG)
-_SIGN_ARGS: Final = (_ULONG, ctypes.c_char_p, _ULONG, _POINTER, _POINTER)
+@contextlib.contextmanager
+def device_errors(doing: str) -> Iterator[None]:
+    """Turn errors of python-pkcs11 into HsmAway or HsmRefused, whose text has `doing`."""
+    try:
+        yield
+    except PKCS11Error as error:
+        text = f"{doing}: {type(error).__name__}" + (f": {error}" if str(error) else "")
+        if isinstance(error, FunctionNotSupported | TokenWriteProtected | PinInvalid | PinLenRange):
+            raise HsmRefused(text, CHECK_POLICY) from error
+        raise HsmAway(text) from error
 
 
 class Module:
     """A PKCS#11 library loaded by this process. Use all its methods except `call` on `thread`."""
 
-    def __init__(self, path: Path, thread: Pkcs11Thread) -> None:
+    def __init__(self, path: Path, thread: Pkcs11Thread, init_args: str) -> None:
         self.path = path
+        self.init_args = init_args
         self.thread = thread
         self.generation = 0
         """Increases with each C_Initialize, which ends all earlier sessions."""
         self.sessions = 0
         """Open sessions of this generation."""
         self._pid = os.getpid()
-        self._library: pkcs11._pkcs11.lib
+        self._library: _pkcs11.lib
         self._functions: ctypes.Array[ctypes.c_void_p]
 
     def call(self, function: Callable[[], _T]) -> _T:
@@ -109,7 +123,11 @@ class Module:
         if not self.path.is_file():
             raise ModuleMissing(self.path, "no such file")
         try:
-            self._library = pkcs11.lib(str(self.path))
+            if self.init_args:  # __new__ loads it; __init__ would call C_Initialize without them
+                load: Callable[..., _pkcs11.lib] = _pkcs11.lib.__new__
+                self._library = load(_pkcs11.lib, str(self.path))
+            else:
+                self._library = pkcs11.lib(str(self.path))
         except PKCS11Error as error:
             if type(error) is PKCS11Error:  # from the dynamic linker, not from the device
                 raise ModuleMissing(self.path, str(error)) from error
@@ -121,7 +139,7 @@ class Module:
             rv = library.C_GetFunctionList(ctypes.byref(listing))
         except (OSError, AttributeError) as error:
             raise ModuleMissing(self.path, "not a PKCS#11 library") from error
-        if rv != _CKR_OK:
+        if rv != OK:
             raise ModuleMissing(self.path, f"C_GetFunctionList answered {rv:#x}")
         self._functions = listing.contents.functions
         self.reinitialise()
@@ -133,14 +151,15 @@ class Module:
             ModuleDown: the library cannot be initialised again.
 
         """
-        finalize = ctypes.CFUNCTYPE(_RV, _POINTER)(self._address(_C_FINALIZE))
-        initialize = ctypes.CFUNCTYPE(_RV, _POINTER)(self._address(_C_INITIALIZE))
         self.generation += 1
         self.sessions = 0
-        finalize(None)  # fails if it is not initialised, which is fine
-        rv = initialize(ctypes.byref(_InitializeArgs(flags=_CKF_OS_LOCKING_OK)))
-        if rv != _CKR_OK:
-            raise ModuleDown(self.path, f"C_Initialize answered {rv:#x}")
+        self.function("C_Finalize")(None)  # fails if it is not initialised, which is fine
+        arguments = _InitializeArgs(
+            flags=_CKF_OS_LOCKING_OK, reserved=os.fsencode(self.init_args) or None
+        )
+        rv = self.function("C_Initialize")(ctypes.byref(arguments))
+        if rv != OK:
+            raise ModuleDown(self.path, describe("C_Initialize", rv))
 
     def tokens(self, label: str) -> list[pkcs11.Token]:
         """Return the tokens with this label, as of the last initialisation."""
@@ -164,42 +183,17 @@ class Module:
 
     def init_token(self, slot_id: int, so_pin: str, label: str) -> int:
         """Call C_InitToken; return its return value."""
-        function = ctypes.CFUNCTYPE(_RV, _ULONG, ctypes.c_char_p, _ULONG, ctypes.c_char_p)(
-            self._address(_C_INIT_TOKEN)
-        )
-        pin = so_pin.encode()
-        return int(function(slot_id, pin, len(pin), label.encode().ljust(_TOKEN_LABEL_BYTES)))
+        pin, padded = so_pin.encode(), label.encode().ljust(_TOKEN_LABEL_BYTES)
+        slot, length = ctypes.c_ulong(slot_id), ctypes.c_ulong(len(pin))
+        return self.function("C_InitToken")(slot, pin, length, padded)
 
-    def signer(self, session: int, *, hold_lock: bool) -> Callable[[int, bytes], bytes]:
-        """Return a function that computes HMAC-SHA-512: (key handle, message) → 64 bytes.
+    def function(self, name: str, *, hold_lock: bool = False) -> Callable[..., int]:
+        """Return a function of the library, which takes numbers only as ctypes.c_ulong.
 
-        It raises HsmAway if the device fails.
-
-        Args:
-            session: handle of a logged-in session.
-            hold_lock: hold the GIL during the calls; only for devices that answer in microseconds.
-
+        With `hold_lock`, it holds the GIL while it runs.
         """
         make = ctypes.PYFUNCTYPE if hold_lock else ctypes.CFUNCTYPE
-        sign_init = make(_RV, *_SIGN_INIT_ARGS)(self._address(_C_SIGN_INIT))
-        sign = make(_RV, *_SIGN_ARGS)(self._address(_C_SIGN))
-        mechanism = _Mechanism(Mechanism.SHA512_HMAC, None, 0)
-        mechanism_ref = ctypes.byref(mechanism)
-        out = ctypes.create_string_buffer(PRF_BYTES)
-        size = _ULONG(PRF_BYTES)
-        size_ref = ctypes.byref(size)
-
-        def hmac_sha512(key: int, message: bytes) -> bytes:
-            rv = sign_init(session, mechanism_ref, key)
-            if rv != _CKR_OK:
-                raise HsmAway(f"C_SignInit answered {rv:#x}")
-            size.value = PRF_BYTES
-            rv = sign(session, message, len(message), out, size_ref)
-            if rv != _CKR_OK or size.value != PRF_BYTES:
-                raise HsmAway(f"C_Sign answered {rv:#x} with {size.value} bytes")
-            return out.raw
-
-        return hmac_sha512
+        return make(ctypes.c_ulong)(self._address(_POSITIONS[name]))
 
     def _address(self, position: int) -> int:
         address = self._functions[position]
@@ -220,8 +214,10 @@ class _Registry:
 _registry: Final = _Registry()
 
 
-def get_module(path: Path) -> Module:
+def get_module(path: Path, init_args: str = "") -> Module:
     """Return the process's only Module for this path; load it at first use.
+
+    `init_args` apply from the library's next initialisation on.
 
     Raises:
         ModuleMissing: no such file, not loadable, or not PKCS#11.
@@ -233,10 +229,11 @@ def get_module(path: Path) -> Module:
         module = _registry.modules.get(path)
         if module is not None:
             module.check_process()
+            module.init_args = init_args
             return module
         if _registry.thread is None:
             _registry.thread = Pkcs11Thread("hsm")
-        module = Module(path, _registry.thread)
+        module = Module(path, _registry.thread, init_args)
         module.call(module.load)
         _registry.modules[path] = module
         return module

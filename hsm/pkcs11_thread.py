@@ -12,12 +12,16 @@ import itertools
 import threading
 import time
 from concurrent.futures import Future
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
 _T = TypeVar("_T")
+
+STUCK_S: Final = 3.0
+"""A device that hangs or stays busy for longer counts as away. An evaluation has 8 s in all
+(crypto.md, HSM), and this thread cannot check the device meanwhile."""
 
 
 class Pkcs11Thread:

@@ -10,10 +10,13 @@ from __future__ import annotations
 
 import hmac
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from pkcs11.mechanisms import KeyType, Mechanism
+
 from hsm import stamps
-from hsm.errors import KeyMismatch, NodeKeyChanged, SelfTestFailed
+from hsm.errors import HsmRefused, KeyMismatch, MechanismMissing, NodeKeyChanged, SelfTestFailed
 from hsm.key_names import (
     IDENTITY,
     KEY_BYTES,
@@ -24,6 +27,7 @@ from hsm.key_names import (
     oprf_name,
     seal_name,
 )
+from hsm.key_templates import first_accepted
 from hsm.prf import (
     AKE_KEY_MESSAGE,
     BACKUP_KEY_MESSAGE,
@@ -33,12 +37,12 @@ from hsm.prf import (
     RECORD_KEY_MESSAGE,
     STATE_KEY_MESSAGE,
 )
+from hsm.return_codes import FUNCTION_NOT_SUPPORTED
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    import pkcs11
-
+    from hsm.calls import Handle
     from hsm.token import OpenToken
 
 _TEST_KEY: Final = bytes(range(KEY_BYTES))
@@ -77,11 +81,11 @@ class Seat:
 class SeatKeys:
     """The open keys of a seat, and the derived ones that stay in memory."""
 
-    oprf: tuple[tuple[bytes, pkcs11.Object], ...]
+    oprf: tuple[tuple[bytes, Handle], ...]
     """Pairs of a set of seats A, as ascending seat bytes, and the key of A."""
-    seal: Mapping[int, pkcs11.Object]
+    seal: Mapping[int, Handle]
     """The sealing key of each epoch."""
-    on_token: Mapping[str, pkcs11.Object]
+    on_token: Mapping[str, Handle]
     """All keys by name, including `node`: the token's own objects, not the session copies."""
     record_key: bytes = field(repr=False)
     ake_seed: bytes = field(repr=False)
@@ -89,21 +93,38 @@ class SeatKeys:
     state_key: bytes = field(repr=False)
 
 
-def check_device(token: OpenToken) -> None:
-    """Check mechanisms, random numbers and a known answer.
+def check_device(token: OpenToken, *, may_write: bool = False) -> None:
+    """Check the mechanism, random numbers and a known answer, and find the key type that works.
+
+    A device without session keys needs the test key on the token, which `may_write` allows. Without
+    that, the check values of the seat's keys are its known answers.
 
     Raises:
         MechanismMissing, SelfTestFailed, HsmAway.
 
     """
-    token.check_mechanisms()
-    first, second = token.random(_RANDOM_BYTES), token.random(_RANDOM_BYTES)
-    if first == second or len(first) != _RANDOM_BYTES:
+    if Mechanism.SHA512_HMAC not in token.mechanisms:
+        raise MechanismMissing("CKM_SHA512_HMAC", token.label)
+    if token.calls.random(_RANDOM_BYTES) == token.calls.random(_RANDOM_BYTES):
         raise SelfTestFailed("its random bytes repeat", token.label)
-    key = token.import_key("self-test", _TEST_KEY, on_token=False)
-    check_answer(token.sign(key, _TEST_MESSAGE), token.label)
-    token.tune(key)
-    token.destroy(key)
+    types = token.key_types
+    try:
+        first_accepted(types, partial(_self_test, token, on_token=False))
+    except HsmRefused as error:
+        token.key_types = types
+        if may_write:
+            first_accepted(types, partial(_self_test, token, on_token=True))
+        elif error.code == FUNCTION_NOT_SUPPORTED and not stamps.exists(token):
+            raise  # more useful than the advice to provision it
+
+
+def _self_test(token: OpenToken, key_type: KeyType, *, on_token: bool) -> None:
+    token.key_types = [key_type]
+    key = token.import_key("self-test", _TEST_KEY, on_token=on_token)
+    try:
+        check_answer(token.sign(key, _TEST_MESSAGE), token.label)
+    finally:
+        token.destroy(key)
 
 
 def check_answer(answer: bytes, label: str) -> None:
@@ -123,9 +144,10 @@ def open_keys(token: OpenToken, seat: Seat) -> SeatKeys:
     found = {name: token.find_key(name) for name in [*seat.names, NODE]}
     for name, key in found.items():
         token.check_protected(name, key)
+    ready = {name: token.session_copy(key) for name, key in found.items()}
+    token.tune(ready[NODE])
     for name in seat.names:
         check_key(token, name, found[name], seat.check_values[name])
-    ready = {name: token.session_copy(key) for name, key in found.items()}
 
     def derive(name: str, message: bytes) -> bytes:
         return token.sign(ready[name], message)[:DERIVED_KEY_BYTES]
@@ -142,7 +164,7 @@ def open_keys(token: OpenToken, seat: Seat) -> SeatKeys:
     )
 
 
-def check_key(token: OpenToken, name: str, key: pkcs11.Object, expected: bytes) -> None:
+def check_key(token: OpenToken, name: str, key: Handle, expected: bytes) -> None:
     """Compare a key with its check value; raises KeyMismatch, HsmAway."""
     actual = token.sign(key, CHECK_MESSAGE)[:CHECK_VALUE_BYTES]
     if not hmac.compare_digest(actual, expected):

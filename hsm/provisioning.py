@@ -14,11 +14,10 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from pkcs11.exceptions import PKCS11Error
 
-from hsm import stamps
+from hsm import return_codes, stamps
 from hsm.ceremony import join_seat_key
 from hsm.errors import (
     AlreadyProvisioned,
-    HsmAway,
     HsmError,
     KeyMismatch,
     PackageBroken,
@@ -26,11 +25,11 @@ from hsm.errors import (
     TokenMissing,
 )
 from hsm.key_names import IDENTITY, NODE
-from hsm.module import get_module
+from hsm.module import device_errors, get_module
 from hsm.package import open_package, read_header
 from hsm.prf import backup_key, check_value
 from hsm.probe import Seat, check_device, open_keys
-from hsm.token import OpenToken, device_errors, open_token
+from hsm.token import OpenToken, open_token
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -46,7 +45,9 @@ MAX_LABEL_BYTES: Final = 32
 """CK_TOKEN_INFO.label."""
 
 
-def init_token(module: Path, *, token_label: str, so_pin: Pin, pin: Pin) -> None:
+def init_token(
+    module: Path, *, token_label: str, so_pin: Pin, pin: Pin, init_args: str = ""
+) -> None:
     """Initialise a blank token and set both PINs; blocks.
 
     Raises:
@@ -58,7 +59,7 @@ def init_token(module: Path, *, token_label: str, so_pin: Pin, pin: Pin) -> None
     """
     if not 1 <= len(token_label.encode()) <= MAX_LABEL_BYTES:
         raise ValueError(f"token label {token_label!r}: must be 1 to {MAX_LABEL_BYTES} bytes")
-    loaded = get_module(module)
+    loaded = get_module(module, init_args)
     loaded.call(partial(_init_token, loaded, token_label, so_pin, pin))
 
 
@@ -149,7 +150,7 @@ def destroy(settings: HsmSettings) -> int:
 
 def with_token(settings: HsmSettings, work: Callable[[OpenToken], _T]) -> _T:
     """Open the token, and run `work` on it in the thread of its module."""
-    module = get_module(settings.module)
+    module = get_module(settings.module, settings.init_args)
 
     def run() -> _T:
         token = open_token(module, settings)
@@ -166,7 +167,7 @@ def _import(token: OpenToken, *, keys: Mapping[str, bytes], seat: Seat, enrolmen
     if stamped or token.vault_keys():
         raise AlreadyProvisioned(token.label, finished=stamped)
     try:
-        check_device(token)
+        check_device(token, may_write=True)
         for name, key in keys.items():
             token.import_key(name, key, on_token=True)
         token.generate_key(NODE)
@@ -180,7 +181,7 @@ def _import(token: OpenToken, *, keys: Mapping[str, bytes], seat: Seat, enrolmen
 
 def _destroy_all(token: OpenToken) -> int:
     """Destroy keys before stamps: if this is interrupted, nodes still refuse the token."""
-    keys = token.vault_keys()
+    keys = set(token.vault_keys()) - set(token.private_objects(stamps.LABEL))
     for key in keys:
         token.destroy(key)
     return len(keys) + stamps.destroy(token)
@@ -194,9 +195,7 @@ def _init_token(module: Module, label: str, so_pin: Pin, pin: Pin) -> None:
         slot = module.blank_slot()
     if slot is None:
         raise TokenMissing("(a blank one)", module.path)
-    rv = module.init_token(slot, so_pin.reveal(), label)
-    if rv != 0:
-        raise HsmAway(f"C_InitToken answered {rv:#x}")
+    return_codes.check("C_InitToken", module.init_token(slot, so_pin.reveal(), label))
     module.reinitialise()  # SoftHSM gives the new token another slot
     with device_errors(f"setting the user PIN of {label!r}"):
         found = module.tokens(label)

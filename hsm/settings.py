@@ -5,10 +5,13 @@ from __future__ import annotations
 import hashlib
 import secrets
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, NoReturn
+from typing import TYPE_CHECKING, Final, Literal, NoReturn, TypeAlias
 
 if TYPE_CHECKING:
     from pathlib import Path
+
+KeyTypeName: TypeAlias = Literal["auto", "generic-secret", "sha512-hmac"]
+StampStorage: TypeAlias = Literal["auto", "data-object", "key-ids"]
 
 _PROCESS_SALT: Final = secrets.token_bytes(32)
 
@@ -40,6 +43,16 @@ class Pin:
 
 
 @dataclass(frozen=True, slots=True)
+class PinSource:
+    """The PIN file of a node, and the file that records that the token refused it."""
+
+    file: Path
+    refusal_file: Path
+    records_refusal: bool
+    """False: `refusal_file` is only read."""
+
+
+@dataclass(frozen=True, slots=True)
 class HsmSettings:
     """The PKCS#11 library, and the token's label and user PIN.
 
@@ -49,3 +62,12 @@ class HsmSettings:
     module: Path
     token_label: str
     pin: Pin
+    init_args: str = ""
+    """For CK_C_INITIALIZE_ARGS.pReserved; NSS takes its configuration there."""
+    key_type: KeyTypeName = "auto"
+    keygen_mechanism: int | None = None
+    """Generates the node's key; None: chosen from those that the device lists."""
+    stamp_storage: StampStorage = "auto"
+    """Where new stamps are written. They are always read from both places."""
+    pin_source: PinSource | None = None
+    """Read at each login, and preferred to `pin`."""

@@ -1,23 +1,32 @@
-"""The stamp: a small private data object on the token that is always present.
+"""The stamp: a small private record on the token that is always present.
 
 It ties a data directory to its token, so that an older copy of the disk is detected (I9;
 raft-host.md). SoftHSM can lose an object if it is killed while updating it. So a new stamp is
 created completely before the older ones are destroyed. After a kill at any point, the highest
 complete stamp is the old or the new one. The next write removes the rest.
+
+The stamp is a data object. On a device without private data objects, the same bytes are split over
+the CKA_ID of private keys that have no other use. Both places share one sequence and are always
+read, so a change of place is an ordinary write.
 """
 
 from __future__ import annotations
 
 import hashlib
+import secrets
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from hsm.errors import StampMissing
+from pkcs11.constants import Attribute
+
+from hsm.errors import HsmRefused, StampMissing
+from hsm.key_names import KEY_BYTES
 from hsm.softhsm_sync import sync_token_files
 from quorumvault_engines.encoding import u32, u64
 
 if TYPE_CHECKING:
-    import pkcs11
+    from collections.abc import Iterator
 
+    from hsm.calls import Handle
     from hsm.token import OpenToken
 
 LABEL: Final = "stamp"
@@ -26,12 +35,17 @@ MAX_STAMP_BYTES: Final = 4096
 _MAGIC: Final = b"QVS1"
 _HEADER_BYTES: Final = len(_MAGIC) + 8 + 4
 _SUM_BYTES: Final = 16
+MAX_ID_BYTES: Final = 120
+"""Of a part: write id ‖ u8 index ‖ bytes of the stamp. YubiHSM 2 allows 256."""
+_WRITE_ID_BYTES: Final = 8
+"""Random, so that the parts of an interrupted write never mix with those of another."""
+_PART_BYTES: Final = MAX_ID_BYTES - _WRITE_ID_BYTES - 1
 
 
 class _Stamp(NamedTuple):
     sequence: int
     data: bytes
-    handle: pkcs11.Object
+    handles: list[Handle]
 
 
 def pack(sequence: int, data: bytes) -> bytes:
@@ -65,34 +79,74 @@ def write(token: OpenToken, data: bytes) -> None:
     """Replace the stamp; it is durable when this returns. Raises HsmAway, ValueError."""
     complete, incomplete = _find(token)
     sequence = complete[-1].sequence + 1 if complete else 1
-    token.create_data(LABEL, pack(sequence, data))
+    value = pack(sequence, data)
+    if len(complete) > 1:
+        sync_token_files(token.module.path)  # the newest may be of an interrupted write
+    _destroy(token, complete[:-1], incomplete)  # first: failing writes must not fill the device
+    _create(token, value)
     sync_token_files(token.module.path)
-    for old in [*(stamp.handle for stamp in complete), *incomplete]:
-        token.destroy(old)
+    if not any((stamp.sequence, stamp.data) == (sequence, data) for stamp in _find(token)[0]):
+        raise HsmRefused(
+            "it does not return the stamp as it was written",
+            "try another hsm.stamp_storage (--stamp-storage)",
+        )
+    _destroy(token, complete[-1:], [])
+
+
+def _create(token: OpenToken, value: bytes) -> None:
+    storage = token.settings.stamp_storage
+    if storage != "key-ids":
+        try:
+            token.create_data(LABEL, value)
+        except HsmRefused:
+            if storage == "data-object":
+                raise
+        else:
+            return
+    write_id = secrets.token_bytes(_WRITE_ID_BYTES)
+    for index, start in enumerate(range(0, len(value), _PART_BYTES)):
+        part = write_id + bytes([index]) + value[start : start + _PART_BYTES]
+        token.import_key(LABEL, secrets.token_bytes(KEY_BYTES), on_token=True, key_id=part)
 
 
 def exists(token: OpenToken) -> bool:
     """Whether the token has a stamp, complete or not."""
-    return bool(token.data_objects(LABEL))
+    return bool(token.private_objects(LABEL))
 
 
 def destroy(token: OpenToken) -> int:
-    """Destroy every stamp, the newest last; return their number."""
-    complete, incomplete = _find(token)
-    stamps = [*incomplete, *(stamp.handle for stamp in complete)]
-    for stamp in stamps:
-        token.destroy(stamp)
-    return len(stamps)
+    """Destroy every stamp, the newest last; return the number of objects."""
+    return _destroy(token, *_find(token))
 
 
-def _find(token: OpenToken) -> tuple[list[_Stamp], list[pkcs11.Object]]:
-    """Return complete stamps in ascending order, and the incomplete objects."""
+def _destroy(token: OpenToken, complete: list[_Stamp], incomplete: list[Handle]) -> int:
+    handles = [*incomplete, *(handle for stamp in complete for handle in stamp.handles)]
+    for handle in handles:
+        token.destroy(handle)
+    return len(handles)
+
+
+def _find(token: OpenToken) -> tuple[list[_Stamp], list[Handle]]:
+    """Return complete stamps in ascending order, and the objects of incomplete ones."""
     complete: list[_Stamp] = []
-    incomplete: list[pkcs11.Object] = []
-    for handle in token.data_objects(LABEL):
-        parsed = unpack(token.value_of(handle))
+    incomplete: list[Handle] = []
+    for value, handles in _values(token):
+        parsed = unpack(value)
         if parsed is None:
-            incomplete.append(handle)
+            incomplete += handles
         else:
-            complete.append(_Stamp(*parsed, handle))
+            complete.append(_Stamp(*parsed, handles))
     return sorted(complete, key=lambda stamp: stamp.sequence), incomplete
+
+
+def _values(token: OpenToken) -> Iterator[tuple[bytes, list[Handle]]]:
+    """Yield what each write has left on the token, with its objects."""
+    writes: dict[bytes, dict[Handle, bytes]] = {}
+    for handle in token.private_objects(LABEL):
+        if token.is_key(handle):
+            part = token.calls.attribute(handle, Attribute.ID)
+            writes.setdefault(part[:_WRITE_ID_BYTES], {})[handle] = part[_WRITE_ID_BYTES:]
+        else:
+            yield token.calls.attribute(handle, Attribute.VALUE), [handle]
+    for parts in writes.values():  # a repeated call may have stored a part twice
+        yield b"".join(part[1:] for part in sorted(set(parts.values()))), list(parts)

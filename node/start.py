@@ -32,15 +32,16 @@ from cluster.transport.certificates import (
     replace_certificate,
     server_context,
 )
-from hsm import Hsm, HsmError, HsmSettings, Pin
+from hsm import Hsm, HsmError, HsmSettings
 from hsm.errors import KeyMismatch
 from node.audit.acts import started
 from node.audit.database import Database, TrailError
 from node.audit.recovery import open_database
 from node.config import public_certificate, reload, tls_files
-from node.config.files import ConfigError, read_file
+from node.config.files import ConfigError
+from node.config.hsm_settings import hsm_settings
 from node.wait_for_space import StopRequested, wait_for_space
-from quorumvault_engines.inputs.files import read_pin
+from quorumvault_engines.inputs import InputError
 
 if TYPE_CHECKING:
     import ssl
@@ -131,9 +132,8 @@ def open_node(path: Path, report: Callable[[str], None] = lambda _: None) -> Ope
             replace_certificate([admin_tls], pair.cert_pem, pair.key_pem)
             replace_certificate([client_tls], pair.client_cert_pem(entry), pair.key_pem)
             public_certificate.serve(client_tls, running.public, running.pair.own)
-            pin = _pin(config.hsm_pin_file)
-            settings = HsmSettings(config.hsm_module, config.hsm_token_label, pin)
-        except (ConfigError, cluster_file.ClusterFileError, CertificateError) as error:
+            settings = hsm_settings(config, owns_data_dir=True)
+        except (ConfigError, InputError, cluster_file.ClusterFileError, CertificateError) as error:
             raise StartRefused(str(error), EXIT_CONFIGURATION) from error
         sockets: dict[str, socket.socket] = {}
         for name in LISTENERS:
@@ -175,14 +175,6 @@ def open_node(path: Path, report: Callable[[str], None] = lambda _: None) -> Ope
             trail=trail,
             closing=undo.pop_all(),
         )
-
-
-def _pin(path: Path) -> Pin:
-    """The content of the PIN file, without white space around it."""
-    try:
-        return Pin(read_file(read_pin, path, "hsm.pin_file"))
-    except ValueError:
-        raise ConfigError(f"hsm.pin_file {path} has no PIN; write it there") from None
 
 
 def _listener(name: str, host: str, port: int) -> socket.socket:

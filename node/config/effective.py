@@ -67,6 +67,9 @@ def _flat(config: NodeConfig, raw: Mapping[str, Any], folder: Path) -> Iterator[
     yield "hsm.module", str(config.hsm_module)
     yield "hsm.token_label", config.hsm_token_label
     yield "hsm.pin_file", str(config.hsm_pin_file)
+    yield "hsm.init_args", config.hsm_init_args
+    yield "hsm.key_type", config.hsm_key_type
+    yield "hsm.stamp_storage", config.hsm_stamp_storage
     yield "tls.ca_file", str(config.tls_ca)
     yield "tls.cert_file", str(config.tls_cert)
     yield "tls.key_file", str(config.tls_key)

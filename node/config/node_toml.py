@@ -17,6 +17,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from cluster.membership.cluster_file import split_address
+from hsm.settings import KeyTypeName, StampStorage  # noqa: TC001 - msgspec reads them
 from node.audit.settings import AuditSettings
 from node.config import delivery, files
 from node.config.environment import overridden
@@ -49,6 +50,9 @@ class _Hsm(Struct, frozen=True, forbid_unknown_fields=True):
     module: str
     token_label: Annotated[str, Meta(min_length=1, max_length=32)]
     pin_file: str
+    init_args: Annotated[str, Meta(max_length=4096)] = ""
+    key_type: KeyTypeName = "auto"
+    stamp_storage: StampStorage = "auto"
 
 
 class _Tls(Struct, frozen=True, forbid_unknown_fields=True):
@@ -134,6 +138,9 @@ class NodeConfig:
     hsm_module: Path
     hsm_token_label: str
     hsm_pin_file: Path
+    hsm_init_args: str
+    hsm_key_type: KeyTypeName
+    hsm_stamp_storage: StampStorage
     tls_ca: Path
     tls_cert: Path
     tls_key: Path
@@ -255,6 +262,9 @@ def _resolved(path: Path, parsed: _File) -> NodeConfig:
         hsm_module=absolute(parsed.hsm.module),
         hsm_token_label=parsed.hsm.token_label,
         hsm_pin_file=absolute(parsed.hsm.pin_file),
+        hsm_init_args=parsed.hsm.init_args,
+        hsm_key_type=parsed.hsm.key_type,
+        hsm_stamp_storage=parsed.hsm.stamp_storage,
         tls_ca=absolute(parsed.tls.ca_file),
         tls_cert=absolute(parsed.tls.cert_file),
         tls_key=absolute(parsed.tls.key_file),

@@ -102,6 +102,12 @@ EXAMPLES: Final[dict[str, tuple[str, ...]]] = {
     "hsm repack": (
         "quorumvault hsm repack --package seat-1.package --out new.package --shares-dir words",
     ),
+    "hsm change-pin": (
+        (
+            "quorumvault hsm change-pin --module /usr/lib/softhsm/libsofthsm2.so "
+            "--token-label vault --pin-file pin --new-pin-file pin.new"
+        ),
+    ),
     "hsm destroy": (
         (
             "quorumvault hsm destroy --module /usr/lib/softhsm/libsofthsm2.so --token-label vault "

@@ -1,11 +1,15 @@
-"""``quorumvault hsm``: provision the HSM token of a data center, or destroy the keys on it."""
+"""``quorumvault hsm``: provision a data center's token, change its PIN, or destroy its keys."""
 
 from __future__ import annotations
 
+import re
+import signal
 import sys
+from contextlib import ExitStack
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Final
+from typing import TYPE_CHECKING, Annotated, Final, Literal
 
 import typer
 
@@ -28,6 +32,9 @@ CUSTODIANS: Final = 3
 MODULE: Final = typer.Option("--module", help="The PKCS#11 library.", dir_okay=False)
 LABEL: Final = typer.Option("--token-label", help="The token's label.")
 PIN_FILE: Final = typer.Option("--pin-file", help="A file with the user PIN.")
+INIT_ARGS: Final = typer.Option(
+    "--init-args", help="Text for the library's C_Initialize, as hsm.init_args.", show_default=False
+)
 
 
 def _pin(path: Path, option: str) -> Pin:
@@ -36,7 +43,7 @@ def _pin(path: Path, option: str) -> Pin:
     return Pin(read_pin(path, option))
 
 
-def _settings(module: Path, token_label: str, pin_file: Path) -> HsmSettings:
+def _settings(module: Path, token_label: str, pin_file: Path, init_args: str) -> HsmSettings:
     from hsm.provisioning import MAX_LABEL_BYTES
     from hsm.settings import HsmSettings
 
@@ -45,7 +52,15 @@ def _settings(module: Path, token_label: str, pin_file: Path) -> HsmSettings:
         raise InputError(
             f"--token-label {token_label!r}: give printable text of 1 to {MAX_LABEL_BYTES} bytes"
         )
-    return HsmSettings(module, label, _pin(pin_file, "--pin-file"))
+    return HsmSettings(module, label, _pin(pin_file, "--pin-file"), init_args)
+
+
+def _mechanism(text: str) -> int | None:
+    if text == "auto":
+        return None
+    if not re.fullmatch("0x[0-9a-f]{1,8}", text, re.IGNORECASE):
+        raise InputError(f"--keygen-mechanism {text!r}: give auto, or a CKM_ number like 0x350")
+    return int(text, 16)
 
 
 def exit_codes() -> dict[type[Exception], Exit]:
@@ -56,6 +71,7 @@ def exit_codes() -> dict[type[Exception], Exit]:
         errors.HsmError: Exit.UNEXPECTED,
         errors.PinWrong: Exit.DENIED,
         errors.PinLocked: Exit.DENIED,
+        errors.PinFinalTry: Exit.DENIED,
         errors.WordsWrong: Exit.DENIED,
         errors.ModuleMissing: Exit.USAGE,
         errors.TokenMissing: Exit.USAGE,
@@ -123,6 +139,18 @@ def provision(
     so_pin_file: Annotated[
         Path | None, typer.Option(help="The security officer's PIN, for --init-token.")
     ] = None,
+    init_args: Annotated[str, INIT_ARGS] = "",
+    key_type: Annotated[
+        Literal["auto", "generic-secret", "sha512-hmac"],
+        typer.Option(help="The PKCS#11 type of the keys."),
+    ] = "auto",
+    keygen_mechanism: Annotated[
+        str, typer.Option(help="The mechanism that generates the node's key, like 0x350.")
+    ] = "auto",
+    stamp_storage: Annotated[
+        Literal["auto", "data-object", "key-ids"],
+        typer.Option(help="Where the token keeps the stamp."),
+    ] = "auto",
     check: Annotated[
         bool, typer.Option("--check", help="Only test the words and the package; needs no token.")
     ] = False,
@@ -150,7 +178,12 @@ def provision(
         return
     if module is None or token_label is None or pin_file is None:
         raise Failure("give --module, --token-label and --pin-file, or --check", Exit.USAGE)
-    settings = _settings(module, token_label, pin_file)
+    settings = replace(
+        _settings(module, token_label, pin_file, init_args),
+        key_type=key_type,
+        keygen_mechanism=_mechanism(keygen_mechanism),
+        stamp_storage=stamp_storage,
+    )
     make_token = _token_maker(settings, so_pin_file) if init_token else None
     if cluster.epoch and not yes:
         require_terminal("the custodians' consent to a restore", "--check to see it, then --yes")
@@ -207,6 +240,7 @@ def _token_maker(settings: HsmSettings, so_pin_file: Path | None) -> Callable[[]
         token_label=settings.token_label,
         so_pin=_pin(so_pin_file, "--so-pin-file"),
         pin=settings.pin,
+        init_args=settings.init_args,
     )
 
 
@@ -294,11 +328,45 @@ def repack(
     )
 
 
+@app.command("change-pin")
+def change_pin(
+    module: Annotated[Path, MODULE],
+    token_label: Annotated[str, LABEL],
+    pin_file: Annotated[Path, PIN_FILE],
+    new_pin_file: Annotated[Path, typer.Option(help="A file with the new user PIN.")],
+    init_args: Annotated[str, INIT_ARGS] = "",
+) -> None:
+    """Change the user PIN of a token; its node may keep running.
+
+    It changes neither file. If it is interrupted, run it again. Exit code 6 when the token accepts
+    neither PIN.
+    """
+    from hsm import pin_change
+    from quorumvault.cli.vault_access import disable_core_dumps
+
+    disable_core_dumps()
+    settings = _settings(module, token_label, pin_file, init_args)
+    new = _pin(new_pin_file, "--new-pin-file")
+    if new.fingerprint() == settings.pin.fingerprint():
+        raise InputError("--pin-file and --new-pin-file have the same PIN: give a new one")
+    with failing(exit_codes()), ExitStack() as handlers:
+        # SoftHSM rewrites the token's file in place, and must not be stopped in the middle.
+        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+            handlers.callback(signal.signal, number, signal.signal(number, signal.SIG_IGN))
+        changed = pin_change.change_pin(settings, new)
+    typer.echo(
+        f"token {token_label!r} {'now' if changed else 'already'} has the new PIN: write it to the "
+        "node's PIN file; restart the node if it reads a copy, such as a systemd credential",
+        err=True,
+    )
+
+
 @app.command("destroy")
 def destroy(
     module: Annotated[Path, MODULE],
     token_label: Annotated[str, LABEL],
     pin_file: Annotated[Path, PIN_FILE],
+    init_args: Annotated[str, INIT_ARGS] = "",
     yes: Yes = False,
 ) -> None:
     """Destroy all vault keys on a token, before its seat goes to another node."""
@@ -311,5 +379,5 @@ def destroy(
             "start again."
         )
     with failing(exit_codes()):
-        count = provisioning.destroy(_settings(module, token_label, pin_file))
+        count = provisioning.destroy(_settings(module, token_label, pin_file, init_args))
     typer.echo(f"{count} objects destroyed on token {token_label!r}", err=True)

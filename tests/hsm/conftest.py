@@ -5,12 +5,13 @@ from __future__ import annotations
 import secrets
 import tempfile
 import time
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 from uuid import UUID
 
 import pytest
+from other_modules import SOFTHSM, VendorModule, nss_token
 
 import hsm
 from hsm import device
@@ -22,7 +23,6 @@ if TYPE_CHECKING:
 
     from hsm.module import Module
 
-SOFTHSM: Final = Path("/usr/lib/softhsm/libsofthsm2.so")
 CLUSTER: Final = UUID("00112233-4455-6677-8899-aabbccddeeff")
 PIN: Final = "correct-pin-1234"
 SO_PIN: Final = "officer-pin-5678"
@@ -95,7 +95,11 @@ class Ground:
         return made
 
     def started(self, seat: int = 2) -> hsm.Hsm:
-        made = self.hsm(self.ready(seat), seat)
+        return self.start_on(self.blank(), seat)
+
+    def start_on(self, blank: hsm.HsmSettings, seat: int = 2) -> hsm.Hsm:
+        self.provision(blank, seat)
+        made = self.hsm(blank, seat)
         made.start()
         return made
 
@@ -130,3 +134,28 @@ def ground(ceremony: hsm.Ceremony, monkeypatch: pytest.MonkeyPatch) -> Iterator[
         yield made
         for opened in made.opened:
             opened.close()
+
+
+@pytest.fixture(scope="session")
+def vendor(tmp_path_factory: pytest.TempPathFactory) -> VendorModule:
+    return VendorModule(tmp_path_factory.mktemp("vendor"))
+
+
+@pytest.fixture
+def blank(
+    ground: Ground, vendor: VendorModule, monkeypatch: pytest.MonkeyPatch
+) -> Callable[[str], hsm.HsmSettings]:
+    """Makes an empty token of "softhsm", "nss", or a profile of vendor_module.c."""
+    monkeypatch.setenv("NSS_MAX_MP_PBE_ITERATION_COUNT", "2")  # NSS stretches the PIN for each key
+    vendor.heal()
+    vendor["logins"] = vendor["wrong_pins"] = 0
+
+    def make(name: str) -> hsm.HsmSettings:
+        if name == "nss":
+            return nss_token(ground.root / "nss", "nss-" + secrets.token_hex(6), PIN)
+        settings = ground.blank()
+        if name == "softhsm":
+            return settings
+        return replace(settings, module=vendor.path, init_args=name)
+
+    return make

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 import sys
+from dataclasses import replace
 from itertools import count
 from pathlib import Path
 
@@ -25,6 +26,8 @@ def write_for_ever(settings: HsmSettings) -> None:
         token = open_token(module, settings)
         last = int.from_bytes(stamps.read(token)[:8], "big")
         for number in count(last + 1):
+            storage = "key-ids" if number & 2 else "data-object"
+            token.settings = replace(settings, stamp_storage=storage)
             stamps.write(token, number.to_bytes(8, "big") + bytes(300))
             os.write(1, number.to_bytes(8, "big"))
 

@@ -171,7 +171,7 @@ async def test_a_lost_session_is_opened_again(ground):
         close_all = ctypes.CFUNCTYPE(ctypes.c_ulong, ctypes.c_ulong)(
             module._address(C_CLOSE_ALL_SESSIONS)
         )
-        assert close_all(made._token._token.slot.slot_id) == 0
+        assert close_all(made._token.session.token.slot.slot_id) == 0
 
     ground.module().call(lose_all_sessions)
     with pytest.raises(errors.HsmAway):
@@ -248,7 +248,7 @@ def test_a_pin_that_became_wrong_is_tried_once_and_then_never(ground):
     other = hsm.HsmSettings(settings.module, settings.token_label, hsm.Pin("another-pin"))
     # After a successful login, the token resets its count of failures.
     ground.on_token(other, lambda _: None)
-    timer = made._timer
+    ground.module().call(made._reopen)
     module = ground.module()
 
     def flags():
@@ -256,7 +256,6 @@ def test_a_pin_that_became_wrong_is_tried_once_and_then_never(ground):
         return module.tokens(settings.token_label)[0].flags
 
     assert not module.call(flags) & TokenFlag.USER_PIN_COUNT_LOW
-    assert made._timer == timer  # nothing is scheduled any more
     assert not made.healthy
 
 

@@ -7,7 +7,7 @@ from pkcs11 import KeyType, Mechanism
 from pkcs11.constants import Attribute
 from pkcs11.exceptions import PKCS11Error
 
-from hsm.key_names import held_names
+from hsm.key_names import LABEL_PREFIX, held_names
 
 NAMES = [*held_names(2, 5, 3), "node"]
 
@@ -17,7 +17,7 @@ def test_reading_copying_weakening_and_wrapping_all_fail(ground, name):
     settings = ground.ready()
 
     def attack(token):
-        key = token.find_key(name)
+        key = token.session.get_key(label=LABEL_PREFIX + name)
         with pytest.raises(PKCS11Error):
             key[Attribute.VALUE]
         for weaker in ({Attribute.EXTRACTABLE: True}, {Attribute.SENSITIVE: False}):
@@ -26,7 +26,8 @@ def test_reading_copying_weakening_and_wrapping_all_fail(ground, name):
             for attribute, value in weaker.items():
                 with pytest.raises(PKCS11Error):
                     key[attribute] = value
-        copy = token.session_copy(key)
+        handle = token.session_copy(key.handle)
+        (copy,) = [one for one in token.session.get_objects() if one.handle == handle]
         assert copy[Attribute.TOKEN] is False
         wrapper = token.session.generate_key(KeyType.AES, 256)
         for victim in (key, copy):
@@ -34,7 +35,7 @@ def test_reading_copying_weakening_and_wrapping_all_fail(ground, name):
                 victim[Attribute.VALUE]
             with pytest.raises(PKCS11Error):
                 wrapper.wrap_key(victim, mechanism=Mechanism.AES_KEY_WRAP_PAD)
-        token.check_protected(name, key)
+        token.check_protected(name, key.handle)
 
     ground.on_token(settings, attack)
 

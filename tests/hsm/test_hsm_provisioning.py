@@ -26,7 +26,7 @@ OTHER_CLUSTER = UUID("ffffffff-4455-6677-8899-aabbccddeeff")
 
 def holdings(ground, settings):
     return ground.on_token(
-        settings, lambda token: (len(token.vault_keys()), len(token.data_objects(stamps.LABEL)))
+        settings, lambda token: (len(token.vault_keys()), len(token.private_objects(stamps.LABEL)))
     )
 
 

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from pkcs11.constants import Attribute
 
 from hsm import errors, softhsm_sync, stamps
 
@@ -50,8 +51,8 @@ def test_the_highest_complete_stamp_counts_and_the_next_write_clears_the_rest(gr
         assert stamps.read(token) == b"ten"
         stamps.write(token, b"eleven")
         assert stamps.read(token) == b"eleven"
-        (left,) = token.data_objects(stamps.LABEL)
-        assert stamps.unpack(token.value_of(left)) == (11, b"eleven")
+        (left,) = token.private_objects(stamps.LABEL)
+        assert stamps.unpack(token.calls.attribute(left, Attribute.VALUE)) == (11, b"eleven")
 
     ground.on_token(settings, play)
 
@@ -88,6 +89,7 @@ async def test_a_stamp_that_cannot_be_synced_is_not_acknowledged(ground, monkeyp
 
 @pytest.mark.slow
 def test_killed_at_random_moments_no_acknowledged_stamp_is_ever_lost(ground):
+    """The writer changes the place of the stamp at every second write."""
     settings = ground.blank()
     ground.on_token(settings, lambda token: stamps.write(token, bytes(8)))
     seed = random.randrange(2**32)

@@ -7,13 +7,14 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from pkcs11 import KeyType
 from pkcs11.constants import Attribute, TokenFlag
 
 import hsm
 from hsm import errors, stamps
 from hsm.key_names import LABEL_PREFIX, held_names
+from hsm.key_templates import PROTECTED
 from hsm.probe import check_answer
-from hsm.token import _SECRET
 
 SEAT_2 = ["oprf/123", "oprf/124", "oprf/125", "oprf/234", "oprf/235", "oprf/245"]
 
@@ -165,7 +166,8 @@ def test_a_key_that_could_leave_the_token_is_refused(ground, weakness):
         token.destroy(token.find_key("node"))
         token.session.create_object(
             {
-                **_SECRET,
+                **PROTECTED,
+                Attribute.KEY_TYPE: KeyType.GENERIC_SECRET,
                 Attribute.TOKEN: True,
                 Attribute.LABEL: LABEL_PREFIX + "node",
                 Attribute.VALUE: bytes(64),
@@ -185,9 +187,10 @@ def test_a_key_that_could_leave_the_token_is_refused(ground, weakness):
     ],
 )
 def test_a_missing_mechanism_is_named(ground, offered, missing):
-    settings = ground.ready()
+    settings = ground.blank()
     ground.configure(**{"slots.mechanisms": offered})
-    assert missing in refusal(ground.hsm(settings), errors.MechanismMissing)
+    with pytest.raises(errors.MechanismMissing, match=missing):
+        ground.provision(settings)
 
 
 def test_a_token_without_a_stamp_is_refused(ground):

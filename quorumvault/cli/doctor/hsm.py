@@ -29,10 +29,9 @@ from hsm.key_names import NODE
 from hsm.module import get_module
 from hsm.prf import CHECK_MESSAGE
 from hsm.probe import Seat, check_device, open_keys
-from hsm.settings import HsmSettings, Pin
 from hsm.token import open_token
+from node.config.hsm_settings import hsm_settings
 from quorumvault.cli.doctor.facts import HsmFacts
-from quorumvault_engines.inputs.files import read_pin
 
 if TYPE_CHECKING:
     from multiprocessing.connection import Connection
@@ -42,6 +41,7 @@ if TYPE_CHECKING:
     from cluster.membership.cluster_file import ClusterFile, NodeEntry
     from hsm.module import Module
     from hsm.probe import SeatKeys
+    from hsm.settings import HsmSettings
     from hsm.token import OpenToken
     from node.config.node_toml import NodeConfig
 
@@ -62,6 +62,7 @@ _STEPS: Final[tuple[tuple[type[HsmError], str], ...]] = (
         "write the correct PIN to hsm.pin_file; do not guess: tokens lock themselves",
     ),
     (errors.PinLocked, "have the security officer reset the user PIN"),
+    (errors.PinFinalTry, "log in once with the vendor's tool and the correct PIN"),
     (errors.KeyMissing, "provision the token with this seat's package (quorumvault hsm provision)"),
     (errors.KeyMismatch, "use the token and the cluster.json of the same cluster"),
 )
@@ -73,12 +74,11 @@ def round_trip(config: NodeConfig, cluster: ClusterFile, entry: NodeEntry, holde
     Kills the library's process after TIMEOUT_S. `holder`: the process of the running node, or 0.
     """
     try:
-        pin = Pin(read_pin(config.hsm_pin_file, "hsm.pin_file"))
+        settings = hsm_settings(config)
         checks = {name: bytes.fromhex(value) for name, value in cluster.check_values.items()}
         seat = Seat(entry.seat, len(cluster.nodes), cluster.threshold, checks)
     except ValueError as error:
         return HsmFacts(f"not tried: {error}", "write the token's PIN to hsm.pin_file")
-    settings = HsmSettings(config.hsm_module, config.hsm_token_label, pin)
     # Forked, not spawned: a spawned process would import modules from the working directory.
     context = multiprocessing.get_context("fork")
     receiver, sender = context.Pipe(duplex=False)
@@ -123,12 +123,14 @@ def _ending(code: int | None) -> str:
 
 def _round_trip(settings: HsmSettings, seat: Seat, store: Path, holder: int) -> HsmFacts:
     try:
-        module = get_module(settings.module)
+        module = get_module(settings.module, settings.init_args)
         return module.call(lambda: _on_thread(module, settings, seat, store, holder))
+    except errors.HsmRefused as error:
+        return HsmFacts(f"the HSM refuses permanently ({error.what})", error.next_step)
     except HsmError as error:
         step = next((step for kind, step in _STEPS if isinstance(error, kind)), "")
         return HsmFacts(
-            str(error), step or "check the device; docs/node.md describes the requirements"
+            str(error), step or "check the device; docs/hsm.md describes the requirements"
         )
 
 
@@ -176,7 +178,7 @@ def _stamp(token: OpenToken) -> bytes:
     for _ in range(STAMP_TRIES - 1):
         try:
             return stamps.read(token)
-        except errors.HsmAway:
+        except (errors.HsmAway, errors.StampMissing):
             continue
     return stamps.read(token)
 

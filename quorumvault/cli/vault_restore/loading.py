@@ -24,14 +24,13 @@ from cluster.storage.format import StoreWrongKeyError
 from hsm import errors, stamps
 from hsm.probe import open_keys
 from hsm.provisioning import with_token
-from hsm.settings import HsmSettings, Pin
+from node.config.hsm_settings import hsm_settings
 from node.start import EXIT_CODES
 from quorumvault.cli import hsm
 from quorumvault.cli.backup.output import Bars
 from quorumvault.cli.exits import Exit, Failure, failing
 from quorumvault.cli.terminal import console
 from quorumvault.cli.vault_restore.choice import Choice, Trust, choose, require_storage
-from quorumvault_engines.inputs.files import read_pin
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -42,6 +41,7 @@ if TYPE_CHECKING:
     from cluster.membership.restore_point import PinnedFile, Restore
     from cluster.snapshots.restoring import Pairs
     from hsm.probe import SeatKeys
+    from hsm.settings import HsmSettings
     from node.config.node_toml import NodeConfig
     from quorumvault.cli.vault_backup.repository import Repository
     from quorumvault_engines.api import RecordState
@@ -120,8 +120,7 @@ def _refusals(if_damaged: str) -> Iterator[None]:
 
 
 def _open_token(node: NodeConfig, cluster: ClusterFile) -> tuple[HsmSettings, SeatKeys]:
-    pin = Pin(read_pin(node.hsm_pin_file, "hsm.pin_file"))
-    token = HsmSettings(node.hsm_module, node.hsm_token_label, pin)
+    token = hsm_settings(node)
     return token, with_token(token, partial(open_keys, seat=hsm.seat_of(cluster, node.node_id)))
 
 

@@ -1,0 +1,89 @@
+"""Chooses the type, generation mechanism and attributes of keys for a device (keeps I11).
+
+PKCS#11 lists a device's mechanisms, but not its key types or attributes. So the mechanisms decide
+the order of the types, and templates are offered from the strictest on until one is accepted.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from pkcs11.constants import Attribute, ObjectClass
+from pkcs11.mechanisms import KeyType, Mechanism
+
+from hsm.errors import HsmRefused
+from hsm.key_names import KEY_BYTES
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Iterable, Iterator
+
+    from hsm.calls import Template
+    from hsm.settings import KeyTypeName
+
+_T = TypeVar("_T")
+_R = TypeVar("_R")
+
+CKM_SHA512_KEY_GEN: Final = 0x4007
+"""Since PKCS#11 3.0."""
+CKM_NC_SHA512_HMAC_KEY_GEN: Final = 0xDE436999
+"""Of Entrust nShield, which computes no HMAC with a generic secret."""
+GENERATORS: Final[dict[KeyType, tuple[int, ...]]] = {
+    KeyType.GENERIC_SECRET: (Mechanism.GENERIC_SECRET_KEY_GEN,),
+    KeyType.SHA512_HMAC: (
+        CKM_NC_SHA512_HMAC_KEY_GEN,
+        CKM_SHA512_KEY_GEN,
+        Mechanism.GENERIC_SECRET_KEY_GEN,
+    ),
+}
+"""The mechanisms that generate each type, the preferred one first."""
+
+CIPHER_USES: Final = (Attribute.ENCRYPT, Attribute.DECRYPT, Attribute.WRAP, Attribute.UNWRAP)
+"""AWS CloudHSM refuses these for an HMAC key, even if they are false."""
+PROTECTED: Final[Template] = {
+    Attribute.CLASS: ObjectClass.SECRET_KEY,
+    Attribute.PRIVATE: True,
+    Attribute.SENSITIVE: True,
+    Attribute.EXTRACTABLE: False,
+    Attribute.SIGN: True,
+    Attribute.VERIFY: False,
+    Attribute.DERIVE: False,
+}
+"""Never left out."""
+
+
+def key_types(setting: KeyTypeName, mechanisms: Collection[int]) -> list[KeyType]:
+    """Return the key types to try, in order."""
+    generic, hmac = KeyType.GENERIC_SECRET, KeyType.SHA512_HMAC
+    if setting != "auto":
+        return [generic if setting == "generic-secret" else hmac]
+    has_generic = Mechanism.GENERIC_SECRET_KEY_GEN in mechanisms
+    if has_generic and CKM_NC_SHA512_HMAC_KEY_GEN not in mechanisms:
+        return [generic, hmac]
+    return [hmac, generic]
+
+
+def for_import(types: Iterable[KeyType]) -> Iterator[Template]:
+    """Yield the templates of a key, for each type the strictest first."""
+    for key_type in types:
+        template = {**PROTECTED, Attribute.KEY_TYPE: key_type}
+        yield template | dict.fromkeys(CIPHER_USES, False)
+        yield template
+
+
+def for_generation(key_type: KeyType) -> Iterator[Template]:
+    """Like `for_import`, with the key's length."""
+    for template in for_import([key_type]):
+        yield {**template, Attribute.VALUE_LEN: KEY_BYTES}
+        if key_type == KeyType.SHA512_HMAC:
+            yield template  # YubiHSM 2 takes the length from the type, and refuses the attribute
+
+
+def first_accepted(choices: Iterable[_T], attempt: Callable[[_T], _R]) -> _R:
+    """Return the first result that the device does not refuse; else raise its last refusal."""
+    *earlier, last = choices
+    for choice in earlier:
+        try:
+            return attempt(choice)
+        except HsmRefused:
+            continue
+    return attempt(last)

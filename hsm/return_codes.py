@@ -1,0 +1,78 @@
+"""Sorts the return values of PKCS#11: the device is busy, refuses permanently, or is away."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from hsm.errors import HsmAway, HsmRefused
+
+OK: Final = 0x0
+ATTRIBUTE_TYPE_INVALID: Final = 0x12
+FUNCTION_NOT_SUPPORTED: Final = 0x54
+OBJECT_HANDLE_INVALID: Final = 0x82
+BUFFER_TOO_SMALL: Final = 0x150
+
+BUSY: Final = {0x6: "FUNCTION_FAILED", 0x90: "OPERATION_ACTIVE"}
+"""PKCS#11 has no code for "busy". AWS CloudHSM uses these, in its SDKs 5 and 3."""
+_BAD_PIN: Final = {0xA1: "PIN_INVALID", 0xA2: "PIN_LEN_RANGE", 0x1B8: "PIN_TOO_WEAK"}
+_PERMANENT: Final = {
+    0x7: "ARGUMENTS_BAD",
+    0x10: "ATTRIBUTE_READ_ONLY",
+    0x11: "ATTRIBUTE_SENSITIVE",
+    ATTRIBUTE_TYPE_INVALID: "ATTRIBUTE_TYPE_INVALID",
+    0x13: "ATTRIBUTE_VALUE_INVALID",
+    0x1B: "ACTION_PROHIBITED",
+    0x20: "DATA_INVALID",
+    0x21: "DATA_LEN_RANGE",
+    FUNCTION_NOT_SUPPORTED: "FUNCTION_NOT_SUPPORTED",
+    0x62: "KEY_SIZE_RANGE",
+    0x63: "KEY_TYPE_INCONSISTENT",
+    0x68: "KEY_FUNCTION_NOT_PERMITTED",
+    0x70: "MECHANISM_INVALID",
+    0x71: "MECHANISM_PARAM_INVALID",
+    0xA3: "PIN_EXPIRED",
+    0xB5: "SESSION_READ_ONLY",
+    0xD0: "TEMPLATE_INCOMPLETE",
+    0xD1: "TEMPLATE_INCONSISTENT",
+    0xE2: "TOKEN_WRITE_PROTECTED",
+    0x121: "RANDOM_NO_RNG",
+    0x200: "FUNCTION_REJECTED",
+    **_BAD_PIN,
+}
+_NAMES: Final = {
+    0x5: "GENERAL_ERROR",
+    0x30: "DEVICE_ERROR",
+    0x31: "DEVICE_MEMORY",
+    0x32: "DEVICE_REMOVED",
+    OBJECT_HANDLE_INVALID: "OBJECT_HANDLE_INVALID",
+    0xB3: "SESSION_HANDLE_INVALID",
+    0xE0: "TOKEN_NOT_PRESENT",
+    0x101: "USER_NOT_LOGGED_IN",
+    **BUSY,
+    **_PERMANENT,
+}
+CHECK_POLICY: Final = "check the device's policy and the user's rights against docs/hsm.md"
+_WITHOUT_FUNCTION: Final = {
+    "C_CreateObject": "this device cannot import the keys of a seat; use another one",
+    "C_InitToken": "initialise the token with the vendor's tool, and leave out --init-token",
+    "C_SetPIN": "change the PIN with the vendor's tool",
+}
+
+
+def describe(function: str, code: int) -> str:
+    """Return a text like "C_Sign answered CKR_DEVICE_ERROR"."""
+    return f"{function} answered " + (f"CKR_{_NAMES[code]}" if code in _NAMES else f"{code:#x}")
+
+
+def check(function: str, code: int) -> None:
+    """Raise HsmRefused if the same call will always fail, and HsmAway for any other error."""
+    if code == OK:
+        return
+    if code not in _PERMANENT:
+        raise HsmAway(describe(function, code))
+    step = CHECK_POLICY
+    if code in _BAD_PIN:
+        step = "choose a PIN that the device allows"
+    elif code == FUNCTION_NOT_SUPPORTED:
+        step = _WITHOUT_FUNCTION.get(function, step)
+    raise HsmRefused(describe(function, code), step, code)

@@ -1,0 +1,26 @@
+"""Turns the [hsm] table of a node's configuration into the settings of its token."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from hsm.settings import HsmSettings, Pin, PinSource
+from quorumvault_engines.inputs.files import read_pin
+
+if TYPE_CHECKING:
+    from node.config.node_toml import NodeConfig
+
+REFUSAL_NAME: Final = "pin-refused"
+
+
+def hsm_settings(config: NodeConfig, *, owns_data_dir: bool = False) -> HsmSettings:
+    """Read the PIN file; raises InputError. Only the owner writes to the data directory."""
+    return HsmSettings(
+        config.hsm_module,
+        config.hsm_token_label,
+        Pin(read_pin(config.hsm_pin_file, "hsm.pin_file")),
+        init_args=config.hsm_init_args,
+        key_type=config.hsm_key_type,
+        stamp_storage=config.hsm_stamp_storage,
+        pin_source=PinSource(config.hsm_pin_file, config.data_dir / REFUSAL_NAME, owns_data_dir),
+    )

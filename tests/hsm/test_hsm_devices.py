@@ -1,0 +1,193 @@
+"""Devices differ in key types, attributes, objects and errors; the vault adapts or says why not."""
+
+from __future__ import annotations
+
+import random
+from dataclasses import replace
+
+import pytest
+from other_modules import ALWAYS, BUSY, DEVICE_ERROR, NOT_PERMITTED, WRITE_PROTECTED
+from pkcs11 import Attribute, KeyType, ObjectClass
+
+import hsm
+from hsm import calls, errors, stamps
+from hsm.key_templates import CIPHER_USES
+from hsm.probe import Seat
+from quorumvault.cli.doctor.hsm import _round_trip
+
+pytestmark = pytest.mark.slow
+
+REGISTRATION_ID = b"r" * 32
+LARGEST = random.Random(1).randbytes(stamps.MAX_STAMP_BYTES)
+
+
+def stamp_objects(token):
+    return ["key" if token.is_key(one) else "data" for one in token.private_objects(stamps.LABEL)]
+
+
+@pytest.mark.parametrize(
+    ("name", "key_type", "place"),
+    [
+        ("softhsm", KeyType.GENERIC_SECRET, "data"),
+        ("nss", KeyType.GENERIC_SECRET, "key"),
+        ("cloudhsm", KeyType.GENERIC_SECRET, "key"),
+        ("nshield", KeyType.SHA512_HMAC, "data"),
+        ("yubihsm", KeyType.SHA512_HMAC, "key"),
+    ],
+)
+async def test_a_device_serves_a_seat_without_any_setting(ground, blank, name, key_type, place):
+    reference = ground.started()
+    expected = await reference.subset_prfs(REGISTRATION_ID)
+    reference.close()
+    settings = blank(name)
+    made = ground.start_on(settings)
+    assert await made.subset_prfs(REGISTRATION_ID) == expected
+    for stamp in (LARGEST, b"last"):
+        await made.write_stamp(stamp)
+        assert made.read_stamp() == stamp
+    made.close()
+
+    def inspect(token):
+        assert (stamps.read(token), stamp_objects(token)) == (b"last", [place])
+        assert token.session.get_key(label="quorumvault/identity").key_type == key_type
+        for key in token.vault_keys():
+            for use in (*CIPHER_USES, Attribute.DERIVE, Attribute.EXTRACTABLE):
+                assert token.calls.attribute(key, use) == b"\0"
+
+    ground.on_token(settings, inspect)
+    assert hsm.destroy(settings) == 10
+
+
+@pytest.mark.parametrize(
+    ("name", "setting", "words"),
+    [
+        ("cloudkms", {}, "C_CreateObject answered CKR_FUNCTION_NOT_SUPPORTED.*cannot import"),
+        ("weak-defaults", {}, "no key with CKA_ENCRYPT off"),
+        ("nshield", {"key_type": "generic-secret"}, "CKR_KEY_FUNCTION_NOT_PERMITTED"),
+        ("nshield", {"keygen_mechanism": 0x350}, "C_GenerateKey answered CKR_MECHANISM_INVALID"),
+        ("cloudhsm", {"stamp_storage": "data-object"}, "CKR_ATTRIBUTE_VALUE_INVALID"),
+    ],
+)
+def test_what_a_device_cannot_do_is_named_and_leaves_nothing(ground, blank, name, setting, words):
+    settings = replace(blank(name), **setting)
+    with pytest.raises(errors.HsmRefused, match=f"refuses permanently.*{words}"):
+        ground.provision(settings)
+    assert hsm.destroy(settings) == 0
+
+
+def test_doctor_names_a_device_that_cannot_import_keys(ground, blank):
+    seat = Seat(2, 5, 3, ground.ceremony.check_values)
+    facts = _round_trip(blank("cloudkms"), seat, ground.root, 0)
+    assert "refuses permanently (C_CreateObject" in facts.error
+    assert "use another one" in facts.next_step
+
+
+@pytest.mark.parametrize("late", [False, True])
+@pytest.mark.parametrize("function", ["C_CreateObject", "C_GenerateKey"])
+def test_a_busy_device_gets_each_key_once(ground, blank, vendor, function, late):
+    settings = blank("cloudhsm")
+    vendor.fail(function, BUSY, 3, late=late)
+    ground.provision(settings)
+    assert vendor["fail_count"] < 3
+    assert hsm.destroy(settings) == 10
+
+
+@pytest.mark.parametrize("name", ["plain", "cloudhsm"])
+async def test_a_busy_device_is_asked_again_in_the_same_session(ground, blank, vendor, name):
+    made = ground.start_on(blank(name))
+    expected, logins = await made.subset_prfs(REGISTRATION_ID), vendor["logins"]
+    for function in ("Sign", "CreateObject", "DestroyObject", "FindObjects", "GetAttributeValue"):
+        for late in (False, True):
+            vendor.fail(f"C_{function}", BUSY, late=late)
+            await made.write_stamp(stamp := f"{function} {late}".encode())
+            assert await made.subset_prfs(REGISTRATION_ID) == expected
+            assert (made.read_stamp(), vendor["fail_count"]) == (stamp, 0)
+            assert len(made._module.call(lambda: stamp_objects(made._token))) == 1
+    assert (made.stats.lost, vendor["logins"]) == (0, logins)
+
+
+async def test_a_device_that_stays_busy_is_away(ground, blank, vendor, monkeypatch):
+    made = ground.start_on(blank("plain"))
+    monkeypatch.setattr(calls, "STUCK_S", 0.02)
+    vendor.fail("C_Sign", BUSY, ALWAYS)
+    with pytest.raises(errors.HsmAway, match="busy or faulty"):
+        await made.subset_prfs(REGISTRATION_ID)
+    assert not made.healthy
+    vendor.heal()
+    ground.wait(lambda: made.healthy)
+
+
+@pytest.mark.parametrize(
+    ("function", "code"),
+    [
+        ("C_Sign", NOT_PERMITTED),
+        ("C_CreateObject", WRITE_PROTECTED),
+        ("C_DestroyObject", WRITE_PROTECTED),
+    ],
+)
+async def test_a_permanent_refusal_is_reported_until_it_ends(ground, blank, vendor, function, code):
+    made = ground.start_on(blank("plain"))
+    vendor.fail(function, code, ALWAYS)
+    ask = made.subset_prfs if function == "C_Sign" else made.write_stamp
+    for _ in range(3):
+        with pytest.raises(errors.HsmRefused):
+            await ask(REGISTRATION_ID)
+        made._module.call(made._reopen)
+        assert made.reason.startswith(f"the HSM refuses permanently ({function} answered CKR_")
+    assert len(ground.on_token(made._settings, stamp_objects)) <= 2
+    vendor.heal()
+    ground.wait(lambda: made.healthy)
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [("data-object", "key-ids"), ("key-ids", "key-ids"), ("key-ids", "data-object")],
+)
+def test_a_write_that_fails_at_any_call_loses_no_stamp(ground, blank, vendor, before, after):
+    old, new = LARGEST[:250], LARGEST[-250:]
+    objects = {"data-object": ["data"], "key-ids": ["key"] * 3}
+
+    def write(token, storage, data):
+        token.settings = replace(token.settings, stamp_storage=storage)
+        stamps.write(token, data)
+
+    def play(token):
+        for function, place, left in (
+            ("C_CreateObject", after, old),
+            ("C_DestroyObject", before, new),
+        ):
+            for step in range(len(objects[place])):
+                write(token, before, old)
+                assert stamp_objects(token) == objects[before]
+                vendor.fail(function, DEVICE_ERROR, skip=step)
+                with pytest.raises(errors.HsmAway):
+                    write(token, after, new)
+                assert stamps.read(token) == left
+
+    ground.on_token(blank("plain"), play)
+
+
+def test_a_device_that_cuts_ids_keeps_its_old_stamp(ground, blank):
+    settings = blank("short-ids")
+    ground.on_token(settings, lambda token: stamps.write(token, b"old"))
+    moved = replace(settings, stamp_storage="key-ids")
+    with pytest.raises(errors.HsmRefused, match="does not return the stamp"):
+        ground.on_token(moved, lambda token: stamps.write(token, b"new"))
+    assert ground.on_token(moved, stamps.read) == b"old"
+
+
+def test_an_object_that_needs_no_login_is_no_stamp(ground):
+    def play(token):
+        stamps.write(token, b"private")
+        token.calls.create(
+            {
+                Attribute.CLASS: ObjectClass.DATA,
+                Attribute.TOKEN: True,
+                Attribute.PRIVATE: False,
+                Attribute.LABEL: "quorumvault/stamp",
+                Attribute.VALUE: stamps.pack(99, b"public"),
+            }
+        )
+        assert stamps.read(token) == b"private"
+
+    ground.on_token(ground.blank(), play)

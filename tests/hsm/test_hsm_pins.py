@@ -1,0 +1,106 @@
+"""Neither a wrong PIN nor a change of the PIN locks the token's user."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+from other_modules import BUSY, DEVICE_ERROR
+from typer.testing import CliRunner
+
+from cluster.storage.durable_file import replace_file
+from hsm import Pin, errors, login
+from hsm.pin_change import change_pin
+from hsm.settings import PinSource
+from quorumvault.cli.hsm import app
+
+pytestmark = pytest.mark.slow
+
+NEW = "new-pin-5678"
+
+
+def log_in(ground, settings):
+    ground.on_token(settings, lambda _: None)
+
+
+def with_pin_file(ground, settings, pin):
+    source = PinSource(ground.root / "pin", ground.root / "pin-refused", records_refusal=True)
+    replace_file(source.file, pin.encode(), 0o600)
+    return replace(settings, pin_source=source)
+
+
+def test_the_final_try_is_never_used(ground, blank, vendor):
+    settings = blank("cloudhsm")
+    for number in range(7):
+        with pytest.raises(errors.PinWrong if number < 4 else errors.PinFinalTry):
+            log_in(ground, replace(settings, pin=Pin(f"wrong-{number}")))
+    assert vendor["logins"] == 4
+
+
+def test_restarts_with_a_wrong_pin_file_cost_one_try(ground, blank, vendor):
+    settings = with_pin_file(ground, blank("cloudhsm"), "wrong-pin")
+    for _ in range(3):
+        login._refused_pins.clear()  # as in a new process
+        with pytest.raises(errors.PinWrong):
+            log_in(ground, settings)
+    assert vendor["logins"] == 1
+    log_in(ground, with_pin_file(ground, settings, settings.pin.reveal()))
+    assert not settings.pin_source.refusal_file.exists()
+
+
+def test_a_try_that_the_token_counted_is_not_repeated_whatever_it_answered(ground, blank, vendor):
+    settings = replace(blank("plain"), pin=Pin("wrong-pin"))
+    vendor.fail("C_Login", BUSY, 2, late=True)
+    for _ in range(2):
+        with pytest.raises(errors.PinWrong):
+            log_in(ground, settings)
+    assert vendor["logins"] == 1
+
+
+def test_a_running_node_tries_its_old_pin_once_and_then_follows_its_file(ground, blank, vendor):
+    settings = blank("plain")
+    made = ground.start_on(with_pin_file(ground, settings, settings.pin.reveal()))
+    change_pin(settings, Pin(NEW))
+    vendor.fail("C_Sign", DEVICE_ERROR)
+    ground.wait(lambda: "refused the PIN" in made.reason)
+    made._module.call(made._reopen)
+    assert vendor["wrong_pins"] == 1
+    with_pin_file(ground, settings, NEW)
+    ground.wait(lambda: made.healthy)
+
+
+@pytest.mark.parametrize("name", ["softhsm", "nss"])
+def test_the_command_changes_the_pin_and_can_be_repeated(ground, blank, name):
+    settings = blank(name)
+    ground.provision(settings)
+    (ground.root / "old").write_text(settings.pin.reveal())
+    (ground.root / "new").write_text(f"\ufeff{NEW}\r\n")
+    arguments = [
+        "change-pin", "--module", str(settings.module), "--token-label", settings.token_label,
+        "--pin-file", f"{ground.root}/old", "--new-pin-file", f"{ground.root}/new",
+        "--init-args", settings.init_args,
+    ]  # fmt: skip
+    for word in ("now", "already"):
+        result = CliRunner().invoke(app, arguments, catch_exceptions=False)
+        assert f"{word} has the new PIN" in result.stderr
+    ground.hsm(replace(settings, pin=Pin(NEW))).start()
+
+
+@pytest.mark.parametrize("took_effect", [False, True])
+def test_an_interrupted_change_is_finished_by_its_repetition(blank, vendor, took_effect):
+    settings = blank("plain")
+    vendor.fail("C_SetPIN", BUSY, late=took_effect)
+    with pytest.raises(errors.PinChangeUnconfirmed, match="keep both files"):
+        change_pin(settings, Pin(NEW))
+    assert change_pin(settings, Pin(NEW)) is not took_effect
+    assert vendor["wrong_pins"] == 0
+
+
+@pytest.mark.parametrize(
+    ("name", "pin", "step"), [("softhsm", "1", "choose a PIN"), ("yubihsm", NEW, "vendor's tool")]
+)
+def test_a_refused_change_keeps_the_old_pin(ground, blank, name, pin, step):
+    settings = blank(name)
+    with pytest.raises(errors.HsmRefused, match=step):
+        change_pin(settings, Pin(pin))
+    log_in(ground, settings)
