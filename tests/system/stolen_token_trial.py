@@ -4,8 +4,7 @@ In the middle the owner signs in again and types the right password. The suite d
 
     MINUTES=10 .venv/bin/pytest -s tests/system/stolen_token_trial.py
 
-The grace period is a fifth of the run, and `max_auth_age_s` two fifths: 120 s (the default) and
-240 s in ten minutes. Clients skip Argon2.
+The grace period is a fifth of the run: in ten minutes, the default of 120 s. Clients skip Argon2.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ PASSWORD, KEY = "the right password", b"the backup key"
 TENANTS = {
     "no-rules": "",
     "per-sign-in": "guesses_per_sign_in = 3",
-    "both-rules": f"guesses_per_sign_in = 3\nmax_auth_age_s = {RUN_S * 2 // 5}",
+    "both-rules": f"guesses_per_sign_in = 3\nmax_auth_age_s = 60",
 }
 
 
