@@ -15,6 +15,7 @@ from cluster.membership.cluster_file import ClusterFileError, load
 from node import creation
 from quorumvault.cli import certs
 from quorumvault.cli.certs import key_pair
+from quorumvault.cli.certs.renewal import renew
 from quorumvault.cli.exits import Exit, Failure, failing
 
 if TYPE_CHECKING:
@@ -106,7 +107,7 @@ def _renew_certificates(directory: Path, file: ClusterFile) -> None:
         path = directory / name / key_pair.CERT_NAME
         if path.exists() and key_pair.certificate(path).not_valid_after_utc < soon:
             _say("renewing its certificates")
-            certs.renew(directory, every=True)
+            renew(directory, every=True)
             return
 
 

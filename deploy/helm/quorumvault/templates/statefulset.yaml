@@ -1,0 +1,63 @@
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ include "quorumvault.statefulSet" . }}
+  labels: {{- include "quorumvault.labels" . | nindent 4 }}
+spec:
+  replicas: 1 # a seat has one node
+  serviceName: {{ .Release.Name | quote }}
+  podManagementPolicy: Parallel # with OrderedReady, a pod that is not ready blocks its own update
+  selector:
+    matchLabels: {{- include "quorumvault.labels" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "quorumvault.labels" . | nindent 8 }}
+      annotations:
+        checksum/config: {{ include "quorumvault.files" . | sha256sum | quote }}
+    spec:
+      terminationGracePeriodSeconds: 30 # drain_s, and 16 s to hand over and close
+      affinity: {{ toJson .Values.affinity }}
+      {{- include "quorumvault.pod" . | nindent 6 }}
+        - {name: config, configMap: {name: {{ .Release.Name | quote }}}}
+        {{- if .Values.maintenance }}
+        - name: provision
+          secret: {secretName: {{ .Values.secrets.provision | quote }}, defaultMode: 0440, optional: true}
+        {{- end }}
+      containers:
+        - name: node
+          command: [tini, "--", sh, /etc/quorumvault/config/start.sh]
+          {{- if .Values.maintenance }}
+          args: [sleep, infinity]
+          {{- else }}
+          args: [quorumvault, node, run, --config, /etc/quorumvault/config/node.toml]
+          # A start checks the whole store.
+          startupProbe: {httpGet: {path: /livez, port: ops}, periodSeconds: 5, timeoutSeconds: 3, failureThreshold: 360}
+          livenessProbe: {httpGet: {path: /livez, port: ops}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
+          readinessProbe: {httpGet: {path: /readyz, port: ops}, periodSeconds: 5, timeoutSeconds: 3}
+          {{- end }}
+          ports:
+            - {name: client, containerPort: 8443}
+            - {name: peer, containerPort: 7443}
+            - {name: admin, containerPort: 9443}
+            - {name: ops, containerPort: 9090}
+          resources: {{ toJson .Values.resources }}
+          {{- include "quorumvault.container" . | nindent 10 }}
+            - {name: data, mountPath: /var/lib/quorumvault}
+            {{- if .Values.hsm.softhsm }}
+            - {name: token, mountPath: /var/lib/quorumvault-token}
+            {{- end }}
+            {{- if .Values.maintenance }}
+            - {name: provision, mountPath: /etc/quorumvault/provision, readOnly: true}
+            {{- end }}
+  volumeClaimTemplates:
+    {{- range $name, $size := dict "data" .Values.persistence.size "token" "1Gi" }}
+    {{- if or (eq $name "data") $.Values.hsm.softhsm }}
+    - metadata: {name: {{ $name }}}
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources: {requests: {storage: {{ $size }}}}
+        {{- with $.Values.persistence.storageClass }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+    {{- end }}
+    {{- end }}
