@@ -47,6 +47,7 @@ class TenantEvents:
         self, trail: Trail, cluster: ClusterFile, record_key: bytes, is_current: Callable[[], bool]
     ) -> None:
         self._trail = trail
+        self._cluster = cluster
         self._cluster_id = cluster.cluster_id
         self._shards = range(cluster.shards)
         self._record_key = record_key
@@ -69,7 +70,7 @@ class TenantEvents:
             return AccountKeyAnswer(
                 Bytes32(account_key(self._record_key, self._cluster_id, tenant))
             )
-        feed = Feed(self._trail, self._cluster_id, tenant)
+        feed = Feed(self._trail, self._cluster, tenant)
         positions = self._decode(feed, options.get("cursor", "oldest"))
         skip = self._skipped(options.get("skip", "all"))
         if not self._is_current():

@@ -12,13 +12,13 @@ from itertools import takewhile
 from typing import TYPE_CHECKING, Final
 
 from cluster.state_machine.outbox import END_OF_ENTRY
+from cluster.types import EPOCH_SPAN
 from node.audit.lines import timestamp
 from quorumvault_engines.api import Counter
 from quorumvault_engines.events import MISSING, Event, EventData, Gap
 
 if TYPE_CHECKING:
-    from uuid import UUID
-
+    from cluster.membership.cluster_file import ClusterFile
     from node.audit.lines import Line
     from node.audit.trail import Trail
 
@@ -51,17 +51,17 @@ class Feed:
     """The events of one tenant."""
 
     trail: Trail
-    cluster_id: UUID
+    cluster: ClusterFile
     tenant: str
 
     def head(self, shard: int) -> Position:
         """Every event that the trail gets later has a higher position."""
-        newest = self.trail.positions.get(shard, START)
+        newest = self.trail.positions.get(shard, self.oldest(shard))
         return max(newest, end_of(self.trail.through.get(shard, 0)))
 
     def oldest(self, shard: int) -> Position:
-        """Retention has removed no event after this position."""
-        return self.trail.pruned.get(shard, START)
+        """Events up to this position were removed by retention, or lost in a restore."""
+        return self.trail.pruned.get(shard, end_of(self.cluster.epoch * EPOCH_SPAN))
 
     def has_more(self, shard: int, after: Position) -> bool:
         """Whether a gap, or an event of any tenant, follows; reads no disk."""
@@ -85,7 +85,7 @@ class Feed:
     def event(self, line: Line) -> Event:
         """What the tenant may see of a line."""
         return Event(
-            f"{self.cluster_id.hex[:8]}-{line.id}",
+            f"{self.cluster.cluster_id.hex[:8]}-{line.id}",
             f"account.{line.kind.replace('-', '_')}",
             line.at or line.time,
             EventData(self.tenant, line.account, line.guesses_remaining, line.version),
@@ -95,7 +95,7 @@ class Feed:
         """The event that reports a gap."""
         expired = gap.until <= self.oldest(gap.shard)[0]
         return Event(
-            f"{self.cluster_id.hex[:8]}-missing-{gap.shard}-{gap.after}-{gap.until}",
+            f"{self.cluster.cluster_id.hex[:8]}-missing-{gap.shard}-{gap.after}-{gap.until}",
             MISSING,
             timestamp(time.time()),
             EventData(self.tenant, reason="expired" if expired else "gap"),

@@ -8,6 +8,8 @@ from __future__ import annotations
 import asyncio
 import datetime as dt
 import random
+import time
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final, Protocol
 
 from node.audit.trail import TrailError
@@ -54,13 +56,15 @@ class ReceiverStatus:
 
     def waiting(self, stream: Stream, written: str) -> None:
         """The next line of the stream was written at this time (RFC 3339)."""
-        self._waiting_since[stream] = dt.datetime.fromisoformat(written).timestamp()
+        with suppress(ValueError):  # a damaged line
+            self._waiting_since[stream] = dt.datetime.fromisoformat(written).timestamp()
 
     def failed(self, stream: Stream, reason: str) -> None:
         """A batch was not delivered."""
         if not self.failing:
             self._events.record("delivery", f"{self._name} fails: {reason}", level="warning")
         self.failing.add(stream)
+        self._waiting_since.setdefault(stream, time.time())
 
     def advanced(self, stream: Stream) -> None:
         """A batch was delivered."""

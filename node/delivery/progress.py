@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
+from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -63,26 +65,32 @@ def decode_report(frame: bytes) -> Report | None:
 
 
 class ProgressFiles:
-    """One file for each webhook in the data directory; the methods block and raise OSError."""
+    """One file for each webhook in the data directory; the methods raise OSError."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
+        self._thread = ThreadPoolExecutor(1, "webhook-files")  # keeps the calls in order
 
     def _path(self, tenant: str) -> Path:
         return self._folder / f"webhook-{hashlib.sha256(tenant.encode()).hexdigest()[:32]}.json"
 
-    def load(self, tenant: str) -> dict[int, Progress]:
+    async def load(self, tenant: str) -> dict[int, Progress]:
         """The progress by shard; empty for a new webhook. Raises DecodeError if it is damaged."""
         try:
-            return msgspec.json.decode(self._path(tenant).read_bytes(), type=dict[int, Progress])
+            data = await asyncio.wrap_future(self._thread.submit(self._path(tenant).read_bytes))
         except FileNotFoundError:
             return {}
+        return msgspec.json.decode(data, type=dict[int, Progress])
 
-    def save(self, tenant: str, progress: dict[int, Progress]) -> None:
+    async def save(self, tenant: str, progress: dict[int, Progress]) -> None:
         """Replace the file durably."""
-        replace_file(self._path(tenant), msgspec.json.encode(progress), 0o600)
+        path, data = self._path(tenant), msgspec.json.encode(progress)
+        await asyncio.wrap_future(self._thread.submit(replace_file, path, data, 0o600))
 
-    def keep_only(self, tenants: Iterable[str]) -> None:
+    async def keep_only(self, tenants: Iterable[str]) -> None:
         """Delete the files of webhooks that were removed."""
+        await asyncio.wrap_future(self._thread.submit(self._delete_others, tenants))
+
+    def _delete_others(self, tenants: Iterable[str]) -> None:
         for path in set(self._folder.glob("webhook-*.json")) - set(map(self._path, tenants)):
             path.unlink()

@@ -102,17 +102,17 @@ class Deliveries:
         await self._stop_except((*config.sinks, *config.subscriptions))
         for each in config.subscriptions:
             if each.webhook and each not in self._tasks:
-                feed = Feed(self._trail, self._cluster.cluster_id, each.tenant)
+                feed = Feed(self._trail, self._cluster, each.tenant)
                 client = WebhookClient(each.webhook, each.secrets)
                 self._webhooks[each] = hook = Webhook(feed, client, self._peers, self._events)
-                self._tasks[each] = asyncio.create_task(hook.run(self._files, self._cluster.shards))
+                self._tasks[each] = asyncio.create_task(hook.run(self._files))
         if config.sinks or self._trail.consumers:
             await self._trail.set_consumers([sink.name for sink in config.sinks])
         for sink in config.sinks:
             if sink not in self._tasks:
                 self._sinks[sink] = status = ReceiverStatus(f"sink {sink.name}", self._events)
                 self._tasks[sink] = asyncio.create_task(SinkStream(sink, self._trail, status).run())
-        await asyncio.to_thread(self._files.keep_only, [each.tenant for each in self._webhooks])
+        await self._files.keep_only([each.tenant for each in self._webhooks])
 
     async def _stop_except(self, kept: Collection[Sink | Subscription]) -> None:
         self._sinks = {key: each for key, each in self._sinks.items() if key in kept}

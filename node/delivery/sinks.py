@@ -18,8 +18,10 @@ from functools import partial
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Final
 
+import msgspec
+
 from cluster.storage.durable_file import sync_directory
-from node.audit.lines import decode_line
+from node.audit.lines import Line, decode_line
 from node.config.delivery import Http, LogFile, Syslog
 from node.delivery.http import SEND_S, HttpClient, tls_context
 from node.delivery.loop import DeliveryError, deliver
@@ -39,6 +41,14 @@ SOCKET_S: Final = 5.0
 """Time limit for each operation on a syslog socket."""
 PRIORITY: Final = 13 * 8 + 5
 """Facility "log audit", severity "notice" (RFC 5424, 6.2.1)."""
+
+
+def _parsed(line: bytes) -> Line:
+    """A damaged line is delivered too, so that `audit verify` finds it in the copy."""
+    try:
+        return decode_line(line)
+    except (ValueError, msgspec.DecodeError):
+        return Line(kind="-", time="-")
 
 
 def _check_file(path: Path) -> None:
@@ -73,7 +83,7 @@ def _syslog_messages(lines: Sequence[bytes]) -> list[bytes]:
     host = re.sub(r"[^!-~]", "", socket.gethostname()) or "-"
     return [
         f"<{PRIORITY}>1 {line.time} {host} quorumvault - {line.kind[:32]} - ".encode() + text
-        for text, line in zip(lines, map(decode_line, lines), strict=True)
+        for text, line in zip(lines, map(_parsed, lines), strict=True)
     ]
 
 
@@ -188,7 +198,7 @@ class SinkStream:
         """Send one batch, then save the position."""
         batch = await self._trail.read(self._trail.consumers[self._name], BATCH_LINES)
         lines = [line for _, line in batch]
-        self._status.waiting(self, decode_line(lines[0]).time)
+        self._status.waiting(self, _parsed(lines[0]).time)
         await self._writer.write(lines)
         await self._trail.acknowledge(self._name, batch[-1][0])
         return True

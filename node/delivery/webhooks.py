@@ -93,35 +93,41 @@ class Webhook:
         self.unsaved = asyncio.Event()
         self._events = events
 
-    async def run(self, files: ProgressFiles, shards: int) -> None:
+    async def run(self, files: ProgressFiles) -> None:
         """Deliver until the task is cancelled; a new webhook begins with the next event."""
-        now_ms = int(time.time() * 1000)
+        now_ms, shards = int(time.time() * 1000), self.feed.cluster.shards
         start = {shard: Progress(now_ms, self.feed.head(shard)) for shard in range(shards)}
         async with aclosing(self.client), asyncio.TaskGroup() as tasks:
             try:
-                start |= await asyncio.to_thread(files.load, self.feed.tenant)
+                start |= await files.load(self.feed.tenant)
             except (OSError, ValueError, msgspec.DecodeError) as error:
                 self._warn(f"cannot be read ({error}); the peers' position is used")
                 start = {shard: Progress(now_ms, self.feed.oldest(shard)) for shard in start}
             for shard in range(shards):
                 self.streams[shard] = ShardStream(self, shard, start[shard])
                 tasks.create_task(deliver(self.streams[shard], self.status))
-            tasks.create_task(self._save(files))
+            tasks.create_task(self._keep_saved(files))
             while True:
                 await self.feed.trail.wait(self.feed.trail.head)
                 for stream in self.streams.values():
                     stream.wake.set()
 
+    async def _keep_saved(self, files: ProgressFiles) -> None:
+        try:
+            while True:
+                await self._save(files)
+                await asyncio.sleep(SAVE_S)
+                await self.unsaved.wait()
+        finally:
+            await self._save(files)
+
     async def _save(self, files: ProgressFiles) -> None:
-        while True:
-            self.unsaved.clear()
-            progress = {shard: each.progress for shard, each in self.streams.items()}
-            try:
-                await asyncio.to_thread(files.save, self.feed.tenant, progress)
-            except OSError as error:
-                self._warn(f"cannot be saved ({error.strerror}); a restart may repeat events")
-            await asyncio.sleep(SAVE_S)
-            await self.unsaved.wait()
+        self.unsaved.clear()
+        progress = {shard: each.progress for shard, each in self.streams.items()}
+        try:
+            await files.save(self.feed.tenant, progress)
+        except OSError as error:
+            self._warn(f"cannot be saved ({error.strerror}); a restart may repeat events")
 
     def _warn(self, text: str) -> None:
         text = f"the position of the webhook of {self.feed.tenant} {text}"

@@ -17,7 +17,7 @@ from node.delivery.service import Deliveries
 from node.monitoring.events import EventLog
 from node.monitoring.metrics import Metrics
 
-CLUSTER = SimpleNamespace(cluster_id=UUID(int=7), shards=2)
+CLUSTER = SimpleNamespace(cluster_id=UUID(int=7), shards=2, epoch=0)
 
 
 def event(index, shard=0, tenant="app"):

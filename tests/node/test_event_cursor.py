@@ -65,6 +65,14 @@ async def test_an_expired_cursor_is_reported(nodes):
     assert summary((await read(nodes[0])).events) == [3]
 
 
+async def test_a_cursor_from_before_a_restore_is_reported(nodes, monkeypatch):
+    old = (await read(nodes[0])).cursor
+    monkeypatch.setattr(CLUSTER, "epoch", 1)
+    assert summary((await read(nodes[1], cursor=old)).events) == ["expired"] * CLUSTER.shards
+    for start in ("oldest", "now"):
+        assert (await read(nodes[1], cursor=start)).events == []
+
+
 async def test_a_foreign_or_damaged_cursor_is_refused(nodes):
     own, foreign = [(await read(nodes[0], tenant)).cursor for tenant in ("app", "other")]
     for cursor in (foreign, own[:-4], "", "é"):

@@ -61,6 +61,12 @@ async def test_a_file_continues_after_a_rotation_a_restart_and_a_torn_line(node,
     assert file.read_bytes().splitlines() == [third, b'{"seq', fourth]
 
 
+async def test_a_damaged_line_does_not_hold_back_the_others(node, tmp_path):
+    await node.trail.run(lambda db: db._db.execute("UPDATE lines SET line = 'x' WHERE seq = 1"))
+    await node.start([Sink("s", LogFile(tmp_path / "copy"))])
+    assert await delivered(node) == (tmp_path / "copy").read_bytes().splitlines()
+
+
 @pytest.mark.parametrize("status", [307, 400, 503])
 async def test_an_endpoint_gets_its_backlog_after_an_outage(node, mutual_tls, status):
     async with receiving(mutual_tls[0]) as endpoint:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 from delivery_kit import event, gap, summary, trail_nodes, until
 from receiver import SECRET, receiving
 
 from node.config.delivery import Http, Subscription
-from node.delivery.progress import FRAME_PREFIX, ProgressFiles, decode_report
+from node.delivery.progress import FRAME_PREFIX, decode_report
 from quorumvault import events
 from quorumvault_engines.events import parse_secret, signature
 
@@ -39,8 +41,8 @@ async def append(nodes, *lines):
 
 
 async def saved(nodes, index):
-    files = [ProgressFiles(node.folder) for node in nodes]
-    await until(lambda: all(each.load("app")[0].position[0] >= index for each in files))
+    files = [next(node.folder.glob("webhook-*")) for node in nodes]
+    await until(lambda: all(json.loads(each.read_text())["0"][1][0] >= index for each in files))
 
 
 def first_arrivals(app):
