@@ -213,13 +213,13 @@ FAULTS = {
     ),
     "certificate-early": Fault(
         "certificate of node 5 not valid yet",
-        lambda v: v.certify(5, begins_in=DAY),
+        lambda v: v.certify(5, begins_in=DAY, ends_in=90 * DAY),
         (5,),
         "certificate",
     ),
     "certificate-name": Fault(
         "certificate of node 5 for another name",
-        lambda v: v.certify(5, host="other.example.com"),
+        lambda v: v.certify(5, host="other.example.com", ends_in=90 * DAY),
         (5,),
         "client-listener",
     ),
