@@ -39,6 +39,8 @@ BATCH_LINES: Final = 120
 """A line has at most 8 KiB, so a batch stays below 1 MB, a common limit of proxies."""
 SOCKET_S: Final = 5.0
 """Time limit for each operation on a syslog socket."""
+MAX_ANSWER_BYTES: Final = 1 << 16
+"""A syslog server sends only TLS messages."""
 PRIORITY: Final = 13 * 8 + 5
 """Facility "log audit", severity "notice" (RFC 5424, 6.2.1)."""
 
@@ -102,20 +104,41 @@ def _send_remote(address: tuple[str, int], target: Syslog, lines: Sequence[bytes
     everything.
     """
     data = b"".join(b"%d %b" % (len(each), each) for each in _syslog_messages(lines))
-    channel = socket.create_connection(address, SOCKET_S)
-    if target.tls is not None:
-        with channel as plain:
-            channel = tls_context(target.tls).wrap_socket(plain, server_hostname=address[0])
-    with channel:
-        channel.sendall(data)
-        if isinstance(channel, ssl.SSLSocket):
-            with suppress(ssl.SSLEOFError):  # many servers close without close_notify
-                channel.unwrap()
-        else:
-            channel.shutdown(socket.SHUT_WR)
-            if channel.recv(1):
-                raise OSError(errno.EPROTO, "Not a plain syslog server")
-        _wait_for_tcp_acknowledgement(channel)
+    with socket.create_connection(address, SOCKET_S) as channel:
+        if target.tls is not None:
+            _send_tls(channel, tls_context(target.tls), address[0], data)
+        elif _send_and_close(channel, data):
+            raise OSError(errno.EPROTO, "Not a plain syslog server")
+
+
+def _send_tls(channel: socket.socket, context: ssl.SSLContext, host: str, data: bytes) -> None:
+    """Not with SSLSocket: its `unwrap` mistakes a fatal alert for a clean close."""
+    incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+    tls = context.wrap_bio(incoming, outgoing, server_hostname=host)
+    while True:
+        with suppress(ssl.SSLWantReadError):
+            tls.do_handshake()
+            break
+        channel.sendall(outgoing.read())
+        if not incoming.write(channel.recv(MAX_ANSWER_BYTES)):
+            incoming.write_eof()
+    tls.write(data)
+    with suppress(ssl.SSLWantReadError):
+        tls.unwrap()
+    incoming.write(_send_and_close(channel, outgoing.read()))
+    with suppress(ssl.SSLWantReadError, ssl.SSLZeroReturnError):
+        if tls.read(1):  # raises at an alert, for example about the client certificate
+            raise OSError(errno.EPROTO, "Not a syslog server")
+
+
+def _send_and_close(channel: socket.socket, data: bytes) -> bytes:
+    """Return what the server sends before it closes too."""
+    channel.sendall(data)
+    channel.shutdown(socket.SHUT_WR)
+    with channel.makefile("rb") as reader:
+        answer = reader.read(MAX_ANSWER_BYTES)
+    _wait_for_tcp_acknowledgement(channel)
+    return answer
 
 
 def _wait_for_tcp_acknowledgement(channel: socket.socket) -> None:

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import re
+import select
 import socket
 import ssl
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 
 import pytest
 import trustme
@@ -110,6 +113,26 @@ def test_a_syslog_server_that_closed_without_reading_has_not_accepted(monkeypatc
         monkeypatch.setattr(socket, "create_connection", lambda *_: channel)
         with pytest.raises(OSError, match=r"pipe|reset|not connected"):
             sinks._send_remote(address, Syslog(address), [encode_line(event(1))[0]])
+
+
+@pytest.mark.parametrize("fault", ["refuses the client", "does not read"])
+def test_a_tls_syslog_server_that_drops_the_data_has_not_accepted(mutual_tls, fault):
+    context, tls = mutual_tls
+
+    def serve():
+        with server.accept()[0] as plain:
+            with suppress(ssl.SSLError), context.wrap_socket(plain.dup(), server_side=True):
+                select.select([plain], [], [])
+                plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
+                return
+            while plain.recv(9000):  # as a TCP proxy in front of the server would
+                pass
+
+    with socket.create_server(("127.0.0.1", 0)) as server, ThreadPoolExecutor(1) as pool:
+        pool.submit(serve)
+        target = Syslog(server.getsockname(), tls if "read" in fault else Tls(tls.authorities))
+        with pytest.raises(OSError):  # noqa: PT011 - the error depends on timing
+            sinks._send_remote(target.address, target, [encode_line(event(1))[0]])
 
 
 async def test_a_local_syslog_socket_gets_one_datagram_for_each_line(node, tmp_path, monkeypatch):

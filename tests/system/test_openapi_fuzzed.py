@@ -40,7 +40,7 @@ TENANT_CALLS = {
     "readEvents": ("/v1/events", "GET"),
     "getAccountKey": ("/v1/events/account-key", "GET"),
 }
-"""They need a subscription; test_tenant_events.py fuzzes them."""
+"""They need a subscription; test_account_events.py fuzzes them."""
 PROBLEM = "application/problem+json"
 
 
