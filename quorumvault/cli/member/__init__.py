@@ -1,6 +1,6 @@
-"""``quorumvault member``: replace a node that is lost permanently.
+"""``quorumvault member``: replace a node that is lost permanently, or change its addresses.
 
-The command writes the next revision of the cluster file and sends it to the nodes; the leaders of
+`replace` writes the next revision of the cluster file and sends it to the nodes; the leaders of
 the shards then change the members one at a time. An interrupted command can be repeated. It resets
 no attempt counter and shows no secret: the new node's folder has a certificate, and its keys are
 encrypted with the words of three custodians (I6, I11).
