@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 
     from chaos.history import Event
     from chaos.witness import Testimony
+    from node.audit.lines import Line
 
 SHOWN_VIOLATIONS: Final = 40
 SHOWN_LINE: Final = 400
@@ -67,6 +68,8 @@ class RunReport(Struct, frozen=True):
     impossible: dict[str, str]
     deaths: tuple[Death, ...]
     violations: tuple[str, ...]
+    audit: dict[str, int] = {}
+    """Number of lines in the members' audit trails by kind; an account event counts once."""
 
     @property
     def good(self) -> bool:
@@ -108,6 +111,12 @@ def counted(history: Sequence[Event], testimony: Testimony) -> dict[str, object]
     }
 
 
+def audit_counts(trails: Iterable[Sequence[Line]]) -> dict[str, int]:
+    """Count the lines by kind."""
+    kinds = {x.id if x.record else x.hash: x.kind for lines in trails for x in lines}
+    return dict(sorted(Counter(kinds.values()).items()))
+
+
 def as_json(report: RunReport) -> str:
     """The report as JSON."""
     return msgspec.json.format(msgspec.json.encode(report), indent=1).decode()
@@ -126,6 +135,7 @@ def as_text(report: RunReport) -> str:
         f"  shares      {report.shares_given} given, {report.shares_refused} refused",
         f"  charged     {_pairs(report.charges)}",
         f"  answers     {_pairs(report.codes)}",
+        f"  audit       {_pairs(report.audit)}",
         "",
         "  operation     done  refused  unknown",
     ]

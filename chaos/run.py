@@ -3,7 +3,7 @@
 The clients start on a healthy vault. Each fault is a task of its own, so a long one does not delay
 the next. Afterwards everything is healed, every member must be ready, every client must be served,
 and every record is read through every node. Then the checks judge the clients' history, the shares,
-the state hashes, and the ends and logs of the nodes.
+the state hashes, the audit trails, and the ends and logs of the nodes.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 from chaos import report as pages
 from chaos import verdict
 from chaos.checkers import Final as World
+from chaos.checkers import audit
 from chaos.clients.client import OutOfPatienceError
 from chaos.clients.crowd import FINAL_FROM, Crowd
 from chaos.clients.phone import TWINS_FROM
@@ -25,6 +26,7 @@ from chaos.faults import kind
 from chaos.outage import MS, Outages
 from chaos.plan import MAX_AWAY, taken_away
 from chaos.report import Done, RunReport
+from chaos.trails import Trails
 from chaos.witness import Testimony
 
 if TYPE_CHECKING:
@@ -81,6 +83,7 @@ class Run:
         """The final reads and state hashes, after the run."""
         self.testimony = Testimony({}, (), {})
         """The shares that nodes gave, after the run."""
+        self.trails = Trails(driver.connection_file)
         self.crowd = Crowd(
             driver.connection_file,
             count=plan.clients,
@@ -109,7 +112,11 @@ class Run:
             await crowd.start()
             began = time.monotonic_ns()
             self._say(f"  {self._plan.clients} clients are working; the faults begin")
-            await self._play(began)
+            following = asyncio.create_task(self.trails.follow())
+            try:
+                await self._play(began)
+            finally:
+                following.cancel()
             ended = time.monotonic_ns()
             healed_s = await self._heal()
             self.world = await self._final_reads()
@@ -192,7 +199,7 @@ class Run:
         return healed_s
 
     async def _final_reads(self) -> World:
-        """Read every record through every node, and every state hash."""
+        """Read every record through every node, every state hash and every audit trail."""
         try:
             await self.crowd.read_everywhere()
         except OutOfPatienceError as error:
@@ -206,6 +213,7 @@ class Run:
         states, missing = await verdict.states_after(self._driver, beyond)
         if missing:
             self._violations.append(f"I8: no common state hash: {missing}")
+        self._violations += await asyncio.to_thread(self.trails.export, beyond)
         reads = tuple(
             event
             for event in events
@@ -219,6 +227,9 @@ class Run:
         self._violations += verdict.violations(
             history, self.testimony, self.world, expectations, self._plan.limit
         )
+        trails, earlier = self.trails.by_node, self.trails.earlier
+        found = audit.check(history, self.crowd.records, trails, earlier, self._plan.limit)
+        self._violations += map(str, found)
         self._violations += verdict.of_nodes(self._driver.deaths, self._driver.logs)
         self._violations += verdict.internal_errors(history)
         if not self.testimony.given:
@@ -247,6 +258,7 @@ class Run:
             impossible=dict(self._driver.impossible),
             deaths=tuple(self._driver.deaths),
             violations=tuple(self._violations),
+            audit=pages.audit_counts(self.trails.by_node.values()),
             **figures,
         )
 

@@ -53,6 +53,7 @@ class Crowd:
         self._limit = limit
         self.history = History()
         self.phones: list[Phone] = []
+        self.records: dict[str, bytes] = {}
         self.shards: dict[str, int] = {}
         """Account → its shard."""
         self.ended: list[str] = []
@@ -105,6 +106,7 @@ class Crowd:
         ]
         await asyncio.gather(*(phone.register(b"right") for phone in self.phones))
         for phone in self.phones:
+            self.records[phone.account] = phone.record_id
             self.shards[phone.account] = shard_of(phone.record_id, self._shards)
         await self._register_probed()
         self._phone_tasks = [asyncio.create_task(self._go_on(phone)) for phone in self.phones]
@@ -121,6 +123,7 @@ class Crowd:
             await client.register(b"probed")
             shard = shard_of(client.record_id, self._shards)
             self.shards[account] = shard
+            self.records[account] = client.record_id
             self._probed.setdefault(shard, client)
 
     def use_nodes(self, urls: Mapping[int, str]) -> None:

@@ -31,6 +31,7 @@ from chaos.sim.reference import Reference
 from chaos.sim.restore import Legacy, load_founders
 from chaos.sim.shares import ShareLog
 from chaos.sim.trace import Trace
+from chaos.sim.trails import check_trails
 from chaos.sim.units import MS, SECOND
 from chaos.sim.world import World
 from chaos.witness import gathered
@@ -406,6 +407,14 @@ class _Life:
             )
         ]
         self._judge(FinalState(reads, tuple(states), frozenset(members)))
+        if self._inherited is None:  # the events of restored accounts are in another life
+            self._judge_trails()
+
+    def _judge_trails(self) -> None:
+        self._world.run(0.5)  # until everything that was applied is durable
+        records = {who.name: who.record_id for who in self._clients.accounts}
+        for finding in check_trails(self._world, self._clients.history.events, records):
+            self._break(f"{finding.check}: {finding}")
 
     def _judge(self, final: FinalState) -> None:
         clients, inherited, restored = self._clients, self._inherited, {}

@@ -171,17 +171,6 @@ def read_document(data: bytes, kind: type[S], name: str) -> Document[S]:
         raise BackupDamagedError(f"{name} is not signed by the node that it names") from error
 
 
-def issued_by(certificate: x509.Certificate, authorities: Iterable[x509.Certificate]) -> bool:
-    """Whether one of the authorities signed the certificate, whatever its dates."""
-    for authority in authorities:
-        try:
-            certificate.verify_directly_issued_by(authority)
-        except (InvalidSignature, *CERTIFICATE_ERRORS):
-            continue
-        return True
-    return False
-
-
 def _signer(envelope: _Envelope[S]) -> x509.Certificate:
     summary, der = envelope.summary, envelope.certificate
     certificate = x509.load_der_x509_certificate(der)

@@ -78,6 +78,7 @@ class Pending(NamedTuple):
 
 
 _decoder: Decoder[AccountEvent | Gap] = Decoder(AccountEvent | Gap)  # type: ignore[arg-type]
+decode_event = _decoder.decode
 
 
 class Outbox:
@@ -91,7 +92,7 @@ class Outbox:
         self._held: list[dict[bytes, tuple[bytes, int]]] = [{} for _ in range(shards)]
         """Per shard and record, oldest first: key and deadline of a charge without a proof."""
         for key, value in store.items("meta", outbox_key(0), outbox_key(shards)):
-            self._hold(key, _decoder.decode(value))
+            self._hold(key, decode_event(value))
 
     def note(
         self,
@@ -184,7 +185,7 @@ class Outbox:
                 if count == limit or key == first_held or key in self._changed:
                     found.through[shard] = min(applied[shard], outbox_index(key) - 1)
                     break
-                found.events.append(_decoder.decode(value))
+                found.events.append(decode_event(value))
         return found
 
     def release(self, batch: Batch, positions: Mapping[int, Position], head: bytes) -> None:

@@ -349,6 +349,28 @@ groups:
             The {{ $labels.certificate }} certificate that node {{ $labels.node }} ({{ $labels.dc
             }}) uses expires within 7 days. Then other nodes and clients refuse the node.
           runbook_url: docs/runbooks/CertificateExpiresSoon.md
+      - alert: AuditTrailFailing
+        expr: quorumvault_audit_failing == 1
+        for: 5m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Node {{ $labels.node }} ({{ $labels.dc }}) cannot write its audit trail"
+          description: >-
+            Node {{ $labels.node }} ({{ $labels.dc }}) cannot write its audit trail.
+            It refuses operators' changes, and keeps account events in its store.
+          runbook_url: docs/runbooks/AuditTrailFailing.md
+      - alert: AuditLinesLost
+        expr: time() - (quorumvault_audit_loss_timestamp_seconds > 0) < 1800
+        for: 5m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Node {{ $labels.node }} ({{ $labels.dc }}) lost lines of its audit trail"
+          description: >-
+            Node {{ $labels.node }} ({{ $labels.dc }}) lost lines of its audit trail.
+            Its file was lost, or lines were removed before a sink had them.
+          runbook_url: docs/runbooks/AuditLinesLost.md
       - alert: ConfigurationRefused
         expr: quorumvault_configuration_refused == 1
         for: 5m

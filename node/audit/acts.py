@@ -9,13 +9,15 @@ from typing import TYPE_CHECKING, Final
 from aiohttp import web
 
 from cluster.membership.cluster_file import ClusterFileError, parse
-from node.audit.lines import Line
+from node.audit.lines import Line, timestamp
 from node.backup import calls
 from node.monitoring.untrusted import cut
 from quorumvault_engines._engines import __version__
 from quorumvault_engines.version import commit, describe
 
 if TYPE_CHECKING:
+    from cryptography import x509
+
     from cluster.membership.cluster_file import ClusterFile
     from node.audit.lines import Details
 
@@ -45,12 +47,13 @@ def describe_request(request: web.BaseRequest, certificate: bytes, body: bytes =
 
 
 def describe_cluster(cluster: ClusterFile) -> Details:
-    """The parts of a cluster file that a replacement, finalizing and a restore change."""
+    """The parts of a cluster file that operators change."""
     return {
         "revision": cluster.revision,
         "level": cluster.level,
         "epoch": cluster.epoch,
         "members": [each.id for each in cluster.nodes],
+        "peers": " ".join(each.peer for each in cluster.nodes),
     }
 
 
@@ -58,6 +61,14 @@ def started(cluster: ClusterFile, incarnation: int) -> Line:
     """The start of this node."""
     details: Details = {"version": describe(__version__, commit()), "incarnation": incarnation}
     return Line(kind="started", details=details | describe_cluster(cluster))
+
+
+def new_certificate(certificate: x509.Certificate) -> Line:
+    """The node uses another certificate, after a reload or because it found a renewed one."""
+    ends = timestamp(certificate.not_valid_after_utc.timestamp())
+    return Line(
+        kind="certificate", details={"serial": f"{certificate.serial_number:x}", "not_after": ends}
+    )
 
 
 def result_of(actor: str, request: int, response: web.StreamResponse) -> Line:

@@ -17,8 +17,9 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from cluster.backup.document import CERTIFICATE_ERRORS, issued_by
+from cluster.backup.document import CERTIFICATE_ERRORS
 from cluster.transport.certificates import CertificateError, NodeIdentity, peer_identity, to_pem
+from cluster.transport.chains import authorities_of, intermediates_of
 from node.audit.lines import encode_line
 from quorumvault_engines.encoding import enc
 
@@ -50,6 +51,7 @@ def sign(line: Line, cert_pem: bytes, key_pem: bytes) -> Line:
             " one: issue it with 'quorumvault certs'"
         )
     chain = x509.load_pem_x509_certificates(cert_pem)  # the file may contain the key as well
+    chain[1:] = intermediates_of(chain)
     details = {**(line.details or {}), "certificates": to_pem(chain).decode()}
     signature = key.sign(_signed(replace(line, details=details)), _SIGNATURE)
     return replace(line, details=details | {"signature": base64.b64encode(signature).decode()})
@@ -69,24 +71,17 @@ def verified(line: Line, authorities: Sequence[x509.Certificate]) -> Checkpoint:
         if not isinstance(key, ec.EllipticCurvePublicKey):
             raise CertificateError("its certificate has no ECDSA key")
         key.verify(found.signature, _signed(line), _SIGNATURE)
-        owner, trusted = peer_identity(der, found.cluster_id), _trusted(chain, authorities)
+        owner = peer_identity(der, found.cluster_id)
+        trusted = authorities_of(chain[0], chain[1:], authorities)
     except (InvalidSignature, msgspec.ValidationError, *CERTIFICATE_ERRORS) as error:
         raise CertificateError("its signature does not match the lines before it") from error
     if not (isinstance(owner, NodeIdentity) and owner.node_id == line.node):
         raise CertificateError(f"its certificate is not that of node {line.node}")
     if not trusted:
-        raise CertificateError("no trusted authority issued its certificate")
+        raise CertificateError(
+            "no trusted authority issued its certificate (after a rotation, add former-ca.pem)"
+        )
     return found
-
-
-def _trusted(chain: Sequence[x509.Certificate], authorities: Sequence[x509.Certificate]) -> bool:
-    issuers = list(authorities)
-    for each in reversed(chain[1:]):
-        extensions = (extension.value for extension in each.extensions)
-        is_ca = any(isinstance(value, x509.BasicConstraints) and value.ca for value in extensions)
-        if is_ca and issued_by(each, issuers):
-            issuers.append(each)
-    return issued_by(chain[0], issuers)
 
 
 def _signed(line: Line) -> bytes:

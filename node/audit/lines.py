@@ -5,13 +5,13 @@ from __future__ import annotations
 import hashlib
 import json
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, get_args
 
 import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from cluster.state_machine.outbox import Gap
+from cluster.state_machine.outbox import Gap, Kind
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -20,6 +20,13 @@ if TYPE_CHECKING:
 
 FIRST_PREV: Final = "0" * 64
 """The `prev` of line 1."""
+DIRECTORY_NODE: Final = 0
+"""The `node` of lines in the trail of the cluster directory."""
+KINDS: Final = (
+    *get_args(Kind),
+    *("exhausted", "request", "result", "refused", "command", "started", "stopped"),
+    *("certificate", "checkpoint", "gap", "pruned", "trail-lost"),
+)
 _HASH_FIELD: Final = b',"hash":"%s"}'
 _HASH_FIELD_BYTES: Final = len(_HASH_FIELD % FIRST_PREV.encode())
 
@@ -52,6 +59,15 @@ class Line(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 decode_line = msgspec.json.Decoder(Line).decode
+
+
+def parse_line(data: bytes) -> Line | None:
+    """Decode a line from outside; None if it is not one."""
+    try:
+        line = decode_line(data)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return None
+    return line if line.seq > 0 else None
 
 
 def encode_line(line: Line) -> tuple[bytes, str]:

@@ -16,7 +16,7 @@ import msgspec
 from cluster.transport.certificates import CertificateError
 from cluster.types import HostStopped
 from node.audit import checkpoints
-from node.audit.acts import MAX_TEXT
+from node.audit.acts import MAX_TEXT, new_certificate
 from node.audit.database import Database, TrailError
 from node.audit.lines import Line, lines_of
 from node.audit.trail import Trail
@@ -200,9 +200,13 @@ class Recorder:
         self._sign_at = time.monotonic() + CHECKPOINT_S
 
     async def _run(self) -> None:
+        certificate = self._running().pair.own
         with suppress(HostStopped):
             while True:
                 await asyncio.sleep(FLUSH_S)
+                if certificate != self._running().pair.own:
+                    certificate = self._running().pair.own
+                    self.record_later(new_certificate(certificate))
                 try:
                     await self.flush()
                     if self.trail.head > self._signed[0] and time.monotonic() >= self._sign_at:

@@ -35,6 +35,7 @@ GROUPS: Final = {
     "hsm": "Provision the HSM of a data center.",
     "config": "Validate and show a node's configuration.",
     "certs": "Issue, renew and show certificates.",
+    "audit": "Export, show and verify the audit trail.",
     "record": "Store and recover a backup key.",
     "backup": "Back up and restore files, end-to-end encrypted.",
     "chaos": "Test the vault with faults.",

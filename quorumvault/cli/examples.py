@@ -35,6 +35,12 @@ EXAMPLES: Final[dict[str, tuple[str, ...]]] = {
     "completion": (
         "quorumvault completion bash > ~/.local/share/bash-completion/completions/quorumvault",
     ),
+    "audit export": ("quorumvault audit export --connection connection.json",),
+    "audit show": ("quorumvault audit show --connection connection.json --kind locked",),
+    "audit verify": (
+        "quorumvault audit verify trail.jsonl --connection connection.json",
+        "quorumvault audit verify trail.jsonl --ca ca.pem",
+    ),
     "cluster create": (
         (
             "quorumvault cluster create vault --name prod --node frankfurt@10.1.0.1 "

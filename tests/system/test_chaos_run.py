@@ -11,7 +11,7 @@ import msgspec
 import pytest
 
 from chaos import faults as f
-from chaos.checkers import judge
+from chaos.checkers import audit, judge
 from chaos.faults import Planned, kind
 from chaos.process.disk import why_no_mount
 from chaos.process.driver import ProcessDriver
@@ -42,6 +42,7 @@ class Told:
     history: list[Event]
     testimony: Testimony
     world: Final
+    run: Run
 
 
 async def chaos(root: Path, schedule: f.Schedule) -> Told:
@@ -55,7 +56,7 @@ async def chaos(root: Path, schedule: f.Schedule) -> Told:
     finally:
         await driver.stop()
     print(as_text(report))  # noqa: T201 - shown when a test fails
-    return Told(report, run.crowd.history.events, run.testimony, run.world)
+    return Told(report, run.crowd.history.events, run.testimony, run.world, run)
 
 
 def done(report: RunReport) -> Counter[str]:
@@ -205,3 +206,21 @@ def test_a_state_hash_that_differs_at_one_node_is_judged_broken(told: Told):
     lying = msgspec.structs.replace(first, hash="00" * 32)
     world = msgspec.structs.replace(told.world, states=(lying, *rest))
     assert {each.rule for each in judge(told.history, told.testimony, world, LIMIT)} == {"I8"}
+
+
+@pytest.mark.parametrize("missing", ["registered", "wrong-guess", "exhausted", "locked"])
+def test_trails_that_lack_a_kind_of_event_are_judged_broken(told: Told, missing: str):
+    trails = {
+        node: [line for line in lines if line.kind != missing]
+        for node, lines in told.run.trails.by_node.items()
+    }
+    assert audit.check(told.history, told.run.crowd.records, trails, [], LIMIT)
+
+
+def test_one_trail_that_lacks_an_event_or_is_out_of_order_is_judged_broken(told: Told):
+    trails = told.run.trails.by_node
+    first = next(line for line in trails[TWO] if line.kind == "registered")
+    rest = [line for line in trails[TWO] if line is not first]
+    for lines, words in ((rest, "2 lacks registered"), (trails[TWO][::-1], "2 has event")):
+        found = audit.check(told.history, told.run.crowd.records, trails | {TWO: lines}, [], LIMIT)
+        assert words in found[0].sentence

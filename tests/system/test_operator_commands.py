@@ -82,6 +82,18 @@ def test_commands_on_a_healthy_cluster(operator: Operator):
     assert kinds & {"ready", "leader", "reload"}
 
 
+def test_an_export_has_the_operators_acts_and_a_cut_one_is_noticed(operator: Operator, tmp_path):
+    earlier = operator.gets("audit export --node 1")
+    operator.gets("node undrain 1")
+    assert "POST /v1/undrain" in operator.gets("audit show --node 1 --kind request --last 1")
+    assert operator.sees("audit verify")["verdict"] == "intact"
+    export = tmp_path / "trail.jsonl"
+    export.write_text(earlier)
+    told = operator.gets(f"audit verify {export}", 9)
+    assert "node 1: the copy ends at line" in told
+    assert "node 2: the files have none of its lines" in told
+
+
 def test_a_certificate_that_is_no_operators_is_refused(operator: Operator, tmp_path: Path):
     folder = operator.vault.root / "cluster"
     told = operator.vault.connection

@@ -221,6 +221,16 @@ class AdminClient:
             return response
         return response.body if response.status // 100 == 2 else _refused(response)
 
+    def fetch(self, node: int, method: str, path: str, data: bytes | None = None) -> bytes:
+        """Call one node, and return the body of its answer; raises CallFailed."""
+        self.require(node)
+        answer = self.call(node, method, path, data, CALL_TIMEOUT_S)
+        if isinstance(answer, Silent):
+            raise self._unanswered(node, answer)
+        if isinstance(answer, CallRefused):
+            raise self._failure(node, f"{method} {path.partition('?')[0]}", answer)
+        return answer
+
     def ask(self, node: int, method: str, path: str, kind: type[T], data: bytes | None = None) -> T:
         """Call one node, and decode its answer.
 
@@ -228,12 +238,7 @@ class AdminClient:
             CallFailed: it refused, did not answer, or its answer is invalid.
 
         """
-        self.require(node)
-        answer = self.call(node, method, path, data, CALL_TIMEOUT_S)
-        if isinstance(answer, Silent):
-            raise self._unanswered(node, answer)
-        if isinstance(answer, CallRefused):
-            raise self._failure(node, f"{method} {path.partition('?')[0]}", answer)
+        answer = self.fetch(node, method, path, data)
         try:
             return decode(answer, kind)
         except Unintelligible as error:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
+from quorumvault.cli.audit.directory import record_command
 from quorumvault.cli.certs.authority import authority as authority_command
 from quorumvault.cli.certs.renewal import Days, exit_codes, renew
 from quorumvault.cli.exits import Exit, Failure, failing
@@ -58,6 +59,7 @@ def issue(
             else:
                 holder = holders.of_node(cluster, node, *files)
             days = days or holder.days
+            record_command(directory, "certs issue", holder=holder.name, days=days)
             creation.write_pair(out, holder.issue(authority, days))
     except FileExistsError as error:
         raise Failure(

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
+from quorumvault.cli.audit.directory import record_command
 from quorumvault.cli.exits import Exit, Failure, failing
 from quorumvault.cli.options import Format, Output, Yes
 from quorumvault.cli.output import print_json
@@ -125,6 +126,7 @@ def _take(rotation: Rotation, step: Step, *, offline: bool, yes: bool) -> None:
             _check_nodes(rotation, step)
         if not yes and can_ask():
             confirm_or_cancel(_QUESTIONS[step])
+    record_command(rotation.directory, f"certs authority --{step}")
     {"next": rotation.publish, "switch": rotation.switch, "finish": rotation.finish}[step]()
     done, *todo = (
         line.format(dir=rotation.directory, key=rotation.key_file, next_key=rotation.next_key_file)

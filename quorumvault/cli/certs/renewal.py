@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from quorumvault.cli.audit.directory import record_command
 from quorumvault.cli.cluster_directory import exclusive
 from quorumvault.cli.exits import Exit, Failure, failing
 from quorumvault.cli.options import AuthorityKey, Format, Output
@@ -107,6 +109,8 @@ def renew(
         if directory is None or folder:
             found[0].check_owner()
         sign = _signer(directory, ca, authority_key, sign_command)
+        if directory is not None:
+            sign = partial(_sign_and_record, directory, sign)
         rows = [_renew(each, sign, days or each.days, if_due=if_due) for each in found]
     if output is Format.JSON:
         print_json({"certificates": rows}, indent=2)
@@ -127,6 +131,12 @@ def _signer(directory: Path | None, ca: Path, key: Path | None, command: str | N
     else:
         raise Failure("give either --sign-command or --authority-key", Exit.USAGE)
     return lambda holder, days: holder.issue(authority, days)
+
+
+def _sign_and_record(directory: Path, sign: Signer, holder: Holder, days: int) -> Issued:
+    issued = sign(holder, days)
+    record_command(directory, "certs renew", holder=holder.name, days=days)
+    return issued
 
 
 def _renew(holder: Holder, sign: Signer, days: int, *, if_due: bool) -> dict[str, object]:

@@ -110,7 +110,7 @@ def run(
             scenario, seed, duration or DURATION_S, possible(nodes), profile, clients, shards
         )
         _say(f"chaos on {driver.value}: {plan.name}, seed {plan.seed}")
-        found = asyncio.run(_run(nodes, plan, history, unwritten))
+        found = asyncio.run(_run(nodes, plan, folder, history, unwritten))
         delete = found.good
     except (Failure, FaultRefusedError) as error:  # before any node was started
         delete = True
@@ -223,7 +223,7 @@ def _plan(
 
 
 async def _run(
-    driver: Driver, plan: RunPlan, history: Path | None, unwritten: list[str]
+    driver: Driver, plan: RunPlan, folder: Path, history: Path | None, unwritten: list[str]
 ) -> RunReport:
     from chaos.run import Run
 
@@ -235,6 +235,7 @@ async def _run(
         try:
             return await found.go()
         finally:
+            _write(folder / "trail.jsonl", found.trails.write, unwritten)
             if history is not None:
                 _write(history, found.write_history, unwritten)
     finally:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from quorumvault.cli import cluster_directory
+from quorumvault.cli.audit.directory import record_command
 from quorumvault.cli.cluster_directory import Directory
 from quorumvault.cli.exits import Exit, Failure, failing
 from quorumvault.cli.options import Format, Output
@@ -48,6 +49,7 @@ def finalize(
         changed = [node for node in behind if node not in away]
         if not dry_run:
             if after != before:
+                record_command(directory, "cluster finalize", level=after.level)
                 _save(directory, after)
             away += cluster_directory.hand_out(client, after, changed, f"level {after.level}")
             changed = [node for node in changed if node not in away]

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
+from quorumvault.cli.audit.directory import record_command
 from quorumvault.cli.cluster_directory import (
     Directory,
     check_files,
@@ -97,6 +98,7 @@ def replace(
         statuses = _checked_statuses(directory, change)
         folder = directory / "nodes" / str(change.new)
         if not (change.begun and folder.exists()):
+            record_command(directory, "member replace", old=change.old, new=change.new)
             _write(directory, change, authority_key)
         failed = _distribute(directory, change.after, statuses, change.old_entry)
     show.show_next_steps(directory, change, folder)

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from quorumvault.cli.audit.directory import record_command
 from quorumvault.cli.cluster_directory import (
     Directory,
     check_files,
@@ -77,6 +78,7 @@ def update(
         authority = key_pair.authority(directory, authority_key) if issue else None
         failed: list[int] = []
         if not dry_run:
+            record_command(directory, "member update", node=node, **new.addresses)
             _write(directory, after, old, authority)
             failed = _distribute(directory, after, old)
     if output is Format.JSON:

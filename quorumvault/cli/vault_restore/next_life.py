@@ -27,6 +27,7 @@ from cluster.membership.cluster_file import (
 from cluster.transport.certificates import CertificateError
 from node.creation import issue_for_node
 from node.replacement import save_directory
+from quorumvault.cli.audit.directory import record_command
 from quorumvault.cli.certs import key_pair
 from quorumvault.cli.exits import Exit, Failure, failing
 from quorumvault_engines.inputs import InputError
@@ -120,6 +121,7 @@ def write(
     """Pin the backups, and bring the directory from `before` to `after`."""
     repository.storage.put(repository.restore_name(after.epoch), encode(after))
     repository.pin(chosen.backups.backups, chosen.lists)
+    record_command(directory, "cluster restore", epoch=after.epoch, life=str(after.life_id))
     with failing({CertificateError: Exit.USAGE, ClusterFileError: Exit.USAGE}):
         for entry in after.nodes:
             folder = directory / "nodes" / str(entry.id)

@@ -1,0 +1,162 @@
+"""The audit trail tells what the clients saw: completely, in order, and the same on every node.
+
+A guess that was proven may be in a trail or not, depending on when its proof reached that node.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections import defaultdict
+from itertools import pairwise
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
+
+from chaos.checkers.findings import Violation
+from chaos.checkers.operations import by_account, pair
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+    from chaos.checkers.operations import Operation
+    from chaos.history import Event
+    from node.audit.lines import Line
+
+_STATE_AFTER: Final = {"locked": "locked", "deleted": "none"}
+"""After any other event the account is active."""
+_CERTAIN: Final = ("registered", "replaced", "locked", "deleted")
+
+
+def check(
+    history: Sequence[Event],
+    records: Mapping[str, bytes],
+    trails: Mapping[int, Sequence[Line]],
+    earlier: Iterable[Line],
+    limit: int,
+) -> list[Violation]:
+    """Compare the trails with the history.
+
+    Args:
+        history: every event of every client.
+        records: the record id of each account.
+        trails: the whole trail of each member, at least up to the last receipt in the history.
+        earlier: lines of nodes that may have been replaced since.
+        limit: the cluster's limit of guesses.
+    """
+    found: list[str] = []
+    merged: dict[str | None, Line] = {}
+    for line in (*earlier, *(line for lines in trails.values() for line in lines)):
+        event = replace(line, seq=0, time="", node=0, prev="", hash="")
+        if line.record and merged.setdefault(line.id, event) != event:
+            found.append(f"nodes differ about event {line.id}")
+    by_record = defaultdict(list)
+    for line in sorted(merged.values(), key=_place):
+        by_record[line.record].append(line)
+    for account, operations in by_account(pair(history)[0]).items():
+        lines = by_record[records[account].hex()]
+        wrong = _wrong_guesses(operations)
+        seen = max((each.receipt.version for each in operations if each.receipt), default=0)
+        required = [
+            line
+            for line in lines
+            if (line.kind in _CERTAIN or line.version in wrong) and _version(line) <= seen
+        ]
+        errors = (
+            *_sequence(lines, limit),
+            *_answers(operations, wrong, lines),
+            *_counts(operations, lines),
+            *_copies(required, trails),
+        )
+        found += [f"{account}: {each}" for each in errors]
+    found += [each for node, lines in trails.items() for each in _order(node, lines)]
+    return [Violation("audit", "trail", each) for each in found]
+
+
+def _place(line: Line) -> tuple[int, int]:
+    return line.index or 0, line.position or 0
+
+
+def _version(line: Line) -> int:
+    return line.version or 0
+
+
+def _wrong_guesses(operations: Sequence[Operation]) -> dict[int, Operation]:
+    """By record version: the acknowledged charges that no proof can have followed."""
+    proven = {each.attempt_id for each in operations if each.op == "prove" and not each.call.forged}
+    return {
+        each.receipt.version: each
+        for each in operations
+        if each.op == "attempt" and each.ok and each.charged == "yes" and each.receipt
+        if each.attempt_id not in proven
+    }
+
+
+def _sequence(lines: Sequence[Line], limit: int) -> Iterator[str]:
+    """Each event of an account is possible after the one before."""
+    active, left, last = False, limit, "nothing"
+    for line in lines:
+        # A node may report a first guess whose proof it then gets only inside a snapshot.
+        counted = line.guesses_remaining == left - 1 or line.guesses_remaining == left == limit - 1
+        possible = {
+            "registered": not active,
+            "wrong-guess": active and counted,
+            "exhausted": last == "wrong-guess" and left == 0,
+            "locked": last == "exhausted",
+            "deleted": True,
+        }
+        if not possible.get(line.kind, active):
+            yield f"{line.kind} {line.id} follows {last} with {left} guesses left"
+        active, last = line.kind not in _STATE_AFTER, line.kind
+        left = limit if line.guesses_remaining is None else line.guesses_remaining
+
+
+def _answers(
+    operations: Sequence[Operation], wrong: Mapping[int, Operation], lines: Sequence[Line]
+) -> Iterator[str]:
+    """Every wrong guess has its line, and every answer fits the trail at its version."""
+    guesses = {(x.version, x.guesses_remaining) for x in lines if x.kind == "wrong-guess"}
+    for version, each in wrong.items():
+        if (version, each.remaining) not in guesses:
+            yield f"no trail has the wrong guess {each}"
+    for each in operations:
+        if not (each.ok and each.answer and each.receipt) or each.op == "register":
+            continue
+        seen = {"delete": "none", "observe": each.answer.state}.get(each.op, "active")
+        count = bisect_right(lines, each.receipt.version, key=_version)
+        state = _STATE_AFTER.get(lines[count - 1].kind, "active") if count else "none"
+        if state != ("active" if seen == "exhausted" else seen):
+            yield f"the trail has state {state} at {each}"
+
+
+def _counts(operations: Sequence[Operation], lines: Sequence[Line]) -> Iterator[str]:
+    """Every activation has a line, and there are no more lines than requests."""
+    kinds = [line.kind for line in lines]
+    activations = [each for each in operations if each.op == "activate"]
+    least = len({each.registration_id for each in activations if each.ok})
+    most = len({each.registration_id for each in activations})
+    count = kinds.count("registered") + kinds.count("replaced")
+    if not least <= count <= most:
+        yield f"the trail has {count} registrations, the history {least} to {most}"
+    for kind, op in (("wrong-guess", "attempt"), ("recovered", "prove"), ("deleted", "delete")):
+        if kinds.count(kind) > sum(each.op == op for each in operations):
+            yield f"the trail has more lines {kind} than the history has requests"
+
+
+def _copies(required: Sequence[Line], trails: Mapping[int, Sequence[Line]]) -> Iterator[str]:
+    """Every node has each event, or a gap in its place."""
+    for node, lines in trails.items():
+        ids = {line.id for line in lines}
+        gaps = [(x.shard, x.after or 0, x.index or 0) for x in lines if x.kind == "gap"]
+        for event in required:
+            if event.id not in ids and not any(
+                shard == event.shard and after < (event.index or 0) <= index
+                for shard, after, index in gaps
+            ):
+                yield f"node {node} lacks {event.kind} {event.id}, and has no gap there"
+
+
+def _order(node: int, lines: Sequence[Line]) -> Iterator[str]:
+    by_shard = sorted((line for line in lines if line.id), key=lambda line: line.shard or 0)
+    for first, second in pairwise(by_shard):
+        if first.shard == second.shard and _place(first) >= _place(second):
+            yield f"node {node} has event {second.id} after {first.id}"

@@ -1,0 +1,35 @@
+"""The account events of a simulated vault. Its nodes have no trail, so they stay in the stores."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from chaos.checkers import audit
+from cluster.state_machine.outbox import decode_event
+from cluster.storage.schema import outbox_key
+from node.audit.lines import lines_of
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from chaos.checkers import Violation
+    from chaos.history import Event
+    from chaos.sim.world import World
+    from cluster.ports import ReadView
+    from node.audit.lines import Line
+
+
+def check_trails(
+    world: World, history: Sequence[Event], records: Mapping[str, bytes]
+) -> list[Violation]:
+    """Compare the stored events with the history; everything applied must be durable."""
+
+    def stored(store: ReadView) -> list[Line]:
+        rows = store.items("meta", outbox_key(0), outbox_key(world.shards))
+        return [line for _, value in rows for line in lines_of(decode_event(value), 0)]
+
+    trails = {int(node.id): stored(node.store) for node in world.alive}
+    earlier = [
+        line for node in world.machines for disk in world.disks(node) for line in stored(disk)
+    ]
+    return audit.check(history, records, trails, earlier, world.limit)

@@ -1,0 +1,83 @@
+"""Collects the audit trails of a chaos run from its nodes, and verifies them."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from node.audit.verify import Verifier
+from quorumvault.cli.admin.client import AdminClient
+from quorumvault.cli.audit.reader import Reader
+from quorumvault.cli.audit.sources import parsed, read_page
+from quorumvault.cli.exits import Failure
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+    from pathlib import Path
+
+    from node.audit.lines import Line
+
+FOLLOW_S: Final = 30.0
+"""Far less than it takes to replace all nodes that have an event."""
+COMPLETE_S: Final = 60.0
+"""The last wrong guess reaches the trails after 10 s."""
+POLL_S: Final = 2.0
+
+
+class Trails:
+    """The trails of one vault."""
+
+    def __init__(self, connection: Path) -> None:
+        self._connection = connection
+        self._read: dict[int, int] = {}
+        self.earlier: list[Line] = []
+        """Lines that were read during the run; a node that is replaced loses its trail."""
+        self.exported: list[bytes] = []
+        """The members' trails after the run."""
+
+    @property
+    def by_node(self) -> dict[int, list[Line]]:
+        """The exported lines of each member."""
+        found: dict[int, list[Line]] = {}
+        for line in parsed(self.exported):
+            found.setdefault(line.node, []).append(line)
+        return found
+
+    def write(self, path: Path) -> None:
+        """Write the exported lines."""
+        path.write_bytes(b"".join(data + b"\n" for data in self.exported))
+
+    async def follow(self) -> None:
+        """Read new lines until cancelled."""
+        while True:
+            await asyncio.sleep(FOLLOW_S)
+            await asyncio.to_thread(self._read_new, AdminClient.from_connection(self._connection))
+
+    def _read_new(self, client: AdminClient) -> None:
+        for node in client.nodes:
+            with suppress(Failure):
+                while lines := parsed(read_page(client, node, self._read.get(node, 0))):
+                    self.earlier += lines
+                    self._read[node] = lines[-1].seq
+
+    def export(self, beyond: Mapping[int, int]) -> list[str]:
+        """Export the trails once they reach these log indices; return what is wrong. Blocks."""
+        deadline = time.monotonic() + COMPLETE_S
+        while True:
+            reader = Reader([], self._connection, None)
+            verifier = Verifier(reader.authorities([]))
+            self.exported = [data for _, data in reader.rows()]
+            for data in self.exported:
+                verifier.add("export", data)
+            late = [str(error) for error in reader.unanswered.values()] + [
+                f"{chain.name} has the events of shard {shard} only up to entry {index}"
+                for chain in verifier.chains.values()
+                for shard, index in enumerate(chain.through)
+                if index < beyond.get(shard, 0)
+            ]
+            if not late or time.monotonic() > deadline:
+                errors = [each.text for each in verifier.finish() if each.level != "note"]
+                return [f"trail (audit): {each}" for each in late + errors]
+            time.sleep(POLL_S)

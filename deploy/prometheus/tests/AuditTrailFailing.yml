@@ -1,0 +1,58 @@
+# Tests that AuditTrailFailing fires, stays silent in a similar harmless case, and clears.
+rule_files: [../rules.yml]
+evaluation_interval: 1m
+tests:
+  - name: "fires"
+    interval: 1m
+    input_series:
+      - series: 'quorumvault_audit_failing{job="quorumvault",instance="node-1:9090",node="1",dc="frankfurt"}'
+        values: "0x9 1x50"
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: AuditTrailFailing
+        exp_alerts:
+          - exp_labels:
+              job: "quorumvault"
+              instance: "node-1:9090"
+              node: "1"
+              dc: "frankfurt"
+              severity: "ticket"
+            exp_annotations:
+              summary: "Node 1 (frankfurt) cannot write its audit trail"
+              description: >-
+                Node 1 (frankfurt) cannot write its audit trail.
+                It refuses operators' changes, and keeps account events in its store.
+              runbook_url: docs/runbooks/AuditTrailFailing.md
+  - name: "near miss"
+    interval: 1m
+    input_series:
+      - series: 'quorumvault_audit_failing{job="quorumvault",instance="node-1:9090",node="1",dc="frankfurt"}'
+        values: "0x9 1x3 0x40"
+    alert_rule_test:
+      - eval_time: 14m
+        alertname: AuditTrailFailing
+        exp_alerts: []
+  - name: "clears"
+    interval: 1m
+    input_series:
+      - series: 'quorumvault_audit_failing{job="quorumvault",instance="node-1:9090",node="1",dc="frankfurt"}'
+        values: "1x29 0x30"
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: AuditTrailFailing
+        exp_alerts:
+          - exp_labels:
+              job: "quorumvault"
+              instance: "node-1:9090"
+              node: "1"
+              dc: "frankfurt"
+              severity: "ticket"
+            exp_annotations:
+              summary: "Node 1 (frankfurt) cannot write its audit trail"
+              description: >-
+                Node 1 (frankfurt) cannot write its audit trail.
+                It refuses operators' changes, and keeps account events in its store.
+              runbook_url: docs/runbooks/AuditTrailFailing.md
+      - eval_time: 40m
+        alertname: AuditTrailFailing
+        exp_alerts: []

@@ -1,0 +1,204 @@
+"""Checks lines of audit trails: hashes, order, signatures, and what the trails lack (pure).
+
+Lines of several nodes may be mixed, and a sink may have received a line more than once.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple
+
+from cluster.transport.certificates import CertificateError
+from node.audit import checkpoints
+from node.audit.lines import DIRECTORY_NODE, FIRST_PREV, Line, hash_matches, parse_line
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+    from cryptography import x509
+
+Level = Literal["broken", "incomplete", "note"]
+_BLOCK_LINES: Final = 64
+_DIGEST_BYTES: Final = 16
+
+
+class Finding(NamedTuple):
+    """One sentence about the trails."""
+
+    level: Level
+    text: str
+
+
+class _Digests:
+    """The hash of each line by number, packed: a trail has millions of lines."""
+
+    def __init__(self) -> None:
+        self._blocks: dict[int, bytearray] = defaultdict(
+            lambda: bytearray(_BLOCK_LINES * _DIGEST_BYTES)
+        )
+
+    def add(self, line: Line) -> Literal["new", "repeated", "different"]:
+        block, slot = divmod(line.seq, _BLOCK_LINES)
+        place = slice(slot * _DIGEST_BYTES, (slot + 1) * _DIGEST_BYTES)
+        old, new = self._blocks[block][place], bytes.fromhex(line.hash)[:_DIGEST_BYTES]
+        self._blocks[block][place] = new
+        return "repeated" if old == new else "different" if any(old) else "new"
+
+
+@dataclass
+class Chain:
+    """What was read of the trail of one node in one life of the vault."""
+
+    first: Line
+    last: Line
+    signed: int = 0
+    """The number of the last valid checkpoint."""
+    pruned: int = 0
+    incarnation: int = 0
+    through: list[int] = field(default_factory=list)
+    """For each shard, the log index of the last checkpoint."""
+    gaps: dict[int, list[tuple[int, int]]] = field(default_factory=lambda: defaultdict(list))
+    digests: _Digests = field(default_factory=_Digests)
+
+    @property
+    def name(self) -> str:
+        """`node 3`."""
+        node = self.first.node
+        return "the cluster directory" if node == DIRECTORY_NODE else f"node {node}"
+
+    def covered(self, shard: int) -> Iterator[tuple[int, int]]:
+        """The ranges (after, up to) of log indices whose events are all in this trail."""
+        start, end = 0, self.through[shard] if 0 <= shard < len(self.through) else 0
+        for after, index in sorted(self.gaps.get(shard, [])):
+            yield start, min(after, end)
+            start = max(start, index)
+        yield start, end
+
+
+class Verifier:
+    """Call `add` with every line in the order of its file, then `finish`."""
+
+    def __init__(self, authorities: Sequence[x509.Certificate]) -> None:
+        self._authorities = authorities
+        self._findings: list[Finding] = []
+        self.chains: dict[tuple[str, int], Chain] = {}
+
+    def add(self, place: str, data: bytes) -> None:
+        """Check one line; `place` names it in findings."""
+        line = parse_line(data)
+        if line is None:
+            self._findings.append(Finding("incomplete", f"{place}: not a whole audit line"))
+            return
+        if (line.life, line.node) not in self.chains:
+            before = Line(kind="", seq=line.seq - 1, hash=line.prev if line.seq > 1 else FIRST_PREV)
+            self.chains[line.life, line.node] = Chain(line, before)
+        chain = self.chains[line.life, line.node]
+        for level, text in self._check(chain, line, data):
+            self._findings.append(Finding(level, f"{place}: {chain.name}: {text}"))
+
+    def _check(self, chain: Chain, line: Line, data: bytes) -> Iterator[Finding]:
+        expected = chain.last.seq + 1
+        if not hash_matches(data) or (line.node == DIRECTORY_NODE and line.kind != "command"):
+            yield Finding("broken", f"line {line.seq} was altered: it does not match its hash")
+            if line.seq == expected:
+                chain.last = line
+            return
+        seen = chain.digests.add(line)
+        if line.seq < expected and seen != "different":
+            if seen == "new":
+                yield Finding("broken", f"line {line.seq} is out of order")
+            return
+        if error := _link_error(chain.last, line):
+            yield Finding("broken", error)
+        chain.last = line
+        yield from self._read(chain, line)
+
+    def _read(self, chain: Chain, line: Line) -> Iterator[Finding]:
+        match line.kind, line.details:
+            case "checkpoint", _:
+                try:
+                    chain.through = checkpoints.verified(line, self._authorities).through
+                except CertificateError as error:
+                    yield Finding("broken", f"checkpoint {line.seq} is invalid: {error}")
+                    return
+                if not chain.signed and chain.first.seq > 1:
+                    for shard, index in enumerate(chain.through):
+                        chain.gaps[shard].append((-1, index))
+                chain.signed = line.seq
+            case "gap", _:
+                chain.gaps[line.shard or 0].append((line.after or 0, line.index or 0))
+            case "pruned", {"through": int(through)}:
+                chain.pruned = through
+            case "trail-lost", {"reason": str(reason)}:
+                yield Finding("note", f"it lost lines of its own copy at {line.time}: {reason}")
+            case "started", {"incarnation": int(incarnation)}:
+                if 0 < chain.incarnation < incarnation - 1:
+                    text = f"before {line.time} it ran a release that keeps no audit trail"
+                    yield Finding("note", text)
+                chain.incarnation = incarnation
+
+    def compare(self, chain: Chain, own: Sequence[Line]) -> None:
+        """Compare the end of a chain with the node's `own` lines from that number on."""
+        last = chain.last
+        if not own or (own[0].seq == last.seq and own[0].hash != last.hash):
+            text = f"{chain.name}: the node's own trail does not have this line {last.seq}"
+            self._findings.append(Finding("broken", text))
+            return
+        if own[0].seq == last.seq:
+            chain.signed = last.seq
+        later = [each for each in own if each.seq > last.seq and each.kind != "checkpoint"]
+        if later:
+            text = (
+                f"{chain.name}: the copy ends at line {last.seq}, but the node wrote more from"
+                f" {later[0].time} on: the copy is older than that, or its end was cut off"
+            )
+            self._findings.append(Finding("incomplete", text))
+
+    def finish(self) -> list[Finding]:
+        """All findings."""
+        found = list(self._findings)
+        for chain in self.chains.values():
+            first, last = chain.first.seq, chain.last.seq
+            if first > chain.pruned + 1:
+                text = f"{chain.name}: {_lines(chain.pruned + 1, first - 1)} missing at the start"
+                found.append(Finding("incomplete", text))
+            if chain.signed < last and chain.first.node != DIRECTORY_NODE:
+                text = (
+                    f"{chain.name}: {_lines(max(first, chain.signed + 1), last)} not signed: the"
+                    " end was cut off, or the next checkpoint is not in this copy yet"
+                )
+                found.append(Finding("incomplete", text))
+            found += self._open_gaps(chain)
+        return found
+
+    def _open_gaps(self, chain: Chain) -> Iterator[Finding]:
+        others = [each for each in self.chains.values() if each.first.life == chain.first.life]
+        for shard, gaps in chain.gaps.items():
+            ranges = sorted(each for other in others for each in other.covered(shard))
+            for after, index in gaps:
+                reached = after
+                for start, end in ranges:
+                    reached = max(reached, end) if start <= reached else reached
+                if 0 <= reached < index:  # -1 marks the part before the first line
+                    yield Finding(
+                        "note",
+                        f"{chain.name} skipped log entries {reached + 1} to {index} of shard"
+                        f" {shard}, and the other trails given here may lack their events too",
+                    )
+
+
+def _link_error(last: Line, line: Line) -> str:
+    if line.seq > last.seq + 1:
+        return f"{_lines(last.seq + 1, line.seq - 1)} missing"
+    if line.seq <= last.seq:
+        restarted = line.kind in ("started", "trail-lost")
+        cause = ": the node was started with an older copy of its data" if restarted else ""
+        return f"there are two different lines {line.seq}{cause}"
+    if line.prev != last.hash:
+        return f"line {line.seq} does not continue line {last.seq}: one of them was replaced"
+    return ""
+
+
+def _lines(first: int, last: int) -> str:
+    return f"line {first} is" if first == last else f"lines {first} to {last} are"

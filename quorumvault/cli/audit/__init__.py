@@ -1,0 +1,153 @@
+"""``quorumvault audit``: export, show and verify the audit trail."""
+
+from __future__ import annotations
+
+import heapq
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Final
+
+import typer
+
+from quorumvault.cli.audit.output import render, show_verdict
+from quorumvault.cli.completion import node_ids
+from quorumvault.cli.exits import Exit, Failure, failing
+from quorumvault.cli.options import Format, Output, OutputLines
+from quorumvault.cli.output import print_json
+
+if TYPE_CHECKING:
+    from node.audit.lines import Line
+
+app = typer.Typer(no_args_is_help=True)
+
+Files = Annotated[
+    list[Path] | None,
+    typer.Argument(
+        metavar="[FILE]...",
+        help="Exports or files of a sink, oldest first.",
+        show_default="read the nodes",
+    ),
+]
+Connection = Annotated[
+    Path | None,
+    typer.Option(
+        envvar="QUORUMVAULT_CONNECTION", help="The cluster's connection file, with admin access."
+    ),
+]
+OneNode = Annotated[
+    int | None,
+    typer.Option(min=1, help="Ask only this node.", show_default="all", autocompletion=node_ids),
+]
+_EXITS: Final = {"broken": Exit.CONFLICT, "incomplete": Exit.PARTIAL}
+
+
+@app.command()
+def export(
+    connection: Connection = None,
+    node: OneNode = None,
+    after: Annotated[
+        int, typer.Option(min=0, help="With --node: only the lines after this number.")
+    ] = 0,
+    data_dir: Annotated[
+        Path | None, typer.Option(help="Read the data directory of a stopped node instead.")
+    ] = None,
+) -> None:
+    """Write the trail of each node to stdout as JSON lines, ending with a signed checkpoint.
+
+    Exit code 4 when some node does not answer, 3 when none does.
+    """
+    from node.audit.database import TrailError, read_stopped
+    from quorumvault.cli.audit.reader import Reader
+
+    if after and node is None:
+        raise Failure("--after needs --node: each node numbers its own lines", Exit.USAGE)
+    if data_dir is not None:
+        if node is not None:
+            raise Failure("give --node or --data-dir, not both", Exit.USAGE)
+        with failing({TrailError: Exit.USAGE}):
+            sys.stdout.buffer.writelines(data + b"\n" for data in read_stopped(data_dir))
+        return
+    if connection is None:
+        raise Failure("give --connection, or --data-dir for a stopped node", Exit.USAGE)
+    reader = Reader([], connection, node)
+    sys.stdout.buffer.writelines(data + b"\n" for _, data in reader.rows(after))
+    reader.exit_if_unanswered()
+
+
+@app.command()
+def show(
+    files: Files = None,
+    connection: Connection = None,
+    node: OneNode = None,
+    kind: Annotated[
+        list[str] | None,
+        typer.Option(help="Only this kind; may be repeated.", show_default="all but checkpoint"),
+    ] = None,
+    tenant: Annotated[str | None, typer.Option(help="Only the events of this tenant.")] = None,
+    account: Annotated[
+        str | None, typer.Option(metavar="HASH", help="Only this account hash or record id.")
+    ] = None,
+    last: Annotated[int, typer.Option(min=0, help="How many lines to show; 0: all.")] = 100,
+    output: OutputLines = Format.TABLE,
+) -> None:
+    """Show the trails of all nodes as one list by time, with each account event once.
+
+    It does not verify them. Exit code 4 when some node does not answer, 3 when none does.
+    """
+    import msgspec
+
+    from node.audit.lines import KINDS
+    from quorumvault.cli.audit.reader import Reader
+
+    if unknown := set(kind or ()) - set(KINDS):
+        raise Failure(f"--kind {min(unknown)!r} is unknown: use {', '.join(KINDS)}", Exit.USAGE)
+
+    def wanted(line: Line) -> bool:
+        return (
+            (line.kind in kind if kind else line.kind != "checkpoint")
+            and tenant in (None, line.tenant)
+            and (account is None or account.strip().lower() in (line.account, line.record))
+        )
+
+    reader = Reader(files or [], connection, node)
+    dated = ((each.at or each.time, n, each) for n, each in enumerate(reader.distinct(wanted)))
+    for _, _, line in sorted(heapq.nlargest(last, dated) if last else dated):
+        if output is Format.JSON:
+            print_json(msgspec.to_builtins(line))
+        else:
+            typer.echo(render(line))
+    reader.exit_if_unanswered()
+
+
+@app.command()
+def verify(
+    files: Files = None,
+    connection: Connection = None,
+    node: OneNode = None,
+    ca: Annotated[
+        list[Path] | None,
+        typer.Option(help="The vault's CA certificate, or an earlier one; may be repeated."),
+    ] = None,
+    output: Output = Format.TABLE,
+) -> None:
+    """Check that no line was removed, altered or moved, and that the nodes signed them.
+
+    With files and --connection, also compare the end of each trail with its node. Exit code 8 when
+    a trail is broken, 9 when its start or end is missing or unsigned, or a node does not answer.
+    """
+    from node.audit.verify import Finding, Verifier
+    from quorumvault.cli.audit.reader import Reader
+
+    reader = Reader(files or [], connection, node)
+    verifier = Verifier(reader.authorities(ca or []))
+    for place, data in reader.rows():
+        verifier.add(place, data)
+    if not verifier.chains:
+        reader.exit_if_unanswered()
+        raise Failure("no audit line was found: give a file of 'audit export'", Exit.USAGE)
+    findings = [*reader.compare_ends(verifier), *verifier.finish()]
+    findings += [Finding("incomplete", f"node {each} was not read") for each in reader.unanswered]
+    levels = {each.level for each in findings}
+    verdict = next((level for level in _EXITS if level in levels), "intact")
+    show_verdict(verdict, verifier.chains.values(), findings, output)
+    raise typer.Exit(_EXITS.get(verdict, Exit.OK))

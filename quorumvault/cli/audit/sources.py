@@ -1,0 +1,78 @@
+"""Reads the lines of audit trails from files and from running nodes."""
+
+from __future__ import annotations
+
+import codecs
+import io
+from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
+
+from node.audit.lines import Line, parse_line
+from quorumvault.cli.exits import CallFailed, Exit, Failure
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+    from quorumvault.cli.admin.client import AdminClient
+
+PAGE_LINES: Final = 400
+"""A page of the longest lines stays below the limit for an answer."""
+MAX_LINE: Final = 1 << 16
+
+
+class _Signed(Struct):
+    seq: int
+
+
+def read_file(path: Path) -> Iterator[tuple[str, bytes]]:
+    """Each line with its place. Text before the JSON, such as a syslog header, is ignored."""
+    try:
+        with path.open("rb") as file:
+            wide = file.peek(2).startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+            with io.TextIOWrapper(file, "utf-16" if wide else "utf-8", "replace") as text:
+                for number, row in enumerate(iter(lambda: text.readline(MAX_LINE), ""), 1):
+                    if len(row) == MAX_LINE:
+                        raise Failure(f"{path}:{number} is too long for an audit line", Exit.USAGE)
+                    if row.strip():
+                        yield f"{path}:{number}", row[max(0, row.find("{")) :].strip().encode()
+    except OSError as error:
+        raise Failure(
+            f"{path} cannot be read ({error.strerror}): give a file of 'quorumvault audit export'"
+            " or of a sink",
+            Exit.USAGE,
+        ) from error
+
+
+def read_page(client: AdminClient, node: int, after: int) -> list[bytes]:
+    """The next lines of a node; raises CallFailed."""
+    return client.fetch(node, "GET", f"/v1/audit?after={after}&limit={PAGE_LINES}").splitlines()
+
+
+def parsed(rows: list[bytes]) -> list[Line]:
+    """The rows that are audit lines."""
+    return [line for line in map(parse_line, rows) if line is not None]
+
+
+def read_node(client: AdminClient, node: int, after: int = 0) -> Iterator[bytes]:
+    """Have a node sign its trail, and yield the lines up to that checkpoint; raises CallFailed."""
+    try:
+        end = client.ask(node, "POST", "/v1/audit/checkpoint", _Signed).seq
+    except CallFailed as error:
+        if error.problem != "disk":  # a node with a full disk can still be read
+            raise
+        end = None
+    while page := read_page(client, node, after):
+        before = after
+        for data in page:
+            yield data
+            if line := parse_line(data):
+                after = line.seq
+            if after == end:
+                return
+        if after <= before:
+            raise CallFailed(
+                f"{client.label(node)}: its audit trail is damaged after line {before}",
+                Exit.UNEXPECTED,
+            )
