@@ -87,6 +87,7 @@ class Recorder:
             self._report_loss(self._database.loss)
         self._release()
         task = asyncio.create_task(self._run())
+        task.add_done_callback(self._ended)
         try:
             yield
         finally:
@@ -215,6 +216,10 @@ class Recorder:
                     self._set_failure(str(error))
                 else:
                     self._set_failure("")
+
+    def _ended(self, task: asyncio.Task[None]) -> None:
+        if not task.cancelled() and (error := task.exception()):
+            self._set_failure(f"the audit trail failed ({type(error).__name__}): restart the node")
 
     def _set_failure(self, text: str) -> None:
         if text and not self.failure:

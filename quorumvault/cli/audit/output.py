@@ -53,6 +53,6 @@ def show_verdict(
     texts = [f"{level}: {text}" for level, text in findings[:SHOWN_FINDINGS]]
     if len(findings) > SHOWN_FINDINGS:
         texts.append(f"... and {len(findings) - SHOWN_FINDINGS} more; -o json lists all")
-    short = [(node or "directory", life[:8] or None, *rest) for node, life, *rest in rows]
+    short = [(row[0] or "directory", row[1][:8] or None, *row[2:]) for row in rows]
     for text in (*table(head, short), "", *texts, f"the audit trail is {verdict}"):
         typer.echo(one_line(text))
