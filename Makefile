@@ -18,7 +18,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 PYTEST := $(BIN)/python -m pytest --dist loadscope --no-loadscope-reorder
 
-.PHONY: demo up can-up roll finalize backup backups restore rotate-authority down stop status test test-all test-crate fuzz lint format lock soak soak-sdk client-wheel clean bug-bank bench-backup docs
+.PHONY: demo up can-up roll finalize backup backups restore rotate-authority down stop status test test-all test-crate fuzz lint format lock soak soak-sdk client-wheel package clean bug-bank bench-backup docs
 .DEFAULT_GOAL := demo
 
 demo: setup
@@ -109,6 +109,10 @@ soak: setup
 MINUTES ?= 60
 soak-sdk: setup-test
 	@PYTHONPATH=tests/system $(BIN)/python tests/service/soak.py $(MINUTES)
+
+# Builds dist/quorumvault_*.deb and dist/wheelhouse (docs/install.md).
+package: setup
+	@$(IN_VENV) deploy/debian/build.sh
 
 # Builds dist/quorumvault_client-*.whl: the SDK without node, HSM and command line.
 client-wheel: setup

@@ -4,7 +4,7 @@
 #   (no option)  SoftHSM's PKCS#11 module
 #   --test       also libsodium, for the tests' independent client, and NSS and PKCS#11 headers
 #   --test-all   also Prometheus and Alertmanager (for the alerts), Chromium and fonts (for the
-#                console), docker-compose, and those of --base
+#                console), docker-compose, systemd-analyze, ssh, and those of --base
 #   --base       only mmdebstrap and Debian's keys, for image/base.sh
 set -eu
 
@@ -49,6 +49,8 @@ for_the_tests() {
 }
 
 for_all_tests() {
+    has systemd-analyze || need systemd
+    has ssh || need openssh-client
     has promtool || need prometheus
     has amtool || need prometheus-alertmanager
     [ -x /usr/bin/chromium ] || need "chromium fonts-inter fonts-dejavu-core"

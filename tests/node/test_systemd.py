@@ -1,10 +1,12 @@
-"""What the node tells systemd."""
+"""What the node tells systemd, and what it does for logrotate."""
 
 import asyncio
 import os
+import signal
 import socket
 import uuid
 
+import node_ground
 import pytest
 
 from node import systemd
@@ -46,3 +48,33 @@ def test_a_manager_that_does_not_read_or_is_gone_does_not_stop_the_node(manager)
     assert manager.recv(100) == b"READY=1"
     manager.close()
     systemd.notify("STOPPING=1")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("manager", ["abstract"], indirect=True)
+def test_a_node_without_peers_reports_its_start_and_reopens_its_log(manager, tmp_path, monkeypatch):
+    def expect(message):
+        while not manager.recv(1000).startswith(message):
+            pass
+
+    monkeypatch.delenv("WATCHDOG_PID")
+    monkeypatch.setenv("WATCHDOG_USEC", "3600000000")
+    manager.settimeout(120)
+    ground = node_ground.make(tmp_path)
+    ground.edit("[limits]", '[log]\nfile = "node.log"\n[limits]')
+    log, rotated = tmp_path / "node.log", tmp_path / "node.log.1"
+    with ground.start("node", "run", "--config", str(ground.config)) as node:
+        try:
+            expect(b"READY=1")
+            expect(b"WATCHDOG=1")
+            log.rename(rotated)
+            log.mkdir()
+            node.send_signal(signal.SIGHUP)
+            node_ground.until(lambda: "log.file was not reopened" in rotated.read_text())
+            log.rmdir()
+            node.send_signal(signal.SIGHUP)
+            node_ground.until(lambda: log.exists() and "by SIGHUP" in log.read_text())
+            node.terminate()
+            expect(b"STOPPING=1")
+        finally:
+            node.kill()

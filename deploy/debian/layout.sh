@@ -1,0 +1,21 @@
+#!/bin/sh
+# Write the package's files, except for the Python packages, into a new folder: layout.sh FOLDER
+set -eu
+deploy=$(dirname "$0")/..
+units=$1/lib/systemd/system
+program=$1/opt/quorumvault/packaged
+
+cp -R "$deploy/debian/root" "$1"
+install -D -m 0644 -t "$units" "$deploy"/systemd/quorumvault*
+for service in "$units"/*.service; do
+    install -D -m 0644 "$deploy/systemd/hardening.conf" "$service.d/10-hardening.conf"
+done
+install -D -m 0644 -t "$1/usr/share/doc/quorumvault" "$deploy"/../docs/*.md
+install -D -m 0644 -t "$1/usr/share/doc/quorumvault/runbooks" "$deploy"/../docs/runbooks/*.md
+install -m 0644 "$deploy/../LICENSE" "$1/usr/share/doc/quorumvault/copyright"
+
+# A virtual environment that works in any folder.
+install -D -m 0644 "$deploy/image/quorumvault" "$program/bin/quorumvault"
+ln -s /usr/bin/python3.11 "$program/bin/python"
+printf 'home = /usr/bin\ninclude-system-site-packages = false\n' >"$program/pyvenv.cfg"
+chmod -R u=rwX,go=rX "$1"

@@ -1,0 +1,82 @@
+"""The files of the Debian package and the stamped wheel. docs/install.md rehearses the whole."""
+
+import runpy
+import shlex
+import subprocess
+import zipfile
+from importlib.metadata import PathDistribution
+from pathlib import Path
+
+import pytest
+
+from node.start import EXIT_CONFIGURATION, EXIT_CONFLICT
+from quorumvault.cli import command
+
+DEPLOY = Path(__file__).parents[2] / "deploy"
+SERVICES = sorted(each.name for each in DEPLOY.glob("systemd/*.service"))
+
+
+def setting(service, name):
+    lines = (DEPLOY / "systemd" / service).read_text().splitlines()
+    return next(line.partition("=")[2] for line in lines if line.startswith(f"{name}="))
+
+
+def run(*words):
+    done = subprocess.run(words, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done
+
+
+@pytest.fixture(scope="module")
+def root(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("package") / "root"
+    run(DEPLOY / "debian/layout.sh", folder)
+    return folder
+
+
+@pytest.mark.slow
+def test_dpkg_accepts_the_files_and_owns_no_data_that_a_purge_would_delete(root, tmp_path):
+    run("sed", "-i", "s/@ARCHITECTURE@/all/; s/@[A-Z]*@/1/", root / "DEBIAN/control")
+    run("dpkg-deb", "-Znone", "--build", root, tmp_path / "test.deb")
+    listing = run("dpkg-deb", "--contents", tmp_path / "test.deb").stdout
+    assert "./usr/sbin/quorumvault-local" in listing
+    assert "./var/" not in listing
+    assert "./etc/quorumvault" not in listing
+
+
+@pytest.mark.slow
+def test_systemd_accepts_the_units_and_rates_their_exposure_at_most_2_of_10(root, tmp_path):
+    run("cp", "-a", f"{root}/.", tmp_path)
+    run("install", "-D", "/bin/sh", tmp_path / "bin/sh")
+    analyze = ("systemd-analyze", f"--root={tmp_path}")
+    units = (*SERVICES, "quorumvault-renew.timer")
+    assert run(*analyze, "verify", "--recursive-errors=no", *units).stderr == ""
+    for service in SERVICES:
+        run(*analyze, "security", "--offline=yes", "--threshold=20", service)
+
+
+@pytest.mark.parametrize("service", SERVICES)
+def test_a_unit_uses_a_command_and_options_that_exist(service):
+    found, words = command(), shlex.split(setting(service, "ExecStart"))[1:]
+    while getattr(found, "commands", None):
+        found = found.commands[words.pop(0)]
+    known = {name for each in found.params for name in each.opts}
+    assert {word for word in words if word.startswith("--")} <= known
+
+
+def test_systemd_does_not_repeat_a_start_that_the_node_refused():
+    codes = setting("quorumvault.service", "RestartPreventExitStatus")
+    assert codes == f"{EXIT_CONFIGURATION} {EXIT_CONFLICT}"
+
+
+def test_a_stamped_wheel_has_the_version_and_lists_the_commit_file(tmp_path):
+    wheel = tmp_path / "quorumvault-1.0-py3-none-any.whl"
+    with zipfile.ZipFile(wheel, "w") as source:
+        source.writestr("quorumvault-1.0.dist-info/METADATA", "Name: quorumvault\nVersion: 1.0\n")
+        source.writestr("quorumvault-1.0.dist-info/RECORD", "")
+    runpy.run_path(str(DEPLOY / "debian/stamp_wheel.py"))["stamp"](wheel, tmp_path, "1.0+7", "abc")
+    with zipfile.ZipFile(tmp_path / "quorumvault-1.0+7-py3-none-any.whl") as stamped:
+        stamped.extractall(tmp_path)
+    found = PathDistribution(tmp_path / "quorumvault-1.0+7.dist-info")
+    assert found.version == "1.0+7"
+    assert [each.read_text() for each in found.files if each.name == "COMMIT"] == ["abc\n"]
