@@ -62,6 +62,10 @@ EXAMPLES: Final[dict[str, tuple[str, ...]]] = {
         "quorumvault cluster backups /mnt/backups",
         "quorumvault cluster backups s3://bucket/vault --max-age 2 -o json",
     ),
+    "cluster deploy": (
+        "quorumvault cluster deploy inventory.toml --dry-run",
+        "quorumvault cluster deploy inventory.toml --seat 3",
+    ),
     "cluster finalize": (
         "quorumvault cluster finalize --cluster vault --dry-run",
         "quorumvault cluster finalize --cluster vault",

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from quorumvault.cli import vault_backup, vault_restore
+from quorumvault.cli import deploy, vault_backup, vault_restore
 from quorumvault.cli.cluster import finalize, members, status, succession
 from quorumvault.cli.exits import Exit, Failure, failing
 from quorumvault_engines.inputs import InputError
@@ -160,6 +160,7 @@ def create(
     )
 
 
+app.command("deploy")(deploy.deploy)
 app.command("status")(status.status)
 app.command("members")(members.members)
 app.command("finalize")(finalize.finalize)

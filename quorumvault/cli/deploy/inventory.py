@@ -1,0 +1,177 @@
+"""Reads an inventory, and the configuration files that it names for each machine."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import msgspec
+from msgspec import Struct
+
+from cluster.membership.cluster_file import ClusterFile, NodeEntry, split_address
+from quorumvault.cli import cluster_directory
+from quorumvault_engines.inputs import InputError
+from quorumvault_engines.inputs.files import read_bytes, read_text, read_toml
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+    from pathlib import Path
+
+ETC: Final = "etc/quorumvault"
+HOME: Final = "var/lib/quorumvault"
+MAX_FILES: Final = 100
+_DESTINATION: Final = re.compile(r"\w[\w.@:/\[\]%-]*", re.ASCII)
+_FILE_NAME: Final = re.compile(r"\w[\w.+-]*", re.ASCII)
+_SECRET_NAME: Final = re.compile(r"(so-)?pin([.-].*)?|.*\.(pin|words|package)|ca\.key|secrets")
+_PACKAGE_NAME: Final = re.compile(r"quorumvault_([0-9][a-z0-9.+]*)_([a-z0-9]+)\.deb")
+
+
+class _Machine(Struct, frozen=True, forbid_unknown_fields=True):
+    seat: int
+    ssh: str
+    config: str | None = None
+    nat: bool = False
+
+
+class _File(Struct, frozen=True, forbid_unknown_fields=True):
+    cluster: str
+    package: str
+    config: str
+    probe_key: str
+    machines: list[_Machine]
+    ssh_config: str | None = None
+
+
+class Package(NamedTuple):
+    """A file of `make package`."""
+
+    path: Path
+    version: str
+    architecture: str
+
+
+@dataclass(frozen=True)
+class Machine:
+    """The machine of one node."""
+
+    entry: NodeEntry
+    destination: str
+    ssh_config: Path | None
+    nat: bool
+    config_source: Path
+    """The operator's node.toml."""
+    files: Mapping[str, bytes] = field(repr=False)
+    """Its configuration, by path below the machine's root."""
+
+    def __str__(self) -> str:
+        return f"seat {self.entry.seat} (node {self.entry.id}, {self.destination})"
+
+
+@dataclass(frozen=True)
+class Inventory:
+    """What the machines should have."""
+
+    directory: Path
+    cluster: ClusterFile
+    package: Package
+    probe_key: Path
+    machines: list[Machine]
+
+
+def load(path: Path) -> Inventory:
+    """Read and check the inventory; raises InputError."""
+    try:
+        file = msgspec.convert(read_toml(path, "inventory"), _File)
+    except msgspec.ValidationError as error:
+        raise InputError(f"inventory {path}: {error}; correct that key") from None
+    base = path.parent
+    cluster = cluster_directory.load(base / file.cluster)
+    entries = {int(entry.seat): entry for entry in cluster.nodes}
+    if problem := _problem(file.machines, sorted(entries)):
+        raise InputError(f"inventory {path}: {problem}")
+    shared = _config_files(base / file.config, shared=True)
+    ssh_config = base / file.ssh_config if file.ssh_config else None
+    machines = []
+    for each in file.machines:
+        paths = shared | (_config_files(base / each.config, shared=False) if each.config else {})
+        entry, source = entries[each.seat], paths.get("node.toml", base / file.config / "node.toml")
+        files = {f"{ETC}/{name}": _content(found) for name, found in paths.items()}
+        files[f"{ETC}/node.toml"] = _node_toml(source, entry).encode()
+        machines.append(Machine(entry, each.ssh, ssh_config, each.nat, source, files))
+    package = _package(base / file.package)
+    return Inventory(base / file.cluster, cluster, package, base / file.probe_key, machines)
+
+
+def _problem(machines: list[_Machine], seats: list[int]) -> str | None:
+    if (given := sorted(each.seat for each in machines)) != seats:
+        return f"it has the seats {given}; write one [[machines]] for each of {seats}"
+    seen: dict[str, int] = {}
+    for each in machines:
+        if not _DESTINATION.fullmatch(each.ssh):
+            return f"seat {each.seat} has ssh = {each.ssh!r}; write USER@HOST"
+        host = each.ssh.rpartition("@")[2].lower()
+        if seen.setdefault(host, each.seat) != each.seat:
+            return f"seats {seen[host]} and {each.seat} are both on {host}; each needs a machine"
+    return None
+
+
+def _package(path: Path) -> Package:
+    real = path.resolve()
+    name = _PACKAGE_NAME.fullmatch(real.name)
+    if name is None or not real.is_file():
+        raise InputError(
+            f"package {path}: there is no such quorumvault_VERSION_ARCHITECTURE.deb; "
+            "name a file of 'make package', or a link to it"
+        )
+    return Package(real, *name.groups())
+
+
+def _config_files(folder: Path, *, shared: bool) -> dict[str, Path]:
+    """The files of a folder by name, without hidden files and editors' backups."""
+    try:
+        paths = sorted(each for each in folder.iterdir() if not re.search(r"^\.|~$", each.name))
+    except OSError as error:
+        raise InputError(f"config {folder}: {error.strerror}; name a folder") from None
+    if len(paths) > MAX_FILES:
+        raise InputError(f"config {folder} has over {MAX_FILES} files; is it the right folder?")
+    for path in paths:
+        if _SECRET_NAME.fullmatch(path.name):
+            raise InputError(f"{path}: this secret must not be copied to machines; move it away")
+        if not (path.is_file() and _FILE_NAME.fullmatch(path.name)):
+            raise InputError(
+                f"{path}: only files with names of letters, digits and ._+- are copied; "
+                "rename it, or move it away"
+            )
+        if shared and b"PRIVATE KEY" in _content(path).replace(b"\0", b""):
+            raise InputError(
+                f"{path} is a private key, and every machine would get it; "
+                "move it away, or to the config folder of one machine"
+            )
+    return {path.name: path for path in paths}
+
+
+def _content(path: Path) -> bytes:
+    if path.name == "environment":  # systemd reads only plain UTF-8
+        return read_text(path, "config").encode()
+    return read_bytes(path, "config")
+
+
+def _node_toml(source: Path, entry: NodeEntry) -> str:
+    """The operator's file, after the settings that follow from the package and the cluster file."""
+    table = read_toml(source, "configuration")
+    if fixed := sorted(table.keys() & {"node_id", "cluster_file", "data_dir", "tls"}):
+        raise InputError(f"configuration {source}: remove {', '.join(fixed)}; deploy sets that")
+    lines = [
+        "# Written by 'quorumvault cluster deploy', which overwrites changes.",
+        f"node_id = {entry.id}",
+        f'cluster_file = "/{HOME}/cluster.json"',
+        f'data_dir = "/{HOME}/data"',
+        *(f'tls.{name}_file = "/{HOME}/tls/{name}.pem"' for name in ("ca", "cert", "key")),
+    ]
+    if "listen" not in table:
+        for name in ("client", "peer", "admin", "ops"):
+            host, port = split_address(getattr(entry, name))
+            everywhere = "[::]" if ":" in host else "0.0.0.0"  # noqa: S104 - the address may change
+            lines.append(f'listen.{name} = "{everywhere}:{port}"')
+    return "\n".join([*lines, "", read_text(source, "configuration")])

@@ -1,0 +1,195 @@
+"""Compares what the machines have with the inventory, and refuses mistakes before any change."""
+
+from __future__ import annotations
+
+import hashlib
+import tempfile
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, Literal
+
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding
+from msgspec import Struct
+
+from cluster.membership import cluster_file
+from cluster.transport.certificates import CertificateError, NodeIdentity, peer_identity
+from node.config import node_toml, preflight
+from node.config.files import ConfigError
+from quorumvault.cli.deploy.inventory import HOME
+from quorumvault.cli.exits import Exit, Failure
+from quorumvault.cli.probe import ISSUER
+from quorumvault_engines.inputs.files import read_bytes
+from quorumvault_engines.inputs.keys import read_certificates, read_private_key
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from quorumvault.cli.deploy.inventory import Inventory, Machine, Package
+
+PIN_FILE: Final = "/run/credentials/quorumvault.service/pin"
+TLS: Final = f"{HOME}/tls"
+Action = Literal["none", "provision", "start", "restart", "reload"]
+"""What the node needs after the files are in place; only custodians can provision it."""
+
+
+class Facts(Struct, frozen=True):
+    """The answer of `inspect` in remote.sh. Lists are words; what a machine lacks is empty."""
+
+    machine_id: str
+    addresses: str
+    resolved: str
+    """The addresses of the node's host in the cluster file."""
+    architecture: str
+    installed: str
+    running: str
+    """The package version of the node's process."""
+    enabled: bool
+    """Provisioning enables the unit."""
+    cluster: bytes
+    certificate: bytes
+    digests: str
+    """PATH:SHA256 of each file."""
+
+
+@dataclass(frozen=True)
+class Change:
+    """What one machine needs."""
+
+    machine: Machine
+    package: Package | None
+    files: Mapping[str, bytes] = field(repr=False)
+    action: Action
+
+    def __str__(self) -> str:
+        steps = [f"install {self.package.version}"] if self.package else []
+        if self.files:
+            steps.append(f"copy {', '.join(Path(name).name for name in self.files)}")
+        words = {"none": "up to date", "provision": "wait for custodians"}
+        return "; ".join([*steps, words.get(self.action, self.action)])
+
+
+def changes(wanted: Inventory, machines: Sequence[Machine], facts: Sequence[Facts]) -> list[Change]:
+    """One change for each machine."""
+    seen: dict[tuple[str, str], Machine] = {}
+    for machine, has in zip(machines, facts, strict=True):
+        # Clones of one disk image may have the same machine id.
+        if (first := seen.setdefault((has.machine_id, has.addresses), machine)) is not machine:
+            raise _refusal(machine, f"it is the same machine as {first}; correct the inventory")
+    return [_change(wanted, *each) for each in zip(machines, facts, strict=True)]
+
+
+def _refusal(machine: Machine, reason: str, code: Exit = Exit.CONFLICT) -> Failure:
+    return Failure(f"{machine}: {reason}. Nothing was changed", code)
+
+
+def _change(wanted: Inventory, machine: Machine, has: Facts) -> Change:
+    package = wanted.package
+    if has.architecture != package.architecture:
+        reason = f"it is {has.architecture!r}; build the package on that architecture"
+        raise _refusal(machine, reason, Exit.USAGE)
+    try:
+        problem = _identity_problem(wanted, machine, has)
+    except (ValueError, CertificateError, cluster_file.ClusterFileError) as error:
+        problem = f"{error}; see cluster.json and tls/cert.pem in its /{HOME}"
+    if problem:
+        raise _refusal(machine, problem)
+    files = {**machine.files, **_cluster_files(wanted, machine, has)}
+    if problem := _config_problem(wanted, machine, with_certificate=f"{TLS}/cert.pem" in files):
+        raise _refusal(machine, problem, Exit.USAGE)
+    files = {
+        name: data
+        for name, data in files.items()
+        if f"{name}:{hashlib.sha256(data).hexdigest()}" not in has.digests.split()
+    }
+    action: Action = "reload" if files else "none"
+    if not has.running:
+        action = "start" if has.enabled else "provision"
+    elif {has.running, has.installed} != {package.version} or any(
+        not name.startswith(TLS) for name in files
+    ):
+        action = "restart"
+    return Change(machine, None if has.installed == package.version else package, files, action)
+
+
+def _identity_problem(wanted: Inventory, machine: Machine, has: Facts) -> str | None:
+    """Why this machine must not get the node's key."""
+    entry = machine.entry
+    step = "correct the inventory, or clear the machine (docs/install.md, Reuse a machine)"
+    if has.cluster:
+        theirs = cluster_file.parse(has.cluster)
+        if theirs.life_id != wanted.cluster.life_id:
+            return f"it belongs to another vault, or to another restore of this one; {step}"
+        if not cluster_file.extends(wanted.cluster, theirs):
+            return f"its cluster.json is newer than that in {wanted.directory}; use the newest copy"
+    if has.certificate:
+        der = x509.load_pem_x509_certificate(has.certificate).public_bytes(Encoding.DER)
+        if peer_identity(der, wanted.cluster.cluster_id) != NodeIdentity(entry.id):
+            return f"it has the files of another node; {step}"
+    # Debian resolves a machine's own name to 127.0.1.1.
+    if not (machine.nat or {*has.addresses.split(), "127.0.1.1"} & {*has.resolved.split()}):
+        return (
+            f"cluster.json has this node at {entry.peer}, but the machine's addresses are "
+            f"{has.addresses.strip()!r}; correct the inventory or DNS, run 'quorumvault member "
+            "update', or set nat = true"
+        )
+    return None
+
+
+def _cluster_files(wanted: Inventory, machine: Machine, has: Facts) -> dict[str, bytes]:
+    """This node's files of the cluster's directory. A certificate renewed on the machine stays."""
+    directory, entry = wanted.directory, machine.entry
+    paths = {f"{TLS}/ca.pem": directory / "ca.pem"}
+    if not has.cluster or cluster_file.parse(has.cluster) != wanted.cluster:
+        paths[f"{HOME}/cluster.json"] = directory / "cluster.json"
+    pair = directory / "nodes" / str(entry.id)
+    if not has.certificate or (
+        (pair / "key.pem").exists()
+        and read_certificates(pair / "cert.pem", "certificate")[0].not_valid_before_utc
+        >= x509.load_pem_x509_certificate(has.certificate).not_valid_before_utc
+    ):
+        paths |= {f"{TLS}/{name}": pair / name for name in ("key.pem", "cert.pem")}
+    seat_package = directory / "seats" / f"seat-{entry.seat}.package"
+    if not (has.enabled or has.running) and seat_package.exists():
+        paths[f"{HOME}/seat.package"] = seat_package
+    return {name: read_bytes(path, "the cluster's file") for name, path in paths.items()}
+
+
+def _config_problem(wanted: Inventory, machine: Machine, *, with_certificate: bool) -> str | None:
+    source, pair = machine.config_source, wanted.directory / "nodes" / str(machine.entry.id)
+    with tempfile.TemporaryDirectory() as folder:
+        for name, data in machine.files.items():
+            Path(folder, Path(name).name).write_bytes(data)
+        try:
+            config = node_toml.load(Path(folder, "node.toml"), {})
+        except ConfigError as error:
+            return str(error).replace(folder, str(source.parent))
+    if config.hsm_pin_file != Path(PIN_FILE):
+        return f'configuration {source}: set hsm.pin_file = "{PIN_FILE}", where systemd puts it'
+    if not _accepts_probe(config, wanted.probe_key):
+        return (
+            f'configuration {source}: add [[tenants]] with iss = "{ISSUER}" and the public key of '
+            f"{wanted.probe_key}"
+        )
+    if mismatch := next(preflight.mismatches(config, machine.entry), None):
+        return f"configuration {source}: {mismatch.found}; {mismatch.next_step}"
+    local = replace(
+        config,
+        cluster_file=wanted.directory / "cluster.json",
+        tls_ca=wanted.directory / "ca.pem",
+        tls_cert=pair / "cert.pem",
+        tls_key=pair / "key.pem",
+        public_cert=None,  # it may be only on the machine, which checks it
+        public_key=None,
+    )
+    return next(preflight.problems(local), None) if with_certificate else None
+
+
+def _accepts_probe(config: node_toml.NodeConfig, key_file: Path) -> bool:
+    public = read_private_key(key_file, "probe_key").public_key()
+    return any(
+        each.key == public
+        for tenant in config.tenants
+        if ISSUER in tenant.issuers and isinstance(tenant.keys, tuple)
+        for each in tenant.keys
+    )

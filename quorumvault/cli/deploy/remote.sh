@@ -1,0 +1,102 @@
+# The steps of `quorumvault cluster deploy` on a machine, as root: bash -s STEP [ARGUMENT...]
+# Standard input has this script, and after it the step's data.
+# shellcheck shell=bash
+set -euo pipefail
+umask 022
+cd /
+PATH=/usr/sbin:/usr/bin:/sbin:/bin
+etc=etc/quorumvault
+home=var/lib/quorumvault
+current=/opt/quorumvault/current
+export STAGE=/var/lib/quorumvault-deploy DEBIAN_FRONTEND=noninteractive
+
+fail() {
+    printf '%s\n' "$*" >&2
+    exit 2
+}
+
+# In the node's folder root would follow the node's symbolic links.
+as_node() { setpriv --reuid quorumvault --regid quorumvault --clear-groups "$@"; }
+
+# inspect HOST FILE...: one line for each fact; a missing one is empty.
+inspect() {
+    [[ -d /run/systemd/system && -x /usr/bin/apt-get ]] || fail "it needs Debian with systemd"
+    exec 2>/dev/null
+    set +e
+    local pid
+    pid=$(systemctl show --value --property MainPID quorumvault.service)
+    echo "machine_id=$(cat /etc/machine-id)"
+    echo "addresses=$(hostname -I)"
+    echo "resolved=$(getent ahosts "$1" | cut -d' ' -f1 | sort -u | xargs)"
+    echo "architecture=$(dpkg --print-architecture)"
+    echo "installed=$(readlink $current | cut -d/ -f2)"
+    echo "running=$(head -zn 1 "/proc/$pid/cmdline" | cut -d/ -f5)"
+    echo "enabled=$(systemctl is-enabled quorumvault.service | grep -cx enabled)"
+    echo "cluster=$(as_node base64 -w0 $home/cluster.json)"
+    echo "certificate=$(as_node base64 -w0 $home/tls/cert.pem)"
+    echo "digests=$(sha256sum "${@:2}" $home/seat.package $home/tls/*.pem | awk '{printf "%s:%s ", $2, $1}')"
+}
+
+install_package() {
+    local apt=(apt-get install -qy --reinstall --allow-downgrades --no-remove -o DPkg::Lock::Timeout=120
+        -o Dpkg::Options::=--force-confold "$STAGE/package.deb")
+    [ "$(dpkg-deb --field $STAGE/package.deb Version)" = "$1" ] || fail "the package is not version $1: build it again"
+    {
+        "${apt[@]}" --simulate || apt-get update -q || true
+        "${apt[@]}"
+    } &>$STAGE/log || fail "$(tail -n 8 $STAGE/log)"
+    rm $STAGE/package.deb
+}
+
+# The new files, completed by the present ones, must pass the checks of the new release.
+validate() {
+    find $etc -mindepth 1 -maxdepth 1 ! -name secrets -printf '%f\n' | while read -r name; do
+        [ -e "$STAGE/$etc/$name" ] || ln -s "/$etc/$name" "$STAGE/$etc/"
+    done
+    for file in $home/cluster.json $home/tls/{ca,cert,key}.pem; do
+        [ -e "$STAGE/$file" ] || ln -s "/$file" "$STAGE/$file"
+    done
+    chgrp -hR quorumvault $STAGE
+    chown -hR quorumvault $STAGE/$home
+    quorumvault-local validate &>$STAGE/log || fail "$(sed "s,$STAGE,,g" $STAGE/log)"
+    systemctl is-enabled --quiet quorumvault.service || return 0
+    # Exit code 4 means warnings.
+    quorumvault-local doctor &>$STAGE/log || [ $? = 4 ] || fail "$(sed "/^\[ok/d; s,$STAGE,,g" $STAGE/log)"
+}
+
+# prepare VERSION: install the package and check the files of a tar archive. The node keeps running.
+prepare() {
+    previous=$(readlink $current || true)
+    trap 'rm -rf $STAGE; [ -z "$previous" ] || ln -sfn "$previous" $current' EXIT
+    rm -rf $STAGE
+    mkdir -p $STAGE/$etc $STAGE/$home/tls
+    tar -x --touch -C $STAGE
+    [ ! -e $STAGE/package.deb ] || install_package "$1"
+    validate
+    trap - EXIT
+}
+
+# activate ACTION FILE...: put the checked files in place.
+activate() {
+    local action=$1 owner
+    # If this step is interrupted, the next deploy finds a stopped node and starts it.
+    [ "$action" != restart ] || systemctl stop quorumvault.service
+    for file in "${@:2}"; do
+        [[ $file == $home/* ]] && owner=as_node || owner=command
+        $owner cp -p "$STAGE/$file" "$file.deploy"
+        $owner sync "$file.deploy"
+        $owner mv "$file.deploy" "$file"
+    done
+    sync $etc $home $home/tls
+    rm -rf $STAGE
+    case $action in
+    reload) systemctl reload quorumvault.service ;;
+    start | restart)
+        systemctl start quorumvault.service 2>/dev/null ||
+            fail "the node did not start: $(journalctl --unit quorumvault.service --lines 5 --output cat)"
+        ;;
+    esac
+}
+
+# One line, so that bash reads no further.
+"$@"; exit

@@ -1,0 +1,108 @@
+"""Runs the steps of remote.sh on a machine. Files travel on standard input, not as arguments."""
+
+from __future__ import annotations
+
+import io
+import shlex
+import subprocess
+import tarfile
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from cluster.membership.cluster_file import split_address
+from node.monitoring.untrusted import cut
+from quorumvault.cli.deploy.inventory import HOME
+from quorumvault.cli.deploy.plan import Facts
+from quorumvault.cli.exits import Exit, Failure
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from quorumvault.cli.deploy.inventory import Machine
+    from quorumvault.cli.deploy.plan import Change
+
+OPTIONS: Final = (
+    *("-T", "-a", "-x"),  # no terminal; a machine gets neither the operator's agent nor display
+    *("-o", "BatchMode=yes", "-o", "ConnectTimeout=15", "-o", "ServerAliveInterval=15"),
+)
+TIMEOUTS_S: Final = {"inspect": 120, "prepare": 1800, "activate": 2400}
+"""The unit allows 35 minutes for a start."""
+SSH_FAILED: Final = 255
+MAX_LINES: Final = 20
+MAX_LINE_CHARS: Final = 500
+
+
+def inspect_all(machines: Sequence[Machine]) -> list[Facts]:
+    """What each machine has; changes nothing."""
+    with ThreadPoolExecutor(len(machines)) as pool:
+        return list(pool.map(_inspect, machines))
+
+
+def _inspect(machine: Machine) -> Facts:
+    host = split_address(machine.entry.peer)[0]
+    lines = _run(machine, ["inspect", host, *machine.files], "nothing was changed").splitlines()
+    try:
+        return msgspec.convert(
+            dict(line.split("=", 1) for line in lines if "=" in line), Facts, strict=False
+        )
+    except msgspec.ValidationError as error:
+        raise Failure(
+            f"{machine} gave an incomplete answer ({error}); check the user's shell",
+            Exit.UNEXPECTED,
+        ) from None
+
+
+def prepare(change: Change) -> None:
+    """Install the package and check the new files with it; the node keeps running."""
+    package, files = change.package, dict(change.files)
+    if package is not None:
+        files["package.deb"] = package.path.read_bytes()
+    archive = io.BytesIO()
+    with tarfile.open(fileobj=archive, mode="w") as tar:
+        for name, data in files.items():
+            member = tarfile.TarInfo(name)
+            member.size, member.mode = len(data), 0o600 if name.startswith(HOME) else 0o640
+            tar.addfile(member, io.BytesIO(data))
+    step = ["prepare", package.version if package else ""]
+    _run(change.machine, step, "its node was not changed", archive.getvalue())
+
+
+def activate(change: Change) -> None:
+    """Put the prepared files in place, and start, restart or reload the node."""
+    step = ["activate", change.action, *change.files]
+    _run(change.machine, step, "no further machine was changed")
+
+
+def _run(machine: Machine, step: list[str], outcome: str, data: bytes = b"") -> str:
+    config = ["-F", str(machine.ssh_config)] if machine.ssh_config else []
+    remote = f'$([ "$(id -u)" = 0 ] || echo sudo -n) bash -s {shlex.join(step)}'
+    command = ["ssh", *config, *OPTIONS, machine.destination, remote]
+    script = Path(__file__).with_name("remote.sh").read_bytes()
+    timeout_s = TIMEOUTS_S[step[0]]
+    try:
+        done = subprocess.run(
+            command, input=script + data, capture_output=True, timeout=timeout_s, check=False
+        )
+    except FileNotFoundError:
+        raise Failure("ssh is missing: install openssh-client", Exit.USAGE) from None
+    except subprocess.TimeoutExpired:
+        raise Failure(
+            f"{machine} did not finish within {timeout_s} s; {outcome}. See its journal",
+            Exit.TIMEOUT,
+        ) from None
+    lines = done.stderr.decode(errors="replace").splitlines()[-MAX_LINES:]
+    reason = " ".join(cut(line.strip(), MAX_LINE_CHARS) for line in lines)
+    if done.returncode == SSH_FAILED:
+        login = shlex.join(["ssh", *config, machine.destination])
+        raise Failure(
+            f"{machine} is unreachable ({reason}); {outcome}. Make '{login}' work without a "
+            "prompt, or name the other machines with --seat",
+            Exit.CONNECTION,
+        )
+    if done.returncode:
+        code = Exit.USAGE if done.returncode == Exit.USAGE else Exit.UNEXPECTED
+        raise Failure(f"{machine} failed, and {outcome}: {reason}", code)
+    return done.stdout.decode(errors="replace")

@@ -1,0 +1,210 @@
+"""`cluster deploy` with the files of docs/install.md: its refusals, plans and order."""
+
+import hashlib
+import re
+import shutil
+import socket
+from contextlib import nullcontext
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+from msgspec import structs
+from typer.testing import CliRunner
+
+from cluster.transport import certificates
+from node.creation import issue_for_node
+from quorumvault.cli import app
+from quorumvault.cli.admin.client import AdminClient
+from quorumvault.cli.deploy import inventory, plan, ssh
+from quorumvault.cli.deploy.inventory import HOME
+from quorumvault.cli.deploy.rollout import Rollout
+from quorumvault.cli.exits import Exit, Failure
+from quorumvault_engines.inputs import InputError
+from quorumvault_engines.inputs.keys import private_pem
+
+PAGE = (Path(__file__).parents[2] / "docs/install.md").read_text().replace("172.27.", "127.0.")
+SEATS = range(1, 6)
+INVENTORY, NODE = Path("inventory.toml"), Path("config/node.toml")
+
+
+@pytest.fixture(scope="module")
+def template(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("prod")
+    nodes = [f"--node=dc{seat}@127.0.0.1{seat}" for seat in SEATS]
+    done = CliRunner().invoke(app, ["cluster", "create", f"{folder}/vault", "--name=prod", *nodes])
+    assert done.exit_code == 0
+    (folder / "config").mkdir()
+    for name, text in re.findall(r"cat > (\S+) <<END\n(.*?)END\n", PAGE, re.DOTALL):
+        (folder / name).write_text(re.sub(r"\$CLONE.*deb", "quorumvault_2_amd64.deb", text))
+    (folder / "quorumvault_2_amd64.deb").touch()
+    for name in ("my-app", "probe"):
+        key = Ed25519PrivateKey.generate()
+        (folder / f"{name}.key").write_bytes(private_pem(key))
+        public = key.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
+        (folder / f"config/{name}.pem").write_bytes(public)
+    return folder
+
+
+@pytest.fixture(autouse=True)
+def _folder(template, tmp_path, monkeypatch):
+    monkeypatch.chdir(shutil.copytree(template, tmp_path / "prod"))
+
+
+def new_machines():
+    addresses = [f"127.0.0.1{seat}" for seat in SEATS]
+    return [
+        plan.Facts("id", each, each, "amd64", "", "", False, b"", b"", "") for each in addresses
+    ]
+
+
+def planned(facts):
+    wanted = inventory.load(INVENTORY)
+    return plan.changes(wanted, wanted.machines, facts)
+
+
+def running_machines(**fields):
+    return [
+        structs.replace(
+            new,
+            **{"installed": "2", "running": "2", "enabled": True} | fields,
+            cluster=change.files[f"{HOME}/cluster.json"],
+            certificate=change.files[f"{HOME}/tls/cert.pem"],
+            digests=" ".join(
+                f"{name}:{hashlib.sha256(data).hexdigest()}" for name, data in change.files.items()
+            ),
+        )
+        for new, change in zip(new_machines(), planned(new_machines()), strict=True)
+    ]
+
+
+@pytest.mark.parametrize(
+    ("file", "old", "new", "message"),
+    [
+        (INVENTORY, "{ seat = 5", "# ", "it has the seats [1, 2, 3, 4];"),
+        (INVENTORY, "seat = 5", "seat = 4", "it has the seats [1, 2, 3, 4, 4]"),
+        (INVENTORY, "5, ssh", "5, shh", "unknown field `shh` - at `$.machines[4]`"),
+        (INVENTORY, "admin@127.0.0.15", "root@127.0.0.12", "seats 2 and 5 are both on"),
+        (INVENTORY, "admin@127.0.0.15", "-V", "write USER@HOST"),
+        (INVENTORY, "_2_", "_3_", "name a file of 'make package'"),
+        (INVENTORY, '"config"', '"confg"', "config confg: No such file"),
+        (INVENTORY, "probe.key", "my-app.key", "the public key of my-app.key"),
+        (NODE, "token_label", "token_lable", "config/node.toml: Object contains unknown field"),
+        (NODE, "[hsm]", "node_id = 1\n[hsm]", "remove node_id"),
+        (NODE, plan.PIN_FILE, "pin", "set hsm.pin_file"),
+        (NODE, "my-app.pem", "app.pem", "config/app.pem"),
+    ],
+)
+def test_a_mistake_in_a_file_is_named(file, old, new, message):
+    file.write_text(file.read_text().replace(old, new))
+    with pytest.raises((InputError, Failure), match=re.escape(message)):
+        planned(new_machines())
+
+
+@pytest.mark.parametrize("name", ["pin", "so-pin", "seat-1-custodian-1.words", "tls.pem"])
+def test_a_secret_in_the_shared_folder_is_refused(name):
+    Path("config", name).write_text(Path("probe.key").read_text() if ".pem" in name else "secret")
+    with pytest.raises(InputError, match=f"{name}.*move it away"):
+        inventory.load(INVENTORY)
+
+
+def test_files_from_windows_change_nothing():
+    facts = running_machines()
+    for file in (INVENTORY, NODE):
+        file.write_text(file.read_text(), encoding="utf-16", newline="\r\n")
+    assert {str(each) for each in planned(facts)} == {"up to date"}
+
+
+def test_a_machine_gets_only_its_own_secrets():
+    secrets = [*Path().rglob("*key*"), *Path().rglob("*.package")]
+    for seat, change in zip(SEATS, planned(new_machines()), strict=True):
+        sent = {str(each) for each in secrets if each.read_bytes() in change.files.values()}
+        assert sent == {f"vault/nodes/{seat}/key.pem", f"vault/seats/seat-{seat}.package"}
+
+
+@pytest.mark.parametrize(
+    ("field", "message"),
+    [("addresses", "same machine"), ("resolved", "nat = true"), ("certificate", "another node")],
+)
+def test_a_wrong_machine_is_refused(field, message):
+    facts = running_machines()
+    facts[4] = structs.replace(facts[4], **{field: getattr(facts[0], field)})
+    with pytest.raises(Failure, match=f"seat 5.*{message}"):
+        planned(facts)
+
+
+@pytest.mark.parametrize(
+    ("fields", "steps"),
+    [
+        ({"running": "", "enabled": False}, "wait for custodians"),
+        ({"running": ""}, "start"),
+        ({"running": "1"}, "restart"),
+        ({"running": "1", "installed": "1"}, "install 2; restart"),
+    ],
+)
+def test_only_what_differs_is_done(fields, steps):
+    assert {str(each) for each in planned(running_machines(**fields))} == {steps}
+
+
+@pytest.mark.parametrize(
+    ("age", "steps"), [(0, "copy key.pem, cert.pem; reload"), (99, "up to date")]
+)
+def test_a_certificate_is_sent_unless_the_machine_has_a_newer_one(monkeypatch, age, steps):
+    facts, cluster = running_machines(), inventory.load(INVENTORY).cluster
+    monkeypatch.setattr(certificates, "CLOCK_SKEW", certificates.CLOCK_SKEW * age)
+    authority = certificates.Authority(
+        cert_pem=Path("vault/ca.pem").read_bytes(),
+        key_pem=Path("vault/offline/ca.key").read_bytes(),
+    )
+    issued = issue_for_node(authority, cluster, cluster.node(1))
+    Path("vault/nodes/1/cert.pem").write_bytes(issued.cert_pem)
+    Path("vault/nodes/1/key.pem").write_bytes(issued.key_pem)
+    assert str(planned(facts)[0]) == steps
+
+
+@pytest.mark.slow
+def test_an_unreachable_machine_is_named():
+    machine = inventory.load(INVENTORY).machines[2]
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        address = f"ssh://127.0.0.1:{closed.getsockname()[1]}"
+        with pytest.raises(Failure, match=r"seat 3 .*Connection refused") as refused:
+            ssh.inspect_all([replace(machine, destination=address, ssh_config=Path("/dev/null"))])
+    assert refused.value.exit_code == Exit.CONNECTION
+
+
+@pytest.mark.parametrize(
+    ("running", "down", "broken", "order", "message"),
+    [
+        ("1", [4], None, [4, 1, 2, 3, 5], None),
+        ("1", [], 2, [1, 2], "seat 2 .* serves no client"),
+        ("1", [3, 4], None, [], "seat 3 .* was not restarted"),
+        ("2", [], 2, [], "seat 2 .* serves no client"),
+        ("", SEATS, None, [1, 2, 3, 4, 5], None),
+        ("", SEATS, 5, [1, 2, 3, 4, 5], "seat 5 .* serves no client"),
+    ],
+)
+def test_the_order_of_a_rollout_and_where_it_stops(
+    monkeypatch, running, down, broken, order, message
+):
+    activated = []
+
+    def overview(_):
+        up = set(SEATS) - set(down) | set(activated)
+        lines = [SimpleNamespace(node=n, name=n, detail="", reachable=n in up) for n in SEATS]
+        for line in lines:
+            line.ready = line.reachable and len(up) >= 3
+            line.state = "ready" if line.ready else "not ready"
+        return SimpleNamespace(nodes=lines), {}
+
+    monkeypatch.setattr(AdminClient, "overview", overview)
+    monkeypatch.setattr(ssh, "prepare", lambda _: None)
+    monkeypatch.setattr(ssh, "activate", lambda change: activated.append(change.machine.entry.id))
+    monkeypatch.setattr(Rollout, "_probe", lambda _, node: "refused" if node == broken else "")
+    changes = planned(running_machines(running=running))
+    with pytest.raises(Failure, match=message) if message else nullcontext():
+        Rollout(inventory.load(INVENTORY), 0, force=False).run(changes)
+    assert activated == order
