@@ -407,7 +407,7 @@ async def test_the_open_documents_need_no_token(edge):
     assert headers["X-Vault-Node"] == "1"
     status, document, _ = await edge.ask("GET", "/openapi.json", token=None)
     assert (status, document["openapi"]) == (200, "3.1.0")
-    assert len(document["paths"]) == 7
+    assert len(document["paths"]) == 9
 
 
 async def test_only_a_restored_vault_names_a_restore(edge):

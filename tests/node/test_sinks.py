@@ -131,7 +131,7 @@ def test_a_tls_syslog_server_that_drops_the_data_has_not_accepted(mutual_tls, fa
     with socket.create_server(("127.0.0.1", 0)) as server, ThreadPoolExecutor(1) as pool:
         pool.submit(serve)
         target = Syslog(server.getsockname(), tls if "read" in fault else Tls(tls.authorities))
-        with pytest.raises(OSError):  # noqa: PT011 - the error depends on timing
+        with pytest.raises(OSError):
             sinks._send_remote(target.address, target, [encode_line(event(1))[0]])
 
 

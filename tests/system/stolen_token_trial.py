@@ -28,7 +28,7 @@ PASSWORD, KEY = "the right password", b"the backup key"
 TENANTS = {
     "no-rules": "",
     "per-sign-in": "guesses_per_sign_in = 3",
-    "both-rules": f"guesses_per_sign_in = 3\nmax_auth_age_s = 60",
+    "both-rules": "guesses_per_sign_in = 3\nmax_auth_age_s = 60",
 }
 
 
