@@ -197,7 +197,7 @@ class Calls:
         deadline, pause_s = time.monotonic() + STUCK_S, PAUSE_FIRST_S
         yield False
         while time.monotonic() + pause_s < deadline:
-            time.sleep(pause_s)
+            self._module.thread.pause(pause_s)
             pause_s = min(pause_s * 2, PAUSE_MOST_S)
             yield True
         raise HsmAway(f"{function} has failed for {STUCK_S:.0f} s: the device is busy or faulty")

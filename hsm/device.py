@@ -1,7 +1,6 @@
 """The HSM of a node: PRFs, sealing and stamps on one token, and its health (crypto.md, HSM).
 
-Requests of the event loop wait in a queue. The PKCS#11 thread takes them in batches and returns the
-results with one callback for each batch and event loop. After any unexpected error of the session
+Requests wait in a `RequestQueue` for the PKCS#11 thread. After any unexpected error of the session
 or device, the HSM counts as away: waiting requests fail with HsmAway, nothing is computed (I9), and
 the thread tries to open and verify the token again until that succeeds. A refused PIN is not tried
 again: the HSM stays away until the PIN file has another one.
@@ -9,19 +8,14 @@ again: the HSM stays away until the PIN file has another one.
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
 import hmac
-import threading
-import time
-from collections import deque
+from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from hsm import requests, stamps
 from hsm.errors import (
     HsmAway,
-    HsmBusy,
     HsmClosed,
     HsmError,
     HsmRefused,
@@ -30,11 +24,12 @@ from hsm.errors import (
 from hsm.module import get_module
 from hsm.pkcs11_thread import STUCK_S
 from hsm.probe import Seat, SeatKeys, check_device, check_health, open_keys
-from hsm.requests import HsmStats, Operation, OperationStats
+from hsm.request_queue import RequestQueue, Work
+from hsm.requests import HsmStats, Operation
 from hsm.token import OpenToken, open_token
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+    from collections.abc import Awaitable, Callable, Mapping
     from uuid import UUID
 
     from hsm.module import Module
@@ -43,28 +38,10 @@ if TYPE_CHECKING:
 
 _T = TypeVar("_T")
 
-MAX_WAITING: Final = 4096
-"""About a second of work; later answers would be useless."""
-BATCH: Final = 32
-"""Requests per batch, so that timers and other tokens are served within milliseconds."""
 HEALTH_EVERY_S: Final = 1.0
 """Shorter than the 2 s for which other nodes count this one as a share server (crypto.md, HSM)."""
 REOPEN_FIRST_S: Final = 0.05
 REOPEN_MOST_S: Final = 2.0
-
-
-class _Request(NamedTuple):
-    loop: asyncio.AbstractEventLoop
-    future: asyncio.Future[Any]
-    operation: Operation
-    work: Callable[[OpenToken, SeatKeys], object]
-    since: float
-
-
-class _Answer(NamedTuple):
-    future: asyncio.Future[Any]
-    result: object
-    error: Exception | None
 
 
 class Hsm:
@@ -97,10 +74,7 @@ class Hsm:
         self.seat = seat
         self._settings = settings
         self._seat = Seat(seat, seats, threshold, dict(check_values))
-        self._lock = threading.Lock()
-        self._queue: deque[_Request] = deque()
-        self._serving = False
-        """The PKCS#11 thread has been told to serve the queue."""
+        self._queue: RequestQueue | None = None
         self._stats = HsmStats()
         self._listeners: list[Callable[[bool], None]] = []
         self._healthy = False
@@ -166,18 +140,8 @@ class Hsm:
     @property
     def stats(self) -> HsmStats:
         """A copy of the counters."""
-        with self._lock:
-            operations = {
-                name: OperationStats(one.done, one.failed, one.seconds)
-                for name, one in self._stats.operations.items()
-            }
-            return HsmStats(
-                operations,
-                self._stats.busy,
-                len(self._queue),
-                self._stats.lost,
-                self._stats.reopened,
-            )
+        operations = {name: replace(one) for name, one in self._stats.operations.copy().items()}
+        return replace(self._stats, operations=operations, waiting=len(self._queue or ()))
 
     # ---------------------------------------------------------------- keys in memory
 
@@ -276,23 +240,14 @@ class Hsm:
 
         return self._opened().call(read)
 
-    async def _ask(self, operation: Operation, work: Callable[[OpenToken, SeatKeys], _T]) -> _T:
-        module = self._opened()
-        module.check_process()
+    def _ask(
+        self, operation: Operation, work: Callable[[OpenToken, SeatKeys], _T]
+    ) -> Awaitable[_T]:
+        if self._queue is None or self._closed:
+            raise HsmClosed
         if not self.healthy:
             raise self._unavailable()
-        loop = asyncio.get_running_loop()
-        future: asyncio.Future[_T] = loop.create_future()
-        with self._lock:
-            waiting = len(self._queue)
-            if waiting >= MAX_WAITING:
-                self._stats.busy += 1
-                raise HsmBusy(waiting)
-            self._queue.append(_Request(loop, future, operation, work, time.monotonic()))
-            wake, self._serving = not self._serving, True
-        if wake:
-            module.thread.post(self._serve_batch)
-        return await future
+        return self._queue.submit(operation, work)
 
     def _unavailable(self) -> HsmAway:
         refusal = self._refusal
@@ -307,40 +262,12 @@ class Hsm:
 
     # ---------------------------------------------------------------- PKCS#11 thread: requests
 
-    def _serve_batch(self) -> None:
-        with self._lock:
-            batch = [self._queue.popleft() for _ in range(min(BATCH, len(self._queue)))]
-        answers: dict[asyncio.AbstractEventLoop, list[_Answer]] = {}
-        for request in batch:
-            if not request.future.cancelled():
-                answers.setdefault(request.loop, []).append(self._serve(request))
-        for loop, answered in answers.items():
-            with contextlib.suppress(RuntimeError):  # the loop is closed
-                loop.call_soon_threadsafe(_resolve, answered)
-        with self._lock:
-            self._serving = bool(self._queue)
-            again = self._serving
-        if again and self._module is not None:
-            self._module.thread.post(self._serve_batch)
-
-    def _serve(self, request: _Request) -> _Answer:
-        if self._module is not None:
-            self._module.thread.progress()
-        result: object = None
-        failure: Exception | None = None
+    def _run(self, work: Work) -> object:
         try:
-            result = request.work(*self._session())
+            return work(*self._session())
         except HsmAway as error:
             self._mark_away(error)
-            failure = self._unavailable()
-        except Exception as error:  # noqa: BLE001 - the caller of the request gets it
-            failure = error
-        with self._lock:
-            count = self._stats.operations.setdefault(request.operation, OperationStats())
-            count.seconds += time.monotonic() - request.since
-            count.done += failure is None
-            count.failed += failure is not None
-        return _Answer(request.future, result, failure)
+            raise self._unavailable() from None
 
     def _session(self) -> tuple[OpenToken, SeatKeys]:
         """Return the open token; open it again if the module was initialised for another token."""
@@ -364,6 +291,8 @@ class Hsm:
         if self._healthy:
             return
         self._module = module
+        if self._queue is None:
+            self._queue = RequestQueue(module, self._run, self._stats)
         self._open(reinitialise=False)
         self._set_health(None)
         self._schedule_check(HEALTH_EVERY_S)
@@ -388,6 +317,8 @@ class Hsm:
             token.close()
             raise
         self._token, self._keys = token, keys
+        if self._queue is not None:
+            self._queue.fast_device = token.is_fast
 
     def _check_same_node(self, token: OpenToken, keys: SeatKeys) -> None:
         """The MACs of the store use the state key with which this process began."""
@@ -461,13 +392,3 @@ class Hsm:
 
 def _reason(error: HsmError) -> str:
     return error.why if isinstance(error, HsmAway) else str(error)
-
-
-def _resolve(answers: list[_Answer]) -> None:
-    for answer in answers:
-        if answer.future.done():
-            continue
-        if answer.error is not None:
-            answer.future.set_exception(answer.error)
-        else:
-            answer.future.set_result(answer.result)

@@ -7,17 +7,20 @@ and reopening never overlap with a request.
 
 from __future__ import annotations
 
+import contextlib
 import heapq
 import itertools
 import threading
 import time
+from collections import deque
 from concurrent.futures import Future
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final, TypeAlias, TypeVar
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
 _T = TypeVar("_T")
+_Task: TypeAlias = "tuple[float, int, Callable[[], None]]"
 
 STUCK_S: Final = 3.0
 """A device that hangs or stays busy for longer counts as away. An evaluation has 8 s in all
@@ -28,8 +31,13 @@ class Pkcs11Thread:
     """Runs posted functions one after another."""
 
     def __init__(self, name: str) -> None:
-        self._wake = threading.Condition(threading.Lock())
-        self._due: list[tuple[float, int, Callable[[], None]]] = []
+        self.before_pause: Callable[[], None] | None = None
+        """The running function may set this, to hand over what it has finished."""
+        self._posted: deque[_Task] = deque()
+        self._wake = threading.Lock()
+        """Released to wake the thread; cheaper than a Condition."""
+        self._due: list[_Task] = []
+        """A heap that only the thread uses."""
         self._order = itertools.count()
         self._progress: float | None = None
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
@@ -45,15 +53,21 @@ class Pkcs11Thread:
         """Report progress; for a function that makes several PKCS#11 calls."""
         self._progress = time.monotonic()
 
+    def pause(self, seconds: float) -> None:
+        """Sleep within the running function."""
+        if self.before_pause is not None:
+            self.before_pause()
+        time.sleep(seconds)
+
     def post(self, function: Callable[[], None], after_s: float = 0.0) -> None:
         """Run `function` after `after_s` seconds.
 
         An exception in it goes to threading.excepthook; the thread continues.
         """
         due = time.monotonic() + after_s  # one order for all, so that load cannot delay a timer
-        with self._wake:
-            heapq.heappush(self._due, (due, next(self._order), function))
-            self._wake.notify()
+        self._posted.append((due, next(self._order), function))
+        with contextlib.suppress(RuntimeError):  # released already
+            self._wake.release()
 
     def call(self, function: Callable[[], _T]) -> _T:
         """Run `function` and wait for its result or exception."""
@@ -83,12 +97,15 @@ class Pkcs11Thread:
                     )
                 )
             finally:
-                self._progress = None
+                self._progress = self.before_pause = None
 
     def _next(self) -> Callable[[], None]:
-        with self._wake:
-            while True:
-                wait = self._due[0][0] - time.monotonic() if self._due else None
-                if wait is not None and wait <= 0:
-                    return heapq.heappop(self._due)[2]
-                self._wake.wait(wait)
+        while True:
+            while self._posted:
+                heapq.heappush(self._due, self._posted.popleft())
+            if not self._due:
+                self._wake.acquire()
+            elif (wait_s := self._due[0][0] - time.monotonic()) > 0:
+                self._wake.acquire(timeout=wait_s)
+            else:
+                return heapq.heappop(self._due)[2]

@@ -48,6 +48,7 @@ class OpenToken:
         self.label = settings.token_label
         self.session = session
         self.calls = Calls(module, getattr(session, "handle"))  # noqa: B009 - not in the stubs
+        self.is_fast = True
         self.sign = self.calls.signer(hold_lock=True)
         """(key, message) → HMAC-SHA-512, 64 bytes; raises HsmAway."""
         self._generation = module.generation
@@ -84,7 +85,8 @@ class OpenToken:
             begun = time.perf_counter()
             self.sign(key, b"how fast are you")
             times.append(time.perf_counter() - begun)
-        self.sign = self.calls.signer(hold_lock=statistics.median(times) < HOLD_LOCK_BELOW_S)
+        self.is_fast = statistics.median(times) < HOLD_LOCK_BELOW_S
+        self.sign = self.calls.signer(hold_lock=self.is_fast)
 
     def find_key(self, name: str) -> Handle:
         """Return the key with this name; raises KeyMissing, KeyAmbiguous, HsmAway."""

@@ -9,7 +9,7 @@ import time
 
 import pytest
 
-from hsm import device, errors, prf
+from hsm import errors, prf, request_queue
 from hsm.ceremony import join_seat_key
 from hsm.package import open_package
 from hsm.sealing import SealedContents
@@ -99,9 +99,10 @@ async def test_a_full_queue_refuses_instead_of_growing(ground):
     gate = threading.Event()
     ground.module().thread.post(gate.wait)
     asked = [
-        asyncio.ensure_future(made.subset_prfs(REGISTRATION_ID)) for _ in range(device.MAX_WAITING)
+        asyncio.ensure_future(made.subset_prfs(REGISTRATION_ID))
+        for _ in range(request_queue.MAX_WAITING)
     ]
-    await queued(made, device.MAX_WAITING)
+    await queued(made, request_queue.MAX_WAITING)
     with pytest.raises(errors.HsmBusy):
         await made.subset_prfs(REGISTRATION_ID)
     assert made.stats.busy == 1
@@ -198,3 +199,37 @@ async def test_requests_are_quick_while_the_event_loop_is_busy(ground):
         stop.set()
         spinner.join()
     assert took < 1
+
+
+async def test_the_requests_of_one_turn_wake_the_loop_once(ground, monkeypatch):
+    made = ground.started()
+    made._queue.fast_device = True
+    monkeypatch.setattr(request_queue, "BATCH_S", 60)
+    resolve, batches = request_queue._resolve, []
+
+    def counted(answers):
+        batches.append(len(answers))
+        resolve(answers)
+
+    monkeypatch.setattr(request_queue, "_resolve", counted)
+    await asyncio.gather(*(made.subset_prfs(REGISTRATION_ID) for _ in range(100)))
+    assert batches == [100]
+
+
+@pytest.mark.parametrize("cause", ["slow device", "stamp", "busy device", "long batch"])
+async def test_a_finished_answer_does_not_wait_for_a_slow_request(ground, monkeypatch, cause):
+    made = ground.started()
+    made._queue.fast_device = cause != "slow device"
+    monkeypatch.setattr(request_queue, "BATCH_S", -1 if cause == "long batch" else 60)
+    answered = threading.Event()
+
+    def slow(token, _keys):
+        if cause == "busy device":
+            token.module.thread.pause(0)
+        return answered.wait(15)
+
+    first = made._ask("seal", lambda *_: None)
+    second = made._ask("write_stamp" if cause == "stamp" else "seal", slow)
+    await first
+    answered.set()
+    assert await second
