@@ -4,7 +4,7 @@
 #   (no option)  SoftHSM's PKCS#11 module
 #   --test       also libsodium, for the tests' independent client, and NSS and PKCS#11 headers
 #   --test-all   also Prometheus and Alertmanager (for the alerts), Chromium and fonts (for the
-#                console), docker-compose, systemd-analyze, ssh, and those of --base
+#                console), docker-compose, systemd-analyze, ssh, Helm, and those of --base
 #   --base       only mmdebstrap and Debian's keys, for image/base.sh
 set -eu
 
@@ -48,9 +48,22 @@ for_the_tests() {
     need libsodium23
 }
 
+# Debian 12 has no Helm.
+for_the_chart() {
+    has helm && return
+    if ! has micromamba || [ ! -w /usr/local/bin ]; then
+        say "please install Helm (https://helm.sh/docs/intro/install/), then run this again"
+        exit 1
+    fi
+    say "installing Helm from conda-forge"
+    micromamba create -q -y -p /usr/local/lib/quorumvault-helm -c conda-forge kubernetes-helm >&2 || exit 1
+    ln -sf /usr/local/lib/quorumvault-helm/bin/helm /usr/local/bin/helm
+}
+
 for_all_tests() {
     has systemd-analyze || need systemd
     has ssh || need openssh-client
+    for_the_chart
     has promtool || need prometheus
     has amtool || need prometheus-alertmanager
     [ -x /usr/bin/chromium ] || need "chromium fonts-inter fonts-dejavu-core"
