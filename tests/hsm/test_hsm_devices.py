@@ -86,7 +86,8 @@ def test_doctor_names_a_device_that_cannot_import_keys(ground, blank):
 @pytest.mark.parametrize("function", ["C_CreateObject", "C_GenerateKey"])
 def test_a_busy_device_gets_each_key_once(ground, blank, vendor, function, late):
     settings = blank("cloudhsm")
-    vendor.fail(function, BUSY, 3, late=late)
+    self_test_calls = 1 if function == "C_CreateObject" else 0
+    vendor.fail(function, BUSY, 3, skip=self_test_calls, late=late)
     ground.provision(settings)
     assert vendor["fail_count"] < 3
     assert hsm.destroy(settings) == 10
