@@ -94,6 +94,7 @@ def running_machines(**fields):
         (INVENTORY, "probe.key", "my-app.key", "the public key of my-app.key"),
         (NODE, "token_label", "token_lable", "config/node.toml: Object contains unknown field"),
         (NODE, "[hsm]", "node_id = 1\n[hsm]", "remove node_id"),
+        (NODE, "[hsm]", 'log.file = "node.log"\n[hsm]', "set log.file"),
         (NODE, plan.PIN_FILE, "pin", "set hsm.pin_file"),
         (NODE, "my-app.pem", "app.pem", "config/app.pem"),
     ],

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from quorumvault.cli.deploy.inventory import Inventory, Machine, Package
 
 PIN_FILE: Final = "/run/credentials/quorumvault.service/pin"
+LOGS: Final = "/var/log/quorumvault"
 TLS: Final = f"{HOME}/tls"
 Action = Literal["none", "provision", "start", "restart", "reload"]
 """What the node needs after the files are in place; only custodians can provision it."""
@@ -157,15 +158,18 @@ def _cluster_files(wanted: Inventory, machine: Machine, has: Facts) -> dict[str,
 
 def _config_problem(wanted: Inventory, machine: Machine, *, with_certificate: bool) -> str | None:
     source, pair = machine.config_source, wanted.directory / "nodes" / str(machine.entry.id)
+    environment = {"QUORUMVAULT_CLUSTER_FILE": str(wanted.directory.absolute() / "cluster.json")}
     with tempfile.TemporaryDirectory() as folder:
         for name, data in machine.files.items():
             Path(folder, Path(name).name).write_bytes(data)
         try:
-            config = node_toml.load(Path(folder, "node.toml"), {})
+            config = node_toml.load(Path(folder, "node.toml"), environment)
         except ConfigError as error:
             return str(error).replace(folder, str(source.parent))
     if config.hsm_pin_file != Path(PIN_FILE):
         return f'configuration {source}: set hsm.pin_file = "{PIN_FILE}", where systemd puts it'
+    if config.log_file and config.log_file.parent != Path(LOGS):
+        return f'configuration {source}: set log.file = "{LOGS}/node.log", where the node may write'
     if not _accepts_probe(config, wanted.probe_key):
         return (
             f'configuration {source}: add [[tenants]] with iss = "{ISSUER}" and the public key of '
@@ -175,7 +179,6 @@ def _config_problem(wanted: Inventory, machine: Machine, *, with_certificate: bo
         return f"configuration {source}: {mismatch.found}; {mismatch.next_step}"
     local = replace(
         config,
-        cluster_file=wanted.directory / "cluster.json",
         tls_ca=wanted.directory / "ca.pem",
         tls_cert=pair / "cert.pem",
         tls_key=pair / "key.pem",

@@ -50,6 +50,9 @@ install_package() {
 
 # The new files, completed by the present ones, must pass the checks of the new release.
 validate() {
+    # A sink that is away must not hold up a start or new certificates.
+    local options=(--offline)
+    [ ! -e $STAGE/$etc/node.toml ] || options=()
     find $etc -mindepth 1 -maxdepth 1 ! -name secrets -printf '%f\n' | while read -r name; do
         [ -e "$STAGE/$etc/$name" ] || ln -s "/$etc/$name" "$STAGE/$etc/"
     done
@@ -58,21 +61,21 @@ validate() {
     done
     chgrp -hR quorumvault $STAGE
     chown -hR quorumvault $STAGE/$home
-    quorumvault-local validate &>$STAGE/log || fail "$(sed "s,$STAGE,,g" $STAGE/log)"
-    systemctl is-enabled --quiet quorumvault.service || return 0
+    quorumvault-local validate "${options[@]}" &>$STAGE/log || fail "$(sed "s,$STAGE,,g" $STAGE/log)"
+    [ "$1" = restart ] || return 0
     # Exit code 4 means warnings.
     quorumvault-local doctor &>$STAGE/log || [ $? = 4 ] || fail "$(sed "/^\[ok/d; s,$STAGE,,g" $STAGE/log)"
 }
 
-# prepare VERSION: install the package and check the files of a tar archive. The node keeps running.
+# prepare ACTION VERSION: install the package and check the files of a tar archive.
 prepare() {
     previous=$(readlink $current || true)
     trap 'rm -rf $STAGE; [ -z "$previous" ] || ln -sfn "$previous" $current' EXIT
     rm -rf $STAGE
     mkdir -p $STAGE/$etc $STAGE/$home/tls
     tar -x --touch -C $STAGE
-    [ ! -e $STAGE/package.deb ] || install_package "$1"
-    validate
+    [ ! -e $STAGE/package.deb ] || install_package "$2"
+    validate "$1"
     trap - EXIT
 }
 

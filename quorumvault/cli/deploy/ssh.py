@@ -66,7 +66,7 @@ def prepare(change: Change) -> None:
             member = tarfile.TarInfo(name)
             member.size, member.mode = len(data), 0o600 if name.startswith(HOME) else 0o640
             tar.addfile(member, io.BytesIO(data))
-    step = ["prepare", package.version if package else ""]
+    step = ["prepare", change.action, package.version if package else ""]
     _run(change.machine, step, "its node was not changed", archive.getvalue())
 
 
