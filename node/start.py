@@ -33,7 +33,8 @@ from cluster.transport.certificates import (
     server_context,
 )
 from hsm import Hsm, HsmError, HsmSettings
-from hsm.errors import KeyMismatch
+from hsm.errors import HsmAway, HsmRefused, KeyMismatch, ModuleDown, TokenMissing
+from node import systemd
 from node.audit.acts import started
 from node.audit.database import Database, TrailError
 from node.audit.recovery import open_database
@@ -57,6 +58,8 @@ EXIT_UNEXPECTED: Final = 1
 EXIT_CONFIGURATION: Final = 2
 EXIT_CONFLICT: Final = 8
 """The data directory, HSM token or port belongs to another node, or is in use."""
+EXIT_TRY_AGAIN: Final = 75
+"""The HSM is absent. Only for systemd, which does not restart a node after EXIT_CONFIGURATION."""
 EXIT_CODES: Final[dict[type[Exception], int]] = {
     DataDirForeignError: EXIT_CONFLICT,
     DataDirInUseError: EXIT_CONFLICT,
@@ -230,5 +233,7 @@ def _hsm(settings: HsmSettings, cluster: ClusterFile, entry: NodeEntry) -> Hsm:
     except KeyMismatch:
         raise
     except (HsmError, ValueError) as error:
-        raise StartRefused(str(error), EXIT_CONFIGURATION) from error
+        absent = isinstance(error, ModuleDown | TokenMissing | HsmAway)
+        again = absent and not isinstance(error, HsmRefused) and systemd.socket_address()
+        raise StartRefused(str(error), EXIT_TRY_AGAIN if again else EXIT_CONFIGURATION) from error
     return hsm

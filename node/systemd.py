@@ -14,13 +14,17 @@ from typing import Final
 PINGS_PER_TIMEOUT: Final = 4
 
 
+def socket_address() -> str:
+    """Where systemd expects messages; empty if it expects none."""
+    address = os.environ.get("NOTIFY_SOCKET", "")
+    return "\0" + address[1:] if address.startswith("@") else address
+
+
 def notify(message: str) -> None:
     """Send a message if systemd started this process; never blocks."""
-    address = os.environ.get("NOTIFY_SOCKET")
+    address = socket_address()
     if not address:
         return
-    if address.startswith("@"):
-        address = "\0" + address[1:]
     with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
         sender.sendto(message.encode(errors="replace"), socket.MSG_DONTWAIT, address)
 

@@ -167,9 +167,11 @@ def test_the_command_prints_one_line_and_the_exit_code(ground):
 
 
 @pytest.mark.slow
-def test_a_token_that_is_not_there_is_one_line(ground):
+@pytest.mark.parametrize(("under_systemd", "code"), [(False, EXIT_CONFIGURATION), (True, 75)])
+def test_a_token_that_is_not_there_is_one_line(ground, monkeypatch, under_systemd, code):
+    monkeypatch.setenv("NOTIFY_SOCKET", str(ground.root / "notify") if under_systemd else "")
     ended = ground.run()
-    assert (ended.returncode, ended.stdout) == (EXIT_CONFIGURATION, "")
+    assert (ended.returncode, ended.stdout) == (code, "")
     assert ended.stderr.count("\n") == 1
     assert "seat-1" in ended.stderr
     assert "1234" not in ended.stderr

@@ -64,7 +64,7 @@ validate() {
     quorumvault-local validate "${options[@]}" &>$STAGE/log || fail "$(sed "s,$STAGE,,g" $STAGE/log)"
     [ "$1" = restart ] || return 0
     # Exit code 4 means warnings.
-    quorumvault-local doctor &>$STAGE/log || [ $? = 4 ] || fail "$(sed "/^\[ok/d; s,$STAGE,,g" $STAGE/log)"
+    quorumvault-local doctor &>$STAGE/log || [ $? = 4 ] || fail "$(sed "/^\[ok/d; /^\[warn/d; s,$STAGE,,g" $STAGE/log)"
 }
 
 # prepare ACTION VERSION: install the package and check the files of a tar archive.
