@@ -186,6 +186,7 @@ FAULTS = {
         "fsync of node 5 takes 3 s", lambda v: v.shims[5].set("sync", delay_s=3), (5,), "disk"
     ),
     "hsm-one": Fault("HSM of node 5 away", lambda v: v.remove_hsm(5), (5,), "hsm"),
+    "hsm-two": Fault("HSMs of nodes 2 and 4 away", lambda v: v.remove_hsm(2, 4), (2, 4), "hsm"),
     "hsm-three": Fault(
         "HSMs of nodes 2-4 away", lambda v: v.remove_hsm(2, 3, 4), ALL, "share-givers"
     ),

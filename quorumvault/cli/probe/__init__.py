@@ -77,6 +77,7 @@ def probe(
 
     from quorumvault.cli.probe.rounds import Probe
     from quorumvault.errors import VaultError
+    from quorumvault_engines.inputs.keys import read_private_key
     from quorumvault_engines.inputs.values import parse_address
 
     name = account or PREFIX + secrets.token_hex(8)
@@ -86,6 +87,8 @@ def probe(
             f"{PREFIX!r} and have at most {MAX_ACCOUNT_BYTES} bytes",
             Exit.USAGE,
         )
+    if key is not None:
+        read_private_key(key, "--key")  # so that an error names the option
     address = None if listen is None else parse_address(listen, "--listen")
     with failing({VaultError: Exit.USAGE}):
         one = Probe(_load(connection, key, node), name, timeout, node)

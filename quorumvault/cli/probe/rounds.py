@@ -1,7 +1,7 @@
 """One round of `quorumvault probe`: the whole life of a key through every node, timed and checked.
 
 Status, guesses and deletion go to one node alone; a registration needs three data centers, so it
-also goes to the next two that answer. A node's round has one wrong guess, and ends by deleting the
+may also use any others that answer. A node's round has one wrong guess, and ends by deleting the
 record. So a probe cannot lock its account (I1), whatever fails.
 
 The exporter keeps its key and only recovers it, so that it does not fill the audit trail and the
@@ -141,8 +141,8 @@ class Probe:
                     continue
                 if result.well:
                     first = answering.index(endpoints[at])
-                    three = [*answering[first:], *answering[:first]][:SEATS]
-                    await self._through(vaults[at], three, result, limits[at], keep_key=keep_key)
+                    nodes = [*answering[first:], *answering[:first]]
+                    await self._through(vaults[at], nodes, result, limits[at], keep_key=keep_key)
                 yield result
         finally:
             for vault in vaults:
@@ -162,7 +162,7 @@ class Probe:
     async def _through(
         self,
         vault: AsyncVault,
-        three: list[Endpoint],
+        nodes: list[Endpoint],
         result: ProbeResult,
         limit: int,
         *,
@@ -180,7 +180,7 @@ class Probe:
                 match step:
                     case ProbeStep.REGISTER:
                         self._may_exist = True
-                        await self._register(three, password, key)
+                        await self._register(nodes, password, key)
                     case ProbeStep.WRONG:
                         await _guess_wrong(vault, limit)
                     case ProbeStep.RIGHT:
@@ -195,14 +195,14 @@ class Probe:
         if keep_key:
             self._kept = password, key
 
-    async def _register(self, three: list[Endpoint], password: bytes, key: bytes) -> None:
-        if len(three) < SEATS:
+    async def _register(self, nodes: list[Endpoint], password: bytes, key: bytes) -> None:
+        if len(nodes) < SEATS:
             raise Unavailable(
-                f"{len(three)} data centers answer, and a registration needs {SEATS}",
+                f"{len(nodes)} data centers answer, and a registration needs {SEATS}",
                 reason="no-quorum",
                 charged="no",
             )
-        phone = self._vault(*three)
+        phone = self._vault(*nodes)
         try:
             await phone.register(password, key, replace=True)
         finally:
