@@ -75,7 +75,7 @@ BROKE_A_RULE_ONCE = {
     1002370: "rows ahead of a joiner that was itself behind were thrown away",
 }
 SEEDS = (*range(1, 7), *BROKE_A_RULE_ONCE)
-"""The first six find every bug that the simulator finds in docs/bug-bank.md; more: `make soak`."""
+"""The first six find most bugs that the simulator finds in docs/bug-bank.md; more: `make soak`."""
 
 
 @pytest.mark.parametrize("seed", SEEDS)
