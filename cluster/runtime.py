@@ -13,7 +13,6 @@ import contextlib
 import logging
 import random
 import sys
-import time
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import TYPE_CHECKING, Final, ParamSpec, TypeVar
@@ -58,8 +57,9 @@ _log = logging.getLogger("quorumvault.runtime")
 class LoopClock:
     """`cluster.ports.Clock` on the loop's own monotonic clock."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, wall_clock: Callable[[], float]) -> None:
         self._loop = loop
+        self._wall_clock = wall_clock
 
     def monotonic_ns(self) -> int:
         """See `Clock`."""
@@ -67,7 +67,7 @@ class LoopClock:
 
     def unix_s(self) -> float:
         """See `Clock`."""
-        return time.time()
+        return self._wall_clock()
 
 
 class WorkerThread:
@@ -158,6 +158,7 @@ class Runtime:
         store: LmdbStore,
         links: PeerLinks,
         files: SnapshotFiles,
+        wall_clock: Callable[[], float],
         write_stamp: Callable[[bytes], Coroutine[None, None, None]],
         stamp_away: tuple[type[Exception], ...],
         on_service: Callable[[NodeId, bytes], None],
@@ -182,7 +183,7 @@ class Runtime:
         self._worker = WorkerThread(self._loop, self._call_host)
         self._stamper = HsmStamper(write_stamp, stamp_away, self._call_host)
         ports = Ports(
-            clock=LoopClock(self._loop),
+            clock=LoopClock(self._loop, wall_clock),
             disk=self._disk,
             store=store,
             worker=self._worker,

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
+import time
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
@@ -110,6 +111,7 @@ class Node:
         )
         replace_certificate(self._links.contexts, pair.cert_pem, pair.key_pem)
         self._runtime = Runtime(
+            wall_clock=time.time,
             make_host=lambda ports: Host(opened.cluster_config, opened.state, ports),
             store=opened.store,
             links=self._links,

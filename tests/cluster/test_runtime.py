@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import hashlib
+import time
 from typing import TYPE_CHECKING
 
 import pytest
@@ -73,6 +74,7 @@ class VaultNode:
         self.mesh_node = mesh.node(self.node_id)
         await self.mesh_node.listen()
         self.runtime = Runtime(
+            wall_clock=time.time,
             make_host=lambda ports: Host(config, state, ports),
             store=self.store,
             links=self.mesh_node.links,
