@@ -57,7 +57,7 @@ def _folder(template, tmp_path, monkeypatch):
 def new_machines():
     addresses = [f"127.0.0.1{seat}" for seat in SEATS]
     return [
-        plan.Facts("id", each, each, "amd64", "", "", False, b"", b"", "") for each in addresses
+        plan.Facts("id", each, each, "amd64", "", "", False, b"", b"", 0, "") for each in addresses
     ]
 
 
@@ -151,10 +151,13 @@ def test_only_what_differs_is_done(fields, steps):
 
 
 @pytest.mark.parametrize(
-    ("age", "steps"), [(0, "copy key.pem, cert.pem; reload"), (99, "up to date")]
+    ("age", "written", "action"), [(0, 2**40, "reload"), (99, 2**40, "none"), (99, 0, "reload")]
 )
-def test_a_certificate_is_sent_unless_the_machine_has_a_newer_one(monkeypatch, age, steps):
-    facts, cluster = running_machines(), inventory.load(INVENTORY).cluster
+def test_a_certificate_is_sent_unless_the_machine_has_a_newer_one(
+    monkeypatch, age, written, action
+):
+    facts = running_machines(certificate_written=written)
+    cluster = inventory.load(INVENTORY).cluster
     monkeypatch.setattr(certificates, "CLOCK_SKEW", certificates.CLOCK_SKEW * age)
     authority = certificates.Authority(
         cert_pem=Path("vault/ca.pem").read_bytes(),
@@ -163,7 +166,7 @@ def test_a_certificate_is_sent_unless_the_machine_has_a_newer_one(monkeypatch, a
     issued = issue_for_node(authority, cluster, cluster.node(1))
     Path("vault/nodes/1/cert.pem").write_bytes(issued.cert_pem)
     Path("vault/nodes/1/key.pem").write_bytes(issued.key_pem)
-    assert str(planned(facts)[0]) == steps
+    assert planned(facts)[0].action == action
 
 
 @pytest.mark.slow

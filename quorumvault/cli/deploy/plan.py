@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from msgspec import Struct
 
 from cluster.membership import cluster_file
-from cluster.transport.certificates import CertificateError, NodeIdentity, peer_identity
+from cluster.transport.certificates import CLOCK_SKEW, CertificateError, NodeIdentity, peer_identity
 from node.config import node_toml, preflight
 from node.config.files import ConfigError
 from quorumvault.cli.deploy.inventory import HOME
@@ -49,6 +49,8 @@ class Facts(Struct, frozen=True):
     """Provisioning enables the unit."""
     cluster: bytes
     certificate: bytes
+    certificate_written: int
+    """Unix time."""
     digests: str
     """PATH:SHA256 of each file."""
 
@@ -144,16 +146,20 @@ def _cluster_files(wanted: Inventory, machine: Machine, has: Facts) -> dict[str,
     if not has.cluster or cluster_file.parse(has.cluster) != wanted.cluster:
         paths[f"{HOME}/cluster.json"] = directory / "cluster.json"
     pair = directory / "nodes" / str(entry.id)
-    if not has.certificate or (
-        (pair / "key.pem").exists()
-        and read_certificates(pair / "cert.pem", "certificate")[0].not_valid_before_utc
-        >= x509.load_pem_x509_certificate(has.certificate).not_valid_before_utc
-    ):
+    if not has.certificate or ((pair / "key.pem").exists() and _is_current(pair / "cert.pem", has)):
         paths |= {f"{TLS}/{name}": pair / name for name in ("key.pem", "cert.pem")}
     seat_package = directory / "seats" / f"seat-{entry.seat}.package"
     if not (has.enabled or has.running) and seat_package.exists():
         paths[f"{HOME}/seat.package"] = seat_package
     return {name: read_bytes(path, "the cluster's file") for name, path in paths.items()}
+
+
+def _is_current(certificate: Path, has: Facts) -> bool:
+    """Whether the certificate is at least as new as the machine's."""
+    ours = read_certificates(certificate, "certificate")[0].not_valid_before_utc
+    theirs = x509.load_pem_x509_certificate(has.certificate).not_valid_before_utc
+    # The vault's authority backdates certificates, and an external one may not.
+    return ours >= theirs or (ours + CLOCK_SKEW).timestamp() > has.certificate_written
 
 
 def _config_problem(wanted: Inventory, machine: Machine, *, with_certificate: bool) -> str | None:

@@ -34,6 +34,7 @@ inspect() {
     echo "enabled=$(systemctl is-enabled quorumvault.service | grep -cx enabled)"
     echo "cluster=$(as_node base64 -w0 $home/cluster.json)"
     echo "certificate=$(as_node base64 -w0 $home/tls/cert.pem)"
+    echo "certificate_written=$(stat -c %Y $home/tls/cert.pem || echo 0)"
     echo "digests=$(sha256sum "${@:2}" $home/seat.package $home/tls/*.pem | awk '{printf "%s:%s ", $2, $1}')"
 }
 
