@@ -18,44 +18,24 @@ unexport PYTHONDONTWRITEBYTECODE
 
 PYTEST := $(BIN)/python -m pytest --dist loadscope --no-loadscope-reorder
 
-.PHONY: demo up can-up roll finalize backup backups restore rotate-authority down stop status test test-all test-crate fuzz lint format lock soak soak-sdk client-wheel package clean bug-bank bench-backup docs
+.PHONY: demo up can-up roll reload replace renew finalize backup backups restore rotate-authority down stop status test test-all test-crate fuzz lint format lock soak soak-sdk client-wheel package clean bug-bank bench-backup docs
 .DEFAULT_GOAL := demo
 
 demo: setup
 	@$(BIN)/quorumvault demo $(ARGS)
 
 # Five data centers in containers (deploy/README.md). `stop` keeps everything, `down` destroys it.
-# MONITORING=no leaves out Prometheus and Alertmanager, GRAFANA=yes adds Grafana.
-MONITORING ?= yes
-UP = WAN="$(WAN)" MONITORING="$(MONITORING)" GRAFANA="$(GRAFANA)" deploy/up.sh
-up: can-up setup
-	@$(IN_VENV) $(UP)
+# They run `make setup` only when they build an image, and after their checks.
+STACK = RUN_SETUP=yes PYTHON="$(PYTHON)" deploy/compose.sh
+up roll reload replace renew finalize backup backups restore stop down status:
+	@$(STACK) $@ $(ARGS)
 
-# Checks Docker, ports and disk space before the setup, which takes minutes.
+rotate-authority:
+	@$(STACK) $@ "$(STEP)" $(ARGS)
+
+# Only checks Docker, settings, ports and disk space.
 can-up:
-	@PYTHON="$(PYTHON)" $(UP) --check
-
-roll: setup
-	@$(IN_VENV) IMAGE="$(IMAGE)" SEATS="$(SEATS)" deploy/roll.sh
-
-# ARGS are options of `quorumvault cluster finalize`, `backup`, `backups` and `restore`.
-finalize backup backups: setup
-	@$(IN_VENV) deploy/operate.sh $@ $(ARGS)
-
-restore: setup
-	@$(IN_VENV) deploy/restore.sh $(ARGS)
-
-rotate-authority: setup
-	@$(IN_VENV) deploy/operate.sh $@ "$(STEP)" $(ARGS)
-
-stop:
-	@deploy/stop.sh
-
-down:
-	@CONFIRM="$(CONFIRM)" deploy/down.sh
-
-status:
-	@deploy/status.sh
+	@$(STACK) up --check
 
 # Lint, types, the tests without a node, and a short acceptance with five: for every change.
 test: lint

@@ -1,5 +1,5 @@
-# Prometheus, Alertmanager and, with the profile `grafana`, Grafana. `make up` adds this file unless
-# MONITORING=no.
+# Prometheus, Alertmanager, the client probe and, with the profile `grafana`, Grafana. `make up` adds
+# this file unless MONITORING=no.
 #
 # Prometheus is in the data centers' own networks and not on the mesh, so it also reaches nodes that
 # are cut off, and can tell them from dead ones.
@@ -54,6 +54,16 @@ services:
     ports: ["127.0.0.1:${QUORUMVAULT_PORTS:-1}9093:9093"]
     networks: [monitoring]
     healthcheck: {test: [CMD, answers, "9093"], interval: 10s, timeout: 3s}
+
+  # A client of every node, as metrics. It has the key of the tenant `demo`, and no other.
+  probe:
+    <<: *contained
+    image: ${QUORUMVAULT_IMAGE:-quorumvault:local}
+    container_name: ${QUORUMVAULT_PROJECT:-quorumvault}-probe
+    command: [probe, --connection, /var/lib/quorumvault-probe/connection.json, --listen, "0.0.0.0:9091"]
+    volumes: ["probe:/var/lib/quorumvault-probe:ro"]
+    networks: [mesh, monitoring]
+    healthcheck: {disable: true}
 
   # Pulled from a registry. tests/deploy/test_dashboards.py checks the dashboards without it.
   grafana:

@@ -26,8 +26,6 @@ services:
       QUORUMVAULT_PEERS_3: "${QUORUMVAULT_NET:-172.30}.0.20:7013"
       QUORUMVAULT_PEERS_4: "${QUORUMVAULT_NET:-172.30}.0.20:7014"
       QUORUMVAULT_PEERS_5: "${QUORUMVAULT_NET:-172.30}.0.20:7015"
-    depends_on:
-      wan: {condition: service_started}
 
   node-2:
     environment:
@@ -35,8 +33,6 @@ services:
       QUORUMVAULT_PEERS_3: "${QUORUMVAULT_NET:-172.30}.0.20:7023"
       QUORUMVAULT_PEERS_4: "${QUORUMVAULT_NET:-172.30}.0.20:7024"
       QUORUMVAULT_PEERS_5: "${QUORUMVAULT_NET:-172.30}.0.20:7025"
-    depends_on:
-      wan: {condition: service_started}
 
   node-3:
     environment:
@@ -44,8 +40,6 @@ services:
       QUORUMVAULT_PEERS_2: "${QUORUMVAULT_NET:-172.30}.0.20:7032"
       QUORUMVAULT_PEERS_4: "${QUORUMVAULT_NET:-172.30}.0.20:7034"
       QUORUMVAULT_PEERS_5: "${QUORUMVAULT_NET:-172.30}.0.20:7035"
-    depends_on:
-      wan: {condition: service_started}
 
   node-4:
     environment:
@@ -53,8 +47,6 @@ services:
       QUORUMVAULT_PEERS_2: "${QUORUMVAULT_NET:-172.30}.0.20:7042"
       QUORUMVAULT_PEERS_3: "${QUORUMVAULT_NET:-172.30}.0.20:7043"
       QUORUMVAULT_PEERS_5: "${QUORUMVAULT_NET:-172.30}.0.20:7045"
-    depends_on:
-      wan: {condition: service_started}
 
   node-5:
     environment:
@@ -62,5 +54,3 @@ services:
       QUORUMVAULT_PEERS_2: "${QUORUMVAULT_NET:-172.30}.0.20:7052"
       QUORUMVAULT_PEERS_3: "${QUORUMVAULT_NET:-172.30}.0.20:7053"
       QUORUMVAULT_PEERS_4: "${QUORUMVAULT_NET:-172.30}.0.20:7054"
-    depends_on:
-      wan: {condition: service_started}

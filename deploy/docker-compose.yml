@@ -1,5 +1,7 @@
 # Five data centers on one machine, for docker-compose 1.29 and Compose v2. Use it through `make up`
-# (deploy/README.md).
+# (deploy/README.md), which sets the variables and starts the services in order. None has `depends_on`,
+# so that Compose never restarts one along with another. TWIN_* are set for the one-off container that
+# validates a node's next configuration beside the running node.
 #
 # Nodes reach each other only on the network `mesh`. Each is also in its data center's own network,
 # through which its ports are published on loopback. So clients reach a node that is cut off the mesh.
@@ -13,7 +15,7 @@ x-contained: &contained
   mem_limit: 512m
   memswap_limit: 512m
   pids_limit: 128
-  logging: &logging
+  logging:
     driver: json-file
     options: {max-size: 10m, max-file: "3"}
 
@@ -23,14 +25,16 @@ x-provision: &provision
   command: []
   network_mode: none
   healthcheck: {disable: true}
-  depends_on:
-    create: {condition: service_completed_successfully}
 
 x-node: &node
   <<: *contained
   restart: unless-stopped
   # Longer than drain_s of config/node.toml plus the handover of leadership.
   stop_grace_period: 30s
+  # A day at 137 logins a second (15 kB/s). This driver compresses the rotated files.
+  logging:
+    driver: local
+    options: {max-size: 50m, max-file: "30"}
 
 services:
   # Creates the cluster's keys, certificates and custodians' words, unless they exist.
@@ -49,12 +53,15 @@ services:
       CLUSTER_NODES: >-
         --node frankfurt@${QUORUMVAULT_NET:-172.30}.0.11 --node amsterdam@${QUORUMVAULT_NET:-172.30}.0.12 --node paris@${QUORUMVAULT_NET:-172.30}.0.13
         --node dublin@${QUORUMVAULT_NET:-172.30}.0.14 --node stockholm@${QUORUMVAULT_NET:-172.30}.0.15
-    volumes: ["ceremony:/var/lib/quorumvault-ceremony", "operator:/var/lib/quorumvault-operator"]
+    volumes:
+      - ceremony:/var/lib/quorumvault-ceremony
+      - operator:/var/lib/quorumvault-operator
+      - probe:/var/lib/quorumvault-probe
 
   provision-1:
     <<: *provision
     container_name: ${QUORUMVAULT_PROJECT:-quorumvault}-provision-1
-    environment: &seat-1 {QUORUMVAULT_NODE_ID: "1", QUORUMVAULT_HSM_TOKEN_LABEL: seat-1}
+    environment: &seat-1 {QUORUMVAULT_NODE_ID: "${QUORUMVAULT_ID_1:-1}", QUORUMVAULT_HSM_TOKEN_LABEL: seat-1}
     volumes:
       - ceremony:/var/lib/quorumvault-ceremony:ro
       - node-1:/var/lib/quorumvault
@@ -66,7 +73,7 @@ services:
   provision-2:
     <<: *provision
     container_name: ${QUORUMVAULT_PROJECT:-quorumvault}-provision-2
-    environment: &seat-2 {QUORUMVAULT_NODE_ID: "2", QUORUMVAULT_HSM_TOKEN_LABEL: seat-2}
+    environment: &seat-2 {QUORUMVAULT_NODE_ID: "${QUORUMVAULT_ID_2:-2}", QUORUMVAULT_HSM_TOKEN_LABEL: seat-2}
     volumes:
       - ceremony:/var/lib/quorumvault-ceremony:ro
       - node-2:/var/lib/quorumvault
@@ -78,7 +85,7 @@ services:
   provision-3:
     <<: *provision
     container_name: ${QUORUMVAULT_PROJECT:-quorumvault}-provision-3
-    environment: &seat-3 {QUORUMVAULT_NODE_ID: "3", QUORUMVAULT_HSM_TOKEN_LABEL: seat-3}
+    environment: &seat-3 {QUORUMVAULT_NODE_ID: "${QUORUMVAULT_ID_3:-3}", QUORUMVAULT_HSM_TOKEN_LABEL: seat-3}
     volumes:
       - ceremony:/var/lib/quorumvault-ceremony:ro
       - node-3:/var/lib/quorumvault
@@ -90,7 +97,7 @@ services:
   provision-4:
     <<: *provision
     container_name: ${QUORUMVAULT_PROJECT:-quorumvault}-provision-4
-    environment: &seat-4 {QUORUMVAULT_NODE_ID: "4", QUORUMVAULT_HSM_TOKEN_LABEL: seat-4}
+    environment: &seat-4 {QUORUMVAULT_NODE_ID: "${QUORUMVAULT_ID_4:-4}", QUORUMVAULT_HSM_TOKEN_LABEL: seat-4}
     volumes:
       - ceremony:/var/lib/quorumvault-ceremony:ro
       - node-4:/var/lib/quorumvault
@@ -102,7 +109,7 @@ services:
   provision-5:
     <<: *provision
     container_name: ${QUORUMVAULT_PROJECT:-quorumvault}-provision-5
-    environment: &seat-5 {QUORUMVAULT_NODE_ID: "5", QUORUMVAULT_HSM_TOKEN_LABEL: seat-5}
+    environment: &seat-5 {QUORUMVAULT_NODE_ID: "${QUORUMVAULT_ID_5:-5}", QUORUMVAULT_HSM_TOKEN_LABEL: seat-5}
     volumes:
       - ceremony:/var/lib/quorumvault-ceremony:ro
       - node-5:/var/lib/quorumvault
@@ -115,76 +122,71 @@ services:
     <<: *node
     container_name: ${QUORUMVAULT_PROJECT:-quorumvault}-node-1
     hostname: frankfurt
+    image: ${QUORUMVAULT_IMAGE_1:-quorumvault:local}
     environment: *seat-1
     volumes:
-      - ./config:/etc/quorumvault:ro
+      - ${QUORUMVAULT_RUN:-./run}/config-${TWIN_CONFIG:-1}:/etc/quorumvault:ro
       - node-1:/var/lib/quorumvault
       - token-1:/var/lib/quorumvault-token
     secrets: [{source: pin-1, target: pin}]
     ports: ["127.0.0.1:${QUORUMVAULT_PORTS:-1}1443:8443", "127.0.0.1:${QUORUMVAULT_PORTS:-1}1444:9443", "127.0.0.1:${QUORUMVAULT_PORTS:-1}1090:9090"]
-    networks: {mesh: {ipv4_address: "${QUORUMVAULT_NET:-172.30}.0.11"}, frankfurt: {}}
-    depends_on:
-      provision-1: {condition: service_completed_successfully}
+    networks: {mesh: {ipv4_address: "${QUORUMVAULT_NET:-172.30}.0.${TWIN_ADDRESS:-11}"}, frankfurt: {}}
 
   node-2:
     <<: *node
     container_name: ${QUORUMVAULT_PROJECT:-quorumvault}-node-2
     hostname: amsterdam
+    image: ${QUORUMVAULT_IMAGE_2:-quorumvault:local}
     environment: *seat-2
     volumes:
-      - ./config:/etc/quorumvault:ro
+      - ${QUORUMVAULT_RUN:-./run}/config-${TWIN_CONFIG:-2}:/etc/quorumvault:ro
       - node-2:/var/lib/quorumvault
       - token-2:/var/lib/quorumvault-token
     secrets: [{source: pin-2, target: pin}]
     ports: ["127.0.0.1:${QUORUMVAULT_PORTS:-1}2443:8443", "127.0.0.1:${QUORUMVAULT_PORTS:-1}2444:9443", "127.0.0.1:${QUORUMVAULT_PORTS:-1}2090:9090"]
-    networks: {mesh: {ipv4_address: "${QUORUMVAULT_NET:-172.30}.0.12"}, amsterdam: {}}
-    depends_on:
-      provision-2: {condition: service_completed_successfully}
+    networks: {mesh: {ipv4_address: "${QUORUMVAULT_NET:-172.30}.0.${TWIN_ADDRESS:-12}"}, amsterdam: {}}
 
   node-3:
     <<: *node
     container_name: ${QUORUMVAULT_PROJECT:-quorumvault}-node-3
     hostname: paris
+    image: ${QUORUMVAULT_IMAGE_3:-quorumvault:local}
     environment: *seat-3
     volumes:
-      - ./config:/etc/quorumvault:ro
+      - ${QUORUMVAULT_RUN:-./run}/config-${TWIN_CONFIG:-3}:/etc/quorumvault:ro
       - node-3:/var/lib/quorumvault
       - token-3:/var/lib/quorumvault-token
     secrets: [{source: pin-3, target: pin}]
     ports: ["127.0.0.1:${QUORUMVAULT_PORTS:-1}3443:8443", "127.0.0.1:${QUORUMVAULT_PORTS:-1}3444:9443", "127.0.0.1:${QUORUMVAULT_PORTS:-1}3090:9090"]
-    networks: {mesh: {ipv4_address: "${QUORUMVAULT_NET:-172.30}.0.13"}, paris: {}}
-    depends_on:
-      provision-3: {condition: service_completed_successfully}
+    networks: {mesh: {ipv4_address: "${QUORUMVAULT_NET:-172.30}.0.${TWIN_ADDRESS:-13}"}, paris: {}}
 
   node-4:
     <<: *node
     container_name: ${QUORUMVAULT_PROJECT:-quorumvault}-node-4
     hostname: dublin
+    image: ${QUORUMVAULT_IMAGE_4:-quorumvault:local}
     environment: *seat-4
     volumes:
-      - ./config:/etc/quorumvault:ro
+      - ${QUORUMVAULT_RUN:-./run}/config-${TWIN_CONFIG:-4}:/etc/quorumvault:ro
       - node-4:/var/lib/quorumvault
       - token-4:/var/lib/quorumvault-token
     secrets: [{source: pin-4, target: pin}]
     ports: ["127.0.0.1:${QUORUMVAULT_PORTS:-1}4443:8443", "127.0.0.1:${QUORUMVAULT_PORTS:-1}4444:9443", "127.0.0.1:${QUORUMVAULT_PORTS:-1}4090:9090"]
-    networks: {mesh: {ipv4_address: "${QUORUMVAULT_NET:-172.30}.0.14"}, dublin: {}}
-    depends_on:
-      provision-4: {condition: service_completed_successfully}
+    networks: {mesh: {ipv4_address: "${QUORUMVAULT_NET:-172.30}.0.${TWIN_ADDRESS:-14}"}, dublin: {}}
 
   node-5:
     <<: *node
     container_name: ${QUORUMVAULT_PROJECT:-quorumvault}-node-5
     hostname: stockholm
+    image: ${QUORUMVAULT_IMAGE_5:-quorumvault:local}
     environment: *seat-5
     volumes:
-      - ./config:/etc/quorumvault:ro
+      - ${QUORUMVAULT_RUN:-./run}/config-${TWIN_CONFIG:-5}:/etc/quorumvault:ro
       - node-5:/var/lib/quorumvault
       - token-5:/var/lib/quorumvault-token
     secrets: [{source: pin-5, target: pin}]
     ports: ["127.0.0.1:${QUORUMVAULT_PORTS:-1}5443:8443", "127.0.0.1:${QUORUMVAULT_PORTS:-1}5444:9443", "127.0.0.1:${QUORUMVAULT_PORTS:-1}5090:9090"]
-    networks: {mesh: {ipv4_address: "${QUORUMVAULT_NET:-172.30}.0.15"}, stockholm: {}}
-    depends_on:
-      provision-5: {condition: service_completed_successfully}
+    networks: {mesh: {ipv4_address: "${QUORUMVAULT_NET:-172.30}.0.${TWIN_ADDRESS:-15}"}, stockholm: {}}
 
   # Has an operator's certificate and no key of the vault. It reaches the storage from Frankfurt.
   backup:
@@ -203,8 +205,27 @@ services:
       - &backups ${QUORUMVAULT_BACKUP_VOLUME:-backups}:/var/lib/quorumvault-backups
       - &options ${QUORUMVAULT_RUN:-./run}/storage:/run/storage:ro
     networks: [mesh, frankfurt]
-    depends_on:
-      create: {condition: service_completed_successfully}
+
+  # Renews certificates that are due, unless RENEW=no. It has the authority's key, and no network.
+  renew:
+    <<: *contained
+    container_name: ${QUORUMVAULT_PROJECT:-quorumvault}-renew
+    profiles: [renew]
+    entrypoint: [tini, -g, --, /usr/local/lib/quorumvault/operate.sh]
+    command: [renew-service]
+    restart: unless-stopped
+    network_mode: none
+    healthcheck: {disable: true}
+    environment: *cluster
+    volumes:
+      - ceremony:/var/lib/quorumvault-ceremony
+      - operator:/var/lib/quorumvault-operator
+      - probe:/var/lib/quorumvault-probe
+      - node-1:/seats/node-1
+      - node-2:/seats/node-2
+      - node-3:/seats/node-3
+      - node-4:/seats/node-4
+      - node-5:/seats/node-5
 
   # Stands in for the operators and custodians of all data centers. It exists only during a command
   # such as `make finalize` or `make restore`.
@@ -221,6 +242,7 @@ services:
       - ./config:/etc/quorumvault:ro
       - ceremony:/var/lib/quorumvault-ceremony
       - operator:/var/lib/quorumvault-operator
+      - probe:/var/lib/quorumvault-probe
       - *backups
       - *options
       - node-1:/seats/node-1
@@ -249,6 +271,7 @@ networks:
 volumes:
   ceremony:
   operator:
+  probe:
   backups:
   node-1:
   token-1:
@@ -261,7 +284,7 @@ volumes:
   node-5:
   token-5:
 
-# deploy/up.sh makes these files. They are world-readable, but only the owner can enter their folder.
+# `make up` makes these files. They are world-readable, but only the owner can enter their folder.
 secrets:
   pin-1: {file: "${QUORUMVAULT_RUN:-./run}/secrets/pin-1"}
   so-pin-1: {file: "${QUORUMVAULT_RUN:-./run}/secrets/so-pin-1"}

@@ -191,7 +191,7 @@ class Stack:
         return (await run(argv)).split()
 
     def _environment(self) -> dict[str, str]:
-        """For the scripts in deploy/ (see compose.sh)."""
+        """For the scripts in deploy/ (see stackctl/settings.py)."""
         return os.environ | {
             "QUORUMVAULT_PROJECT": PROJECT,
             "QUORUMVAULT_PORTS": PORTS,
@@ -201,6 +201,7 @@ class Stack:
             "WAN": "none",  # otherwise there is a proxy between the sender and the packet filter
             "MONITORING": "no",
             "GRAFANA": "no",
+            "RENEW": "no",
             "BACKUP_URL": "",
             "PYTHON": sys.executable,
         }

@@ -8,7 +8,7 @@ RUN apt-get update -q \
  && groupadd --gid 10001 vault \
  && useradd --uid 10001 --gid vault --no-create-home --home-dir /nonexistent --shell /usr/sbin/nologin vault \
  && bash -c 'install -d -o vault -g vault -m 0700 \
-      /var/lib/quorumvault{,-token,-ceremony,-operator,-backups} /seats/{node,token}-{1..5}'
+      /var/lib/quorumvault{,-token,-ceremony,-operator,-probe,-backups} /seats/{node,token}-{1..5}'
 ENV PATH=/opt/quorumvault/bin:/usr/local/bin:/usr/bin:/bin \
     PYTHONUNBUFFERED=1 \
     SOFTHSM2_CONF=/etc/quorumvault-softhsm2.conf

@@ -8,6 +8,10 @@ name=${1:-quorumvault:local}
 runtime=quorumvault-runtime:local
 lock=$here/requirements.lock
 
+# The stacks of one clone share dist/wheel.
+exec 9<"$0"
+flock 9
+
 # Another commit shares this one's runtime, unless it pins other versions.
 if grep -o '^[^ ]*==[^ ]*' "$tree/requirements.lock" | grep -qvxF "$(grep -o '^[^ ]*==[^ ]*' "$lock")"; then
     [ "$tree" != "$root" ] || fail "$lock differs from requirements.lock: run 'make lock'"
@@ -33,5 +37,6 @@ inputs=$(echo "$commit $(image_id "$runtime")" | cat - "$here/Dockerfile" "$tree
 
 say "  image $name of $commit"
 stage --no-index "$tree"/dist/wheel/*.whl
+[ ! -d "$context/root$site/quorumvault_engines" ] || echo "$commit" >"$context/root$site/quorumvault_engines/COMMIT"
 build Dockerfile "$name" --build-arg "RUNTIME=$runtime" --build-arg "VERSION=$version" \
     --build-arg "COMMIT=$commit" --build-arg "INPUTS=$inputs"

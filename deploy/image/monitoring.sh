@@ -9,6 +9,8 @@ name=${1:-quorumvault-monitoring:local}
 advice="'make up MONITORING=no' starts without it"
 
 "$here/base.sh"
+inputs=$(image_id debian:bookworm-slim | cat - "$here/Monitoring.Dockerfile" "$here/answers.sh" | digest)
+[ "$(label "$name" quorumvault.inputs)" != "$inputs" ] || exit 0
 say "  image $name"
 cp "$here/answers.sh" "$context/"
-build Monitoring.Dockerfile "$name"
+build Monitoring.Dockerfile "$name" --label "quorumvault.inputs=$inputs"

@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import os
 import shutil
+import signal
 import subprocess
 import sys
 import urllib.request
@@ -66,28 +67,41 @@ def has_release() -> bool:
 class Stack:
     """Five data centers in containers, of a project of their own."""
 
-    def __init__(self, run: Path) -> None:
-        self.run_dir = run
-        small = run.with_name("small.yml")
+    def __init__(self, folder: Path) -> None:
+        self.deploy = folder / "clone" / "deploy"
+        small = folder / "small.yml"
         small.write_text("services: {create: {environment: {CLUSTER_OPTIONS: --shards 2}}}")
-        self.environment = os.environ | {
-            "QUORUMVAULT_PROJECT": PROJECT,
+        self.settings = {
             "QUORUMVAULT_PORTS": PORTS,
             "QUORUMVAULT_NET": NET,
-            "QUORUMVAULT_RUN": str(run),
+            "QUORUMVAULT_OVERRIDES": str(small),
+            "MONITORING": "no",
+        }
+        """Given only to the first `make up`: every later command runs as in a new shell."""
+        self.environment = os.environ | {
+            "QUORUMVAULT_PROJECT": PROJECT,
             "QUORUMVAULT_IMAGE": IMAGE,
             "QUORUMVAULT_READY_S": str(READY_S),
-            "QUORUMVAULT_OVERRIDES": str(small),
+            "PREBUILT": IMAGE,
+            "XDG_STATE_HOME": str(folder / "state"),
             "PYTHON": sys.executable,
-            "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",  # has `quorumvault`
         }
+        self.check_out()
+
+    def check_out(self) -> None:
+        """Copy this tree's deploy/ into the stack's clone, which tests may edit and delete."""
+        ignored = shutil.ignore_patterns("run", "run-*")
+        shutil.copytree(ROOT / "deploy", self.deploy, ignore=ignored, dirs_exist_ok=True)
+
+    def _argv(self, command: str | Path) -> list[str | Path]:
+        return [command] if isinstance(command, Path) else [self.deploy / "compose.sh", command]
 
     def script(
-        self, name: str, *arguments: str, **environment: str
+        self, command: str | Path, *arguments: str, **environment: str
     ) -> subprocess.CompletedProcess[str]:
-        """Run one of the scripts in deploy/ to its end, whatever that is."""
+        """Run a command of compose.sh, or the script at a path, to its end."""
         return subprocess.run(
-            [ROOT / "deploy" / name, *arguments],
+            [*self._argv(command), *arguments],
             check=False,
             env=self.environment | environment,
             cwd=ROOT,
@@ -97,38 +111,60 @@ class Stack:
             timeout=BUILD_TIMEOUT_S,
         )
 
-    def must(self, name: str, *arguments: str, **environment: str) -> str:
-        """What a script that has to succeed said on both streams."""
-        done = self.script(name, *arguments, **environment)
-        assert done.returncode == 0, (name, done.stdout, done.stderr)
+    def must(self, command: str | Path, *arguments: str, **environment: str) -> str:
+        """What a command that has to succeed said on both streams."""
+        done = self.script(command, *arguments, **environment)
+        assert done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
         return done.stdout + done.stderr
 
-    def refused(self, name: str, *arguments: str, code: int = 1, **environment: str) -> str:
-        """The errors of a script that has to fail with this exit code."""
-        done = self.script(name, *arguments, **environment)
-        assert done.returncode == code, (name, done.stdout, done.stderr)
+    def refused(
+        self, command: str | Path, *arguments: str, code: int = 1, **environment: str
+    ) -> str:
+        """The errors of a command that has to fail with this exit code."""
+        done = self.script(command, *arguments, **environment)
+        assert done.returncode == code, f"{command}: {done.stdout}{done.stderr}"
         return done.stderr
+
+    def kill_at(self, words: str, command: str, **environment: str) -> None:
+        """Kill a command and its children when it says these words."""
+        with subprocess.Popen(
+            self._argv(command),
+            env=self.environment | environment,
+            stderr=subprocess.PIPE,
+            text=True,
+            start_new_session=True,
+        ) as process:
+            lines = []
+            for line in process.stderr:
+                lines.append(line)
+                if words in line:
+                    os.killpg(process.pid, signal.SIGKILL)
+                    return
+        pytest.fail("".join(lines))
 
     def up_as_released(self) -> None:
         """`make up` with the scripts, compose file and image of the release; then `git pull`."""
-        self.must("image/former.sh", RELEASED, RELEASED_IMAGE)
-        clone = self.run_dir.parent
+        # Its dependencies are compiled already, and optimising its own crate would take longest.
+        quick = "--config profile.release.package.quorumvault-engines.opt-level=0"
+        former = ROOT / "deploy/image/former.sh"
+        self.must(former, RELEASED, RELEASED_IMAGE, MATURIN_PEP517_ARGS=quick)
+        clone = self.deploy.parent
         archive = str(clone / "released.tar")
         said(
             "git", "-C", str(ROOT), "archive", "-o", archive, RELEASED, "deploy"
         ).check_returncode()
         said("tar", "-xf", archive, "-C", str(clone)).check_returncode()
-        deploy = clone / "deploy"
-        (deploy / "image/build.sh").write_text("#!/bin/sh\n")  # former.sh has built the image
-        self.must(str(deploy / "up.sh"), QUORUMVAULT_IMAGE=RELEASED_IMAGE)
-        deploy.rename(clone / "released")
-        deploy.symlink_to(ROOT / "deploy")
+        (self.deploy / "image/build.sh").write_text("#!/bin/sh\n")  # former.sh has built the image
+        self.must(self.deploy / "up.sh", QUORUMVAULT_IMAGE=RELEASED_IMAGE, **self.settings)
+        self.check_out()
 
     def close(self) -> None:
         """Remove everything of this project, also what is half there."""
-        if containers := self.left()["containers"].split():  # down.sh spares another clone's
-            docker("rm", "--force", *containers)
-        self.must("down.sh", CONFIRM="yes")
+        self.must("down", CONFIRM="yes", ADOPT="yes")
+
+    @property
+    def run_dir(self) -> Path:
+        return self.deploy / f"run-{PROJECT}"
 
     @property
     def connection_file(self) -> Path:

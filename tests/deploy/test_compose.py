@@ -1,8 +1,10 @@
 """Five data centers with docker-compose, as in deploy/README.md.
 
 The tests share one stack and run in the order of its life: created by the last release, upgraded
-under load, inspected, given a new authority, lost and restored twice, stopped, destroyed. Each
-leaves it healthy for the next. QUORUMVAULT_ROLL_BACK="1 2 3 4 5" rolls back all nodes, not one.
+under load, inspected, given a new node and authority, lost and restored twice, stopped, destroyed.
+Each leaves it healthy for the next.
+
+QUORUMVAULT_ROLL_BACK="1 2 3 4 5" rolls back all nodes, not one.
 """
 
 from __future__ import annotations
@@ -12,10 +14,8 @@ import fcntl
 import json
 import os
 import shutil
-import signal
 import socket
 import subprocess
-from itertools import takewhile
 from pathlib import Path
 
 import pytest
@@ -41,6 +41,7 @@ from harness import wait_until
 from chaos.docker.stack import PORTS as CHAOS_PORTS
 from quorumvault import Vault
 from quorumvault.connection import load
+from stackctl.stack import lock_file
 
 pytestmark = pytest.mark.timeout(1500)
 
@@ -54,14 +55,14 @@ KEEPERS_PASSWORD, KEEPERS_KEY = b"kept through all of it", os.urandom(32)
 def life(tmp_path_factory: pytest.TempPathFactory):
     """The stack after its first `make up`; it is removed at the end."""
     need_docker()
-    stack = Stack(tmp_path_factory.mktemp("compose") / "run")
+    stack = Stack(tmp_path_factory.mktemp("compose"))
     stack.close()
     try:
-        stack.must("image/build.sh", IMAGE)
+        stack.must(ROOT / "deploy/image/build.sh", IMAGE)
         if has_release():
             stack.up_as_released()
         else:
-            stack.must("up.sh")
+            stack.must("up", **stack.settings)
         with vault(stack) as everywhere:
             everywhere.register(KEEPERS_PASSWORD, KEEPERS_KEY)
         yield stack
@@ -110,16 +111,17 @@ def processes(stack: Stack) -> str:
 
 
 def upgrade(stack: Stack) -> None:
-    stack.must("roll.sh", SEATS=ROLL_BACK)
+    (stack.run_dir / "secrets/pin-2").unlink()
+    assert "recovered pin-2" in stack.must("roll", SEATS=ROLL_BACK)
     assert set(on_the_release(stack)).isdisjoint(ROLL_BACK.split())
-    stack.must("roll.sh", SEATS=ROLL_BACK, IMAGE=RELEASED_IMAGE)
+    stack.must("roll", SEATS=ROLL_BACK, IMAGE=RELEASED_IMAGE)
     assert len(on_the_release(stack)) == 5
-    assert "nothing was changed" in stack.refused("operate.sh", "finalize", "--dry-run", code=4)
-    assert "still at level 1. 'make finalize'" in stack.must("roll.sh")
+    assert "nothing was changed" in stack.refused("finalize", "--dry-run", code=4)
+    assert "still at level 1. 'make finalize'" in stack.must("roll")
     assert on_the_release(stack) == []
-    assert "The vault is at level 3" in stack.must("operate.sh", "finalize")
+    assert "The vault is at level 3" in stack.must("finalize")
     before = processes(stack)
-    assert "knows only level 1" in stack.refused("roll.sh", IMAGE=RELEASED_IMAGE)
+    assert "knows only level 1" in stack.refused("roll", IMAGE=RELEASED_IMAGE)
     assert processes(stack) == before
 
 
@@ -134,7 +136,7 @@ async def test_during_an_upgrade_no_call_fails_and_no_guess_counts_twice(stack, 
 
 def test_up_again_restarts_no_node(stack):
     cluster, before = stack.connection["cluster_id"], processes(stack)
-    assert "Five nodes are ready" in stack.must("up.sh")
+    assert "Five nodes are ready" in stack.must("up")
     assert (stack.connection["cluster_id"], processes(stack)) == (cluster, before)
 
 
@@ -149,7 +151,7 @@ def test_the_connection_file_leads_to_five_healthy_nodes(stack):
     assert stack.run_dir.stat().st_mode & 0o777 == 0o700
     assert connection["nodes"][1]["restart"] == ["docker", "restart", "-t", "0", stack.container(2)]
     wait_until(
-        lambda: "healthy: 2 more nodes may fail" in stack.script("status.sh").stdout,
+        lambda: "healthy: 2 more nodes may fail" in stack.script("status").stdout,
         "the status is healthy",
         READY_S,
     )
@@ -196,7 +198,7 @@ def test_docker_shows_no_secret(stack):
     ids = docker(
         "ps", "--all", "--quiet", "--filter", f"label=com.docker.compose.project={PROJECT}"
     ).split()
-    assert len(ids) == 12
+    assert len(ids) == 13
     words = docker(
         "run", "--rm", "--network", "none", "--volume", f"{PROJECT}_ceremony:/ceremony:ro",
         "--entrypoint", "sh", IMAGE, "-c", "cat /ceremony/words/*",
@@ -218,10 +220,10 @@ def test_docker_shows_no_secret(stack):
 
 def test_a_second_command_waits_for_the_first(stack):
     """Two first `make up` at once would draw two PINs for one token."""
-    with (ROOT / "deploy/compose.sh").open() as held:
+    with lock_file(PROJECT).open() as held:
         fcntl.flock(held, fcntl.LOCK_EX)
         second = subprocess.Popen(
-            [ROOT / "deploy/up.sh", "--check"],
+            [stack.deploy / "up.sh", "--check"],
             env=stack.environment,
             stderr=subprocess.PIPE,
             text=True,
@@ -232,28 +234,52 @@ def test_a_second_command_waits_for_the_first(stack):
     assert second.returncode == 0
 
 
-@pytest.mark.parametrize("name", ["up", "roll", "stop", "down", "status", "restore"])
-def test_another_clone_leaves_this_stack_alone(stack, tmp_path, name):
+@pytest.mark.parametrize("command", ["up", "roll", "stop", "down", "status", "restore"])
+def test_another_clone_leaves_this_stack_alone(stack, command):
     before = processes(stack)
-    other = tmp_path / "other clone"
-    shutil.copytree(ROOT / "deploy", other / "deploy")
-    done = subprocess.run(
-        [other / "deploy" / f"{name}.sh"],
-        check=False,
-        env=stack.environment | {"CONFIRM": "yes"},
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        text=True,
-        timeout=READY_S,
-    )
-    assert done.returncode == 1
-    assert f"was brought up from {ROOT / 'deploy'}: work there" in done.stderr
+    told = stack.refused(ROOT / "deploy/compose.sh", command, CONFIRM="yes")
+    assert f"was brought up from {stack.deploy}: work there" in told
     assert processes(stack) == before
+
+
+def test_other_networks_or_ports_are_refused_before_a_node_stops(stack):
+    before = processes(stack)
+    assert f"the vault has {NET}" in stack.refused("up", QUORUMVAULT_NET="172.31")
+    assert "'make stop' first" in stack.refused("roll", QUORUMVAULT_PORTS="3")
+    assert processes(stack) == before
+
+
+@pytest.mark.parametrize(
+    ("command", "right", "wrong", "named"),
+    [("up", "drain_s", "drian_s", "drian_s"), ("roll", ":8443", ":8444", "listen.client")],
+)
+def test_a_wrong_configuration_reaches_no_node(stack, command, right, wrong, named):
+    before, config = processes(stack), stack.deploy / "config/node.toml"
+    good = config.read_text()
+    config.write_text(good.replace(right, wrong))
+    try:
+        assert named in stack.refused(command)
+        assert docker("exec", stack.container(1), "cat", "/etc/quorumvault/node.toml") == good
+    finally:
+        config.write_text(good)
+    assert processes(stack) == before
+
+
+def test_a_lost_node_is_replaced_despite_an_interruption(stack):
+    """The later tests then run on a vault whose ids differ from its seats."""
+    docker("kill", stack.container(4))
+    assert "node-4 is not running" in stack.refused("roll", SEATS="1")
+    stack.kill_at("new token and disk", "replace", SEAT="4", CONFIRM="yes")
+    assert "'make replace SEAT=4' finishes it" in stack.refused("roll")
+    assert "Node 6 has replaced node 4" in stack.must("replace", SEAT="4")
+    endpoints = {each["node"]: each["url"] for each in stack.connection["endpoints"]}
+    assert endpoints[6] == stack.url(4)
+    kept(stack)
 
 
 async def test_while_the_authority_is_rotated_no_call_fails(stack, tmp_path):
     def rotate(step: str):
-        return asyncio.to_thread(stack.must, "operate.sh", "rotate-authority", step)
+        return asyncio.to_thread(stack.must, "rotate-authority", step)
 
     old = (stack.run_dir / "ca.pem").read_text()
     await rotate("next")
@@ -277,11 +303,11 @@ def restored(stack: Stack, account: str) -> None:
 
 
 def test_a_vault_without_any_token_or_disk_is_restored_and_never_started_empty(stack):
-    stack.must("operate.sh", "backup")
-    stack.must("down.sh", CONFIRM="yes", KEEP="backups")
+    stack.must("backup")
+    stack.must("down", CONFIRM="yes", KEEP="backups")
     assert sorted(stack.left()["volumes"].split()) == [f"{PROJECT}_backups", f"{PROJECT}_ceremony"]
-    assert "use 'make restore'" in stack.refused("up.sh")
-    stack.must("restore.sh", CONFIRM="yes")
+    assert "use 'make restore'" in stack.refused("up")
+    stack.must("restore", CONFIRM="yes")
     restored(stack, KEEPER)
 
 
@@ -294,16 +320,8 @@ def test_a_lost_majority_is_restored_from_the_survivors_despite_an_interruption(
     docker("rm", "--force", *stack.containers[:3])
     for name in stack.containers[3:]:
         wait_until(lambda each=name: unhealthy(each), f"{name} names a failed check", READY_S)
-    with subprocess.Popen(
-        [ROOT / "deploy/restore.sh"],
-        env=stack.environment | {"CONFIRM": "yes"},
-        stderr=subprocess.PIPE,
-        text=True,
-        start_new_session=True,
-    ) as first:
-        lines = list(takewhile(lambda line: "replacing the old" not in line, first.stderr))
-        os.killpg(first.pid, signal.SIGKILL)
-    assert "continuing the interrupted restore" in stack.must("restore.sh", CONFIRM="yes"), lines
+    stack.kill_at("replacing the old", "restore", CONFIRM="yes")
+    assert "continuing the interrupted restore" in stack.must("restore", CONFIRM="yes")
     restored(stack, "latecomer")
     restored(stack, KEEPER)
 
@@ -313,23 +331,26 @@ def unhealthy(container: str) -> bool:
     return health.returncode == 1 and health.stdout.startswith("[-] ")
 
 
-def test_stop_drains_and_up_brings_everything_back(stack):
+def test_stop_drains_and_up_in_a_new_clone_brings_everything_back(stack):
     cluster = stack.connection["cluster_id"]
-    told = stack.must("stop.sh")
+    told = stack.must("stop")
     assert "ended with" not in told
     for name in stack.containers:
         state = json.loads(docker("inspect", name))[0]["State"]
         assert (state["Status"], state["ExitCode"], state["OOMKilled"]) == ("exited", 0, False)
     refused_with_a_taken_port(stack)
     refused_without_a_pin(stack)
-    stack.must("up.sh")
+    shutil.rmtree(stack.deploy.parent)
+    stack.deploy = stack.deploy.parent.with_name("new clone") / "deploy"
+    stack.check_out()
+    stack.must("up")
     assert stack.connection["cluster_id"] == cluster
     kept(stack)
 
 
 def refused_with_a_taken_port(stack: Stack) -> None:
     with socket.create_server(("127.0.0.1", int(f"{PORTS}3443"))):
-        done = stack.script("up.sh")
+        done = stack.script("up")
     assert done.returncode == 1
     assert f"port {PORTS}3443 on 127.0.0.1 is taken" in done.stderr
     assert f"ss -ltnp sport = :{PORTS}3443" in done.stderr
@@ -338,7 +359,7 @@ def refused_with_a_taken_port(stack: Stack) -> None:
 def refused_without_a_pin(stack: Stack) -> None:
     pin = stack.run_dir / "secrets" / "pin-2"
     kept_pin = pin.rename(stack.run_dir / "elsewhere")
-    done = stack.script("up.sh")
+    done = stack.script("up")
     kept_pin.rename(pin)
     assert done.returncode == 1
     assert "secrets/pin-2 is gone, but its token is still there" in done.stderr
@@ -351,11 +372,10 @@ def test_networks_in_use_are_refused(stack):
     Its ports are outside those that Linux draws for outgoing connections: nobody has one by chance.
     """
     other = {"QUORUMVAULT_PROJECT": f"{PROJECT}-2", "QUORUMVAULT_PORTS": CHAOS_PORTS}
-    other["QUORUMVAULT_RUN"] = str(stack.run_dir.with_name("second"))
     try:
-        done = stack.script("up.sh", **other)
+        done = stack.script("up", **stack.settings | other)
     finally:
-        stack.must("down.sh", CONFIRM="yes", **other)
+        stack.must("down", CONFIRM="yes", **other)
     assert done.returncode == 1
     assert f"the networks {NET}.0.0/24 to {NET}.5.0/24 are in use on this machine" in done.stderr
 
@@ -364,7 +384,7 @@ def test_down_does_not_remove_a_folder_that_up_did_not_make(stack, tmp_path):
     somebodys = tmp_path / "somebodys"
     (somebodys / "photos").mkdir(parents=True)
     other = {"QUORUMVAULT_PROJECT": f"{PROJECT}-3", "QUORUMVAULT_RUN": str(somebodys)}
-    done = stack.script("down.sh", CONFIRM="yes", **other)
+    done = stack.script("down", CONFIRM="yes", **other)
     assert done.returncode == 1
     assert f"QUORUMVAULT_RUN is '{somebodys}'" in done.stderr
     assert "nothing was removed" in done.stderr
@@ -372,13 +392,14 @@ def test_down_does_not_remove_a_folder_that_up_did_not_make(stack, tmp_path):
 
 
 def test_down_needs_a_confirmation_and_removes_everything(stack):
-    before = processes(stack)
-    told = stack.refused("down.sh", CONFIRM="")
+    before, folder = processes(stack), stack.run_dir.resolve()
+    told = stack.refused("down", CONFIRM="")
     assert all(words in told for words in ("DESTROYS", "BACKUPS", "nothing was done"))
     assert processes(stack) == before
-    stack.must("down.sh", CONFIRM="yes")
+    stack.must("down", CONFIRM="yes")
     assert stack.left() == {"containers": "", "volumes": "", "networks": ""}
-    assert not stack.run_dir.exists()
-    assert "nothing is there" in stack.must("down.sh")
-    assert "nothing is up" in stack.must("stop.sh")
-    assert stack.script("status.sh").returncode == 1
+    assert not folder.exists()
+    assert not stack.run_dir.is_symlink()
+    assert "nothing is there" in stack.must("down")
+    assert "nothing is up" in stack.must("stop")
+    assert stack.script("status").returncode == 1

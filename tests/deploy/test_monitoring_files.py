@@ -47,8 +47,8 @@ def test_monitoring_containers_have_no_privileges_and_only_loopback_ports(name):
     assert service["read_only"] is True
     assert service["cap_drop"] == ["ALL"]
     assert service["security_opt"] == ["no-new-privileges:true"]
-    assert all(port.startswith("127.0.0.1:") for port in service["ports"])
-    mounts = [mount for mount in service["volumes"] if mount.startswith((".", "$"))]
+    assert all(port.startswith("127.0.0.1:") for port in service.get("ports", ()))
+    mounts = [mount for mount in service["volumes"] if mount.startswith((".", "$", "probe:"))]
     assert mounts
     assert all(mount.endswith(":ro") for mount in mounts)
     assert not any("secrets" in mount for mount in mounts), "PINs are no business of a watcher"

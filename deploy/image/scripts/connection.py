@@ -1,4 +1,4 @@
-"""Turn the operator's connection file into the one that clients on the Docker host use.
+"""Turn the operator's connection file into those of the Docker host and of the probe.
 
 The creation knows the nodes' addresses on the mesh; a client on the host reaches each node on
 published loopback ports instead, which stay open while the node's data center is cut off. Nodes
@@ -9,39 +9,49 @@ have no pid that means anything there; `restart` is the command that restarts on
 from __future__ import annotations
 
 import json
+import os
 import sys
 from pathlib import Path
 from typing import Any
+
+TENANT = {"iss": "demo", "kid": None, "alg": "EdDSA"}
 
 
 def on_loopback(
     connection: dict[str, Any], folder: str, ports: str, project: str
 ) -> dict[str, Any]:
-    """Node N: client 1N443, admin 1N444, ops 1N090, as docker-compose.yml publishes them.
+    """Seat N: client 1N443, admin 1N444, ops 1N090, as docker-compose.yml publishes them.
 
     `folder` is where the files that it names will be on the host, `ports` the first digit of the
     ports, `project` what the containers' names begin with.
     """
     for entry in connection["endpoints"]:
-        entry["url"] = f"https://127.0.0.1:{ports}{entry['node']}443"
-        entry["ops_url"] = f"http://127.0.0.1:{ports}{entry['node']}090"
+        entry["url"] = f"https://127.0.0.1:{ports}{entry['seat']}443"
+        entry["ops_url"] = f"http://127.0.0.1:{ports}{entry['seat']}090"
+    seats = {entry["node"]: entry["seat"] for entry in connection["endpoints"]}
     for node in connection["nodes"]:
-        node["restart"] = ["docker", "restart", "-t", "0", f"{project}-node-{node['id']}"]
+        node["restart"] = ["docker", "restart", "-t", "0", f"{project}-node-{seats[node['id']]}"]
     connection["ca_file"] = f"{folder}/ca.pem"
-    connection["tenant"] = {
-        "iss": "demo",
-        "kid": None,
-        "alg": "EdDSA",
-        "private_key_file": f"{folder}/tenant/private.pem",
-    }
+    connection["tenant"] = TENANT | {"private_key_file": f"{folder}/tenant/private.pem"}
     connection["admin"] = {
-        "urls": [f"https://127.0.0.1:{ports}{node['id']}444" for node in connection["nodes"]],
+        "urls": [f"https://127.0.0.1:{ports}{seat}444" for seat in seats.values()],
         "cert_file": f"{folder}/operator/cert.pem",
         "key_file": f"{folder}/operator/key.pem",
     }
     return connection
 
 
-created, *place = sys.argv[1:]
-connection = on_loopback(json.loads(Path(created).read_text()), *place)
-sys.stdout.write(json.dumps(connection, indent=2) + "\n")
+def for_probe(connection: dict[str, Any]) -> dict[str, Any]:
+    """The addresses on the mesh, which the certificates name, and no admin access."""
+    tenant = TENANT | {"private_key_file": "private.pem"}
+    return connection | {"ca_file": "ca.pem", "tenant": tenant, "admin": None}
+
+
+created, target = map(Path, sys.argv[1:])
+place = [os.environ[name] for name in ("HOST_FOLDER", "HOST_PORTS", "PROJECT")]
+for user, content in (
+    ("host", on_loopback(json.loads(created.read_text()), *place)),
+    ("probe", for_probe(json.loads(created.read_text()))),
+):
+    (target / user).mkdir(exist_ok=True)
+    (target / user / "connection.json").write_text(json.dumps(content, indent=2) + "\n")

@@ -6,6 +6,7 @@ set -eu
 # shellcheck source=deploy/image/scripts/shared.sh
 . "$(dirname "$0")/shared.sh"
 cd "$ceremony"
+lock_ceremony
 
 if [ ! -e complete ]; then
     rm -rf cluster words tenant
@@ -17,8 +18,4 @@ if [ ! -e complete ]; then
     sync -f .
     touch complete
 fi
-python3 /usr/local/lib/quorumvault/connection.py \
-    cluster/operator/connection.json "$HOST_FOLDER" "$HOST_PORTS" "$PROJECT" >connection.json
-# For the backup service, which must not see the rest of the ceremony.
-put "$operator" cluster/ca.pem
-put "$operator/operator" cluster/operator/cert.pem cluster/operator/key.pem cluster/operator/connection.json
+publish

@@ -1,0 +1,155 @@
+"""The stack's files on the host: PINs, settings, each node's configuration, the clients' files.
+
+They are outside the clone, where neither `git clean` nor a new clone reaches them. `deploy/run` is
+a link to them.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+from dataclasses import asdict, dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from stackctl import StackError, say
+from stackctl.settings import RUN, Settings, merge
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from stackctl.docker import Container
+
+STATE_FILE: Final = "stack.json"
+Files = dict[str, bytes]
+"""The content of a folder, by relative path."""
+
+
+@dataclass
+class State:
+    """What one command leaves for the next.
+
+    Attributes:
+        clone: the `deploy` folder that manages the stack.
+        images: by service, the image of `make roll IMAGE=`.
+        definitions: by service, a digest of what its container was made from.
+        replacing: the seat of an unfinished `make replace`, or 0.
+        replaced_id: the id of that seat's old node.
+
+    """
+
+    settings: Settings
+    clone: str = ""
+    images: dict[str, str] = field(default_factory=dict)
+    definitions: dict[str, str] = field(default_factory=dict)
+    replacing: int = 0
+    replaced_id: int = 0
+
+    def save(self, folder: Path) -> None:
+        """Write the state file."""
+        write(folder / STATE_FILE, json.dumps(asdict(self), indent=2).encode())
+
+
+def load_state(folder: Path, containers: Mapping[str, Container]) -> State:
+    """The saved state, or what the containers and files of a stack without one show."""
+    path = folder / STATE_FILE
+    if not path.exists():
+        clones = (each.clone for each in containers.values())
+        return State(_infer_settings(folder, containers), next(clones, ""))
+    try:
+        saved = json.loads(path.read_bytes())
+        return State(**saved | {"settings": Settings(**saved["settings"])})
+    except (ValueError, TypeError, KeyError) as error:
+        raise StackError(
+            f"{path} is damaged, or from a newer release ({error}): use that release, or move the "
+            "file away and give your settings to 'make up' again"
+        ) from error
+
+
+def _infer_settings(folder: Path, containers: Mapping[str, Container]) -> Settings:
+    """Release 0.1.0 saved some settings in a file each, and others only in its containers."""
+    found = {
+        name.upper().replace("-", "_"): (folder / name).read_text()
+        for name in ("wan", "overrides", "backup-url", "backup-keep")
+        if (folder / name).exists()
+    }
+    ours = ("/docker-compose.wan.yml", "/docker-compose.monitoring.yml")
+    found["QUORUMVAULT_OVERRIDES"] = ":".join(
+        each for each in found.get("OVERRIDES", "").split(":") if each and not each.endswith(ours)
+    )
+    if create := containers.get("create"):
+        found |= {
+            "QUORUMVAULT_PORTS": create.environment["HOST_PORTS"],
+            "QUORUMVAULT_IMAGE": create.image,
+            "MONITORING": "yes" if "prometheus" in containers else "no",
+            "GRAFANA": "yes" if "grafana" in containers else "no",
+        }
+    return merge(Settings(), found)
+
+
+def default_folder(project: str, environment: Mapping[str, str]) -> Path:
+    """The place for state in the XDG Base Directory Specification."""
+    base = Path(environment.get("XDG_STATE_HOME", ""))
+    return (base if base.is_absolute() else Path.home() / ".local/state") / "quorumvault" / project
+
+
+def locate(link: Path, default: Path, used: str, environment: Mapping[str, str]) -> Path:
+    """The stack's folder; `used` is the one that its containers name, if there are any."""
+    known = [Path(each) for each in (used, link) if each and Path(each, "secrets").is_dir()]
+    if given := RUN.read(environment):
+        if used and known and not Path(given, "secrets").is_dir():
+            raise StackError(
+                f"{RUN.name} is {given!r}, but the vault's files are in {known[0].resolve()}: "
+                "leave the variable out. Nothing was changed."
+            )
+        if Path(given) != link:
+            return Path(given).resolve()
+    return (known[0] if known else default).resolve()
+
+
+def move_out(source: Path, target: Path) -> None:
+    """Move a folder out of a clone, and leave a link for the containers that name the old path."""
+    files = read_tree(source)
+    for name, content in read_tree(target / "secrets").items():
+        if files.get(f"secrets/{name}", content) != content:
+            raise StackError(f"{source} and {target} have different PINs: move the stale one away")
+    target.mkdir(mode=0o700, parents=True, exist_ok=True)
+    for name, content in files.items():
+        write(target / name, content, (source / name).stat().st_mode)
+    old = source.with_name(f"{source.name}-.moved")
+    shutil.rmtree(old, ignore_errors=True)
+    source.rename(old)
+    source.symlink_to(target)
+    shutil.rmtree(old, ignore_errors=True)  # Docker may have made folders that belong to root
+    say(f"  moved {source} to {target}, where 'git clean' does not reach it")
+
+
+def write(path: Path, content: bytes, mode: int = 0o600) -> None:
+    """Replace a file atomically and durably."""
+    path.parent.mkdir(parents=True, exist_ok=True)
+    new = path.with_name(f".{path.name}.{os.getpid()}")
+    with new.open("wb") as file:
+        new.chmod(mode)
+        file.write(content)
+        file.flush()
+        os.fsync(file.fileno())
+    new.replace(path)
+    parent = os.open(path.parent, os.O_RDONLY)
+    os.fsync(parent)
+    os.close(parent)
+
+
+def read_tree(folder: Path) -> Files:
+    """All files below a folder, without hidden ones such as an editor's."""
+    paths = (each for each in folder.rglob("[!.]*") if each.is_file())
+    return {str(each.relative_to(folder)): each.read_bytes() for each in paths}
+
+
+def write_tree(folder: Path, files: Files) -> None:
+    """Give a folder this content in place, because a container may have it mounted."""
+    old = read_tree(folder)
+    for name, content in files.items() - old.items():
+        write(folder / name, content, 0o644)
+    for name in old.keys() - files.keys():
+        (folder / name).unlink()

@@ -1,0 +1,122 @@
+"""Which nodes serve clients, and which of them may be stopped."""
+
+from __future__ import annotations
+
+import http.client
+import json
+import time
+from contextlib import closing
+from typing import TYPE_CHECKING, Final
+
+from stackctl import SEATS, StackError
+from stackctl.docker import last_log_lines, tail
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Sequence
+
+    from stackctl.stack import Stack
+
+POLL_S: Final = 0.5
+REQUEST_S: Final = 3
+MAY_FAIL: Final = 2
+Problems = dict[int, str]
+"""Why a node does not serve, by seat."""
+
+
+def next_to_restart(pending: Sequence[int], failing: Collection[int]) -> int | None:
+    """A node that serves may stop only while all serve; one that fails, while a quorum serves."""
+    if len(failing) > MAY_FAIL:
+        return None
+    return next((seat for seat in pending if not failing or seat in failing), None)
+
+
+def why_not_ready(port: int, path: str = "/readyz") -> str:
+    """The failed checks at a published port; empty if it is ready."""
+    try:
+        with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=REQUEST_S)) as server:
+            server.request("GET", path)
+            answer = server.getresponse()
+            lines = answer.read().decode(errors="replace").splitlines()
+    except (OSError, http.client.HTTPException) as error:
+        return f"port {port} does not answer ({error})"
+    if answer.status == 200:
+        return ""
+    return "; ".join(each for each in lines if each.startswith("[-]")) or answer.reason
+
+
+def unready(stack: Stack) -> Problems:
+    """What Docker and the nodes' own checks say."""
+    stack.refresh()
+    return {seat: why for seat in SEATS if (why := _why_unready(stack, seat))}
+
+
+def _why_unready(stack: Stack, seat: int) -> str:
+    if (status := stack.status(f"node-{seat}")) != "running":
+        return f"its container is {status}"
+    node, mesh = stack.containers[f"node-{seat}"], f"{stack.project}_mesh"
+    if node.address != (own := f"{stack.settings.net}.0.1{seat}"):
+        cut = f"'docker network disconnect {mesh} {node.name}', then " if node.address else ""
+        return (
+            f"it belongs at {own} on the mesh: "
+            f"{cut}'docker network connect --ip {own} {mesh} {node.name}'"
+        )
+    return why_not_ready(stack.settings.node_ports(seat)[-1])
+
+
+def _unserved(stack: Stack) -> Problems:
+    """What a client sees that registers, guesses and deletes through each published port."""
+    done = stack.client("probe", "--output=json")
+    if not done.stdout:
+        raise StackError(f"{tail(done)}\nthe client probe did not run: read the lines above")
+    seats = {stack.node_id(seat): seat for seat in SEATS}
+    return {
+        seats[each["node"]]: f"a client's request failed: {each['why']}"
+        for each in json.loads(done.stdout)["nodes"]
+        if not each["well"]
+    }
+
+
+def wait(stack: Stack, enough: Callable[[Problems], bool], failure: str) -> Problems:
+    """Wait until readiness and the client probe satisfy `enough`; returns what still fails.
+
+    It gives up at once if only a node that does not run, or has crashed meanwhile, could help.
+    """
+    deadline = time.monotonic() + int(stack.settings.ready_s)
+    before = stack.containers
+    while True:
+        problems = unready(stack)
+        if enough(problems):
+            problems = _unserved(stack) | problems
+            if enough(problems):
+                return problems
+        dead = {
+            seat: f"{why}\n{last_log_lines(f'{stack.project}-{node}')}"
+            for seat, why in problems.items()
+            if stack.status(node := f"node-{seat}") != "running"
+            or (node in before and stack.containers[node].restarts > before[node].restarts)
+        }
+        if not enough(dead) or time.monotonic() >= deadline:
+            lines = [
+                f"{stack.project}-node-{seat} does not serve: {why}"
+                for seat, why in sorted((problems if enough(dead) else dead).items())
+            ]
+            raise StackError("\n".join([*lines, failure]))
+        time.sleep(POLL_S)
+
+
+def wait_for(stack: Stack, seats: Collection[int], failure: str) -> Problems:
+    """Wait until these seats serve; returns the problems of the others."""
+    return wait(stack, lambda problems: problems.keys().isdisjoint(seats), failure)
+
+
+def wait_for_monitors(stack: Stack) -> None:
+    """Wait for Prometheus, Alertmanager and Grafana, if they are wanted."""
+    deadline = time.monotonic() + int(stack.settings.ready_s)
+    for name, port in stack.settings.monitors.items():
+        while why := why_not_ready(port, "/api/health" if name == "grafana" else "/-/ready"):
+            if time.monotonic() >= deadline:
+                raise StackError(
+                    f"{name} is not ready: {why}. 'docker logs {stack.project}-{name}' says why; "
+                    "'make up MONITORING=no' starts without it"
+                )
+            time.sleep(POLL_S)

@@ -1,0 +1,81 @@
+"""The stack's images: built from this tree, or pulled."""
+
+from __future__ import annotations
+
+import os
+from concurrent.futures import ThreadPoolExecutor
+from functools import cache
+from typing import TYPE_CHECKING, Final
+
+from stackctl import DEPLOY, StackError, say
+from stackctl.docker import docker, image_id, must, run
+
+if TYPE_CHECKING:
+    from subprocess import CompletedProcess
+
+    from stackctl.settings import Settings
+
+HIGHEST_LEVEL: Final = """
+import cluster
+try:
+    from cluster.levels import HIGHEST_LEVEL
+except ModuleNotFoundError:  # the first release
+    HIGHEST_LEVEL = 1
+print(HIGHEST_LEVEL)
+"""
+
+
+def provide(wanted: Settings) -> None:
+    """Bring the images of the settings up to date."""
+    if wanted.prebuilt != "none":
+        docker("tag", pull(wanted.prebuilt), wanted.image)
+        if wanted.monitors:
+            name = "-monitoring:".join(wanted.prebuilt.rsplit(":", 1))
+            docker("tag", pull(name), wanted.monitoring_image)
+        return
+    variables = {}
+    if os.environ.get("RUN_SETUP"):  # set by the Makefile
+        must(run("make", "--no-print-directory", "-C", DEPLOY.parent, "setup", capture=False))
+        variables["PYTHON"] = f"{DEPLOY.parent}/.venv/bin/python"
+
+    def build(script: str, *name: str) -> None:
+        must(run(DEPLOY / "image" / script, *name, variables=variables, capture=False))
+
+    build("base.sh")
+    with ThreadPoolExecutor() as pool:
+        builds = [pool.submit(build, "build.sh", wanted.image)]
+        if wanted.monitors:
+            builds.append(pool.submit(build, "monitoring.sh", wanted.monitoring_image))
+    for each in builds:
+        each.result()
+
+
+def pull(name: str) -> str:
+    """Pull an image unless it is here; returns its name."""
+    if not image_id(name):
+        if "/" not in name:
+            raise StackError(f"there is no image {name}: 'docker images' lists all")
+        say(f"  pulling {name}")
+        must(
+            run("docker", "pull", "--quiet", name),
+            f"{name} was not pulled, and nothing was changed: check the name, or 'docker login'",
+        )
+    return name
+
+
+def highest_level(name: str) -> int:
+    """The highest level of a vault that the image can run."""
+    done = _ask_level(image_id(name) or image_id(pull(name)))
+    return int(must(done, f"{name} is not an image of the vault, so nothing was restarted"))
+
+
+@cache
+def _ask_level(image: str) -> CompletedProcess[str]:
+    options = ("--rm", "--network=none", "--entrypoint=python")
+    return run("docker", "run", *options, image, "-c", HIGHEST_LEVEL)
+
+
+def drop_untagged() -> None:
+    """Remove the vault's untagged images, unless a container uses them."""
+    ours = "label=org.opencontainers.image.title=Quorumvault"
+    run("docker", "image", "prune", "--force", "--filter", ours)

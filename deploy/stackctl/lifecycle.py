@@ -1,0 +1,216 @@
+"""`make up`, `roll`, `reload`, `status`, `stop` and `down`."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sys
+from typing import TYPE_CHECKING
+
+from stackctl import SEATS, StackError, health, images, preflight, say, settings
+from stackctl.docker import LABEL, docker, image_id, listed, must
+from stackctl.rollout import REPAIR, Rollout
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from stackctl.stack import Stack
+
+
+def converge(stack: Stack, seats: Sequence[int], *, force: bool = False) -> None:
+    """Start those of the seats that are down; restart the outdated ones, or with `force` all."""
+    rollout = Rollout(stack)
+    for seat in SEATS:
+        if stack.status(f"node-{seat}") == "paused":
+            name = f"{stack.project}-node-{seat}"
+            raise StackError(f"{name} is paused, so nothing was changed: 'docker unpause {name}'")
+    running = stack.running_seats()
+    down = [seat for seat in seats if seat not in running and seat != stack.state.replacing]
+    stale = [seat for seat in seats if seat in running and (force or rollout.outdated(seat))]
+    edited = [seat for seat in down if stack.names(f"node-{seat}") and rollout.config_changed(seat)]
+    rollout.check_images(down + stale)
+    rollout.validate(stale + edited)
+    if stack.settings.backup_url != stack.state.settings.backup_url:
+        with stack.operator():
+            must(stack.operate("try-storage"))
+    stack.save()
+    rollout.start(down)
+    (stack.folder / "restore-switched").unlink(missing_ok=True)
+    preflight.no_replacement(stack)
+    rollout.restart(stale, down)
+    # Nodes that are left behind may still need the old services, such as `wan`.
+    if not any(rollout.outdated(seat) for seat in SEATS if seat not in seats):
+        rollout.update_services()
+
+
+def up(stack: Stack, options: Sequence[str]) -> None:
+    """Create what is missing, start what is stopped, and update what has changed."""
+    preflight.no_restore(stack)
+    stack.choose_settings()
+    preflight.check_host(stack)
+    if "--check" in options:
+        return
+    preflight.prepare(stack)
+    converge(stack, SEATS)
+    sys.stdout.write("\n".join(_summary(stack)) + "\n")
+
+
+def _summary(stack: Stack) -> list[str]:
+    connection, wanted = f"{stack.shown}/connection.json", stack.settings
+    install = "" if wanted.prebuilt == "none" else "'make setup' and "
+    row = "   {}  https://127.0.0.1:{}   https://127.0.0.1:{}   http://127.0.0.1:{}"
+    return [
+        f"Five nodes are ready, and each has served a client. Clients use {connection},",
+        f"for example, after {install}'. .venv/bin/activate':",
+        f"  quorumvault record register --account alice --connection {connection}",
+        f"  quorumvault cluster status --connection {connection}",
+        "node  client                    admin (mTLS)              ops",
+        *(row.format(seat, *wanted.node_ports(seat)) for seat in SEATS),
+        *(f"{name}: http://127.0.0.1:{port}" for name, port in wanted.monitors.items()),
+        *_remembered(stack),
+        "Next: 'make status' shows the vault, 'make stop' stops it, 'make down' destroys it.",
+        "deploy/README.md says how to kill and replace nodes, upgrade, and restore a backup.",
+    ]
+
+
+def _remembered(stack: Stack) -> list[str]:
+    changed = vars(stack.settings).items() - vars(settings.Settings()).items()
+    given = sorted(f"{settings.VARIABLES[key].name}={value}" for key, value in changed)
+    return [
+        f"PINs and settings are in {stack.folder}. Settings: {' '.join(given) or 'the defaults'}",
+        *(f"{n} stays on {image} until 'make roll'." for n, image in stack.state.images.items()),
+    ]
+
+
+def begin(stack: Stack) -> None:
+    """The checks of a command that needs a vault with no unfinished repair."""
+    preflight.need_vault(stack)
+    preflight.no_restore(stack)
+    preflight.no_replacement(stack)
+    stack.choose_settings()
+
+
+def roll(stack: Stack, _options: Sequence[str]) -> None:
+    """Restart the nodes of SEATS one at a time, on IMAGE or the stack's own."""
+    seats, image = settings.chosen_seats(os.environ), settings.IMAGE.read(os.environ)
+    begin(stack)
+    if down := sorted({*SEATS} - {*seats, *stack.running_seats()}):
+        raise StackError(
+            f"{stack.project}-node-{down[0]} is not running, and nothing was restarted: 'make up' "
+            "starts it"
+        )
+    preflight.check_host(stack)
+    for seat in seats:
+        stack.state.images.pop(f"node-{seat}", None)
+        if image:
+            stack.state.images[f"node-{seat}"] = images.pull(image)
+    # The way back to an older image must not depend on a tree that builds.
+    built = stack.state.definitions and image_id(stack.settings.image)
+    preflight.prepare(stack, build=not (image and built))
+    converge(stack, seats, force=True)
+    known = min(images.highest_level(stack.containers[f"node-{n}"].image_id) for n in SEATS)
+    if stack.cluster and stack.cluster.level < known:
+        say(
+            f"The vault is still at level {stack.cluster.level}. 'make finalize' raises it to "
+            f"{known} and ends the way back."
+        )
+    say(f"Restarted: {', '.join(map(str, seats))}. Each of the five nodes has served a client.")
+
+
+def reload(stack: Stack, _options: Sequence[str]) -> None:
+    """Validate deploy/config, and load it into one node after the other."""
+    begin(stack)
+    if len(stack.state.definitions) < len(SEATS):
+        raise StackError("an earlier release started these nodes: use 'make roll' this time")
+    preflight.prepare(stack, build=False)
+    rollout = Rollout(stack)
+    rollout.validate(SEATS)
+    stack.take_files()
+    health.wait_for(stack, SEATS, f"Nothing was reloaded. {REPAIR}")
+    for seat in SEATS:
+        rollout.reload(seat)
+
+
+def status(stack: Stack, _options: Sequence[str]) -> None:
+    """Show containers and settings; ends with the exit code of `cluster status`."""
+    preflight.need_vault(stack)
+    if not (stack.folder / "connection.json").exists():
+        raise StackError(f"{stack.shown}/connection.json is missing: 'make up' writes it")
+    stack.take_files()  # the operator's certificate may have been renewed
+    rows = docker(
+        "ps", "--all", f"--filter=label={LABEL}.project={stack.project}",
+        f"--filter=name={stack.project}-(node-|backup|renew|probe)",
+        "--format={{.Names}}  {{.Status}}  {{.Image}}",
+    )  # fmt: skip
+    sys.stdout.write("\n".join([*sorted(rows.splitlines()), *_remembered(stack), ""]))
+    sys.stdout.flush()
+    must(stack.client("cluster", "status", capture=False))
+
+
+def stop(stack: Stack, _options: Sequence[str]) -> None:
+    """Drain and stop everything; keys, records and settings stay."""
+    if not stack.containers:
+        say("nothing is up: 'make up' starts it")
+        return
+    try:
+        stack.prepare_folder()  # the running nodes may have the only copy of their PINs
+    except StackError as error:
+        say(str(error))
+    for services in (stack.containers.keys() - {"wan"}, {"wan"}):
+        if names := stack.names(*services):
+            docker("stop", *names)
+    stack.refresh()
+    for service, each in sorted(stack.containers.items()):
+        if service.startswith("node-") and each.exit_code != 0:
+            say(
+                f"{each.name} ended with {each.exit_code}: see 'docker logs {each.name}' and "
+                "docs/node.md, Exit codes"
+            )
+    say("Stopped. Keys, records and settings are still there: 'make up' starts the vault again.")
+
+
+def down(stack: Stack, _options: Sequence[str]) -> None:
+    """Delete containers, networks, volumes and the folder; KEEP=backups spares what restores."""
+    keep, project = settings.KEEP.read(os.environ), stack.project
+    if not (stack.containers or stack.volumes or stack.folder.exists()):
+        say("nothing is there")
+        return
+    if stack.folder.exists() and not (stack.folder / "secrets").is_dir():
+        raise StackError(
+            f"QUORUMVAULT_RUN is '{stack.folder}', which 'make up' did not create (it has no "
+            "secrets/): nothing was removed"
+        )
+    _confirm_down(stack, keep=bool(keep))
+    volumes = stack.volumes - ({"ceremony", "backups"} if keep else set())
+    for command, names in (
+        (("rm", "--force", "--volumes"), stack.names(*stack.containers)),
+        (("volume", "rm"), [f"{project}_{each}" for each in volumes]),
+        (("network", "rm"), listed("network", project)),
+    ):
+        if names:
+            docker(*command, *names)
+    if keep:
+        (stack.folder / "restore-switched").unlink(missing_ok=True)
+        say("Deleted: containers, networks, tokens, records.")
+        say(f"Kept: {project}_backups, {project}_ceremony, {stack.folder}.")
+        return
+    if stack.folder.exists():
+        shutil.rmtree(stack.folder)
+    if stack.link.is_symlink():
+        stack.link.unlink()
+    say(f"Deleted: containers, networks, volumes with their backups, {stack.folder}.")
+    say(f"The images are still there (docker rmi {stack.settings.image}).")
+
+
+def _confirm_down(stack: Stack, *, keep: bool) -> None:
+    say(f"This DESTROYS the five HSM tokens and all records of the vault '{stack.project}'.")
+    if keep:
+        preflight.no_restore(stack)
+        say("'make restore' brings back only what 'make backups' lists.")
+    else:
+        say(
+            "It also deletes the custodians' words and the BACKUPS in its volume. Without the "
+            "words, backups elsewhere never open again, and no key can be recovered.\n"
+            "'make stop' keeps everything; 'make down KEEP=backups' keeps what a restore needs."
+        )
+    preflight.confirm("destroy", "make down KEEP=backups" if keep else "make down")

@@ -1,0 +1,114 @@
+"""What commands check and prepare before they touch a node."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import socket
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from stackctl import DEPLOY, SEATS, StackError, images
+from stackctl.docker import docker, listed, run
+from stackctl.folder import read_tree
+
+if TYPE_CHECKING:
+    from stackctl.stack import Stack
+
+NEEDED_MIB: Final = 2048
+
+
+def confirm(verb: str, command: str) -> None:
+    """Ask before something is destroyed, unless CONFIRM=yes."""
+    if os.environ.get("CONFIRM") == "yes":
+        return
+    if not sys.stdin.isatty():
+        raise StackError(f"nothing was done: use '{command} CONFIRM=yes'")
+    sys.stderr.write(f'Type "yes" to {verb} it: ')
+    sys.stderr.flush()
+    if sys.stdin.readline().strip() != "yes":
+        raise StackError("nothing was done")
+
+
+def need_vault(stack: Stack) -> None:
+    """Refuse if the project has no vault; a new shell may have lost the project's name."""
+    if "ceremony" in stack.volumes:
+        return
+    others = docker("volume", "ls", "--quiet", "--filter=label=com.docker.compose.volume=ceremony")
+    hints = [f"QUORUMVAULT_PROJECT={each.removesuffix('_ceremony')}" for each in others.split()]
+    raise StackError(
+        "there is no vault here: 'make up' creates one"
+        + (f"; for another project, give {' or '.join(hints)}" if hints else "")
+    )
+
+
+def no_restore(stack: Stack) -> None:
+    """Refuse while old and restored tokens may be mixed."""
+    if (stack.folder / "restore-prepared").exists():
+        raise StackError("a restore was interrupted: 'make restore' finishes it")
+
+
+def no_replacement(stack: Stack) -> None:
+    """Refuse while a seat has no working node."""
+    if seat := stack.state.replacing:
+        raise StackError(f"a replacement was interrupted: 'make replace SEAT={seat}' finishes it")
+
+
+def check_host(stack: Stack) -> None:
+    """Check the ports of what is not running, and the disk space."""
+    wanted = stack.settings
+    ports = {f"node-{seat}": wanted.node_ports(seat) for seat in SEATS}
+    ports |= {name: [port] for name, port in wanted.monitors.items()}
+    for service, numbers in ports.items():
+        if stack.status(service) not in {"running", "paused", "restarting"}:
+            for port in numbers:
+                _check_port(port)
+    for place in (Path(docker("info", "--format={{.DockerRootDir}}").strip()), DEPLOY):
+        if place.exists() and (free := shutil.disk_usage(place).free >> 20) < NEEDED_MIB:
+            raise StackError(
+                f"only {free} MiB are free at {place} and {NEEDED_MIB} are needed: free space, "
+                "then run this again"
+            )
+
+
+def _check_port(port: int) -> None:
+    try:
+        socket.create_server(("127.0.0.1", port)).close()
+    except OSError as error:
+        raise StackError(
+            f"port {port} on 127.0.0.1 is taken: stop what listens there ('ss -ltnp sport = "
+            f":{port}' shows it), then run this again"
+        ) from error
+
+
+def check_new_clone(stack: Stack) -> None:
+    """A new clone lacks the edits of deploy/config, and must not undo them unasked."""
+    if stack.link.exists() and stack.state.clone == str(DEPLOY):
+        return
+    in_use = [files for seat in SEATS if (files := read_tree(stack.config(seat)))]
+    if (
+        in_use
+        and read_tree(DEPLOY / "config") not in in_use
+        and os.environ.get("ADOPT") != "config"
+    ):
+        raise StackError(
+            "deploy/config of this clone differs from what the nodes have, so nothing was changed: "
+            f"keep theirs with 'cp -r {stack.config(SEATS[-1])}/. deploy/config', or use this "
+            "one with 'make up ADOPT=config'"
+        )
+
+
+def prepare(stack: Stack, *, build: bool = True, new_tokens: tuple[int, ...] = ()) -> None:
+    """Provide the folder and the images, and remove what an interrupted command left."""
+    stack.prepare_folder(new_tokens)
+    if build:
+        images.provide(stack.settings)
+    if stack.cluster is None:  # without a container, only an image can read the volume
+        stack.choose_settings()
+    # Compose names one-off containers itself, and renames those that it is about to replace.
+    left = re.compile(rf"operator|.*[-_]run[-_][0-9a-f]{{12}}|[0-9a-f]{{12}}_{stack.project}-.*")
+    stack.remove(*filter(left.fullmatch, stack.containers))
+    if not stack.containers and (networks := listed("network", stack.project)):
+        run("docker", "network", "rm", *networks)  # they may have another QUORUMVAULT_NET

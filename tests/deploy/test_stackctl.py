@@ -1,0 +1,103 @@
+"""The decisions of the compose commands that need no Docker."""
+
+from __future__ import annotations
+
+import pytest
+
+from stackctl import StackError, folder
+from stackctl.health import next_to_restart
+from stackctl.rollout import entries
+from stackctl.settings import VARIABLES, Settings, check_change, chosen_seats, merge
+
+
+def test_a_setting_holds_until_it_is_given_again(tmp_path):
+    assert VARIABLES.keys() == vars(Settings()).keys()
+    given = {"WAN": "europe", "QUORUMVAULT_NET": "10.9\r", "GRAFANA": "yes"}
+    folder.State(merge(Settings(), given)).save(tmp_path)
+    saved = folder.load_state(tmp_path, {}).settings
+    assert merge(saved, {"WAN": ""}) == Settings(wan="europe", net="10.9", grafana="yes")
+    assert merge(saved, {"WAN": "none", "MONITORING": "no"}) == Settings(
+        net="10.9", monitoring="no"
+    )
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("QUORUMVAULT_NET", "172.300"),
+        ("QUORUMVAULT_NET", "172.31.0"),
+        ("QUORUMVAULT_PORTS", "7"),
+        ("QUORUMVAULT_OVERRIDES", "relative.yml"),
+        ("QUORUMVAULT_READY_S", "2m"),
+        ("PREBUILT", "registry.example:5000/no-tag"),
+        ("BACKUP_URL", "file:///backups"),
+        ("BACKUP_URL", "sftp://me:hunter2@host/vault"),
+        ("BACKUP_KEEP", "0"),
+    ],
+)
+def test_a_bad_value_is_refused_by_its_name(name, value):
+    with pytest.raises(StackError, match=f"^{name} ") as refused:
+        merge(Settings(), {name: value})
+    assert "hunter2" not in str(refused.value)
+
+
+def test_a_stopped_vault_may_change_its_ports_but_not_its_network():
+    check_change(Settings(), Settings(ports="2"), running=False)
+    with pytest.raises(StackError, match="QUORUMVAULT_NET"):
+        check_change(Settings(), Settings(net="172.31"), running=False)
+
+
+def test_seats_keep_their_order_and_count_once():
+    assert chosen_seats({"SEATS": "3 1  3"}) == [3, 1]
+
+
+@pytest.mark.parametrize(
+    ("pending", "failing", "chosen"),
+    [
+        ([1, 2, 3], [], 1),
+        ([1, 2, 3], [3], 3),
+        ([1, 2, 3], [5], None),
+        ([1, 2, 3], [2, 5], 2),
+        ([1, 2, 3], [1, 2, 5], None),
+    ],
+)
+def test_no_node_that_serves_is_stopped_while_another_fails(pending, failing, chosen):
+    assert next_to_restart(pending, failing) == chosen
+
+
+def test_a_service_is_told_from_a_volume_of_the_same_name():
+    rendered = "services:\n  a:\n    x: 1\n\n    y: 2\n  b: {}\nvolumes:\n  a: {}\n"
+    assert entries(rendered, "services") == {"a": "\n    x: 1\n\n    y: 2\n", "b": " {}\n"}
+
+
+def test_the_settings_of_the_first_release_are_taken_over(tmp_path):
+    (tmp_path / "wan").write_text("world")
+    (tmp_path / "overrides").write_text(
+        ":/old/docker-compose.wan.yml:/mine.yml:/old/docker-compose.monitoring.yml"
+    )
+    assert folder.load_state(tmp_path, {}).settings == Settings(wan="world", overrides="/mine.yml")
+
+
+@pytest.mark.parametrize("content", ["", "[]", '{"settings": {"later": "1"}}'])
+def test_a_damaged_state_is_not_taken_for_the_defaults(tmp_path, content):
+    (tmp_path / folder.STATE_FILE).write_text(content)
+    with pytest.raises(StackError, match="is damaged"):
+        folder.load_state(tmp_path, {})
+
+
+def test_moving_out_of_the_clone_overwrites_no_pin(tmp_path):
+    folder.write(tmp_path / "run/secrets/pin-1", b"one")
+    folder.write(tmp_path / "state/secrets/pin-1", b"another")
+    before = folder.read_tree(tmp_path)
+    with pytest.raises(StackError, match="different PINs"):
+        folder.move_out(tmp_path / "run", tmp_path / "state")
+    assert folder.read_tree(tmp_path) == before
+
+
+def test_the_folder_of_the_containers_is_found_and_an_empty_one_refused(tmp_path):
+    used = tmp_path / "used"
+    (used / "secrets").mkdir(parents=True)
+    places = (tmp_path / "link", tmp_path / "default", str(used))
+    assert folder.locate(*places, {}) == used
+    with pytest.raises(StackError, match="the vault's files are in"):
+        folder.locate(*places, {"QUORUMVAULT_RUN": str(tmp_path / "typo")})
