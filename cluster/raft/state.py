@@ -16,6 +16,7 @@ from cluster.levels import FIRST_LEVEL
 from cluster.limits import HEARD_NS, MAX_ALARMS, MAX_HELD_MESSAGES
 from cluster.raft.messages import Outbox
 from cluster.raft.proposals import NO_NODE
+from cluster.state_machine.log_entry import last_erasure
 from cluster.storage.disk_space import SpaceLevel
 from cluster.storage.schema import GroupRow, ShardMark
 from cluster.types import NodeId, Seat, ShardId, check
@@ -75,7 +76,7 @@ class Group:
         self.awaiting_disk: list[tuple[int, bytes]] = []
         self.awaiting_stamp: deque[tuple[int, bytes]] = deque(maxlen=MAX_HELD_MESSAGES)
         # ---- see cluster.snapshots.compaction
-        self.erase_index = row.commit if state.entries else 0
+        self.erase_index = last_erasure(state.entries, row.applied)
         """The log up to here may contain records that were erased since."""
 
     @property

@@ -6,15 +6,18 @@ be known (state-machine.md, Commands).
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 from msgspec import Struct
 
 from cluster.decoding import Decoder
 from cluster.levels import ATTRIBUTION_LEVEL, FIRST_LEVEL
-from cluster.state_machine.commands import Attributed, Barrier, decode_command
+from cluster.state_machine.commands import Attributed, Barrier, decode_command, erases_data
 from quorumvault_engines.identifiers import shard_of
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
 
 NORMAL_ENTRY: Final = 0
 """The Raft engine's number for entries with commands; the other kinds change members."""
@@ -56,6 +59,15 @@ def entry_level(data: bytes) -> int:
     commands = (decode_command(encoded) for _, _, _, encoded in decode_entry(data))
     attributed = any(isinstance(command, Attributed) for command in commands)
     return ATTRIBUTION_LEVEL if attributed else FIRST_LEVEL
+
+
+def last_erasure(entries: Sequence[tuple[int, int, int, bytes]], applied: int) -> int:
+    """Return the index of the last applied entry that may have erased a registration, or 0."""
+    for index, _, kind, data in reversed(entries):
+        commands = decode_entry(data) if kind == NORMAL_ENTRY and index <= applied else []
+        if any(erases_data(decode_command(encoded)) for _, _, _, encoded in commands):
+            return index
+    return 0
 
 
 def check_entry(shard: int, shards: int, data: bytes) -> None:
