@@ -98,7 +98,6 @@ def replace(
         statuses = _checked_statuses(directory, change)
         folder = directory / "nodes" / str(change.new)
         if not (change.begun and folder.exists()):
-            record_command(directory, "member replace", old=change.old, new=change.new)
             _write(directory, change, authority_key)
         failed = _distribute(directory, change.after, statuses, change.old_entry)
     show.show_next_steps(directory, change, folder)
@@ -222,6 +221,7 @@ def _write(directory: Path, change: Change, authority_key: Path | None) -> None:
     from quorumvault.cli.certs import key_pair
 
     authority = key_pair.authority(directory, authority_key)
+    record_command(directory, "member replace", old=change.old, new=change.new)
     with failing(
         {
             replacement.FolderTaken: Exit.CONFLICT,
