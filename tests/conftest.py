@@ -22,7 +22,7 @@ REAL_VAULTS = {
         "tests/deploy/test_compose",
         "tests/chaos/test_driver_docker.py",
     ),
-    "processes": ("tests/system/", "tests/console/"),
+    "processes": ("tests/system/", "tests/console/", "tests/deploy/test_health.py"),
 }
 TMPFS = Path("/dev/shm")
 TMPFS_BYTES = 8 << 30

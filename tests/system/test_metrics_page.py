@@ -24,7 +24,18 @@ pytestmark = pytest.mark.system
 
 PAGE = Path(__file__).parents[2] / "docs" / "metrics.md"
 LABELS = {
-    *("certificate", "check", "code", "kind", "le", "listener", "operation", "outcome", "peer"),
+    *(
+        "certificate",
+        "commit",
+        "check",
+        "code",
+        "kind",
+        "le",
+        "listener",
+        "operation",
+        "outcome",
+        "peer",
+    ),
     *("reason", "result", "room", "route", "seat", "shard", "state", "verified", "version"),
     *("charged", "tenant"),
 }
