@@ -11,8 +11,8 @@ const LEVELS = ["info", "warning", "error"];
 const KINDS = [
   "started", "ready", "not-ready", "leader", "peer-up", "peer-down", "hsm-away", "hsm-back", "room",
   "slow-disk", "alarm", "alarm-cleared", "drain", "undrain", "transfer", "reload", "reload-refused",
-  "cluster-file", "tenant-keys", "snapshot", "lockouts", "hash", "connections", "backup", "audit",
-  "delivery",
+  "cluster-file", "tenant-keys", "delivery", "snapshot", "lockouts", "hash", "connections", "backup",
+  "audit",
 ];
 
 export class Events {
