@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import time
 from collections import Counter, defaultdict
 from typing import TYPE_CHECKING, Final
@@ -152,6 +153,8 @@ class DockerDriver:
         self._say("starting five containers (the first time this builds an image)")
         await self._stack.up()
         await self._until_ready(START_S)
+        for path in self.witnesses:  # the probe of `make up` has made attempts of its own
+            os.truncate(path, 0)
 
     async def stop(self) -> None:
         """Remove everything that was started here, except the logs."""
