@@ -4,13 +4,10 @@ from __future__ import annotations
 
 import os
 import ssl
-import time
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
-import aiohttp
-
+from chaos.plain_session import PlainSession, RequestFailedError
 from quorumvault import _sealing
-from quorumvault._wire import decode_problem
 from quorumvault_engines._engines import (
     OpaqueOpenError,
     ed25519_public_key,
@@ -48,49 +45,39 @@ if TYPE_CHECKING:
 
     from quorumvault.connection import ConnectionFile
 
-CALL_TIMEOUT_S: Final = 30.0
 
-
-class RequestFailedError(Exception):
-    """A node refused, or its answer is wrong; the message is the reason."""
-
-
-def session_for(connection: ConnectionFile) -> aiohttp.ClientSession:
+def session_for(connection: ConnectionFile) -> PlainSession:
     """Connections for any number of phones."""
     context = ssl.create_default_context(
         cadata=read_certificates_pem(connection.ca_file, "ca_file")
     )
-    connector = aiohttp.TCPConnector(ssl=context, limit=0)
-    timeout = aiohttp.ClientTimeout(total=CALL_TIMEOUT_S)
-    return aiohttp.ClientSession(connector=connector, timeout=timeout)
+    return PlainSession(context)
 
 
 class PlainPhone:
-    """An account with its token."""
+    """An account with one token, which lasts for ten minutes."""
 
     def __init__(
         self,
-        session: aiohttp.ClientSession,
+        session: PlainSession,
         connection: ConnectionFile,
         account: str,
         password: bytes,
         key: bytes,
+        *,
+        token: str | None = None,
     ) -> None:
         self._session = session
         self._connection = connection
-        self.urls = [endpoint.url for endpoint in connection.endpoints]
-        self._account, self._password, self._key = account, password, key
-        self._token = ""
-        self._fresh_until = 0.0
+        self._password, self._key = password, key
+        self._token = token or connection.token(account)
 
     async def register(self, url: str) -> None:
         """Start, store and activate at one node; raises RequestFailedError."""
         seed = os.urandom(32)
         state, request = opaque_registration_start(self._password)
         start = RegistrationStartBody(Element(request), ProofKey(ed25519_public_key(seed)))
-        started = decode(
-            RegistrationStartAnswer, await self._send(f"{url}/v1/registrations", start)
-        )
+        started = decode(RegistrationStartAnswer, await self._send(url, "/v1/registrations", start))
         record, export_key, _ = opaque_registration_finish(
             state, self._password, started.response, hazmat_identity_ksf=True
         )
@@ -103,16 +90,16 @@ class PlainPhone:
             ProofBox(_sealing.seal_proof_seed(export_key, new_id, seed)),
             WrappedKey(_sealing.seal_backup_key(export_key, new_id, self._key)),
         )
-        path = f"{url}/v1/registrations/{b64u_encode(new_id)}"
-        await self._send(path, body, "PUT")
+        path = f"/v1/registrations/{b64u_encode(new_id)}"
+        await self._send(url, path, body, "PUT")
         signature = ed25519_sign(seed, activation_message(self._connection.cluster_id, new_id))
-        await self._send(f"{path}/activation", ActivationBody(Signature(signature)))
+        await self._send(url, f"{path}/activation", ActivationBody(Signature(signature)))
 
     async def log_in(self, url: str) -> None:
         """Attempt and proof at one node; raises RequestFailedError with the problem's code."""
         state, ke1 = opaque_login_start(self._password)
         body = AttemptBody(Ke1(ke1))
-        tried = decode(AttemptAnswer, await self._send(f"{url}/v1/attempts", body))
+        tried = decode(AttemptAnswer, await self._send(url, "/v1/attempts", body))
         try:
             export_key, _ = opaque_login_finish(
                 state, self._password, tried.ke2, hazmat_identity_ksf=True
@@ -124,28 +111,12 @@ class PlainPhone:
         message = prove_message(
             self._connection.cluster_id, tried.registration_id, tried.era, attempt
         )
-        path = f"{url}/v1/attempts/{b64u_encode(attempt)}/proof"
+        path = f"/v1/attempts/{b64u_encode(attempt)}/proof"
         proof = ProofBody(body.ke1, tried.era, Signature(ed25519_sign(seed, message)))
-        proven = decode(ProofAnswer, await self._send(path, proof))
+        proven = decode(ProofAnswer, await self._send(url, path, proof))
         key = _sealing.open_backup_key(export_key, tried.registration_id, proven.wrapped_key)
         if key != self._key:
             raise RequestFailedError("another key came back")
 
-    async def _send(self, url: str, body: Struct, method: str = "POST") -> bytes:
-        headers = {
-            "Authorization": f"Bearer {self._fresh_token()}",
-            "Content-Type": "application/json",
-        }
-        async with self._session.request(
-            method, url, data=encode(body), headers=headers
-        ) as response:
-            text = await response.read()
-            if response.status // 100 != 2:
-                raise RequestFailedError(decode_problem(text).code or f"HTTP {response.status}")
-            return text
-
-    def _fresh_token(self) -> str:
-        if time.monotonic() > self._fresh_until:
-            self._token = self._connection.token(self._account)
-            self._fresh_until = time.monotonic() + 300
-        return self._token
+    async def _send(self, url: str, path: str, body: Struct, method: str = "POST") -> bytes:
+        return await self._session.request(method, url, path, self._token, encode(body))

@@ -10,9 +10,8 @@ import time
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple, Self, TypeVar
 
-import aiohttp
-
-from chaos.plain_phone import PlainPhone, RequestFailedError, session_for
+from chaos.plain_phone import PlainPhone, session_for
+from chaos.plain_session import RequestFailedError
 from quorumvault import AsyncVault, connection
 from quorumvault.errors import Exhausted, Locked, NotRegistered, Unavailable, WrongPassword
 
@@ -84,7 +83,7 @@ class Users:
                 await call(
                     PlainPhone(session, self._connection, account, password, key), next(urls)
                 )
-            except (RequestFailedError, aiohttp.ClientError, TimeoutError):
+            except RequestFailedError:
                 failed.append(account)
 
         async with session_for(self._connection) as session:

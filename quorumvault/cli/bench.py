@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Annotated
 
 import typer
@@ -11,23 +12,38 @@ from quorumvault.cli.options import TenantConnection
 
 
 def bench(
+    *,
     connection: TenantConnection,
     clients: Annotated[int, typer.Option(min=1, max=10_000, help="Concurrent clients.")] = 64,
-    seconds: Annotated[float, typer.Option(min=1, max=3600, help="Duration.")] = 10.0,
+    seconds: Annotated[float, typer.Option(min=1, max=3600, help="Duration of a run.")] = 10.0,
     processes: Annotated[int, typer.Option(min=1, max=64, help="Client processes.")] = 1,
+    runs: Annotated[int, typer.Option(min=1, max=99, help="Runs; the median is reported.")] = 3,
+    accounts: Annotated[
+        int,
+        typer.Option(
+            min=1, max=1_000_000, help="Accounts to register, at least one for each client."
+        ),
+    ] = 5000,
 ) -> None:
     """Measure how many complete logins per second a running vault serves; prints JSON.
 
-    The accounts are named bench-…, and ordinary clients cannot open their records.
+    The accounts are named bench-… and stay in the vault; ordinary clients cannot open their
+    records. With up to 4,096 accounts, all records stay in the nodes' caches.
     """
     import msgspec
 
-    from chaos.bench import measure
+    from chaos.bench.load import BenchError, Load
+    from chaos.bench.measure import measure
     from quorumvault.connection import ConnectionFileError
     from quorumvault.errors import VaultError
 
     if connection.is_fifo():
         raise typer.BadParameter("every client process reads --connection: give a file, not a pipe")
-    with failing({VaultError: Exit.CONNECTION, ConnectionFileError: Exit.USAGE}):
-        report = measure(connection, clients=clients, seconds=seconds, processes=processes)
+    say = partial(typer.echo, err=True)
+    with failing(
+        {VaultError: Exit.CONNECTION, ConnectionFileError: Exit.USAGE, BenchError: Exit.UNEXPECTED}
+    ):
+        report = measure(
+            connection, Load(clients, seconds, processes), accounts, runs=runs, say=say
+        )
     typer.echo(msgspec.json.format(msgspec.json.encode(report), indent=2).decode())

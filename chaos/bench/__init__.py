@@ -1,0 +1,1 @@
+"""Benchmarks of the vault; docs/performance.md has the method."""

@@ -1,0 +1,118 @@
+"""Who used this machine's CPU, from /proc (proc(5)): servers, load clients and other programs."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections import defaultdict
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterator, Mapping
+
+K = TypeVar("K")
+
+CLOCK_TICKS: Final = os.sysconf("SC_CLK_TCK")
+CORES: Final = os.cpu_count() or 1
+PROC: Final = Path("/proc")
+PF_KTHREAD: Final = 0x00200000
+NAMED_THREADS: Final = ("disk", "hsm")
+
+
+class _Task(NamedTuple):
+    id: int
+    name: str
+    parent: int
+    is_kernel: bool
+    cpu_s: float
+
+
+def _tasks(folder: Path) -> Iterator[_Task]:
+    for path in folder.glob("[0-9]*"):
+        try:
+            head, _, tail = (path / "stat").read_text(errors="replace").rpartition(")")
+        except OSError:  # it has ended
+            continue
+        fields = tail.split()
+        cpu_s = (int(fields[11]) + int(fields[12])) / CLOCK_TICKS
+        is_kernel = bool(int(fields[6]) & PF_KTHREAD)
+        yield _Task(int(path.name), head.partition("(")[2], int(fields[1]), is_kernel, cpu_s)
+
+
+def _exact_cpu_s(process: _Task) -> float:
+    """Ticks of 10 ms are too coarse for idle nodes; this is the clock of clock_getcpuclockid(3)."""
+    try:
+        return time.clock_gettime(~process.id << 3 | 2)
+    except OSError:
+        return process.cpu_s
+
+
+def growth(before: Mapping[K, float], after: Mapping[K, float]) -> dict[K, float]:
+    """How much each counter has grown."""
+    return {key: value - before.get(key, 0.0) for key, value in after.items()}
+
+
+@dataclass(frozen=True)
+class CpuUse:
+    """CPU seconds in an interval."""
+
+    seconds: float
+    clients_s: float
+    servers_s: float | None
+    """None unless all servers run on this machine."""
+    threads_s: dict[str, list[float]]
+    """The servers' threads by kind: main, disk, hsm or other."""
+    other_percent: float
+    """Share of all cores that other programs took. Kernel threads work for the servers' disks."""
+    stolen_percent: float
+    """Share of all cores that the host of a virtual machine withheld."""
+
+
+class CpuMeter:
+    """Measures from its creation. Servers, and this process as the client, include children."""
+
+    def __init__(self, server_pids: Collection[int]) -> None:
+        self._servers = set(server_pids)
+        self._before = self._sample()
+        self._began = time.monotonic()
+
+    def read(self) -> CpuUse:
+        """The use so far."""
+        seconds, grown = time.monotonic() - self._began, growth(self._before, self._sample())
+        used: defaultdict[str, list[float]] = defaultdict(list)
+        for (kind, _), cpu_s in grown.items():
+            used[kind].append(cpu_s)
+        is_local = self._servers and all(("server", pid) in grown for pid in self._servers)
+        others_s = sum(used["busy"]) - sum(used["server"] + used["client"] + used["kernel"])
+        kinds = ("main", *NAMED_THREADS, "other") if is_local else ()
+        return CpuUse(
+            seconds=seconds,
+            clients_s=sum(used["client"]),
+            servers_s=sum(used["server"]) if is_local else None,
+            threads_s={kind: used[kind] for kind in kinds if used[kind]},
+            other_percent=round(100 * max(0.0, others_s) / seconds / CORES, 1),
+            stolen_percent=round(100 * sum(used["stolen"]) / seconds / CORES, 1),
+        )
+
+    def _sample(self) -> dict[tuple[str, int], float]:
+        if not PROC.exists():
+            return {}
+        ticks = map(int, (PROC / "stat").read_text().split()[1:9])
+        user, nice, system, _idle, _iowait, _irq, softirq, steal = ticks
+        sample = {
+            ("busy", 0): (user + nice + system + softirq) / CLOCK_TICKS,
+            ("stolen", 0): steal / CLOCK_TICKS,
+        }
+        for process in _tasks(PROC):
+            if process.is_kernel:
+                sample["kernel", process.id] = process.cpu_s
+            elif self._servers & {process.id, process.parent}:
+                sample["server", process.id] = _exact_cpu_s(process)
+                for thread in _tasks(PROC / str(process.id) / "task"):
+                    kind = thread.name if thread.name in NAMED_THREADS else "other"
+                    sample["main" if thread.id == process.id else kind, thread.id] = thread.cpu_s
+            elif os.getpid() in (process.id, process.parent):
+                sample["client", process.id] = _exact_cpu_s(process)
+        return sample
