@@ -59,6 +59,16 @@ fuzz: setup-test
 bug-bank: setup-test
 	$(BIN)/python -m chaos.bugbank $(ARGS)
 
+# Measures logins against their goals, on a quiet machine (docs/performance.md). ARGS="--help".
+.PHONY: bench bench-peers bench-baselines
+bench bench-peers: setup
+	@deploy/system-packages.sh --bench
+	@$(BIN)/python -m chaos.bench $(if $(filter bench-peers,$@),etcd) $(ARGS)
+
+# Rewrites the instruction counts that the tests compare with.
+bench-baselines: setup
+	@$(BIN)/python -m chaos.bench.instructions
+
 # Compares the speed of backups with age and restic. SIZE is the phone's, in MiB. ARGS="--help".
 SIZE ?= 1024
 ROUNDS ?= 3

@@ -4,7 +4,8 @@
 #   (no option)  SoftHSM's PKCS#11 module
 #   --test       also libsodium, for the tests' independent client, and NSS and PKCS#11 headers
 #   --test-all   also Prometheus and Alertmanager (for the alerts), Chromium and fonts (for the
-#                console), docker-compose, systemd-analyze, ssh, Helm, and those of --base
+#                console), docker-compose, systemd-analyze, ssh, Helm, valgrind, and those of --base
+#   --bench      only etcd, for comparison
 #   --base       only mmdebstrap and Debian's keys, for image/base.sh
 set -eu
 
@@ -62,6 +63,7 @@ for_the_chart() {
 
 for_all_tests() {
     has systemd-analyze || need systemd
+    has valgrind || need valgrind
     has ssh || need openssh-client
     for_the_chart
     has promtool || need prometheus
@@ -76,8 +78,9 @@ case $what in
 "") for_the_vault ;;
 --test) for_the_vault && for_the_tests ;;
 --test-all) for_the_vault && for_the_tests && for_all_tests ;;
+--bench) has etcd || need etcd-server ;;
 --base) for_the_base ;;
-*) say "unknown option $what: use --build, --test, --test-all, --base, or none" && exit 2 ;;
+*) say "unknown option $what: use --build, --test, --test-all, --bench, --base, or none" && exit 2 ;;
 esac
 missing=${missing# }
 [ -n "$missing" ] || exit 0
@@ -101,9 +104,11 @@ if ! { $run apt-get update -q && $run apt-get install -q -y --no-install-recomme
     exit 1
 fi
 rm -f "$log"
-case $missing in *prometheus*)
-    # The tests need only the programs; the packages also start services.
-    if has systemctl; then
-        $run systemctl disable --now prometheus prometheus-alertmanager >/dev/null 2>&1 || true
-    fi ;;
-esac
+# Only the programs are needed; these packages also start services.
+for package in $missing; do
+    case $package in prometheus* | etcd-server)
+        if has systemctl; then
+            $run systemctl disable --now "${package%-server}" >/dev/null 2>&1 || true
+        fi ;;
+    esac
+done

@@ -1,0 +1,68 @@
+"""The benchmark's arithmetic, and when it calls a run invalid."""
+
+import os
+import time
+from collections import Counter
+
+import pytest
+
+from chaos.bench import cpu
+from chaos.bench.etcd import EtcdRun
+from chaos.bench.goals import table
+from chaos.bench.load import Accounts, Load, Tally
+from chaos.bench.report import Range, Usage, report_of, run_of
+
+BEFORE = {"host_commands_applied_total": 500, "host_batches_total": 100}
+AFTER = {"host_commands_applied_total": 10_500, "host_batches_total": 2100, "nodes": 5}
+
+
+def run(logins=1000, other=0.0, stolen=0.0, failures=(), before=BEFORE):
+    used = cpu.CpuUse(10, 1, 6, {"main": [1, 2], "disk": [2.5]}, other, stolen)
+    tally = Tally([0.1] * logins, logins, Counter(failures))
+    return run_of(Load(), tally, Usage(used, before, AFTER), idle_percent=20)
+
+
+def test_costs_are_those_of_one_login():
+    found = run()
+    assert (found.node_cpu_ms_per_login, found.node_cpu_ms_per_login_without_idle) == (6, 4)
+    assert (found.main_thread_ceiling, found.busiest_thread_ceiling) == (500, 400)
+    assert (found.commits_per_second, found.commands_per_batch) == (200, 5)
+    assert (found.per_login["batches"], found.per_login["turns"]) == (2, None)
+    assert run(before={}).commits_per_second is None
+
+
+def test_the_report_has_the_median_run_and_the_range():
+    report = report_of([run(3000), run(1000, other=5), run(1200)], 64, None, pgo=None)
+    assert (report.valid, report.logins) == (True, 1200)
+    assert report.ranges["logins_per_second"] == Range(120, 100, 300)
+
+
+@pytest.mark.parametrize(
+    "flaw", [{"other": 5.1}, {"stolen": 5.1}, {"failures": ["busy"]}, {"logins": 0}]
+)
+def test_one_flawed_run_makes_the_result_invalid(flaw):
+    runs = [run(4000), run(4000), run(**flaw)]
+    assert not report_of(runs, 64, None, pgo=None).valid
+    assert "| ≥ 300 | invalid |" in table({"logins": runs})
+
+
+def test_the_table_compares_within_each_round():
+    etcd = [EtcdRun(rate, 1, 1, []) for rate in (250, 800, 400)]
+    text = table({"logins": [run(1000), run(2000), run(3000)], "etcd": etcd, "workers": []})
+    assert "etcd's | 0.8 | 0.5 to 1.5 | ≥ 0.7 | met |" in text
+    assert "| 200 | 100 to 300 | ≥ 300 | missed |" in text
+    assert "busiest thread | | | | not measured |" in text
+
+
+def test_clients_use_every_account_and_share_none():
+    accounts = Accounts(10, "")
+    own = [{accounts.of_client(client, 3, turn) for turn in range(9)} for client in range(3)]
+    assert sorted(int(name) for names in own for name in names) == list(range(10))
+
+
+def test_the_meter_reads_local_servers_only():
+    meter, until = cpu.CpuMeter([os.getpid()]), time.thread_time() + 0.03
+    while time.thread_time() < until:
+        pass
+    assert meter.read().servers_s >= 0.03
+    assert cpu.CpuMeter([os.getpid(), 2**30]).read().servers_s is None
