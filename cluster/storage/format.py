@@ -74,18 +74,19 @@ class CommitFailedError(StoreError):
 class Macs:
     """Adds and checks the MACs of stored values; never reveals K_state."""
 
-    __slots__ = ("_key", "_prefixes")
+    __slots__ = ("_keyed",)
 
     def __init__(self, state_key: bytes) -> None:
         if len(state_key) != STATE_KEY_BYTES:
             raise StoreError(f"the state key has {len(state_key)} bytes, not {STATE_KEY_BYTES}")
-        self._key = state_key
-        self._prefixes = {table: _prefix(table) for table in ALL_TABLES}
+        self._keyed = {table: hmac.new(state_key, _prefix(table), "sha256") for table in ALL_TABLES}
 
     def mac(self, table: str, key: bytes, value: bytes) -> bytes:
         """HMAC-SHA-256(K_state, enc("state", table, key, value))[:16]."""
-        message = b"".join((self._prefixes[table], u32(len(key)), key, u32(len(value)), value))
-        return hmac.digest(self._key, message, "sha256")[:MAC_BYTES]
+        # `hmac.digest` would set up the key again for every row.
+        keyed = self._keyed[table].copy()
+        keyed.update(b"".join((u32(len(key)), key, u32(len(value)), value)))
+        return keyed.digest()[:MAC_BYTES]
 
     def seal(self, table: str, key: bytes, value: bytes) -> bytes:
         """Return the bytes to store for `value`."""
