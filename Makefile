@@ -18,7 +18,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 PYTEST := $(BIN)/python -m pytest --dist loadscope --no-loadscope-reorder
 
-.PHONY: demo up can-up roll reload replace renew finalize backup backups restore rotate-authority down stop status test test-all test-crate fuzz lint format lock soak soak-sdk client-wheel package clean bug-bank bench-backup docs
+.PHONY: demo up can-up roll reload replace renew finalize backup backups restore rotate-authority down stop status test test-all test-crate fuzz lint format lock soak soak-sdk client-wheel package clean bug-bank bench-backup bench-scale docs
 .DEFAULT_GOAL := demo
 
 demo: setup
@@ -74,6 +74,11 @@ SIZE ?= 1024
 ROUNDS ?= 3
 bench-backup: setup
 	@$(BIN)/python -m chaos.backup_bench --size $(SIZE) --rounds $(ROUNDS) $(ARGS)
+
+# Fills a vault with RECORDS records and measures it (docs/performance.md). ARGS="--help".
+RECORDS ?= 5000000
+bench-scale: setup
+	@$(BIN)/python -m chaos.bench.scale --records $(RECORDS) $(ARGS)
 
 # Generates pages from the code. tests/docs fails when they are out of date.
 docs: setup
