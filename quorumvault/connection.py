@@ -6,13 +6,16 @@ demonstrations have one. docs/spec/connection-file.md has the format.
 
 from __future__ import annotations
 
+import bisect
+import hashlib
+import re
 import time
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Annotated, Final, NamedTuple
 from uuid import UUID  # noqa: TC003 - msgspec reads the annotations
 
 import msgspec
-from msgspec import Struct
+from msgspec import Meta, Struct
 
 from quorumvault._session import Endpoint
 from quorumvault.errors import VaultError
@@ -30,6 +33,7 @@ TOKEN_LIFE_S: Final = 600
 
 ALGORITHMS: Final = frozenset({"EdDSA", "ES256", "RS256"})
 MAX_CONNECTION_BYTES: Final = 1 << 20
+MAX_RANGES: Final = 1024
 
 
 class ConnectionFileError(VaultError):
@@ -83,6 +87,18 @@ class Succession(Struct, frozen=True, forbid_unknown_fields=True):
     retired: UUID | None = None
 
 
+class Range(Succession, frozen=True, kw_only=True):
+    """The vaults of the accounts whose hash is at least `start`, and below the next range."""
+
+    start: str
+
+
+class Ranges(Struct, frozen=True, forbid_unknown_fields=True):
+    """Spreads accounts over several vaults."""
+
+    ranges: Annotated[list[Range], Meta(min_length=1, max_length=MAX_RANGES)]
+
+
 class Located(NamedTuple):
     """The content of a connection file, and its path."""
 
@@ -94,6 +110,57 @@ class Located(NamedTuple):
         ca_file = folder_of(self.path) / self.connection.ca_file
         check_authority(ca_file, "ca_file")
         return ca_file
+
+
+class Vaults(NamedTuple):
+    """The vaults of one account."""
+
+    current: Located
+    previous: Located | RetiredVault | None
+
+
+class VaultMap:
+    """The vaults of every account, from any kind of connection file; raises ConnectionFileError."""
+
+    def __init__(self, path: Path) -> None:
+        found, self._path = _decode(path), path
+        self._starts = [0]
+        self._loaded: dict[int, ConnectionFile] = {}
+        if isinstance(found, Ranges):
+            self._starts = _starts(found.ranges, path)
+            self._vaults = [_vaults(each, path) for each in found.ranges]
+        elif isinstance(found, Succession):
+            self._vaults = [_vaults(found, path)]
+        else:
+            self._vaults = [Vaults(Located(found, path), None)]
+
+    @property
+    def has_ranges(self) -> bool:
+        """Whether the vault depends on the account."""
+        return len(self._vaults) > 1
+
+    def vaults(self, account: str) -> Vaults:
+        """The current and the previous vault of the account; reads no key."""
+        return self._vaults[self._range_of(account)]
+
+    def load(self, account: str | None) -> ConnectionFile:
+        """The account's vaults with the tenant's keys; the same object for a whole range."""
+        number = self._range_of(account)
+        if number not in self._loaded:
+            current, previous = self._vaults[number]
+            file = _with_key(*current)
+            file.previous = _with_key(*previous) if isinstance(previous, Located) else previous
+            file.map = self
+            self._loaded.setdefault(number, file)
+        return self._loaded[number]
+
+    def _range_of(self, account: str | None) -> int:
+        if not self.has_ranges:
+            return 0
+        if account is None:
+            raise _not_one_vault(self._path)
+        digest = hashlib.sha256(account.encode(errors="surrogatepass")).digest()
+        return bisect.bisect_right(self._starts, int.from_bytes(digest[:2])) - 1
 
 
 class ConnectionFile:
@@ -108,6 +175,7 @@ class ConnectionFile:
         self.ca_file = folder / connection.ca_file
         self.endpoints = connection.listeners()
         self.previous: ConnectionFile | RetiredVault | None = None
+        self.map: VaultMap | None = None
         self._connection = connection
         self._private_key = private_key
 
@@ -153,17 +221,14 @@ class SignedToken:
         return self.file.token(self.account)
 
 
-def load(path: Path) -> ConnectionFile:
-    """Read a connection file of one vault or of two, and the tenant's private keys.
+def load(path: Path, account: str | None = None) -> ConnectionFile:
+    """Read a connection file and the tenant's private keys; a file with ranges needs `account`.
 
     Raises:
         ConnectionFileError: names the file and what is wrong.
 
     """
-    current, previous = read_vaults(path)
-    file = _with_key(*current)
-    file.previous = _with_key(*previous) if isinstance(previous, Located) else previous
-    return file
+    return VaultMap(path).load(account)
 
 
 def load_as(path: Path, tenant: TenantSigner) -> ConnectionFile:
@@ -171,11 +236,22 @@ def load_as(path: Path, tenant: TenantSigner) -> ConnectionFile:
     return _with_key(msgspec.structs.replace(read(path), tenant=tenant), path)
 
 
-def read_vaults(path: Path) -> tuple[Located, Located | RetiredVault | None]:
-    """The current and the previous vault of a file, without keys; raises ConnectionFileError."""
-    found = _decode(path)
-    if isinstance(found, Connection):
-        return Located(found, path), None
+def _starts(ranges: list[Range], path: Path) -> list[int]:
+    starts: list[int] = []
+    for number, each in enumerate(ranges):
+        where = f"the connection file {path}: ranges[{number}].start"
+        if not re.fullmatch("[0-9a-fA-F]{4}", each.start):
+            raise ConnectionFileError(f'{where} must be four hexadecimal digits, such as "8000"')
+        start = int(each.start, 16)
+        if not starts and start != 0:
+            raise ConnectionFileError(f'{where} must be "0000", or some accounts have no vault')
+        if starts and start <= starts[-1]:
+            raise ConnectionFileError(f"{where} must be above the one before; sort the ranges")
+        starts.append(start)
+    return starts
+
+
+def _vaults(found: Succession, path: Path) -> Vaults:
     folder = folder_of(path)
     current = Located(read(folder / found.current), folder / found.current)
     previous: Located | RetiredVault
@@ -184,28 +260,36 @@ def read_vaults(path: Path) -> tuple[Located, Located | RetiredVault | None]:
         previous_id = previous.connection.cluster_id
     elif found.previous is None and found.retired is not None:
         previous, previous_id = RetiredVault(found.retired), found.retired
+    elif found.previous is None and isinstance(found, Range):
+        return Vaults(current, None)
     else:
         raise ConnectionFileError(
             f"the connection file {path} needs either `previous` or `retired`"
         )
     if previous_id == current.connection.cluster_id:
         raise ConnectionFileError(f"the connection file {path} names one vault twice; correct it")
-    return current, previous
+    return Vaults(current, previous)
 
 
 def read(path: Path) -> Connection:
     """Read the connection file of one vault, without its keys; raises ConnectionFileError."""
     found = _decode(path)
-    if isinstance(found, Succession):
-        raise ConnectionFileError(
-            f"the connection file {path} names two vaults; give the file of one of them"
-        )
+    if not isinstance(found, Connection):
+        raise _not_one_vault(path)
     return found
 
 
-def _decode(path: Path) -> Connection | Succession:
+def _not_one_vault(path: Path) -> ConnectionFileError:
+    return ConnectionFileError(
+        f"the connection file {path} names two vaults or more; give the file of one of them"
+    )
+
+
+def _decode(path: Path) -> Connection | Succession | Ranges:
     try:
         plain = read_json(path, "the connection file", MAX_CONNECTION_BYTES)
+        if isinstance(plain, dict) and "ranges" in plain:
+            return msgspec.convert(plain, Ranges)
         if isinstance(plain, dict) and "current" in plain:
             return msgspec.convert(plain, Succession)
         return msgspec.convert(plain, Connection)

@@ -42,6 +42,7 @@ def _connect(
     ca_file: str | PathLike[str],
     cluster_id: UUID | None,
     opaque_public_key: bytes | None,
+    previous: PreviousVault | RetiredVault | None = None,
     *,
     timeout_s: float,
     hazmat_identity_ksf: bool,
@@ -59,7 +60,27 @@ def _connect(
     except OSError as error:
         raise VaultError(f"cannot use the authority {ca_file}: {error}") from error
     public_key = None if opaque_public_key is None else Bytes32(opaque_public_key)
-    return Pool(listeners, transport, cluster_id, public_key, timeout_s, hazmat_identity_ksf)
+    pool = Pool(listeners, transport, cluster_id, public_key, timeout_s, hazmat_identity_ksf)
+    if previous is not None:
+        if cluster_id in {None, previous.cluster_id}:
+            raise ValueError(
+                "`previous` needs the cluster_id of the current vault, and they must differ"
+            )
+        pool.previous_id = previous.cluster_id
+    if isinstance(previous, PreviousVault):
+        pool.previous = _connect(
+            previous.endpoints,
+            previous.ca_file,
+            previous.cluster_id,
+            previous.opaque_public_key,
+            timeout_s=timeout_s,
+            hazmat_identity_ksf=hazmat_identity_ksf,
+        )
+    return pool
+
+
+def _token_of(previous: PreviousVault | RetiredVault | None) -> Token | None:
+    return previous.token if isinstance(previous, PreviousVault) else None
 
 
 class AsyncVault:
@@ -101,25 +122,13 @@ class AsyncVault:
         hazmat_identity_ksf: bool = False,
     ) -> None:
         connect = partial(_connect, timeout_s=timeout_s, hazmat_identity_ksf=hazmat_identity_ksf)
-        pool = connect(endpoints, ca_file, cluster_id, opaque_public_key)
-        previous_token = None
-        if previous is not None:
-            if cluster_id in {None, previous.cluster_id}:
-                raise ValueError(
-                    "`previous` needs the cluster_id of the current vault, and they must differ"
-                )
-            pool.previous_id = previous.cluster_id
-        if isinstance(previous, PreviousVault):
-            pool.previous = connect(
-                previous.endpoints,
-                previous.ca_file,
-                previous.cluster_id,
-                previous.opaque_public_key,
-            )
-            previous_token = previous.token
-        self._account = Account(pool, token, state_file, previous_token)
-        self._owns_pool = True
+        pool = connect(endpoints, ca_file, cluster_id, opaque_public_key, previous)
+        self._account = Account(pool, token, state_file, _token_of(previous))
+        self._connect = connect
         self._file = token.file if isinstance(token, SignedToken) else None
+        self._pools = {self._file: pool}
+        """One for each range of accounts that was used; `for_account` shares them."""
+        self._owns_pools = True
 
     @classmethod
     def from_connection(
@@ -137,7 +146,7 @@ class AsyncVault:
             VaultError: the file, or a file named in it, cannot be used.
 
         """
-        file = load(Path(path))
+        file = load(Path(path), account)
         return cls(
             file.endpoints,
             ca_file=file.ca_file,
@@ -166,15 +175,22 @@ class AsyncVault:
             state_file: as for the constructor.
 
         """
-        if account is not None and token is None and self._file is not None:
-            token, previous = SignedToken(self._file, account), self._file.previous_for(account)
-            previous_token = previous.token if isinstance(previous, PreviousVault) else None
+        file = self._file
+        if account is not None and token is None and file is not None:
+            file = file.map.load(account) if file.map else file
+            previous = file.previous_for(account)
+            token, previous_token = SignedToken(file, account), _token_of(previous)
+            if file not in self._pools:
+                pool = self._connect(file.endpoints, file.ca_file, file.cluster_id, None, previous)
+                self._pools.setdefault(file, pool)  # another thread may have been faster
         elif account is not None or token is None:
             raise ValueError("give a token, or the name of an account of a connection file")
+        elif file and file.map and file.map.has_ranges:
+            raise ValueError("the connection file has ranges: give the account's name, not a token")
         other = copy.copy(self)
         vars(other).update(
-            _account=Account(self._account.pool, token, state_file, previous_token),
-            _owns_pool=False,
+            _account=Account(self._pools[file], token, state_file, previous_token),
+            _owns_pools=False,
         )
         return other
 
@@ -186,9 +202,10 @@ class AsyncVault:
 
     async def close(self) -> None:
         """Close the connections; the state file stays."""
-        if self._owns_pool:
-            for pool in filter(None, (self._account.pool, self._account.pool.previous)):
-                await pool.transport.close()
+        if self._owns_pools:
+            for pool in list(self._pools.values()):
+                for each in filter(None, (pool, pool.previous)):
+                    await each.transport.close()
 
     async def register(
         self, password: str | bytes, backup_key: bytes | None = None, *, replace: bool = False
@@ -350,7 +367,7 @@ class Vault:
         hazmat_identity_ksf: bool = False,
     ) -> Self:
         """See `AsyncVault.from_connection`."""
-        file = load(Path(path))
+        file = load(Path(path), account)
         return cls(
             file.endpoints,
             ca_file=file.ca_file,

@@ -93,7 +93,7 @@ def vault_access(options: VaultOptions) -> VaultAccess:
 def _by_connection(options: VaultOptions, path: Path, account: str) -> VaultAccess:
     from quorumvault import connection
 
-    loaded = connection.load(path)
+    loaded = connection.load(path, account)
     old, old_state = loaded.previous, None
     if isinstance(old, connection.ConnectionFile):
         old_state = _default_state(old.ca_file, old.issuer, account)
@@ -114,9 +114,12 @@ def _by_tokens(options: VaultOptions, path: Path, token_file: Path) -> VaultAcce
     from quorumvault import connection
     from quorumvault.previous import PreviousVault
 
-    current, old = connection.read_vaults(path)
+    vaults = connection.VaultMap(path)
+    token = read_token(token_file, "--token-file")
+    claims = _claims(token, "--token-file")
+    current, old = vaults.vaults(claims.sub)
     ca, vault = current.authority(), current.connection
-    token, state = _token_and_state(ca, token_file, "--token-file")
+    state = _default_state(ca, claims.iss, claims.sub)
     access = VaultAccess(state, vault.listeners(), ca, token, options.timeout, vault.cluster_id)
     if not isinstance(old, connection.Located):
         return replace(access, previous=old)

@@ -134,3 +134,51 @@ def test_bad_files_are_refused_and_nothing_is_written(new):
         Path("bad").write_text(json.dumps({"current": NEW} | fields))
         with pytest.raises(ConnectionFileError, match=says):
             client("bad")
+
+
+def write_map(*ranges):
+    fields = [dict(zip(("start", "current", "previous"), each, strict=False)) for each in ranges]
+    Path("map.json").write_text(json.dumps({"ranges": fields}))
+
+
+@pytest.mark.parametrize(("start", "in_new"), [("2bd7", True), ("2BD8", True), ("2bd9", False)])
+def test_the_hash_of_the_name_chooses_the_vault(served, new, start, in_new):
+    write_map(("0000", OLD), (start, NEW))  # the hash of "alice" begins with 2bd8
+    Path("jwt").write_text(connection.load(Path("map.json"), "alice").token("alice"))
+    for option in ("--account alice", "--token-file jwt"):
+        assert run(record, f"status --connection map.json {option}")["state"] == "none"
+    assert (bool(new.tokens), bool(served.tokens)) == (in_new, not in_new)
+
+
+def test_a_split_moves_only_the_accounts_of_the_new_range(served, new):
+    with client(OLD) as vault:
+        key = vault.register("right").backup_key
+    write_map(("0000", OLD), ("8000", NEW, OLD))
+    with client("map.json") as vault:
+        assert vault.recover("right") == key
+        assert not new.tokens
+        with pytest.raises(ValueError, match="has ranges"):
+            vault.for_account(token="of any account", state_file=None)
+    write_map(("0000", NEW, OLD), ("8000", OLD))
+    with Vault.from_connection("map.json", "bob", state_file=None, hazmat_identity_ksf=True) as bob:
+        assert bob.for_account("alice", state_file="state").recover("right") == key
+    assert served.vault.active is None
+    assert new.vault.active is not None
+
+
+@pytest.mark.parametrize(
+    ("ranges", "says"),
+    [
+        ([], "length >= 1"),
+        ([("0001", OLD)], 'must be "0000"'),
+        ([("0000", OLD), ("80", NEW)], r"ranges\[1\].start must be four"),
+        ([("0000", OLD), ("0000", NEW)], "sort the ranges"),
+        ([("0000", OLD), ("8000", NEW, NEW)], "twice"),
+        ([("0000", OLD), ("8000", "missing.json")], "missing.json"),
+        ([("0000", "map.json")], "give the file of one"),
+    ],
+)
+def test_a_bad_map_is_refused_for_every_account(new, ranges, says):
+    write_map(*ranges)
+    with pytest.raises(ConnectionFileError, match=says):
+        client("map.json")
