@@ -29,10 +29,9 @@ class Part(StrEnum):
     LOGINS = "logins"
     ETCD = "etcd"
     SHARDS = "shards"
-    WORKERS = "workers"
 
 
-VARIANTS: Final = {"logins": Variant(), "shards": Variant(shards=2), "workers": Variant(workers=4)}
+VARIANTS: Final = {"logins": Variant(), "shards": Variant(shards=2)}
 
 
 def main(
