@@ -103,9 +103,10 @@ def fill(cluster: ProcessCluster, accounts: Accounts, records: int) -> None:
     for node in nodes:
         if node.data_dir.exists():
             raise BenchError(f"{node.data_dir} exists: fill only a new vault")
-    context = multiprocessing.get_context("spawn")
-    with ProcessPoolExecutor(len(nodes), context, max_tasks_per_child=1) as pool:
-        state_keys = list(pool.map(_state_key, nodes))
+    state_keys = []
+    for node in nodes:
+        with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as process:
+            state_keys.append(process.submit(_state_key, node).result())
     file = cluster_file.load(nodes[0].cluster_file)
     config, registrar = ClusterConfig.from_file(file, nodes[0].entry.id), Registrar(cluster, file)
     real = dict(registrar.register(f"{accounts.prefix}{n}") for n in range(accounts.count))

@@ -170,6 +170,8 @@ def main() -> None:
         asyncio.run(measure(options))
     except (BenchError, ClusterError) as error:
         sys.exit(f"error: {error}")
+    except KeyboardInterrupt:
+        sys.exit("interrupted")
 
 
 if __name__ == "__main__":
