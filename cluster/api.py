@@ -157,6 +157,8 @@ class GroupReport(Struct, frozen=True):
     """Changes of the leader that this node has seen since its start."""
     states: Mapping[RecordState, int] = {}
     """Number of records in each state; `none`: without a registration."""
+    leader_commit: int = 0
+    """Followers only: the commit index in the leader's last mark."""
 
 
 class PeerReport(Struct, frozen=True):

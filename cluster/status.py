@@ -70,6 +70,7 @@ def _group_report(parts: HostComponents, group: Group) -> GroupReport:
         ledger_complete=group.durable_ledger,
         leader_changes=group.leader_changes,
         states=dict(parts.machine.states[group.shard]),
+        leader_commit=parts.memory.commit_of(group.leader, group.shard),
     )
 
 

@@ -78,6 +78,11 @@ class PeerMemory:
                 known.marks[mark.shard] = new
                 self._dirty.add(peer)
 
+    def commit_of(self, peer: NodeId, shard: int) -> int:
+        """The highest commit index that the peer has reported; 0 if it is no peer."""
+        mark = self._known[peer].marks.get(shard) if peer in self._known else None
+        return 0 if mark is None else mark.commit
+
     @property
     def dirty(self) -> bool:
         """There are changes to write."""

@@ -18,7 +18,7 @@ from node.monitoring.verdict import ranges
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    from cluster.api import HostStatus
+    from cluster.api import GroupReport, HostStatus
     from cluster.storage.disk_space import Space
 
 MAX_AGE_S: Final = 0.5
@@ -26,6 +26,8 @@ MAX_AGE_S: Final = 0.5
 ELECTION_S: Final = 3.0
 """A shard counts as led for this long after it last had a leader: requests wait up to 8 s for the
 next one, so a handover refuses no client."""
+STALL_S: Final = 3.0
+"""For this long a follower may apply nothing although its leader has committed more."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +57,8 @@ class HealthInputs:
     client_checks: tuple[HealthCheck, ...] = ()
     electing: Mapping[int, int] = field(default_factory=dict)
     """The former leader of each shard that has had none for less than ELECTION_S."""
+    stalled: tuple[int, ...] = ()
+    """Shards that get no entries here, as while the leader builds a snapshot."""
 
     @property
     def is_short(self) -> bool:
@@ -67,7 +71,6 @@ def checks(inputs: HealthInputs) -> tuple[HealthCheck, ...]:
     status, space = inputs.status, inputs.space
     led = _reached_leaders(status).keys() | inputs.electing.keys()
     leaderless = [group.shard for group in status.groups if group.shard not in led]
-    behind = [group.shard for group in status.groups if group.catching_up]
     in_flight = status.batch_in_flight_ms
     free = min(space.disk_free, space.map_total - space.map_used)
     return (
@@ -79,11 +82,7 @@ def checks(inputs: HealthInputs) -> tuple[HealthCheck, ...]:
             bool(status.groups) and not leaderless,
             f"no leader reached for shard {ranges(leaderless)}" if leaderless else "ok",
         ),
-        HealthCheck(
-            "caught-up",
-            not behind,
-            f"fetching a snapshot for shard {ranges(behind)}" if behind else "ok",
-        ),
+        _caught_up(inputs),
         HealthCheck(
             "share-givers",
             inputs.share_servers >= inputs.threshold,
@@ -103,6 +102,15 @@ def checks(inputs: HealthInputs) -> tuple[HealthCheck, ...]:
         ),
         *inputs.client_checks,
     )
+
+
+def _caught_up(inputs: HealthInputs) -> HealthCheck:
+    problem = ""
+    if fetching := [group.shard for group in inputs.status.groups if group.catching_up]:
+        problem = f"fetching a snapshot for shard {ranges(fetching)}"
+    elif inputs.stalled and not (inputs.is_short or inputs.status.slow_disk):  # `disk` says that
+        problem = f"waiting for the log or a snapshot of shard {ranges(inputs.stalled)}"
+    return HealthCheck("caught-up", not problem, problem or "ok")
 
 
 def _reached_leaders(status: HostStatus) -> dict[int, int]:
@@ -131,6 +139,8 @@ class Health:
         self._clock = clock
         self._last_led: dict[int, tuple[int, float]] = {}
         """By shard: its last known leader, and when that was seen."""
+        self._progress: dict[int, tuple[int, float]] = {}
+        """By shard: the applied index, and when it last rose or matched the leader's."""
         self._read_at = float("-inf")
         self._result: tuple[HealthInputs, tuple[HealthCheck, ...]] | None = None
 
@@ -150,7 +160,20 @@ class Health:
             for shard, (leader, seen_at) in self._last_led.items()
             if shard not in led and now - seen_at < ELECTION_S
         }
-        inputs = replace(inputs, electing=electing)
+        stalled = tuple(
+            group.shard
+            for group in inputs.status.groups
+            if group.shard in led and self._is_stalled(group, now)
+        )
+        inputs = replace(inputs, electing=electing, stalled=stalled)
         self._result = inputs, checks(inputs)
         self._read_at = now
         return self._result
+
+    def _is_stalled(self, group: GroupReport, now: float) -> bool:
+        """A node that is behind when it starts gets no STALL_S."""
+        applied, since = self._progress.get(group.shard, (group.applied, float("-inf")))
+        if group.applied > applied or group.applied >= group.leader_commit:
+            since = now
+        self._progress[group.shard] = group.applied, since
+        return now - since >= STALL_S

@@ -32,6 +32,9 @@ def test_a_node_away_until_the_log_was_cut_comes_back_by_snapshot():
     world.applied(1, quiet.charge(1))
     away = left_behind(world, account)
     away.start()
+    world.until(lambda: away.host.status().groups[0].leader)
+    report = away.host.status().groups[0]
+    assert report.leader_commit >= report.applied + 60
     world.until(lambda: away.host.status().counters.snapshots_installed == 1)
     world.until(world.settled)
     assert len(world.state_hashes()) == 1

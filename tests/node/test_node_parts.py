@@ -96,6 +96,18 @@ async def test_a_node_stays_ready_during_a_short_election_but_not_before_its_fir
     assert [failing(health.refresh()[0]) for _ in reads] == [["quorum"], [], [], ["quorum"]]
 
 
+async def test_a_node_that_applies_nothing_while_its_leader_is_ahead_is_not_ready(inputs):
+    def at(applied: int, leader_commit: int) -> HealthInputs:
+        change = msgspec.structs.replace
+        group = change(inputs.status.groups[0], applied=applied, leader_commit=leader_commit)
+        return replace(inputs, status=change(inputs.status, groups=(group,)))
+
+    reads = [at(1, 50), at(50, 50), at(50, 51), at(50, 52), at(51, 90)]
+    health = Health(iter(reads).__next__, iter([0, 1, 2, 5, 9]).__next__)
+    behind = ["caught-up"]
+    assert [failing(health.refresh()[0]) for _ in reads] == [behind, [], [], behind, []]
+
+
 async def test_probes_share_a_result_and_an_operator_gets_a_new_one(inputs):
     taken = []
     clock = SimpleNamespace(now=0.0)
