@@ -9,8 +9,10 @@ import asyncio
 import gc
 import signal
 import sys
+import threading
 from contextlib import AsyncExitStack, suppress
-from typing import TYPE_CHECKING, BinaryIO
+from pathlib import Path
+from typing import BinaryIO
 
 from node import logs, systemd
 from node.hardening import harden
@@ -22,9 +24,6 @@ from node.start import (
     StartRefused,
     open_node,
 )
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 def run(config_path: Path) -> int:
@@ -87,6 +86,7 @@ async def _serve(opened: OpenedNode, stream: BinaryIO, reloads: list[int]) -> No
             loop.call_exception_handler, {"message": "ignored", "exception": ignored.exc_value}
         )
         await node.start(closing)
+        _name_threads()
         gc.collect()
         gc.freeze()  # objects that live from the start on need no further collection
         systemd.notify(f"READY=1\nSTATUS=node {config.node_id} is running")
@@ -95,3 +95,10 @@ async def _serve(opened: OpenedNode, stream: BinaryIO, reloads: list[int]) -> No
         systemd.notify("STOPPING=1\nSTATUS=")
         await node.drain()
     log.info("stopped")
+
+
+def _name_threads() -> None:
+    """Show the threads' names in `top -H` and `quorumvault bench`; Python 3.14 does this itself."""
+    for thread in set(threading.enumerate()) - {threading.main_thread()}:
+        with suppress(OSError):  # not Linux, or the thread has ended
+            Path(f"/proc/self/task/{thread.native_id}/comm").write_text(thread.name)

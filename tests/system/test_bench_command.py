@@ -19,6 +19,6 @@ def test_it_reads_the_processes_and_metrics_of_the_nodes(shared_vault):
     report = json.loads(done.stdout)
     assert report["shards"] == shared_vault.cluster.cluster_file.shards
     assert report["node_cpu_ms_per_login"] > 0
-    assert "main" in report["thread_cpu_ms_per_login"]
+    assert report["thread_cpu_ms_per_login"].keys() >= {"main", "disk", "hsm"}
     assert all(report["per_login"].values())
     assert all(report["registrations"]["per_registration"].values())
