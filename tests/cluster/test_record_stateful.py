@@ -198,7 +198,8 @@ def test_likely_lives_reach_every_outcome_and_keep_every_rule(first_seed):
     expected = {
         "Register": {"done", "same", "conflict", "stale"},
         "Activate": {"done", "same", "conflict"},
-        "Charge": {*OutcomeStatus} - {"same", "conflict", "rejected"},
+        # These lives have no sign-ins; test_sign_ins.py has those.
+        "Charge": {*OutcomeStatus} - {"same", "conflict", "rejected", "sign-in-required"},
         "Prove": {"done", "same", "superseded", "rejected"},
         "Expire": {"done", "same"},
         "Delete": {"done", "same", "stale"},
