@@ -48,7 +48,8 @@ def _apply(world: World, accounts: Sequence[Account]) -> Callable[[], None]:
     for shard, account in enumerate(accounts):
         for era in range(1, ERAS + 1):
             commands = [_charge(account, number, era) for number in range(GUESSES)]
-            commands += map(_attributed, (account.charge(era, era), account.prove(era, era)))
+            commands.append(_attributed(account.charge(era, era)))
+            commands.append(_attributed(account.prove(era, era)))
             own = [(int(host.id), machine.incarnation, 0, encode_command(c)) for c in commands]
             entries.append((ShardId(shard), encode_entry(own)))
 
