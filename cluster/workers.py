@@ -1,0 +1,38 @@
+"""Which worker process of a node has which shards.
+
+Each worker has a contiguous range. So two nodes with different numbers of workers need few links,
+and the number alone tells a peer where every shard is.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import cached_property
+
+from cluster.types import ShardId, check
+
+
+def worker_of(shard: int, workers: int, total_shards: int) -> int:
+    """The index of the worker that has the shard, on a node with this many workers."""
+    return shard * workers // total_shards
+
+
+@dataclass(frozen=True)
+class WorkerSlot:
+    """Worker `index` of the `count` workers of a node."""
+
+    index: int
+    count: int
+    total_shards: int
+
+    def __post_init__(self) -> None:
+        check(0 <= self.index < self.count <= self.total_shards, f"workers: there is no {self}")
+
+    def has(self, shard: int) -> bool:
+        """Whether the shard is one of this worker's."""
+        return worker_of(shard, self.count, self.total_shards) == self.index
+
+    @cached_property
+    def shards(self) -> tuple[ShardId, ...]:
+        """This worker's shards, ascending."""
+        return tuple(ShardId(shard) for shard in range(self.total_shards) if self.has(shard))
