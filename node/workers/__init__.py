@@ -1,0 +1,1 @@
+"""A node of several worker processes (docs/spec/workers.md)."""
