@@ -62,6 +62,7 @@ def _flat(config: NodeConfig, raw: Mapping[str, Any], folder: Path) -> Iterator[
     yield "node_id", config.node_id
     yield "cluster_file", str(config.cluster_file)
     yield "data_dir", str(config.data_dir)
+    yield "workers", config.workers
     yield "drain_s", config.drain_s
     yield "self_check_address", config.self_check_address
     yield "hsm.module", str(config.hsm_module)

@@ -39,6 +39,8 @@ MIN_BODY_BYTES: Final = 4096
 """The largest request, PUT of a registration, has about 2,000 bytes; twice that must pass."""
 DEFAULT_MAP_BYTES: Final = 64 << 30
 """LMDB's address space, fixed and large: unused space costs 48 KiB (measured)."""
+MAX_WORKERS: Final = 32
+"""Every two workers of a node are connected, and each has a link to every peer."""
 MAX_LABEL_BYTES: Final = 32
 """The size of a token's label in PKCS #11."""
 _ORIGIN: Final = re.compile(
@@ -104,6 +106,7 @@ class _File(Struct, frozen=True, forbid_unknown_fields=True):
     tls: _Tls
     listen: _Listen
     tenants: Annotated[tuple[TenantTable, ...], Meta(min_length=1)]
+    workers: Annotated[int, Meta(ge=1, le=MAX_WORKERS)] = 1
     drain_s: Annotated[float, Meta(ge=0, le=600)] = 10.0
     self_check_address: str | None = None
     peers: dict[str, str] = {}
@@ -153,6 +156,7 @@ class NodeConfig:
     log_file: Path | None
     witness_file: Path | None
     map_bytes: int
+    workers: int = 1
     origins: tuple[str, ...] = ()
     """Origins whose pages may call the API."""
     public_cert: Path | None = None
@@ -258,6 +262,7 @@ def _resolved(path: Path, parsed: _File) -> NodeConfig:
         node_id=parsed.node_id,
         cluster_file=absolute(parsed.cluster_file),
         data_dir=absolute(parsed.data_dir),
+        workers=parsed.workers,
         drain_s=parsed.drain_s,
         hsm_module=absolute(parsed.hsm.module),
         hsm_token_label=parsed.hsm.token_label,
