@@ -52,6 +52,7 @@ class HostComponents:
         ports: Ports,
         call_soon: Callable[[Callable[[], None]], None],
         on_durable: Callable[[list[RecordId]], None],
+        nonce: bytes | None,
     ) -> None:
         """Make the parts.
 
@@ -61,27 +62,28 @@ class HostComponents:
             ports: disk, HSM, network, time and randomness.
             call_soon: runs a call on the loop thread after the present one.
             on_durable: called after each batch with the records whose ledger rows became durable.
+            nonce: see `Host`.
 
         """
         core = self.core = _make_state(config, state, ports, call_soon)
-        rules = config.rules
+        rules, shards = config.rules, config.worker.shards
         seat = config.seats[config.node_id]
-        self.nonce = ports.random.randbytes(NONCE_BYTES)
+        self.nonce = nonce or ports.random.randbytes(NONCE_BYTES)
         """Random for each start: it tells apart two processes with the same incarnation."""
-        self.memory = PeerMemory(core.peers, state.marks, config.shards)
-        marks = [group.mark for group in core.groups]
+        self.memory = PeerMemory(core.peers, state.marks, shards)
+        marks = [group.mark for group in core.groups.values()]
         self.gate = StartGate(self.nonce, marks, config.majority - 1, core.peers)
-        self.hashes = HashCheck(core.peers, config.shards)
+        self.hashes = HashCheck(core.peers, shards)
         self.shares = Shares(core, rules, self.hashes, self.gate)
         self.machine = _make_machine(core, rules, state)
         self.watchers = Watchers(call_soon)
         self.durability = Durability(core, self.memory, state.incarnation, on_durable)
-        self.proposals = Proposals(config.shards, call_soon)
+        self.proposals = Proposals(shards, call_soon)
         self.router = ProposalRouter(core, self.proposals, state.incarnation)
-        self.timeouts = ElectionTimeouts(core.raft, seat, config.shards, ports.random)
+        self.timeouts = ElectionTimeouts(core.raft, seat, shards, ports.random)
         self.leadership = Leadership(core)
         self.transfers = Transfers(core)
-        self.grace = Grace(config.grace_s, self.machine, config.shards)
+        self.grace = Grace(config.grace_s, self.machine, shards)
         incoming = IncomingFiles(core)
         self.sender = SnapshotSender(core)
         self.receiver = SnapshotReceiver(core, rules, self.durability, incoming)
@@ -98,15 +100,17 @@ def _make_state(
     ports: Ports,
     call_soon: Callable[[Callable[[], None]], None],
 ) -> HostState:
-    records = [
-        ShardRecords(group.shard, group.row.slot, group.row.records, decode_hash(group.row.hash))
+    records: dict[int, ShardRecords] = {
+        group.shard: ShardRecords(
+            group.shard, group.row.slot, group.row.records, decode_hash(group.row.hash)
+        )
         for group in state.groups
-    ]
+    }
     return HostState(
         config,
         ports,
         _make_raft(config.node_id, state.groups),
-        [Group(group) for group in state.groups],
+        {group.shard: Group(group) for group in state.groups},
         {n: Peer(n, seat) for n, seat in sorted(config.seats.items()) if n != config.node_id},
         Overlay(ports.store, records, state.ledger_rows, state.ledger_hash),
         Counters(),
@@ -145,10 +149,12 @@ def _make_raft(node_id: NodeId, groups: tuple[GroupState, ...]) -> MultiRaft:
 
 
 def _make_machine(core: HostState, rules: Rules, state: BootState) -> StateMachine:
-    machine = StateMachine(rules, core.overlay, core.config.node_id, core.ledger_refused)
+    machine = StateMachine(
+        rules, core.overlay, core.config.node_id, core.config.shards, core.ledger_refused
+    )
     machine.incarnation = state.incarnation
-    machine.full = [dict(group.full) for group in state.groups]
-    machine.states = [dict(group.states) for group in state.groups]
-    for journal, group in zip(machine.endings, state.groups, strict=True):
-        journal.load(group.row.applied, group.ended)
+    for group in state.groups:
+        machine.full[group.shard] = dict(group.full)
+        machine.states[group.shard] = dict(group.states)
+        machine.endings[group.shard].load(group.row.applied, group.ended)
     return machine

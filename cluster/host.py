@@ -59,18 +59,33 @@ if TYPE_CHECKING:
 
 
 class Host:
-    """All Raft groups of one node.
+    """The Raft groups of one worker: all of the node, unless it has several (workers.md).
 
     Call it on the loop thread only, and through `cluster.failstop`: after an exception it must not
     be called again. Callbacks come on the loop thread too, never inside the call that registered
     them.
     """
 
-    def __init__(self, config: ClusterConfig, state: BootState, ports: Ports) -> None:
+    def __init__(
+        self,
+        config: ClusterConfig,
+        state: BootState,
+        ports: Ports,
+        *,
+        nonce: bytes | None = None,
+        on_doubt: Callable[[bool], None] = lambda _doubt: None,
+    ) -> None:
+        """Make the host; the keywords are for a node with several workers.
+
+        All workers of a start must have the same `nonce` and `state.incarnation`. `on_doubt` is
+        called when this worker's state becomes contradicted, and when that is settled.
+        """
+        self._on_doubt = on_doubt
+        self._in_doubt = False
         self._boot: BootState | None = state
         self._calls: list[Callable[[], None]] = []
         """Callbacks to run at the end of the turn."""
-        self._parts = HostComponents(config, state, ports, self._call_soon, self._on_durable)
+        self._parts = HostComponents(config, state, ports, self._call_soon, self._on_durable, nonce)
         self._core = self._parts.core
         self._messaging = PeerMessaging(self._parts)
         self._ready_handler = ReadyHandler(self._parts, self._messaging)
@@ -90,14 +105,14 @@ class Host:
         core, durability = self._core, self._parts.durability
         for name in core.ports.files.names():
             core.ports.files.remove(name)
-        for group in core.groups:
+        for group in core.groups.values():
             self._parts.reconciler.compare_revision(group)
         for stored in boot.groups:
             if stored.leftovers:
                 slot = slot_range(stored.shard, stored.row.slot ^ 1)
                 durability.batch.delete_range("records", *slot)
         if boot.founding:
-            durability.dirty = {group.shard for group in core.groups}
+            durability.dirty = {group.shard for group in core.groups.values()}
         if not boot.incarnation_on_disk:
             config = core.config
             identity = StoreIdentity(
@@ -138,7 +153,7 @@ class Host:
         """Frames to `peer` can be sent."""
         self._messaging.link_up(peer, greet=self._stamped)
         self._parts.proposals.reconnected(peer)
-        for group in self._core.groups:
+        for group in self._core.groups.values():
             if group.leader == peer:
                 self._parts.proposals.wake(group.shard)
         self._core.ports.wake()
@@ -177,6 +192,9 @@ class Host:
                 core.ports.wake()
         elif ticked:
             self._tick_unstamped(now)
+        if parts.shares.in_doubt != self._in_doubt:
+            self._in_doubt = not self._in_doubt
+            self._on_doubt(self._in_doubt)
         self._flush(marks=ticked)  # 6
         calls, self._calls = self._calls, []
         for call in calls:
@@ -238,13 +256,13 @@ class Host:
     def _shard_of(self, record_id: RecordId) -> ShardId:
         return ShardId(shard_of(record_id, self._core.config.shards))
 
-    def endings(self) -> list[Journal]:
+    def endings(self) -> dict[int, Journal]:
         """The locks and deletions of each shard, as this node has applied them."""
         return self._parts.machine.endings
 
     def pending_events(self, after: Mapping[int, Position], limit: int) -> Pending:
         """The account events for the audit trail: at most `limit` of each shard."""
-        applied = [group.durable_applied for group in self._core.groups]
+        applied = {shard: group.durable_applied for shard, group in self._core.groups.items()}
         return self._core.overlay.outbox.pending(after, applied, limit)
 
     def release_events(self, positions: Mapping[int, Position], head: bytes) -> None:
@@ -287,6 +305,10 @@ class Host:
                 self._stamp_start()
         self._core.ports.wake()
 
+    def set_sibling_doubt(self, *, doubt: bool) -> None:
+        """Give no shares while any other worker of this node is in doubt (I9)."""
+        self._core.sibling_in_doubt = doubt
+
     def set_room(self, room: SpaceLevel) -> None:
         """Tell the host how much space the disk has left."""
         if room is not self._core.room:
@@ -309,6 +331,7 @@ class Host:
 
         """
         core, parts = self._core, self._parts
+        config = config.for_worker(core.config.worker)
         if not is_newer(core.config, config):
             return
         retirement = config.retirement()

@@ -15,7 +15,9 @@ ATTRIBUTION_LEVEL: Final = 3
 """From this level on, the log may have `Attributed` commands, and the state `ExtendedRecord`s."""
 ADDRESS_LEVEL: Final = 3
 """From this level on, the addresses of a member may change."""
-HIGHEST_LEVEL: Final = 3
+WORKERS_LEVEL: Final = 4
+"""From this level on, a node may have several workers: every peer knows how to reach them."""
+HIGHEST_LEVEL: Final = 4
 LEVELS: Final = tuple(range(FIRST_LEVEL, HIGHEST_LEVEL + 1))
 
 

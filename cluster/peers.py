@@ -26,6 +26,7 @@ from cluster.raft.messages import (
     StatusHeartbeat,
     Welcome,
     decode_frame,
+    shard_bits,
 )
 from cluster.raft.state import LEADER
 from cluster.storage.state_hash import encode_hash
@@ -81,7 +82,7 @@ class PeerMessaging:
                 peer.outbox.greet(self._hello)
 
     def _queue_all_marks(self, peer: Peer) -> None:
-        peer.unsent_marks.update((group.shard, group.mark) for group in self._core.groups)
+        peer.unsent_marks.update((group.shard, group.mark) for group in self._core.groups.values())
 
     # ---- out
 
@@ -91,12 +92,13 @@ class PeerMessaging:
             return
         self._next_status = now + STATUS_PERIOD_NS
         core = self._core
+        shards, total = core.config.worker.shards, core.config.shards
         status = StatusHeartbeat(
             now,
             core.hsm,
             core.reluctant,
-            _bits([self._parts.shares.serves(group.shard) for group in core.groups]),
-            _bits([group.durable_ledger for group in core.groups]),
+            shard_bits((shard for shard in shards if self._parts.shares.serves(shard)), total),
+            shard_bits((shard for shard in shards if core.groups[shard].durable_ledger), total),
             core.config.revision,
         )
         for peer in core.peers.values():
@@ -141,7 +143,7 @@ class PeerMessaging:
 
     def report_unreachable(self, peer: NodeId) -> None:
         """Tell raft-rs that a message to the peer was lost."""
-        for group in self._core.groups:
+        for group in self._core.groups.values():
             if group.role == LEADER:
                 self._core.raft.report_unreachable(group.shard, peer)
 
@@ -196,7 +198,7 @@ class PeerMessaging:
         if hello.cluster_id != self._core.config.life_id.bytes:
             raise FrameError("it belongs to another cluster")
         own = self._core.config.node_id
-        voter = all(own in group.voters for group in self._core.groups)
+        voter = all(own in group.voters for group in self._core.groups.values())
         welcome = self._parts.memory.on_hello(peer.node_id, hello, voter=voter)
         peer.outbox.greet(welcome, 64 + 24 * len(welcome.marks))
         if not welcome.accepted:
@@ -229,6 +231,7 @@ class PeerMessaging:
                 self._check_shard(item.shard)
                 parts.router.on_forward(peer, item)
             case Nack() | Accepted():
+                self._check_shard(item.shard)  # each worker has sequence numbers of its own
                 parts.router.on_answer(peer, item)
             case Marks():
                 parts.memory.merge(peer.node_id, item.marks)
@@ -257,8 +260,8 @@ class PeerMessaging:
                 assert_never(never)
 
     def _check_shard(self, shard: int) -> None:
-        if shard >= len(self._core.groups):
-            raise FrameError(f"there is no shard {shard}")
+        if shard not in self._core.groups:
+            raise FrameError(f"there is no shard {shard} here")
 
     def _on_hashes(self, peer: Peer, item: HashReport, now: int) -> None:
         for point in item.points:
@@ -279,11 +282,3 @@ class PeerMessaging:
                 self._parts.inbound.step(peer, ShardId(shard), message)
             except ValueError as error:
                 raise FrameError(str(error)) from error
-
-
-def _bits(flags: list[bool]) -> bytes:
-    """One bit for each shard: bit shard%8 of byte shard//8."""
-    bits = bytearray((len(flags) + 7) // 8)
-    for shard, flag in enumerate(flags):
-        bits[shard >> 3] |= flag << (shard & 7)
-    return bytes(bits)

@@ -122,10 +122,11 @@ class Network(Protocol):
         name: str,
         into: str,
         *,
+        shard: int,
         size: int,
         done: Callable[[bool], None],
     ) -> None:
-        """Copy file `name` of the peer's snapshot directory to `into` in our own.
+        """Copy file `name` from the peer's worker that has `shard` to `into` in our own directory.
 
         After `done(False)` there is no file `into`: the peer has no such file, the link was lost,
         the file was longer than `size`, or there was no progress for 60 s.

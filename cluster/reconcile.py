@@ -50,7 +50,7 @@ class Reconciler:
         """Propose the next change of each shard that this node leads."""
         heard = [peer.node_id for peer in self._core.peers.values() if peer.heard(now)]
         alive = frozenset({self._core.config.node_id, *heard})
-        for group in self._core.groups:
+        for group in self._core.groups.values():
             if group.role == LEADER and group.applied_term == group.term and group.is_stamped:
                 self._lead(group, alive, now)
             else:

@@ -28,7 +28,7 @@ def status(parts: HostComponents, *, waiting_for: str) -> HostStatus:
         waiting_for=waiting_for,
         hsm=core.hsm,
         draining=core.draining,
-        groups=tuple(_group_report(parts, group) for group in core.groups),
+        groups=tuple(_group_report(parts, group) for group in core.groups.values()),
         peers=tuple(_peer_report(core, peer, now) for peer in core.peers.values()),
         hash_agreement=not parts.hashes.contradicted,
         alarms=tuple(core.alarms),
@@ -83,6 +83,8 @@ def _peer_report(core: HostState, peer: Peer, now: int) -> PeerReport:
         rtt_ms=None if peer.rtt_ns is None else peer.rtt_ns / MS,
         last_contact_ms=None if peer.last_contact is None else (now - peer.last_contact) / MS,
         hsm=heard and peer.hsm,
-        share_server_shards=sum(heard and peer.serves(group.shard) for group in core.groups),
+        share_server_shards=sum(
+            heard and peer.serves(group.shard) for group in core.groups.values()
+        ),
         reluctant=peer.reluctant,
     )

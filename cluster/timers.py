@@ -61,7 +61,7 @@ class HostTimers:
     def update_campaigns(self) -> None:
         """Allow elections only where this node can stamp its vote and write new entries."""
         able = self._core.hsm and self._core.room is not SpaceLevel.FULL
-        for group in self._core.groups:
+        for group in self._core.groups.values():
             allowed = able and group.stamped == group.durable
             self._parts.timeouts.allow_campaign(group.shard, allowed=allowed)
 
@@ -73,7 +73,7 @@ class HostTimers:
         core = self._core
         self.update_campaigns()
         core.raft.tick_all()
-        for group in core.groups:
+        for group in core.groups.values():
             unable = not core.hsm or group.stamped != group.durable
             reluctant = unable or core.reluctant or core.outdated(group)
             self._parts.timeouts.update(group.shard, group.term, reluctant=reluctant)
@@ -106,7 +106,7 @@ class HostTimers:
         core = self._core
         if core.room is SpaceLevel.FULL or core.now() < core.slow_disk_until:
             return
-        for group in core.groups:
+        for group in core.groups.values():
             leader = core.peers.get(group.leader)
             if group.role == LEADER or (leader is not None and leader.connected):
                 core.overlay.outbox.tick(group.shard)
@@ -122,7 +122,7 @@ class HostTimers:
         self._last_grace = now
         self._next_grace = now + GRACE_PERIOD_NS
         parts, core = self._parts, self._core
-        for group in core.groups:
+        for group in core.groups.values():
             if group.role != LEADER or not parts.machine.full[group.shard]:
                 continue
             if len(parts.shares.servers(group.shard)) < core.config.threshold:
@@ -139,7 +139,7 @@ class HostTimers:
     def _name_hash_points(self, now: int) -> None:
         """As leader, name an index of each shard at which all nodes compare state hashes."""
         core = self._core
-        for group in core.groups:
+        for group in core.groups.values():
             if group.role == LEADER:
                 state = encode_hash(core.overlay.shards[group.shard].hash)
                 self._parts.hashes.record(group.shard, group.applied, state, now)

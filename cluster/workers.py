@@ -7,7 +7,7 @@ and the number alone tells a peer where every shard is.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, lru_cache
 
 from cluster.types import ShardId, check
 
@@ -36,3 +36,13 @@ class WorkerSlot:
     def shards(self) -> tuple[ShardId, ...]:
         """This worker's shards, ascending."""
         return tuple(ShardId(shard) for shard in range(self.total_shards) if self.has(shard))
+
+    def counterparts(self, count: int) -> tuple[WorkerSlot, ...]:
+        """The workers that have a shard in common with this one, on a node with `count` workers."""
+        return _slots(self.shards[0], self.shards[-1], count, self.total_shards)
+
+
+@lru_cache
+def _slots(first_shard: int, last_shard: int, count: int, total: int) -> tuple[WorkerSlot, ...]:
+    first, last = worker_of(first_shard, count, total), worker_of(last_shard, count, total)
+    return tuple(WorkerSlot(index, count, total) for index in range(first, last + 1))

@@ -12,7 +12,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from cluster.levels import HIGHEST_LEVEL
+from cluster.levels import ATTRIBUTION_LEVEL
 from cluster.ports import Batch
 from cluster.raft.hsm_stamp import decode_stamp
 from cluster.raft.messages import RaftMessages, decode_frame
@@ -122,7 +122,7 @@ class Invariants:
             self._trace_role(node.id, watched)
             return
         self._incarnation(node)
-        for group, disk in zip(node.running._core.groups, watched.disk, strict=True):  # noqa: SLF001
+        for group, disk in zip(node.running._core.groups.values(), watched.disk, strict=True):  # noqa: SLF001
             self._began(node, group, watched, disk)
         self._stamped(node, node.stamp)
 
@@ -160,7 +160,7 @@ class Invariants:
         if node.host is None:
             return
         watched = self._of(node.id)
-        for group, seen in zip(node.host._core.groups, watched.ram, strict=True):  # noqa: SLF001
+        for group, seen in zip(node.host._core.groups.values(), watched.ram, strict=True):  # noqa: SLF001
             if (
                 group.commit != seen.commit
                 or group.applied != seen.applied
@@ -204,7 +204,7 @@ class Invariants:
             if table == "group" and kind == "put":
                 shard = ShardId(int.from_bytes(key, "big"))
                 self._row(node, watched, shard, decode_group(value))
-            elif table == "log" and kind == "put" and node.store.level < HIGHEST_LEVEL:
+            elif table == "log" and kind == "put" and node.store.level < ATTRIBUTION_LEVEL:
                 _, entry_kind, data = split_log_value(value)
                 if entry_kind == NORMAL_ENTRY and entry_level(data) > node.store.level:
                     self._broken(f"level: node {node.id} has an entry above its store's level")
@@ -268,7 +268,7 @@ class Invariants:
         self._spoke.add((node.id, host._parts.durability.incarnation))  # noqa: SLF001
         ahead = {
             group.shard
-            for group, disk in zip(host._core.groups, watched.disk, strict=True)  # noqa: SLF001
+            for group, disk in zip(host._core.groups.values(), watched.disk, strict=True)  # noqa: SLF001
             if not (group.term, group.vote) == (disk.term, disk.vote) == disk.stamped
         }
         if not ahead:

@@ -12,6 +12,7 @@ from cluster.levels import FIRST_LEVEL, HIGHEST_LEVEL
 from cluster.membership.config import ClusterConfig
 from cluster.state_machine.record import Rules
 from cluster.types import NodeId, Seat
+from cluster.workers import WorkerSlot
 
 
 class SimMembers(Struct, frozen=True):
@@ -76,6 +77,7 @@ class SimMembers(Struct, frozen=True):
             founders=self.founders,
             retired=self.retired,
             revision=self.revision,
+            worker=WorkerSlot(0, 1, self.shards),
             level=self.level,
             epoch=self.epoch,
             founding_revision=self.founding_revision,

@@ -411,6 +411,7 @@ class SimNetwork:
         name: str,
         into: str,
         *,
+        shard: int,
         size: int,
         done: Callable[[bool], None],
     ) -> None:

@@ -401,8 +401,8 @@ class _Life:
             NodeState(node, group.shard, group.applied, hex(records.hash))
             for node in members
             for group, records in zip(
-                world.nodes[node].running._core.groups,  # noqa: SLF001
-                world.nodes[node].running._core.overlay.shards,  # noqa: SLF001
+                world.nodes[node].running._core.groups.values(),  # noqa: SLF001
+                world.nodes[node].running._core.overlay.shards.values(),  # noqa: SLF001
                 strict=True,
             )
         ]

@@ -366,7 +366,7 @@ class World:
     def state_hashes(self) -> set[tuple[StateHash, ...]]:
         """The state hashes of every running node, by shard."""
         return {
-            tuple(records.hash for records in node.running._core.overlay.shards)  # noqa: SLF001
+            tuple(records.hash for records in node.running._core.overlay.shards.values())  # noqa: SLF001
             for node in self.alive
         }
 

@@ -16,6 +16,7 @@ from cluster.levels import FIRST_LEVEL
 from cluster.membership.cluster_file import ClusterFile, retirement_notice
 from cluster.state_machine.record import Rules
 from cluster.types import NodeId, Seat, check
+from cluster.workers import WorkerSlot
 
 # ruff: noqa: TC003 - msgspec reads the annotations at run time
 
@@ -36,6 +37,8 @@ class ClusterConfig(Struct, frozen=True, forbid_unknown_fields=True):
     retired: Mapping[NodeId, NodeId]
     """Each replaced node and its successor."""
     revision: int
+    worker: WorkerSlot
+    """The shards of this host; `shards` counts those of the whole vault."""
     level: int = FIRST_LEVEL
     epoch: int = 0
     founding_revision: int = 0
@@ -43,8 +46,12 @@ class ClusterConfig(Struct, frozen=True, forbid_unknown_fields=True):
     """The life id, if the vault was restored."""
 
     @classmethod
-    def from_file(cls, cluster: ClusterFile, node_id: NodeId) -> ClusterConfig:
+    def from_file(
+        cls, cluster: ClusterFile, node_id: NodeId, worker: WorkerSlot | None = None
+    ) -> ClusterConfig:
         """Return the configuration of `node_id`, which may be a member or a retired node.
+
+        Without `worker`, the host has all shards.
 
         Raises:
             ClusterFileError: no node has or had this id.
@@ -68,11 +75,16 @@ class ClusterConfig(Struct, frozen=True, forbid_unknown_fields=True):
             founders=cluster.founders(),
             retired=retired,
             revision=cluster.revision,
+            worker=worker or WorkerSlot(0, 1, cluster.shards),
             level=cluster.level,
             epoch=cluster.epoch,
             founding_revision=cluster.founding_revision,
             restored_life=cluster.life_id if cluster.epoch else None,
         )
+
+    def for_worker(self, worker: WorkerSlot) -> ClusterConfig:
+        """Return the configuration of another worker of this node."""
+        return msgspec.structs.replace(self, worker=worker)
 
     @property
     def life_id(self) -> UUID:

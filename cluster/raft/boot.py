@@ -174,8 +174,8 @@ def _found(store: ReadView, stamp: Stamp, config: ClusterConfig) -> BootState:
         incarnation=1,
         incarnation_on_disk=False,
         groups=tuple(
-            GroupState(ShardId(shard), row, (), {}, no_records(), b"", leftovers=False)
-            for shard in range(config.shards)
+            GroupState(shard, row, (), {}, no_records(), b"", leftovers=False)
+            for shard in config.worker.shards
         ),
         ledger_rows=0,
         ledger_hash=EMPTY_HASH,
@@ -191,7 +191,7 @@ def _resume(
     store: ReadView, stamp: Stamp, config: ClusterConfig, identity: StoreIdentity
 ) -> BootState:
     _check_identity(identity, stamp, config)
-    groups = tuple(_group(store, config, ShardId(shard)) for shard in range(config.shards))
+    groups = tuple(_group(store, config, shard) for shard in config.worker.shards)
     _check_stamp(groups, stamp, config.rules.first_era)
     rows, rows_hash = _ledger(store)
     return BootState(

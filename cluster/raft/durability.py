@@ -156,7 +156,7 @@ class Durability:
             group.awaiting_stamp.clear()
 
     def _queue_marks(self) -> None:
-        changed = [group for group in self._core.groups if group.mark != group.sent_mark]
+        changed = [group for group in self._core.groups.values() if group.mark != group.sent_mark]
         for group in changed:
             group.sent_mark = group.mark
             for peer in self._core.peers.values():
@@ -168,9 +168,9 @@ class Durability:
     def stamp(self) -> None:
         """Write a stamp if the last one lacks the durable term or vote of a shard."""
         core = self._core
-        if self._stamping or all(group.stamped == group.durable for group in core.groups):
+        if self._stamping or all(group.stamped == group.durable for group in core.groups.values()):
             return
-        stamped = [(group, group.durable) for group in core.groups]
+        stamped = [(group, group.durable) for group in core.groups.values()]
         self.write_stamp(lambda ok: self._stamped(ok, stamped))
 
     def write_stamp(self, done: Callable[[bool], None]) -> None:
@@ -178,7 +178,8 @@ class Durability:
         core = self._core
         first = core.config.rules.first_era
         shards = [
-            Stamped(*group.durable, max(0, group.durable_applied - first)) for group in core.groups
+            Stamped(*group.durable, max(0, group.durable_applied - first))
+            for group in core.groups.values()
         ]
         data = encode_stamp(
             core.config.life_id.bytes, core.config.node_id, self.incarnation, shards

@@ -20,7 +20,7 @@ from cluster.limits import (
 from cluster.types import NodeId
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Mapping, Sequence
     from random import Random
 
     from cluster.types import Seat, ShardId
@@ -42,13 +42,13 @@ def slot_ticks(seat: Seat, shard: ShardId, term: int, *, reluctant: bool = False
 class ElectionTimeouts:
     """Sets the timeouts of one node's groups."""
 
-    def __init__(self, raft: MultiRaft, seat: Seat, shards: int, random: Random) -> None:
+    def __init__(self, raft: MultiRaft, seat: Seat, shards: Sequence[int], random: Random) -> None:
         self._raft = raft
         self._seat = seat
         self._random = random
-        self._set: list[tuple[tuple[int, bool], int]] = [((NO_TERM, False), 0)] * shards
+        self._set = dict.fromkeys(shards, ((NO_TERM, False), 0))
         """By shard: ((term, reluctant), ticks) as last set."""
-        self._may_campaign = [True] * shards
+        self._may_campaign = dict.fromkeys(shards, True)
 
     def allow_campaign(self, shard: ShardId, *, allowed: bool) -> None:
         """Forbid elections while this node cannot stamp its own vote, or allow them again.

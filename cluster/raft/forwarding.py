@@ -47,6 +47,7 @@ if TYPE_CHECKING:
     from cluster.raft.state import Group, HostState, Peer
     from cluster.state_machine.commands import Command
     from cluster.types import NodeId
+    from cluster.workers import WorkerSlot
     from quorumvault_engines._engines import MultiRaft
 
 COMMAND_OVERHEAD_BYTES = 32
@@ -66,13 +67,14 @@ class Offered(NamedTuple):
 class LeaderQueue:
     """Commands on their way into the logs of the shards that this node leads."""
 
-    def __init__(self, node_id: NodeId, shards: int) -> None:
+    def __init__(self, node_id: NodeId, worker: WorkerSlot) -> None:
         self._node_id = node_id
-        self._shards = shards
-        self._queues: list[deque[Offered]] = [deque() for _ in range(shards)]
-        self._in_log: list[deque[tuple[int, int]]] = [deque() for _ in range(shards)]
+        self._shards = worker.total_shards
+        shards = worker.shards
+        self._queues: dict[int, deque[Offered]] = {shard: deque() for shard in shards}
+        self._in_log: dict[int, deque[tuple[int, int]]] = {shard: deque() for shard in shards}
         """(index, number of commands) of entries that are not applied yet."""
-        self._open = [0] * shards
+        self._open = dict.fromkeys(shards, 0)
         """Number of commands in the queue and in `_in_log`."""
         self.ready: set[ShardId] = set()
         """Shards with queued commands."""
@@ -158,7 +160,7 @@ class ProposalRouter:
         self._core = core
         self._proposals = proposals
         self._incarnation = incarnation
-        self._queue = LeaderQueue(core.config.node_id, core.config.shards)
+        self._queue = LeaderQueue(core.config.node_id, core.config.worker)
 
     # ---- the origin's side
 

@@ -25,7 +25,7 @@ from cluster.raft.messages import HashPoint
 from cluster.types import HostStopped
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Sequence
 
     from cluster.types import NodeId, ShardId
 
@@ -36,16 +36,16 @@ Point = tuple[int, int]
 class HashCheck:
     """The hashes of one node and what its peers reported."""
 
-    def __init__(self, peers: Iterable[NodeId], shards: int) -> None:
+    def __init__(self, peers: Iterable[NodeId], shards: Sequence[int]) -> None:
         self._peers = tuple(peers)
         self._needed = (len(self._peers) + 1) // 2
         """Peers that must agree to settle a contradiction."""
-        self._own: list[dict[int, bytes]] = [{} for _ in range(shards)]
+        self._own: dict[int, dict[int, bytes]] = {shard: {} for shard in shards}
         self._reported: dict[Point, dict[NodeId, bytes]] = {}
         self._reported_by: dict[NodeId, list[Point]] = {peer: [] for peer in self._peers}
         self._contradictions: dict[Point, int] = {}
         """Points at which a peer reported another hash, with the time of the first report."""
-        self.wanted: list[set[int]] = [set() for _ in range(shards)]
+        self.wanted: dict[int, set[int]] = {shard: set() for shard in shards}
         """Future indexes at which the leader asked for a hash."""
         self.outgoing: list[HashPoint] = []
 

@@ -90,8 +90,8 @@ class Transfers:
         self, shard: int, to: int, done: Callable[[TransferResult], None]
     ) -> TransferResult | None:
         core = self._core
-        if not 0 <= shard < len(core.groups):
-            return NotVoter(f"there is no shard {shard}; they are 0 to {len(core.groups) - 1}")
+        if shard not in core.groups:
+            return NotVoter(f"there is no shard {shard}; they are 0 to {core.config.shards - 1}")
         group, target = core.groups[shard], NodeId(to)
         if target not in group.voters:
             voters = ", ".join(map(str, group.voters))
@@ -172,7 +172,7 @@ class Leadership:
             self._drained = None
 
     def _led(self) -> list[Group]:
-        return [group for group in self._core.groups if group.role == LEADER]
+        return [group for group in self._core.groups.values() if group.role == LEADER]
 
     def _hand_over(self, led: list[Group]) -> None:
         """Transfer each group to its best successor; it stays if there is none."""
@@ -205,11 +205,11 @@ class Leadership:
         who calls it knows that something has changed.
         """
         now = self._core.now()
-        groups = self._core.groups
+        groups = self._core.groups.values()
         return [group.shard for group in groups if self._ask_preferred(group, now, patience_ns=0)]
 
     def _spread(self, now: int) -> None:
-        for group in self._core.groups:
+        for group in self._core.groups.values():
             if self._ask_preferred(group, now, patience_ns=SPREAD_HEALTHY_NS):
                 return
 

@@ -12,7 +12,7 @@ Rules (a) to (e) are in raft-host.md, Rolled-back disks.
 
 from __future__ import annotations
 
-from typing import Annotated, Final, Literal
+from typing import TYPE_CHECKING, Annotated, Final, Literal
 
 import msgspec
 from msgspec import Meta, Struct
@@ -28,6 +28,9 @@ from cluster.limits import (
 )
 from cluster.state_machine.commands import Id32
 from cluster.storage.schema import U64, ShardMark, ShardNumber
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
 
 FRAME_VERSION: Final = 1
 Nonce = Annotated[bytes, Meta(min_length=16, max_length=16)]
@@ -134,6 +137,17 @@ class StatusHeartbeat(Struct, frozen=True, array_like=True, tag=9, forbid_unknow
     """Likewise: the sender's ledger of that shard is complete."""
     revision: U64 = 0
     """Revision of the sender's cluster file."""
+
+
+def shard_bits(shards: Iterable[int], total_shards: int) -> bytes:
+    """A set of shards as a status heartbeat has it."""
+    return sum(1 << shard for shard in shards).to_bytes((total_shards + 7) // 8, "little")
+
+
+def has_shard(bits: bytes, shard: int) -> bool:
+    """Whether the shard is in a set that `shard_bits` made."""
+    byte = shard >> 3
+    return byte < len(bits) and bool(bits[byte] >> (shard & 7) & 1)
 
 
 class Pong(Struct, frozen=True, array_like=True, tag=10, forbid_unknown_fields=True):

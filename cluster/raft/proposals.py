@@ -18,7 +18,7 @@ from cluster.limits import MAX_OPEN_COMMANDS, NACK_PAUSE_NS, RESEND_NS
 from cluster.types import Index, NodeId, ShardId
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable, Iterable, Sequence
 
     from cluster.api import ProposalResult
     from cluster.state_machine.commands import Outcome
@@ -65,12 +65,14 @@ class _OpenCommand:
 class Proposals:
     """All open commands of one node."""
 
-    def __init__(self, shards: int, call_soon: Callable[[Callable[[], None]], None]) -> None:
+    def __init__(
+        self, shards: Sequence[int], call_soon: Callable[[Callable[[], None]], None]
+    ) -> None:
         self._call_soon = call_soon
         self._seq = 0
         self._open: dict[int, _OpenCommand] = {}
-        self._count = [0] * shards
-        self._queues: list[deque[_OpenCommand]] = [deque() for _ in range(shards)]
+        self._count = dict.fromkeys(shards, 0)
+        self._queues: dict[int, deque[_OpenCommand]] = {shard: deque() for shard in shards}
         self.ready: set[ShardId] = set()
         """Shards with something to send."""
         self._barrier: dict[ShardId, _OpenCommand] = {}

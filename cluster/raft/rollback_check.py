@@ -43,10 +43,12 @@ class _Remembered:
 class PeerMemory:
     """What this node remembers of its peers; changes are written with the next batch."""
 
-    def __init__(self, peers: Iterable[NodeId], rows: dict[NodeId, MarkRow], shards: int) -> None:
+    def __init__(
+        self, peers: Iterable[NodeId], rows: dict[NodeId, MarkRow], shards: Sequence[int]
+    ) -> None:
         self._known = {peer: _Remembered(rows.get(peer)) for peer in peers}
         self._dirty: set[NodeId] = set()
-        self._shards = shards
+        self._shards = frozenset(shards)
 
     def adopt(self, peers: Iterable[NodeId]) -> None:
         """Set the peers, after a change of the cluster file."""
@@ -70,7 +72,7 @@ class PeerMemory:
         """Keep the highest mark that the peer has reported for each shard."""
         known = self._known[peer]
         for mark in marks:
-            if mark.shard >= self._shards:
+            if mark.shard not in self._shards:
                 continue
             old = known.marks.get(mark.shard)
             new = mark if old is None else _later(old, mark)

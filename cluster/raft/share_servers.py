@@ -46,6 +46,11 @@ class Shares:
         self._hashes = hashes
         self._gate = gate
 
+    @property
+    def in_doubt(self) -> bool:
+        """A peer contradicts a state hash or a committed entry of this worker."""
+        return self._hashes.contradicted or bool(self._core.contradicted and self._core.unsettled)
+
     def serves(self, shard: ShardId) -> bool:
         """This node is a share server of the shard."""
         core, group = self._core, self._core.groups[shard]
@@ -56,7 +61,7 @@ class Shares:
         """Why this node gives no shares of any shard; empty if it does."""
         if not self._core.hsm:
             return "the HSM is away"
-        if self._hashes.contradicted or self._core.unsettled:
+        if self.in_doubt or self._core.sibling_in_doubt:
             return "its state is contradicted"
         if self._core.room is SpaceLevel.FULL:  # a full node takes no entries and falls behind
             return "its disk is full"
@@ -83,6 +88,8 @@ class Shares:
         self, shard: ShardId, record_id: RecordId, era: Era, attempt_id: AttemptId
     ) -> ShareVerdict:
         """See `Host.share_verdict`."""
+        if shard not in self._core.groups:
+            return NotAShareServer("another worker has the shard")
         if not self.serves(shard):
             not_ready = "not a voter of the shard with a complete ledger"
             return NotAShareServer(self._obstacle() or not_ready)

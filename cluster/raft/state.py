@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from cluster.levels import FIRST_LEVEL
 from cluster.limits import HEARD_NS, MAX_ALARMS, MAX_HELD_MESSAGES
-from cluster.raft.messages import Outbox
+from cluster.raft.messages import Outbox, has_shard
 from cluster.raft.proposals import NO_NODE
 from cluster.state_machine.log_entry import last_erasure
 from cluster.storage.disk_space import SpaceLevel
@@ -149,16 +149,11 @@ class Peer:
 
     def serves(self, shard: int) -> bool:
         """It gives shares of the shard."""
-        return _bit(self.serves_bits, shard)
+        return has_shard(self.serves_bits, shard)
 
     def has_ledger(self, shard: int) -> bool:
         """Its ledger of the shard is complete."""
-        return _bit(self.ledger_bits, shard)
-
-
-def _bit(bits: bytes, shard: int) -> bool:
-    byte = shard >> 3
-    return byte < len(bits) and bool(bits[byte] >> (shard & 7) & 1)
+        return has_shard(self.ledger_bits, shard)
 
 
 @dataclass(slots=True)
@@ -168,7 +163,8 @@ class HostState:
     config: ClusterConfig
     ports: Ports
     raft: MultiRaft
-    groups: list[Group]
+    groups: dict[int, Group]
+    """The shards of this worker, ascending."""
     peers: dict[NodeId, Peer]
     overlay: Overlay
     counters: Counters
@@ -187,6 +183,8 @@ class HostState:
     contradicted: dict[ShardId, int] = field(default_factory=dict)
     """Shards for which some leader's log lacked an entry that is committed here, with the commit
     index at that time (rule e)."""
+    sibling_in_doubt: bool = False
+    """The state of another worker of this node is contradicted."""
     slow_disk_until: int = 0
     alarms: deque[str] = field(default_factory=lambda: deque(maxlen=MAX_ALARMS))
     received_level: int = FIRST_LEVEL

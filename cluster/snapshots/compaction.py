@@ -35,13 +35,13 @@ class Compaction:
         self._core = core
         self._durability = durability
         self._sender = sender
-        self._found_at_start = [group.erase_index for group in core.groups]
+        self._found_at_start = {shard: group.erase_index for shard, group in core.groups.items()}
         self._planned: dict[ShardId, tuple[int, int]] = {}
         """For each shard, the index up to which erased data is cut next, and when."""
 
     def tick(self, now: int) -> None:
         """Cut each log as far as necessary and possible."""
-        for group in self._core.groups:
+        for group in self._core.groups.values():
             target = max(_cut_by_size(group), self._cut_by_erasure(group, now))
             limit = min(
                 group.durable_applied,

@@ -42,7 +42,9 @@ class IncomingFiles:
         needed = (sum(self._sizes.values()) + size) * SNAPSHOT_SPACE
         return needed <= self._ports.files.free_bytes()
 
-    def fetch(self, peer: NodeId, name: str, size: int, done: Callable[[str, bool], None]) -> str:
+    def fetch(
+        self, peer: NodeId, shard: int, name: str, size: int, done: Callable[[str, bool], None]
+    ) -> str:
         """Fetch the peer's file `name`; returns the name of the copy.
 
         `done(copy, ok)` is called later. The copy's name is a new one each time, since an earlier
@@ -51,7 +53,9 @@ class IncomingFiles:
         self._fetched += 1
         copy = f"in-{self._fetched}-{name}"
         self._sizes[copy] = size
-        self._ports.network.fetch_snapshot(peer, name, copy, size=size, done=partial(done, copy))
+        self._ports.network.fetch_snapshot(
+            peer, name, copy, shard=shard, size=size, done=partial(done, copy)
+        )
         return copy
 
     def uncount(self, copy: str) -> None:

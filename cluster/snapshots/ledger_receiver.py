@@ -99,7 +99,7 @@ class LedgerReceiver:
         self._rules = rules
         self._durability = durability
         self._incoming = incoming
-        self._shards = {group.shard: _Shard() for group in core.groups if not group.ledger}
+        self._shards = {group.shard: _Shard() for group in core.groups.values() if not group.ledger}
 
     # ---- asking
 
@@ -197,6 +197,7 @@ class LedgerReceiver:
             return
         state.fetching[peer.seat] = self._incoming.fetch(
             peer.node_id,
+            offer.shard,
             offer.name,
             offer.size,
             lambda copy, ok: self._fetched(state, peer, offer, copy, ok=ok),

@@ -152,6 +152,7 @@ class SnapshotReceiver:
             return
         file = self._incoming.fetch(
             peer,
+            manifest.shard,
             manifest.name,
             manifest.size,
             lambda copy, ok: self._fetched(shard, copy, ok=ok),

@@ -43,6 +43,7 @@ class StateMachine:
         rules: Rules,
         overlay: Overlay,
         node_id: NodeId,
+        total_shards: int,
         refused: Callable[[ShardId, str], None],
     ) -> None:
         """`refused(shard, reason)` is called when the ledger refuses what the log demands."""
@@ -50,13 +51,13 @@ class StateMachine:
         self._overlay = overlay
         self._node_id = node_id
         self._refused = refused
-        self._shards = len(overlay.shards)
+        self._shards = total_shards
         self.incarnation = 0
-        self.full: list[dict[RecordId, int]] = [{} for _ in overlay.shards]
+        self.full: dict[int, dict[RecordId, int]] = {shard: {} for shard in overlay.shards}
         """Per shard: the era of each record whose list is full; their grace period runs."""
-        self.states = [record.no_records() for _ in overlay.shards]
+        self.states = {shard: record.no_records() for shard in overlay.shards}
         """Per shard: the number of records in each state."""
-        self.endings = [Journal() for _ in overlay.shards]
+        self.endings = {shard: Journal() for shard in overlay.shards}
         self.lockouts = 0
         """Records that were locked since start."""
         self.touched: list[RecordId] = []

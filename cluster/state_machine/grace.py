@@ -12,6 +12,8 @@ from typing import TYPE_CHECKING
 from cluster.limits import SECOND
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from cluster.state_machine.apply import StateMachine
     from cluster.types import RecordId, ShardId
 
@@ -19,10 +21,10 @@ if TYPE_CHECKING:
 class Grace:
     """Elapsed grace period of each full record in the shards that this node leads."""
 
-    def __init__(self, grace_s: float, machine: StateMachine, shards: int) -> None:
+    def __init__(self, grace_s: float, machine: StateMachine, shards: Sequence[int]) -> None:
         self._grace_ns = int(grace_s * SECOND)
         self._machine = machine
-        self._elapsed: list[dict[RecordId, tuple[int, int]]] = [{} for _ in range(shards)]
+        self._elapsed: dict[int, dict[RecordId, tuple[int, int]]] = {shard: {} for shard in shards}
         """Per shard: record -> (era, elapsed ns)."""
 
     def not_leader(self, shard: ShardId) -> None:

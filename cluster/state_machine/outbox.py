@@ -74,7 +74,7 @@ class Pending(NamedTuple):
     """Durable events in log order; with them the trail is complete up to `through[shard]`."""
 
     events: list[AccountEvent | Gap]
-    through: list[int]
+    through: dict[int, int]
 
 
 _decoder: Decoder[AccountEvent | Gap] = Decoder(AccountEvent | Gap)  # type: ignore[arg-type]
@@ -84,14 +84,14 @@ decode_event = _decoder.decode
 class Outbox:
     """The events of one store that the trail does not have yet."""
 
-    def __init__(self, store: ReadView, shards: int) -> None:
+    def __init__(self, store: ReadView, shards: Sequence[int]) -> None:
         self._store = store
         self._changed: dict[bytes, AccountEvent | Gap | None] = {}
         """Rows that are not durable yet; None deletes a row."""
-        self._ticks = [0] * shards
-        self._held: list[dict[bytes, tuple[bytes, int]]] = [{} for _ in range(shards)]
+        self._ticks = dict.fromkeys(shards, 0)
+        self._held: dict[int, dict[bytes, tuple[bytes, int]]] = {shard: {} for shard in shards}
         """Per shard and record, oldest first: key and deadline of a charge without a proof."""
-        for key, value in store.items("meta", outbox_key(0), outbox_key(shards)):
+        for key, value in store.items("meta", outbox_key(shards[0]), outbox_key(shards[-1] + 1)):
             self._hold(key, decode_event(value))
 
     def note(
@@ -174,10 +174,12 @@ class Outbox:
         """The batch is durable."""
         self._changed.clear()
 
-    def pending(self, after: Mapping[int, Position], applied: Sequence[int], limit: int) -> Pending:
+    def pending(
+        self, after: Mapping[int, Position], applied: Mapping[int, int], limit: int
+    ) -> Pending:
         """At most `limit` events of each shard; `applied` are the durably applied indices."""
-        found = Pending([], list(applied))
-        for shard, held in enumerate(self._held):
+        found = Pending([], dict(applied))
+        for shard, held in self._held.items():
             first_held, _ = next(iter(held.values()), (None, 0))
             start = _key_after(shard, after.get(shard, (0, 0)))
             rows = islice(self._store.items("meta", start, outbox_key(shard + 1)), limit + 1)

@@ -54,14 +54,14 @@ class ShardRecords:
 
 
 class Overlay:
-    """The applied state of all shards of one node."""
+    """The applied state of all shards of one worker."""
 
     def __init__(
-        self, store: Store, shards: list[ShardRecords], rows: int, rows_hash: StateHash
+        self, store: Store, shards: dict[int, ShardRecords], rows: int, rows_hash: StateHash
     ) -> None:
         self._store = store
         self.shards = shards
-        self.outbox = Outbox(store, len(shards))
+        self.outbox = Outbox(store, list(shards))
         self._rows = rows
         self._rows_hash = rows_hash
         self.ledger_changed: dict[RecordId, LedgerRow] = {}
@@ -113,7 +113,7 @@ class Overlay:
     def write(self, batch: Batch) -> None:
         """Add every change to the batch."""
         self.outbox.write(batch)
-        for records in self.shards:
+        for records in self.shards.values():
             for record_id, record in records.changed.items():
                 batch.put("records", records.prefix + record_id, encode_record(record))
         for record_id, row in self.ledger_changed.items():
@@ -125,7 +125,7 @@ class Overlay:
     def mark_durable(self) -> list[RecordId]:
         """The batch is durable; returns the records whose ledger rows it contained."""
         self.outbox.mark_durable()
-        for records in self.shards:
+        for records in self.shards.values():
             if records.changed:
                 _cache(self._cached_records, records.changed)
                 records.changed = {}

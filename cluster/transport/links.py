@@ -327,6 +327,7 @@ class HostNetwork:
         name: str,
         into: str,
         *,
+        shard: int,
         size: int,
         done: Callable[[bool], None],
     ) -> None:

@@ -156,8 +156,8 @@ class Recorder:
         events, through = self._host.pending_events(self.trail.positions, limit)
         if events or self._queued:
             await self._write(*(x for each in events for x in lines_of(each, self._cluster.epoch)))
-        self._through = through
-        self.trail.through = dict(enumerate(through))
+        self._through = [through[shard] for shard in sorted(through)]
+        self.trail.through = through
         if self._released != self.trail.head:
             self._release()
             await self._limit_size()

@@ -182,7 +182,7 @@ class BackupSource:
         applied = tuple(group.applied for group in status.groups)
         since = call.since if reaches(applied, call.since) else (0,) * len(applied)
         entries, through = bytearray(), list(since)
-        for shard, journal in enumerate(journals):
+        for shard, journal in journals.items():
             if len(entries) < LIST_BYTES:
                 entries += journal.since(since[shard])
                 through[shard] = applied[shard]
@@ -198,7 +198,7 @@ class BackupSource:
             entries=len(entries) // ENTRY.size,
             partial=cut,
             complete_at=0 if cut else self._confirmed_at,
-            journal=f"{status.incarnation}-{sum(each.loaded_at for each in journals)}",
+            journal=f"{status.incarnation}-{sum(each.loaded_at for each in journals.values())}",
         )
         return await asyncio.to_thread(self.author().write, summary, bytes(entries))
 

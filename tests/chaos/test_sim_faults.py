@@ -110,7 +110,7 @@ def test_a_full_disk_takes_no_snapshot_file(bench):
     peer = bench.world.leader()
     bench.world.machines[peer].files["whole"] = b"x" * 11
     network = node.running._core.ports.network
-    network.fetch_snapshot(peer, "whole", "in", size=11, done=got.append)
+    network.fetch_snapshot(peer, "whole", "in", shard=0, size=11, done=got.append)
     bench.world.run(1)
     assert got == [False]
     with pytest.raises(OSError, match="No space left"):

@@ -17,7 +17,7 @@ def test_grace_that_passed_in_an_earlier_era_does_not_count_for_a_list_full_agai
         full = ({b"record": 1},)
 
     machine = Full()
-    grace = Grace(5.0, machine, shards=1)
+    grace = Grace(5.0, machine, shards=[0])
     assert [grace.pass_time(0, SECOND) for _ in range(5)] == [[]] * 5
     machine.full = ({b"record": 2},)
     assert [grace.pass_time(0, SECOND) for _ in range(5)] == [[]] * 5

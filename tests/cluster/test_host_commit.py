@@ -318,7 +318,7 @@ def test_only_the_leader_that_was_asked_can_refuse_a_command():
 
 def test_commands_that_ended_at_their_deadline_make_room_for_new_ones():
     later = []
-    proposals = Proposals(1, later.append)
+    proposals = Proposals([0], later.append)
     for era in range(3):
         results = []
         for _ in range(MAX_OPEN_COMMANDS):
@@ -333,7 +333,7 @@ def test_commands_that_ended_at_their_deadline_make_room_for_new_ones():
 
 def test_readers_of_a_barrier_end_each_at_its_own_deadline():
     later, results = [], []
-    proposals = Proposals(1, later.append)
+    proposals = Proposals([0], later.append)
     for deadline in (100, 200):
         proposals.add(ShardId(0), b"b", deadline, results.append, is_barrier=True)
     for now, ended, still_open in ((100, 1, 1), (200, 2, 0)):
@@ -347,7 +347,7 @@ def test_readers_of_a_barrier_end_each_at_its_own_deadline():
 
 def test_the_outcome_of_another_command_with_the_same_number_is_ignored():
     later, results = [], []
-    proposals = Proposals(1, later.append)
+    proposals = Proposals([0], later.append)
     mine = encode_command(Account("user").charge(1))
     proposals.add(ShardId(0), mine, 100, results.append, is_barrier=False)
     (command,) = proposals.take(ShardId(0), 0)

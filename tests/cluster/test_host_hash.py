@@ -42,7 +42,7 @@ def test_a_node_whose_state_differs_stops_and_the_others_go_on(leads):
 
 
 def hashes():
-    made = HashCheck([2, 3, 4, 5], 1)
+    made = HashCheck([2, 3, 4, 5], [0])
     made.record(0, 1024, GOOD, 0)
     return made
 
@@ -111,7 +111,7 @@ def test_a_contradiction_that_no_peer_settles_ends_when_its_index_is_old():
 
 
 def test_only_the_leader_can_ask_for_the_hash_at_an_index():
-    made = HashCheck([2, 3, 4, 5], 1)
+    made = HashCheck([2, 3, 4, 5], [0])
     made.on_report(2, HashPoint(0, 77, BAD), 50, 0)
     assert not made.due(0, 77)
     made.on_report(3, HashPoint(0, 78, GOOD), 50, 0, from_leader=True)
@@ -119,7 +119,7 @@ def test_only_the_leader_can_ask_for_the_hash_at_an_index():
 
 
 def test_indexes_far_ahead_do_not_displace_the_next_ones():
-    made = HashCheck([2, 3, 4, 5], 1)
+    made = HashCheck([2, 3, 4, 5], [0])
     for number in range(1000):
         made.on_report(2, HashPoint(0, 10**9 + number, BAD), 50, 0, from_leader=True)
     made.on_report(3, HashPoint(0, 60, GOOD), 50, 0, from_leader=True)
@@ -128,7 +128,7 @@ def test_indexes_far_ahead_do_not_displace_the_next_ones():
 
 
 def test_a_flood_of_reports_from_one_peer_does_not_displace_others():
-    made = HashCheck([2, 3, 4, 5], 1)
+    made = HashCheck([2, 3, 4, 5], [0])
     for peer in (2, 3, 4):
         made.on_report(peer, HashPoint(0, 1024, GOOD), 50, 0)
     for number in range(1000):
@@ -167,7 +167,7 @@ def lies(world, attacker):
 
 
 def test_a_hash_reported_early_is_compared_once_this_node_has_the_index():
-    made = HashCheck([2, 3, 4, 5], 1)
+    made = HashCheck([2, 3, 4, 5], [0])
     for peer in (2, 3, 4):
         made.on_report(peer, HashPoint(0, 77, GOOD), 50, 0, from_leader=peer == 4)
     assert made.due(0, 77)

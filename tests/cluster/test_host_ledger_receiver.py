@@ -216,9 +216,9 @@ def held_fetches(world, node, sender):
     network = world.nodes[node].host._core.ports.network
     fetch = network.fetch_snapshot
 
-    def fetch_later(from_node, name, into, *, size, done):
+    def fetch_later(from_node, name, into, *, shard, size, done):
         late = (lambda ok: held.append(lambda: done(ok))) if from_node == sender else done
-        fetch(from_node, name, into, size=size, done=late)
+        fetch(from_node, name, into, shard=shard, size=size, done=late)
 
     network.fetch_snapshot = fetch_later
     return held

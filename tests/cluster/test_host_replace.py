@@ -469,7 +469,7 @@ def test_a_power_cut_in_the_middle_of_a_replacement_is_survived():
 
 
 def test_a_state_hash_of_a_replaced_peer_no_longer_counts():
-    hashes = HashCheck([2, 3, 4, 5], 1)
+    hashes = HashCheck([2, 3, 4, 5], [0])
     hashes.record(0, 10, b"a" * 32, now=0)
     hashes.on_report(4, HashPoint(0, 10, b"b" * 32), 10, 0)
     assert hashes.contradicted

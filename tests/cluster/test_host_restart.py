@@ -164,7 +164,7 @@ def test_two_leaders_never_share_a_term():
     leaders = {}
 
     def watch(a, _b, _frame):
-        for group in world.nodes[a].host._core.groups:
+        for group in world.nodes[a].host._core.groups.values():
             if group.role == 2:
                 assert leaders.setdefault((group.shard, group.term), a) == a
 

@@ -119,7 +119,7 @@ def test_ledger_rows_that_fit_one_by_one_but_not_together_come_one_after_the_oth
     fetch = network.fetch_snapshot
     most = 0
 
-    def watched(from_node, name, into, *, size, done):  # type: ignore[no-untyped-def]
+    def watched(from_node, name, into, *, shard, size, done):  # type: ignore[no-untyped-def]
         nonlocal most
         sizes[into] = size
         most = max(most, sum(sizes.values()))
@@ -128,7 +128,7 @@ def test_ledger_rows_that_fit_one_by_one_but_not_together_come_one_after_the_oth
             sizes.pop(into)
             done(ok)
 
-        fetch(from_node, name, into, size=size, done=ended)
+        fetch(from_node, name, into, shard=shard, size=size, done=ended)
 
     network.fetch_snapshot = watched
     finish(world, seconds=600)
