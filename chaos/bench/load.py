@@ -54,7 +54,7 @@ class Load:
 
     @property
     def warm_up_s(self) -> float:
-        """Duration of the load before the run, which opens the connections."""
+        """Duration of the load before the run."""
         return min(2.0, self.seconds / 5)
 
 
@@ -118,6 +118,12 @@ class Phones:
     def url(self, turn: int) -> str:
         """The node whose turn it is."""
         return self._file.endpoints[turn % len(self._file.endpoints)].url
+
+    async def connect(self, clients: int) -> None:
+        """Open a connection to each node for each client: all may wait for the same node."""
+        urls = [each.url for each in self._file.endpoints] * clients
+        calls = (self.session.request("GET", url, "/v1/vault", "-", b"") for url in urls)
+        await asyncio.gather(*calls, return_exceptions=True)  # the logins report a failed node
 
     def new(self, account: str) -> PlainPhone:
         """A phone whose user has just signed in."""
@@ -206,6 +212,7 @@ def _client_process(
 
     clients = [partial(log_in, client) for client in turns]
     with asyncio.Runner() as runner, contextlib.suppress(EOFError, BrokenPipeError):
+        runner.run(phones.connect(len(clients)))
         runner.run(repeat(clients, load.warm_up_s))
         gc.freeze()
         pipe.send(None)
