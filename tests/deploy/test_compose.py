@@ -119,7 +119,7 @@ def upgrade(stack: Stack) -> None:
     assert "nothing was changed" in stack.refused("finalize", "--dry-run", code=4)
     assert "still at level 1. 'make finalize'" in stack.must("roll")
     assert on_the_release(stack) == []
-    assert "The vault is at level 3" in stack.must("finalize")
+    assert "The vault is at level 4" in stack.must("finalize")
     before = processes(stack)
     assert "knows only level 1" in stack.refused("roll", IMAGE=RELEASED_IMAGE)
     assert processes(stack) == before

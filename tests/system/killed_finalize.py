@@ -4,7 +4,7 @@
     python killed_finalize.py STEP cluster finalize …
 
 STEP is `written` (the new cluster file has its temporary name), `renamed`, `stored` (a node has
-committed a batch of level 3) or `sent` (the command has reached one more node).
+committed a batch of level 4) or `sent` (the command has reached one more node).
 """
 
 import os
@@ -32,7 +32,7 @@ def replacing(source, target):
 
 def committing(store, batch):
     commit(store, batch)
-    reached("stored", batch.level == 3)
+    reached("stored", batch.level == 4)
 
 
 def handing_out(client, cluster, nodes, news):
