@@ -266,9 +266,9 @@ class Runtime:
             self._links.adopt(cluster)
         self._call_host(self._host.adopt, ClusterConfig.from_file(cluster, self._links.node_id))
 
-    def send_service(self, to: NodeId, payload: bytes) -> bool:
-        """Queue one service frame; False when the link is down or full."""
-        return self._links.send(to, SERVICE_CHANNEL, payload)
+    def send_service(self, to: NodeId, payload: bytes, shard: int | None = None) -> bool:
+        """Queue one service frame; see `PeerLinks.send`."""
+        return self._links.send(to, SERVICE_CHANNEL, payload, shard)
 
     def wake(self) -> None:
         """Run a turn soon."""

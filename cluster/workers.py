@@ -8,8 +8,12 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from functools import cached_property, lru_cache
+from typing import Final
 
 from cluster.types import ShardId, check
+
+MAX_WORKERS: Final = 32
+"""Every two workers of a node are connected, and each has a link to every peer."""
 
 
 def worker_of(shard: int, workers: int, total_shards: int) -> int:

@@ -77,7 +77,8 @@ def assemble(
     host: Host,
     hsm: Hsm,
     *,
-    send: Callable[[NodeId, bytes], bool],
+    send: Callable[[NodeId, bytes, int | None], bool],
+    route: Callable[[NodeId, bytes], int | None],
     space: Callable[[], Space],
     log: structlog.typing.FilteringBoundLogger,
     fatal: Callable[[str], None],
@@ -92,6 +93,7 @@ def assemble(
         host: the Raft host.
         hsm: the HSM, started.
         send: queues a message about shares to a peer.
+        route: see `Exchange`.
         space: the disk space of the store.
         log: the node's logger.
         fatal: ends the process with one line.
@@ -108,7 +110,9 @@ def assemble(
     metrics.add_tenants(each.name for each in config.tenants)
     witness = Witness(config.witness_file, entry.id, entry.seat)
     scheme = Scheme(cluster.cluster_id, entry.seat, len(cluster.nodes), cluster.threshold)
-    exchange = Exchange(entry.id, ShareService(scheme, host, hsm, witness, metrics), send, metrics)
+    exchange = Exchange(
+        entry.id, ShareService(scheme, host, hsm, witness, metrics), send, metrics, route
+    )
     gate = RequestGate()
     slots = RequestSlots(config.limits.concurrent_requests)
     record_key, cluster_id = hsm.record_key, cluster.cluster_id

@@ -7,6 +7,8 @@ others. A connection whose request has arrived completely is never closed for an
 like that, the new one is refused. asyncio limits the time of the TLS handshake and aiohttp that of
 later requests. This module limits the rest: the first request, and an answer that the client does
 not read.
+
+With several workers, worker 0 accepts all connections and passes those of the others on.
 """
 
 from __future__ import annotations
@@ -25,6 +27,7 @@ from msgspec import Struct
 
 from cluster.transport.abort import abort_transport
 from node.hardening import CONNECTION_LIMITS, client_limit
+from node.workers.dealer import Dealer
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -32,6 +35,7 @@ if TYPE_CHECKING:
     from ssl import SSLContext
 
     from node.hardening import ListenerName
+    from node.workers.mesh import MeshEnds
 
 CloseReason = Literal["handshake", "request", "room", "refused"]
 """Why the node closed a connection: the TLS handshake or a request did not arrive in time, a newer
@@ -81,6 +85,8 @@ class Listener:
         context: SSLContext | None,
         make: Callable[[], asyncio.Protocol] | None,
         limit: int,
+        *,
+        dealer: Dealer | None = None,
     ) -> None:
         """Start accepting.
 
@@ -90,6 +96,7 @@ class Listener:
             context: the TLS settings; None for a listener without TLS.
             make: an aiohttp server after its setup; creates the protocol of each connection.
             limit: how many connections may be open; it may be changed at any time.
+            dealer: passes connections of clients and peers to other workers.
 
         """
         if make is None:
@@ -98,6 +105,8 @@ class Listener:
         self._name: ListenerName = name
         self._socket = bound
         self._make = make
+        self._deal = dealer.deal if dealer and name == "client" else None
+        self._route = dealer.route if dealer and name == "peer" else None
         self.context = context
         self._loop = asyncio.get_running_loop()
         self._open: dict[_Connection, None] = {}
@@ -151,7 +160,8 @@ class Listener:
                     self._loop.remove_reader(self._socket)
                     self._pause = self._loop.call_later(pause_s, self._resume)
                 return
-            self._take(accepted)
+            if self._deal is None or not self._deal(accepted):
+                self._take(accepted)
 
     def _take(self, accepted: socket.socket) -> None:
         while len(self._open) >= self.limit and self._make_room():
@@ -170,6 +180,8 @@ class Listener:
     async def _begin(self, connection: _Connection, accepted: socket.socket) -> None:
         limit_s = None if self.context is None else ARRIVAL_S
         try:
+            if self._route is not None and await self._route(accepted):
+                return
             await self._loop.connect_accepted_socket(
                 lambda: connection,
                 accepted,
@@ -177,7 +189,7 @@ class Listener:
                 ssl_handshake_timeout=limit_s,
                 ssl_shutdown_timeout=limit_s,
             )
-        except ConnectionAbortedError:
+        except (ConnectionAbortedError, TimeoutError):
             self._count("handshake")
         except OSError:  # the TLS handshake failed, or the client is gone
             pass
@@ -314,10 +326,20 @@ async def track_request(
 class Listeners:
     """The listeners of one node."""
 
-    def __init__(self, sockets: Mapping[str, socket.socket], clients: int) -> None:
-        """Use these bound sockets; `clients` is the wanted limit of the client listener."""
+    def __init__(
+        self,
+        sockets: Mapping[str, socket.socket],
+        clients: int,
+        ends: MeshEnds | None = None,
+        total_shards: int = 1,
+    ) -> None:
+        """Use these bound sockets; `clients` is the wanted limit of the client listener.
+
+        One of several workers also has `ends`, and needs bound sockets only if it is worker 0.
+        """
         self.client_limit = client_limit(clients)
-        self._sockets = sockets
+        self._sockets = {**sockets, **ends.inboxes} if ends else sockets
+        self._dealer = Dealer(ends, total_shards) if ends and ends.outlets else None
         self._open: dict[ListenerName, Listener] = {}
 
     def set_client_limit(self, clients: int) -> None:
@@ -332,8 +354,9 @@ class Listeners:
 
     def close_untrusted(self, trusts: Callable[[bytes], bool]) -> None:
         """Check the connections of peers and operators again, after an authority was removed."""
-        self._open["peer"].close_untrusted(trusts)
-        self._open["admin"].close_untrusted(trusts)
+        for name, listener in self._open.items():
+            if name in ("peer", "admin"):
+                listener.close_untrusted(trusts)
 
     def report(self) -> tuple[ListenerReport, ...]:
         """The state of the open listeners."""
@@ -384,6 +407,8 @@ class Listeners:
         await runner.setup()
         closing.push_async_callback(runner.cleanup)
         limit = CONNECTION_LIMITS.get(name, self.client_limit)
-        listener = Listener(name, self._sockets[name], context, runner.server, limit)
+        listener = Listener(
+            name, self._sockets[name], context, runner.server, limit, dealer=self._dealer
+        )
         closing.callback(listener.stop)
         self._open[name] = listener

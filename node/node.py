@@ -130,6 +130,7 @@ class Node:
             self._runtime.host,
             opened.hsm,
             send=self._runtime.send_service,
+            route=self._links.route,
             space=opened.store.space,
             log=log,
             fatal=self._exit,

@@ -162,8 +162,9 @@ class NodeApi:
         self.exchange = Exchange(
             node.id,
             ShareService(scheme, host, device, witness, api.metrics),
-            partial(api.world.carry_service, node.id),
+            lambda to, payload, _shard: api.world.carry_service(node.id, to, payload),
             api.metrics,
+            lambda _peer, _record_id: 0,
         )
         self.context = CallContext(
             cluster=api.cluster,

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import logging
+import re
 from typing import TYPE_CHECKING
 
 from aiohttp import web
@@ -18,7 +19,8 @@ from cluster.transport.certificates import (
     peer_identity,
     restore_mark,
 )
-from cluster.transport.framing import LIFE_HEADER, LINK_1, LINK_2
+from cluster.transport.framing import LIFE_HEADER, LINK_1, LINK_2, LINK_3, WORKER_HEADER, WireError
+from cluster.workers import MAX_WORKERS, WorkerSlot
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -26,6 +28,7 @@ if TYPE_CHECKING:
     from cluster.membership.cluster_file import ClusterFile
     from cluster.types import NodeId
 
+_WORKER = re.compile(r"([0-9]{1,3})/([0-9]{1,3})")
 _log = logging.getLogger("quorumvault.links")
 
 
@@ -47,6 +50,7 @@ class PeerAuthorizer:
         self,
         cluster: ClusterFile,
         node_id: NodeId,
+        worker: WorkerSlot,
         revoked: frozenset[str],
         on_restored: Callable[[str], None],
     ) -> None:
@@ -55,11 +59,16 @@ class PeerAuthorizer:
         `on_restored(reason)` is called when a peer's certificate is of a later life.
         """
         self._on_restored = on_restored
-        self.greeting = {LIFE_HEADER: str(cluster.life_id)}
-        """Headers of every request to a peer, and of every snapshot served."""
-        self.protocols = (LINK_2,) if cluster.epoch else (LINK_2, LINK_1)
+        self.greeting = {
+            LIFE_HEADER: str(cluster.life_id),
+            WORKER_HEADER: f"{worker.index}/{worker.count}",
+        }
+        """Headers of every request to a peer, and of every link and snapshot served."""
+        older = (LINK_2,) if cluster.epoch else (LINK_2, LINK_1)
+        self.protocols = (LINK_3, *older) if worker.count == 1 else (LINK_3,)
         """Best first. A listener that speaks only link 1 does not check the life."""
         self._node_id = node_id
+        self._worker = worker
         self._revoked = revoked
         self.adopt(cluster)
 
@@ -90,6 +99,33 @@ class PeerAuthorizer:
             refusal = web.HTTPGone if isinstance(error, ReplacedPeerError) else web.HTTPForbidden
             raise refusal(text=f"{error}\n") from error
         return node
+
+    def admit_worker(self, request: web.Request) -> WorkerSlot:
+        """Return the worker that sent an admitted request; raises web.HTTPBadRequest."""
+        try:
+            return self.counterpart(request.headers)
+        except WireError as error:
+            raise web.HTTPBadRequest(text=f"{error}\n") from error
+
+    def counterpart(self, headers: Mapping[str, str]) -> WorkerSlot:
+        """Return the worker that the greeting of an authenticated peer names.
+
+        Raises:
+            WireError: there is no such worker, or it has none of this worker's shards.
+
+        """
+        own = self._worker
+        most = min(MAX_WORKERS, own.total_shards)
+        found = _WORKER.fullmatch(headers.get(WORKER_HEADER, "0/1"))
+        if found is None or not int(found[1]) < int(found[2]) <= most:
+            raise WireError(f"{WORKER_HEADER}: must be index/count, of at most {most} workers")
+        other = WorkerSlot(int(found[1]), int(found[2]), own.total_shards)
+        if other not in own.counterparts(other.count):
+            raise WireError(
+                f"workers {found[0]} and {own.index}/{own.count} have no common shard: "
+                "a proxy between nodes must pass TLS on unchanged"
+            )
+        return other
 
     def check_server(self, certificate: bytes | None, peer: NodeId, url: str) -> None:
         """Check that the server at `url`, which showed this certificate, is `peer`.

@@ -27,7 +27,11 @@ SNAPSHOT_PATH: Final = "/peer/snapshots"
 LINK_1: Final = "quorumvault-link-1"
 LINK_2: Final = "quorumvault-link-2"
 """The frames of link 1; the listener has checked LIFE_HEADER (versions.md, Links)."""
+LINK_3: Final = "quorumvault-link-3"
+"""As link 2; both ends have read WORKER_HEADER, and send only what concerns their common shards."""
 LIFE_HEADER: Final = "Quorumvault-Life"
+WORKER_HEADER: Final = "Quorumvault-Worker"
+"""`index/count`, which names the sender's shards. A missing header stands for `0/1`."""
 
 MAX_MESSAGE_BYTES: Final = 32 * MIB
 LINK_BUFFER_BYTES: Final = 32 * MIB

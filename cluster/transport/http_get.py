@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 import aiohttp
 
 from cluster.membership.cluster_file import split_address
+from cluster.transport.server_name import server_name
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Mapping
@@ -69,10 +70,12 @@ async def get_with_certificate(
     *,
     headers: Mapping[str, str] | None = None,
     stall_s: float | None = None,
+    shard: int = 0,
 ) -> AsyncIterator[tuple[bytes | None, aiohttp.ClientResponse]]:
     """Send a GET request; yield the server's certificate (DER; None without TLS) and response.
 
-    `stall_s` limits the time for connecting and for each read; None sets no limit.
+    `stall_s` limits the time for connecting and for each read; None sets no limit. At a peer
+    port, the worker that has `shard` answers.
 
     Raises:
         aiohttp.ClientError, OSError, TimeoutError: no answer.
@@ -88,7 +91,10 @@ async def get_with_certificate(
             response_class=_PeerResponse,
         ) as session,
         session.get(
-            url, allow_redirects=False, headers={"Accept-Encoding": "identity", **(headers or {})}
+            url,
+            server_hostname=server_name(shard),
+            allow_redirects=False,
+            headers={"Accept-Encoding": "identity", **(headers or {})},
         ) as response,
     ):
         yield response.certificate if isinstance(response, _PeerResponse) else None, response

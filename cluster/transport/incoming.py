@@ -1,8 +1,8 @@
 """Incoming links: the WebSocket end of the peer listener.
 
-A connection is authorized by its certificate before the upgrade. A new link of a peer replaces its
-old one. An invalid message cuts the link; frames of earlier messages stay valid
-(I9).
+A connection is authorized by its certificate before the upgrade. A new link of a peer's worker
+replaces its old one, and all from when the peer had another number of workers. An invalid message
+cuts the link; frames of earlier messages stay valid (I9).
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 
     from cluster.transport.authorizer import PeerAuthorizer
     from cluster.types import NodeId
+    from cluster.workers import WorkerSlot
 
 SILENCE_S: Final = 10.0
 """The dialling end pings twice a second; after this time without any message, the link is dead."""
@@ -30,32 +31,35 @@ _log = logging.getLogger("quorumvault.links")
 
 
 class IncomingLinks:
-    """Accepts one link from each peer and delivers its frames."""
+    """Accepts one link from each worker of a peer and delivers its frames."""
 
     def __init__(self, authorizer: PeerAuthorizer) -> None:
         self._authorizer = authorizer
-        self._on_frame: Callable[[NodeId, int, bytes], None] | None = None
-        self._open: dict[NodeId, asyncio.Transport] = {}
+        self._on_frame: Callable[[NodeId, WorkerSlot, int, bytes], None] | None = None
+        self._open: dict[asyncio.Transport, tuple[NodeId, WorkerSlot]] = {}
         self._handlers: set[asyncio.Task[object]] = set()
         self.cuts = 0
         self.bytes: dict[NodeId, int] = {}
         """Received from each peer since start, including frame heads."""
 
-    def start(self, on_frame: Callable[[NodeId, int, bytes], None]) -> None:
+    def start(self, on_frame: Callable[[NodeId, WorkerSlot, int, bytes], None]) -> None:
         """Deliver frames from now on; before, peers are answered with 503."""
         self._on_frame = on_frame
 
     async def stop(self) -> None:
         """Close every incoming link."""
         self._on_frame = None
-        for transport in list(self._open.values()):
+        for transport in list(self._open):
             abort_transport(transport)
         if self._handlers:
             await asyncio.wait(self._handlers)
 
-    def cut(self, peer: NodeId) -> None:
-        """Close the link of this peer."""
-        abort_transport(self._open.pop(peer, None))
+    def cut(self, peer: NodeId, new: WorkerSlot | None = None) -> None:
+        """Close the links of this peer: all, or those that a link of worker `new` replaces."""
+        for transport, (node, worker) in list(self._open.items()):
+            if node == peer and (new is None or new == worker or new.count != worker.count):
+                del self._open[transport]
+                abort_transport(transport)
 
     def routes(self) -> list[web.RouteDef]:
         """Return the routes for the peer listener."""
@@ -63,6 +67,7 @@ class IncomingLinks:
 
     async def _handle(self, request: web.Request) -> web.StreamResponse:
         peer = self._authorizer.admit(request)
+        worker = self._authorizer.admit_worker(request)
         if self._on_frame is None:
             raise web.HTTPServiceUnavailable(text="starting or stopping\n")
         websocket = web.WebSocketResponse(
@@ -76,6 +81,7 @@ class IncomingLinks:
         if not websocket.can_prepare(request).protocol:
             spoken = ", ".join(self._authorizer.protocols)
             raise web.HTTPBadRequest(text=f"this node speaks {spoken}\n")
+        websocket.headers.update(self._authorizer.greeting)
         await websocket.prepare(request)
         transport = request.transport
         if transport is None:
@@ -83,21 +89,20 @@ class IncomingLinks:
         if not self._authorizer.is_peer(peer):  # replaced since `admit`
             abort_transport(transport)
             return websocket
-        self.cut(peer)
-        self._open[peer] = transport
+        self.cut(peer, worker)
+        self._open[transport] = peer, worker
         task = asyncio.current_task()
         if task is not None:
             self._handlers.add(task)
         silence = _SilenceTimer(transport)
         try:
-            await self._deliver(peer, websocket, transport, silence)
+            await self._deliver(peer, worker, websocket, transport, silence)
         except WireError as error:
             self.cuts += 1
             _log.warning("link from node %d cut: %s", peer, error)
         finally:
             silence.stop()
-            if self._open.get(peer) is transport:
-                del self._open[peer]
+            self._open.pop(transport, None)
             abort_transport(transport)
             if task is not None:
                 self._handlers.discard(task)
@@ -106,6 +111,7 @@ class IncomingLinks:
     async def _deliver(
         self,
         peer: NodeId,
+        worker: WorkerSlot,
         websocket: web.WebSocketResponse,
         transport: asyncio.Transport,
         silence: _SilenceTimer,
@@ -114,12 +120,12 @@ class IncomingLinks:
         while True:
             message = await websocket.receive()
             silence.heard = True
-            if self._open.get(peer) is not transport or self._on_frame is None:
+            if transport not in self._open or self._on_frame is None:
                 return
             if message.type is WSMsgType.BINARY:
                 self.bytes[peer] = self.bytes.get(peer, 0) + len(message.data)
                 for channel, payload in frames(message.data):
-                    self._on_frame(peer, channel, payload)
+                    self._on_frame(peer, worker, channel, payload)
             elif message.type is WSMsgType.PING:
                 try:
                     await websocket.pong(message.data)

@@ -1,25 +1,31 @@
 """All connections of one node with its peers, over mutual TLS 1.3.
 
-With each peer there is an outgoing link, an incoming one, and transfers of snapshot files. All
-methods belong to the loop thread. `send` never waits: it queues a frame or drops it.
+With each worker of a peer that has a shard of this worker there is an outgoing link, an incoming
+one, and transfers of snapshot files. Callers see one link for each peer. All methods belong to the
+loop thread. `send` never waits: it queues a frame or drops it.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
 from msgspec import Struct
 
 from cluster.membership.cluster_file import extends
+from cluster.raft.worker_frames import FrameJoiner
 from cluster.transport.authorizer import PeerAuthorizer
+from cluster.transport.bundle import LinkBundle
 from cluster.transport.certificates import client_context, server_context
 from cluster.transport.framing import HOST_CHANNEL
 from cluster.transport.incoming import IncomingLinks
 from cluster.transport.outgoing import OutgoingLink
 from cluster.transport.snapshot_stream import SnapshotFetcher, SnapshotServer
-from cluster.types import NodeId, check
+from cluster.types import NodeId, ShardId, check
+from cluster.workers import WorkerSlot
+from quorumvault_engines.identifiers import shard_of
 
 if TYPE_CHECKING:
     import ssl
@@ -82,6 +88,7 @@ class PeerLinks:
         *,
         addresses: Mapping[NodeId, str] | None = None,
         revoked: frozenset[str] = frozenset(),
+        worker: WorkerSlot | None = None,
     ) -> None:
         """Prepare the links; `start` opens them.
 
@@ -93,6 +100,7 @@ class PeerLinks:
             addresses: override those of the cluster file. An override also applies to the node's
                 replacement, unless that has its own.
             revoked: SHA-256 fingerprints of certificates, in hex.
+            worker: this process, if the node has several.
 
         Raises:
             CertificateError: a TLS file is missing or wrong.
@@ -100,10 +108,11 @@ class PeerLinks:
         """
         self._cluster = cluster
         self._node_id = node_id
+        self._worker = worker or WorkerSlot(0, 1, cluster.shards)
         self._overrides = dict(addresses or {})
         self._events: LinkEvents | None = None
         self._addresses = {entry.id: self._address(entry) for entry in cluster.peers_of(node_id)}
-        self._authorizer = PeerAuthorizer(cluster, node_id, revoked, self._end_node)
+        self._authorizer = PeerAuthorizer(cluster, node_id, self._worker, revoked, self._end_node)
         self._client = client_context(tls.ca, tls.cert, tls.key, check_hostname=False)
         self.server_context: ssl.SSLContext = server_context(tls, require_client=True)
         """For the peer listener, which serves `routes()`."""
@@ -112,7 +121,8 @@ class PeerLinks:
         self._incoming = IncomingLinks(self._authorizer)
         self._snapshot_server = SnapshotServer(self._authorizer, snapshots)
         self._fetcher = SnapshotFetcher(self._authorizer, self._client, snapshots)
-        self._outgoing: dict[NodeId, OutgoingLink] = {}
+        self._outgoing: dict[NodeId, LinkBundle] = {}
+        self._joiners: dict[NodeId, FrameJoiner] = {}
         self._fetches: set[asyncio.Task[None]] = set()
         self._closing: set[asyncio.Task[None]] = set()
         self._say_replaced: set[NodeId] = set()
@@ -147,13 +157,16 @@ class PeerLinks:
         self.server_context = server_context(tls, require_client=True)
         self.contexts = (client, self.server_context)
         self._client = self._fetcher.context = client
-        for link in self._outgoing.values():
+        for link in self._all_outgoing():
             link.context = client
 
     def reconnect(self, reason: str) -> None:
         """Open all outgoing links again, so that each peer shows its present certificate."""
-        for link in self._outgoing.values():
+        for link in self._all_outgoing():
             link.reconnect(reason)
+
+    def _all_outgoing(self) -> list[OutgoingLink]:
+        return [link for bundle in self._outgoing.values() for link in bundle.links.values()]
 
     def routes(self) -> list[web.RouteDef]:
         """Return the routes for the peer listener."""
@@ -162,23 +175,40 @@ class PeerLinks:
     def start(self, events: LinkEvents) -> None:
         """Accept links and connect to all peers."""
         self._events = events
-        self._incoming.start(events.on_link_frame)
+        self._incoming.start(partial(self._on_frame, events))
         for peer in self._addresses:
-            self._dial(peer, events)
+            self._add_peer(peer, events)
 
-    def _dial(self, peer: NodeId, events: LinkEvents) -> None:
+    def _on_frame(
+        self, events: LinkEvents, peer: NodeId, sender: WorkerSlot, channel: int, payload: bytes
+    ) -> None:
+        if channel == HOST_CHANNEL:
+            payload = self._joiners[peer].join(sender, payload)
+        events.on_link_frame(peer, channel, payload)
+
+    def _add_peer(self, peer: NodeId, events: LinkEvents) -> None:
+        self._joiners[peer] = FrameJoiner(self._worker)
+        self._outgoing[peer] = LinkBundle(
+            self._worker,
+            partial(self._dial, peer),
+            on_up=partial(self._came_up, peer),
+            on_down=partial(events.on_link_down, peer),
+        )
+
+    def _dial(self, peer: NodeId, bundle: LinkBundle, shard: ShardId) -> OutgoingLink:
         link = OutgoingLink(
             peer=peer,
+            shard=shard,
             address=self._addresses[peer],
             context=self._client,
             authorizer=self._authorizer,
-            on_up=self._came_up,
-            on_down=events.on_link_down,
+            on_worker=bundle.meet,
+            on_change=bundle.update,
             on_replaced=self._on_replaced,
             certificate_problem=self.certificate_problem,
         )
-        self._outgoing[peer] = link
         link.start()
+        return link
 
     def _came_up(self, peer: NodeId) -> None:
         self._say_replaced.discard(peer)
@@ -215,17 +245,19 @@ class PeerLinks:
             self._say_replaced.discard(peer)
             self._incoming.cut(peer)
             self._snapshot_server.cut(peer)
-            link = self._outgoing.pop(peer, None)
-            if link is not None:
-                link.retire()
-                task = asyncio.create_task(link.stop(), name=f"close the link to {peer}")
+            self._joiners.pop(peer, None)
+            bundle = self._outgoing.pop(peer, None)
+            if bundle is not None:
+                bundle.retire()
+                task = asyncio.create_task(bundle.stop(), name=f"close the links to {peer}")
                 self._closing.add(task)
                 task.add_done_callback(self._closing.discard)
         for peer, kept in self._outgoing.items():
-            kept.redirect(now[peer])
+            for link in kept.links.values():
+                link.redirect(now[peer])
         for peer in sorted(added):
             if self._events is not None:
-                self._dial(peer, self._events)
+                self._add_peer(peer, self._events)
 
     async def stop(self) -> None:
         """Close all links and end all transfers."""
@@ -233,30 +265,43 @@ class PeerLinks:
             task.cancel()
         if self._fetches:
             await asyncio.wait(self._fetches)
-        await asyncio.gather(*(link.stop() for link in self._outgoing.values()), *self._closing)
+        await asyncio.gather(*(each.stop() for each in self._outgoing.values()), *self._closing)
         await self._incoming.stop()
 
-    def send(self, to: NodeId, channel: int, payload: bytes) -> bool:
-        """Queue one frame; return False if there is no link or its buffer is full."""
-        link = self._outgoing.get(to)
-        return link is not None and link.send(channel, payload)
+    def send(self, to: NodeId, channel: int, payload: bytes, shard: int | None = None) -> bool:
+        """Queue one frame; return False if a link is down or its buffer is full.
+
+        A host frame is split among the peer's workers. Any other goes to the one that has `shard`,
+        by default this worker's first: so worker 0 reaches worker 0.
+        """
+        bundle = self._outgoing.get(to)
+        return bundle is not None and bundle.send(channel, payload, shard)
+
+    def route(self, peer: NodeId, record_id: bytes) -> int | None:
+        """The `shard` for `send`, equal for all records of one link; None: not this worker's."""
+        shard = shard_of(record_id, self._worker.total_shards)
+        if not self._worker.has(shard):
+            return None
+        bundle = self._outgoing.get(peer)
+        return shard if bundle is None else bundle.link_for(shard).shard
 
     def connected(self, peer: NodeId) -> bool:
         """Whether frames to `peer` can be sent."""
-        link = self._outgoing.get(peer)
-        return link is not None and link.connected
+        bundle = self._outgoing.get(peer)
+        return bundle is not None and bundle.connected
 
     async def read_clock(self, peer: NodeId) -> float | None:
         """See `OutgoingLink.read_clock`."""
-        link = self._outgoing.get(peer)
-        return None if link is None else await link.read_clock()
+        bundle = self._outgoing.get(peer)
+        return None if bundle is None else await bundle.first.read_clock()
 
     def cut(self, peer: NodeId, reason: str) -> None:
-        """Close both links with a peer that broke the protocol; it may connect again."""
+        """Close all links with a peer that broke the protocol; it may connect again."""
         _log.warning("links with node %d cut: %s", peer, reason)
         self._incoming.cut(peer)
         if peer in self._outgoing:
-            self._outgoing[peer].cut(reason)
+            for link in self._outgoing[peer].links.values():
+                link.cut(reason)
 
     def fetch_snapshot(
         self,
@@ -264,6 +309,7 @@ class PeerLinks:
         name: str,
         into: str,
         *,
+        shard: int = 0,
         size: int,
         done: Callable[[bool], None],
     ) -> None:
@@ -273,10 +319,15 @@ class PeerLinks:
             asyncio.get_running_loop().call_soon(done, False)
             return
 
+        if self.connected(from_node):  # use the server name with which the link came through
+            shard = self._outgoing[from_node].link_for(shard).shard
+
         async def fetch() -> None:
             complete = False
             try:
-                complete = await self._fetcher.fetch(from_node, address, name, into, size)
+                complete = await self._fetcher.fetch(
+                    from_node, address, name, into, size, shard=shard
+                )
             except Exception:  # noqa: BLE001 - the caller must be called back after any error
                 _log.exception("snapshot %s from node %d", name, from_node)
             done(complete)
@@ -287,20 +338,21 @@ class PeerLinks:
 
     def report(self) -> tuple[LinkReport, ...]:
         """Return the metrics of every peer."""
-        return tuple(
-            LinkReport(
-                peer=peer,
-                connected=link.connected,
-                backlog_bytes=link.backlog,
-                connects=link.connects,
-                drops=link.drops,
-                frames=link.frames,
-                bytes=link.bytes,
-                failures=link.failures,
-                received_bytes=self._incoming.bytes.get(peer, 0),
-                last_error=link.last_reason,
-            )
-            for peer, link in self._outgoing.items()
+        return tuple(self._report(peer, bundle) for peer, bundle in self._outgoing.items())
+
+    def _report(self, peer: NodeId, bundle: LinkBundle) -> LinkReport:
+        links = bundle.links.values()
+        return LinkReport(
+            peer=peer,
+            connected=bundle.connected,
+            backlog_bytes=sum(link.backlog for link in links),
+            connects=sum(link.connects for link in links),
+            drops=sum(link.drops for link in links),
+            frames=sum(link.frames for link in links),
+            bytes=sum(link.bytes for link in links),
+            failures=sum(link.failures for link in links),
+            received_bytes=self._incoming.bytes.get(peer, 0),
+            last_error=next((link.last_reason for link in links if link.last_reason), ""),
         )
 
 
@@ -336,4 +388,4 @@ class HostNetwork:
         def finished(complete: bool) -> None:  # noqa: FBT001 - as `Network` defines `done`
             self._run_callback(lambda: done(complete))
 
-        self._links.fetch_snapshot(from_node, name, into, size=size, done=finished)
+        self._links.fetch_snapshot(from_node, name, into, shard=shard, size=size, done=finished)

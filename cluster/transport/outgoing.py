@@ -1,4 +1,4 @@
-"""An outgoing link to one peer.
+"""An outgoing link to one worker of a peer.
 
 A link only sends; answers arrive over the peer's own link. Frames wait in a bounded buffer. If it
 is full, whole frames are dropped (Raft repeats what matters). Pings detect a dead peer within
@@ -28,17 +28,20 @@ from cluster.transport.framing import (
     LINK_PATH,
     MAX_MESSAGE_BYTES,
     MESSAGE_BYTES,
+    WireError,
     head,
 )
 from cluster.transport.http_get import failure_reason, get_with_certificate, https_url
+from cluster.transport.server_name import server_name
 from cluster.types import check
 
 if TYPE_CHECKING:
     import ssl
-    from collections.abc import Callable
+    from collections.abc import Callable, Mapping
 
     from cluster.transport.authorizer import PeerAuthorizer
-    from cluster.types import NodeId
+    from cluster.types import NodeId, ShardId
+    from cluster.workers import WorkerSlot
 
 CONNECT_TIMEOUT_S: Final = 3.0
 """TCP, TLS and upgrade are three round trips: 1.2 s at 400 ms."""
@@ -69,29 +72,36 @@ class LinkLostError(Exception):
 
 
 class OutgoingLink:
-    """Keeps one link to `peer` open until `stop`."""
+    """Keeps one link to the worker of `peer` that has `shard` open until `stop`."""
 
     def __init__(
         self,
         *,
         peer: NodeId,
+        shard: ShardId,
         address: str,
         context: ssl.SSLContext,
         authorizer: PeerAuthorizer,
-        on_up: Callable[[NodeId], None],
-        on_down: Callable[[NodeId], None],
+        on_worker: Callable[[OutgoingLink, WorkerSlot], None],
+        on_change: Callable[[], None],
         on_replaced: Callable[[NodeId, str], None],
         certificate_problem: Callable[[], str] = str,
     ) -> None:
-        """`on_replaced(peer, reason)`: the peer says that this node was replaced."""
+        """Prepare the link.
+
+        `on_worker` learns who has answered, and may raise LinkLostError. `on_change`: the link came
+        up or went down. `on_replaced(peer, reason)`: the peer says that this node was replaced.
+        """
         self._certificate_problem = certificate_problem
         self._logged: deque[str] = deque(maxlen=MAX_LOGGED_REASONS)
         self._peer = peer
+        self.shard = shard
+        self._peer_greeting: Mapping[str, str] = {}
         self._url = https_url(address, LINK_PATH)
         self.context = context
         self._authorizer = authorizer
-        self._on_up = on_up
-        self._on_down = on_down
+        self._on_worker = on_worker
+        self._on_change = on_change
         self._on_replaced = on_replaced
         self._queue: deque[tuple[int, bytes]] = deque()
         self._queued = 0
@@ -135,12 +145,20 @@ class OutgoingLink:
                 await self._task
             self._task = None
 
+    def add_counts(self, retired: OutgoingLink) -> None:
+        """Take over the counters of a retired link, so that the peer's metrics never fall."""
+        self.drops += retired.drops
+        self.failures += retired.failures
+        self.connects += retired.connects
+        self.frames += retired.frames
+        self.bytes += retired.bytes
+
     def redirect(self, address: str) -> None:
         """Dial this address from now on; an open connection stays."""
         self._url = https_url(address, LINK_PATH)
 
     def retire(self) -> None:
-        """Take the link down at once, because the peer was replaced; `stop` still has to follow."""
+        """Take the link down at once, because its other end is gone; `stop` still has to follow."""
         self._stopping = True
         self._went_down()
         if self._task is not None:
@@ -228,17 +246,20 @@ class OutgoingLink:
         self._ping_due = False
         if self._connected:
             self._connected = False
-            self._on_down(self._peer)
+            self._on_change()
 
     async def _connect_and_use(self) -> str:
         """Run one connection; return why it ended."""
         # With its own session, closing aborts the connection at once in any state.
         connector = aiohttp.TCPConnector(ssl=self.context, limit=1, force_close=True)
-        async with aiohttp.ClientSession(connector=connector) as session:
+        async with aiohttp.ClientSession(
+            connector=connector, middlewares=(self._keep_greeting,)
+        ) as session:
             try:
                 async with asyncio.timeout(CONNECT_TIMEOUT_S):
                     websocket = await session.ws_connect(
                         self._url,
+                        server_hostname=server_name(self.shard),
                         protocols=self._authorizer.protocols,
                         headers=self._authorizer.greeting,
                         autoping=False,
@@ -263,13 +284,23 @@ class OutgoingLink:
                 await connector.close()  # aborts; a dead peer would delay a normal close
                 await websocket.close()
 
+    async def _keep_greeting(
+        self, request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType
+    ) -> aiohttp.ClientResponse:
+        """Keep the headers of the answer, which aiohttp's WebSocket does not show."""
+        response = await handler(request)
+        self._peer_greeting = response.headers
+        return response
+
     async def _ask_why(self) -> str:
         """Return why the peer refuses this node."""
         greeting = self._authorizer.greeting
         try:
             async with (
                 asyncio.timeout(CONNECT_TIMEOUT_S),
-                get_with_certificate(self.context, self._url, headers=greeting) as (
+                get_with_certificate(
+                    self.context, self._url, headers=greeting, shard=self.shard
+                ) as (
                     certificate,
                     response,
                 ),
@@ -311,6 +342,10 @@ class OutgoingLink:
         self._verify(None if tls is None else tls.getpeercert(binary_form=True))
         if websocket.protocol not in self._authorizer.protocols:
             raise LinkLostError(f"the peer speaks none of {', '.join(self._authorizer.protocols)}")
+        try:
+            self._on_worker(self, self._authorizer.counterpart(self._peer_greeting))
+        except WireError as error:
+            raise LinkLostError(str(error)) from error
         connection = websocket.get_extra_info("socket")
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES)
@@ -321,7 +356,7 @@ class OutgoingLink:
             _log.info("link to node %d: connected again", self._peer)
             self.last_reason = ""
             self._logged.clear()
-        self._on_up(self._peer)
+        self._on_change()
 
     async def _receive(self, websocket: aiohttp.ClientWebSocketResponse) -> None:
         """Receive pongs; the peer sends nothing else on this link."""

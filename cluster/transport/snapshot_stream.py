@@ -29,7 +29,9 @@ if TYPE_CHECKING:
 
 CHUNK_BYTES: Final = 256 * 1024
 STALL_S: Final = 60.0
-MAX_STREAMS_PER_PEER: Final = 4
+MAX_STREAMS_PER_WORKER: Final = 4
+MAX_STREAMS_PER_PEER: Final = 16
+"""For all workers of a peer: four peers' streams and links must fit into the peer listener."""
 
 _log = logging.getLogger("quorumvault.links")
 
@@ -57,8 +59,10 @@ class SnapshotServer:
         if not (is_plain(name) and name.startswith(OUT_PREFIX)):
             raise web.HTTPNotFound(text="no such snapshot\n")
         streams = self._streams.setdefault(peer, [])
-        if len(streams) >= MAX_STREAMS_PER_PEER:
-            raise web.HTTPTooManyRequests(text=f"at most {MAX_STREAMS_PER_PEER} at once\n")
+        workers = self._authorizer.admit_worker(request).count
+        most = min(workers * MAX_STREAMS_PER_WORKER, MAX_STREAMS_PER_PEER)
+        if len(streams) >= most:
+            raise web.HTTPTooManyRequests(text=f"at most {most} at once\n")
         try:
             file = self._files.open(name)
         except OSError:
@@ -102,8 +106,10 @@ class SnapshotFetcher:
         self.context = context
         self._files = files
 
-    async def fetch(self, peer: NodeId, address: str, name: str, into: str, size: int) -> bool:
-        """Copy the peer's file `name`, of `size` bytes, into the local file `into`.
+    async def fetch(
+        self, peer: NodeId, address: str, name: str, into: str, size: int, *, shard: int
+    ) -> bool:
+        """Copy the peer's file `name` about `shard`, of `size` bytes, into the local file `into`.
 
         Returns False and leaves no file if a name is invalid, the peer has no such file or another
         identity, the size differs, nothing arrives for STALL_S, or `into` is removed meanwhile.
@@ -113,7 +119,7 @@ class SnapshotFetcher:
             return False
         complete = False
         try:
-            complete = await self._receive(peer, address, name, into, size)
+            complete = await self._receive(peer, address, name, into, size, shard=shard)
         except (aiohttp.ClientError, OSError, TimeoutError, CertificateError, ValueError) as error:
             _log.warning("snapshot %s from node %d: %s", name, peer, error or type(error).__name__)
         finally:
@@ -121,12 +127,14 @@ class SnapshotFetcher:
                 self._files.remove(into)
         return complete
 
-    async def _receive(self, peer: NodeId, address: str, name: str, into: str, size: int) -> bool:
+    async def _receive(
+        self, peer: NodeId, address: str, name: str, into: str, size: int, *, shard: int
+    ) -> bool:
         loop = asyncio.get_running_loop()
         url = https_url(address, f"{SNAPSHOT_PATH}/{name}")
         with self._files.create(into) as file:
             async with get_with_certificate(
-                self.context, url, headers=self._authorizer.greeting, stall_s=STALL_S
+                self.context, url, headers=self._authorizer.greeting, stall_s=STALL_S, shard=shard
             ) as (certificate, response):
                 self._authorizer.check_server(certificate, peer, url)
                 if response.status != web.HTTPOk.status_code or response.content_length != size:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from node.api.problems import Code, Problem
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Awaitable, Callable
     from types import TracebackType
 
 WINDOW_S: Final = 60.0
@@ -27,6 +27,7 @@ class RequestSlots:
     def __init__(self, limit: int) -> None:
         self._limit = limit
         self.taken = 0
+        self._elsewhere = 0
         self._idle = asyncio.Event()
         self._idle.set()
 
@@ -37,6 +38,17 @@ class RequestSlots:
     async def until_idle(self) -> None:
         """Wait until no request is running."""
         await self._idle.wait()
+
+    async def elsewhere(self, answer: Awaitable[bytes]) -> bytes:
+        """Await a request that takes its slot in another worker; a drain waits for it here too."""
+        self._elsewhere += 1
+        self._idle.clear()
+        try:
+            return await answer
+        finally:
+            self._elsewhere -= 1
+            if self.taken == self._elsewhere == 0:
+                self._idle.set()
 
     def __enter__(self) -> None:
         if self.taken >= self._limit:
@@ -55,7 +67,7 @@ class RequestSlots:
         trace: TracebackType | None,
     ) -> None:
         self.taken -= 1
-        if self.taken == 0:
+        if self.taken == self._elsewhere == 0:
             self._idle.set()
 
 

@@ -3,13 +3,14 @@
 It uses aiohttp's low-level server and finds the operation by the raw path, so that an id is exactly
 what the client sent. Every request passes the same steps: size, draining, body, token, the
 account's rate, a slot, fields, operation. Every failure becomes one problem and one log line.
-The log has nothing that a client sent, except the request id (I11).
+The log has nothing that a client sent, except the request id (I11). With several workers, the
+steps after the token run in the worker that has the account's shard.
 """
 
 from __future__ import annotations
 
 import asyncio
-import os
+import random
 import re
 import time
 from typing import TYPE_CHECKING, Any, Final
@@ -21,6 +22,7 @@ from cluster.types import HostStopped, InvariantError
 from node.api import cors, proofs, records, registrations
 from node.api.attempts import Attempt
 from node.api.fields import decode_body, decode_id, decode_query
+from node.api.forwarding import Call, Forwarder, charged_if_lost
 from node.api.openapi import document
 from node.api.operations import OPERATIONS, ApiOperation
 from node.api.problems import PROBLEM_CONTENT_TYPE, Charged, Code, Problem, malformed
@@ -38,6 +40,7 @@ from quorumvault_engines.encoding import b64u_decode
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
+    from contextlib import AsyncExitStack
 
     from msgspec import Struct
 
@@ -45,8 +48,9 @@ if TYPE_CHECKING:
     from node.api.admission import AccountRate, RequestGate, RequestSlots
     from node.api.context import CallContext
     from node.api.events import TenantEvents
-    from node.api.tokens import Tokens
+    from node.api.tokens import Caller, Tokens
     from node.config.node_toml import NodeConfig
+    from node.workers.mesh import MeshEnds
 
 BODY_TIMEOUT_S: Final = 10.0
 """Time limit for a body; it has a few kilobytes."""
@@ -54,6 +58,8 @@ JSON: Final = "application/json"
 UNKNOWN_PATH: Final = "(unknown)"
 _REQUEST_ID: Final = re.compile(r"[A-Za-z0-9._-]{1,64}")
 _PATH_WITH_ID: Final = re.compile(r"/v1/(registration|attempt)s/([^/]*)(.*)", re.DOTALL)
+_ANY_TEXT: Final = "surrogatepass"
+"""aiohttp gives bytes that are not UTF-8 as lone surrogates."""
 _METHODS: Final = frozenset({"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"})
 
 _HANDLERS: Final[dict[str, Callable[..., Awaitable[Struct]]]] = {
@@ -91,6 +97,7 @@ class Api:
         self._max_body = max_body
         self._origins = origins
         self._fatal = fatal
+        self._workers: Forwarder | None = None
         self.events: TenantEvents | None = None
         """Set by a node that has an audit trail."""
         self._node = str(context.node_id)
@@ -105,6 +112,11 @@ class Api:
         self._methods: dict[str, list[str]] = {path: ["GET"] for path in self._documents}
         for method, path in self._operations:
             self._methods.setdefault(path, []).append(method)
+
+    async def join(self, closing: AsyncExitStack, ends: MeshEnds) -> None:
+        """Exchange requests with the node's other workers until `closing` ends it."""
+        self._workers = Forwarder(ends, self._context.cluster.shards, self._serve_worker)
+        await self._workers.open(closing)
 
     def adopt(self, cluster: ClusterFile) -> None:
         """Tell clients the members of a newer cluster file."""
@@ -151,18 +163,37 @@ class Api:
             elif operation is None:
                 body = self._document(request.method, path, query)
             elif operation.subscription:
-                body = encode(await self._answer_tenant(request, operation, query))
+                body = await self._answer_tenant(request, operation, query)
             else:
-                body = encode(await self._answer(request, operation, path_id, query))
-        except Problem as raised:
-            problem = raised
-        except (InvariantError, HostStopped) as error:
-            self._fatal(str(error))
-            problem = _internal(operation)
-        except Exception:
-            self._context.log.exception("request failed", route=name)
-            problem = _internal(operation)
+                body = await self._answer(request, operation, path_id, query)
+        except Exception as error:  # noqa: BLE001 - ends the request
+            problem = self._problem(error, operation, name)
         return self._respond(request, name, problem, body, began)
+
+    async def _serve_worker(self, call: Call) -> bytes:
+        """Answer a request that another worker has received."""
+        raw_path, _, query = call.target.decode(errors=_ANY_TEXT).partition("?")
+        path, *path_id = split_path(raw_path)
+        operation = self._operations[call.method, path]
+        try:
+            self._gate.check()
+            if isinstance(call.caller, bytes):
+                authorization = call.caller.decode(errors=_ANY_TEXT)
+                return await self._perform_for_tenant(operation, authorization, query)
+            return await self._perform(operation, call.caller, path_id, query, call.body)
+        except Exception as error:  # noqa: BLE001 - ends the request
+            raise self._problem(error, operation, f"{call.method} {path}") from None
+
+    def _problem(self, error: Exception, operation: ApiOperation | None, route: str) -> Problem:
+        """The answer for an exception; any but a Problem is a bug."""
+        if isinstance(error, Problem):
+            return error
+        if isinstance(error, InvariantError | HostStopped):
+            self._fatal(str(error))
+        else:
+            self._context.log.error("request failed", route=route, exc_info=error)
+        detail = "the node failed on this request; ask again, or ask another node"
+        return Problem(Code.INTERNAL, detail, charged=charged_if_lost(operation))
 
     def _preflight(self, request: web.BaseRequest) -> bytes:
         """Answered even by a draining node, so that the page can read the 503 that follows."""
@@ -186,14 +217,24 @@ class Api:
 
     async def _answer(
         self, request: web.BaseRequest, operation: ApiOperation, path_id: list[str], query: str
-    ) -> Struct:
+    ) -> bytes:
         self._gate.check()
         # Neither a slow body nor a request without a token may occupy a slot.
         body = await self._body(request)
         caller = self._tokens.caller(request.headers.get("Authorization"), operation.scopes)
+        workers = self._workers
+        if workers is None or (owner := workers.owner(caller.record_id)) == workers.index:
+            return await self._perform(operation, caller, path_id, query, body)
+        return await self._slots.elsewhere(
+            workers.ask(owner, operation, _call(request, caller, body))
+        )
+
+    async def _perform(
+        self, operation: ApiOperation, caller: Caller, path_id: list[str], query: str, body: bytes
+    ) -> bytes:
         self._rate.admit(caller.record_id)
         with self._slots:
-            counters = decode_query(query, operation.query)
+            counters = decode_query(query, operation.query) if query or operation.query else {}
             arguments: list[Any] = [decode_id(*path_id)] if path_id else []
             if operation.body is not None:
                 arguments.append(decode_body(operation.body, body))
@@ -202,23 +243,31 @@ class Api:
             handler = _HANDLERS[operation.name]
             call = handler(self._context, caller, *arguments, *counters.values())
             if operation.name == "attempt":
-                return await self._counted(caller.tenant, call)
+                return encode(await self._counted(caller.tenant, call))
             answer = await call
             if operation.name == "prove":
                 self._context.metrics.tenant_proofs.labels(caller.tenant).inc()
-            return answer
+            return encode(answer)
 
     async def _answer_tenant(
         self, request: web.BaseRequest, operation: ApiOperation, query: str
-    ) -> Struct:
+    ) -> bytes:
         self._gate.check()
         authorization = request.headers.get("Authorization", "")
+        if self._workers is None or self._workers.index == 0:
+            return await self._perform_for_tenant(operation, authorization, query)
+        call = _call(request, authorization.encode(errors=_ANY_TEXT), b"")
+        return await self._slots.elsewhere(self._workers.ask(0, operation, call))
+
+    async def _perform_for_tenant(
+        self, operation: ApiOperation, authorization: str, query: str
+    ) -> bytes:
         if self.events is None or (tenant := self.events.tenant(authorization)) is None:
             detail = "Authorization: must be 'Bearer <token>', from a subscription's token_file"
             raise Problem(Code.TOKEN, detail, bearer_error=authorization and "invalid_token")
         self._rate.admit(tenant.encode())
         with self._slots:
-            return await self.events.answer(operation, tenant, query)
+            return encode(await self.events.answer(operation, tenant, query))
 
     async def _counted(self, tenant: str, attempt: Awaitable[Struct]) -> Struct:
         """Count an attempt however it ends: a guesser must not hide by hanging up."""
@@ -280,8 +329,9 @@ class Api:
             "X-Request-Id": request_id,
             "Cache-Control": "no-store",
             "Content-Type": JSON,
-            **cors.headers(request, self._origins),
         }
+        if self._origins:
+            headers |= cors.headers(request, self._origins)
         status, code = 200, "ok"
         if problem is not None:
             status, code = problem.status, str(problem.code)
@@ -324,17 +374,12 @@ def _too_large(limit: int) -> Problem:
     return Problem(Code.TOO_LARGE, f"body: at most {limit} bytes; send only the call's fields")
 
 
-def _internal(operation: ApiOperation | None) -> Problem:
-    """The problem for a bug; an attempt may have been charged before the exception."""
-    charges = operation is not None and operation.name == "attempt"
-    return Problem(
-        Code.INTERNAL,
-        "the node failed on this request; ask again, or ask another node",
-        charged=Charged.UNKNOWN if charges else Charged.NO,
-    )
+def _call(request: web.BaseRequest, caller: Caller | bytes, body: bytes) -> Call:
+    return Call(request.method, request.raw_path.encode(errors=_ANY_TEXT), caller, body)
 
 
 def _request_id(request: web.BaseRequest) -> str:
     """The client's own id if it is valid, otherwise a new one."""
     given = request.headers.get("X-Request-Id", "")
-    return given if _REQUEST_ID.fullmatch(given) else os.urandom(8).hex()
+    # The id is no secret, and `os.urandom` would give the interpreter lock away.
+    return given if _REQUEST_ID.fullmatch(given) else f"{random.getrandbits(64):016x}"

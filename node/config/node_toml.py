@@ -17,6 +17,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from cluster.membership.cluster_file import split_address
+from cluster.workers import MAX_WORKERS
 from hsm.settings import KeyTypeName, StampStorage  # noqa: TC001 - msgspec reads them
 from node.audit.settings import AuditSettings
 from node.config import delivery, files
@@ -39,8 +40,6 @@ MIN_BODY_BYTES: Final = 4096
 """The largest request, PUT of a registration, has about 2,000 bytes; twice that must pass."""
 DEFAULT_MAP_BYTES: Final = 64 << 30
 """LMDB's address space, fixed and large: unused space costs 48 KiB (measured)."""
-MAX_WORKERS: Final = 32
-"""Every two workers of a node are connected, and each has a link to every peer."""
 MAX_LABEL_BYTES: Final = 32
 """The size of a token's label in PKCS #11."""
 _ORIGIN: Final = re.compile(

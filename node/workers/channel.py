@@ -24,9 +24,7 @@ if TYPE_CHECKING:
 
 A = TypeVar("A")
 
-MAX_MESSAGE_BYTES: Final = 16 * MIB
-MAX_BACKLOG_BYTES: Final = 64 * MIB
-"""With more bytes than this unread by the other worker, requests and notifications are refused."""
+MAX_MESSAGE_BYTES: Final = 64 * MIB
 
 _HEAD: Final = struct.Struct(">IBQ")
 _TELL, _ASK, _CANCEL, _ANSWER, _FAILURE = range(5)
@@ -49,6 +47,8 @@ class Channel(asyncio.Protocol):
         messages: object,
         handle: Callable[[Any], object],
         on_lost: Callable[[], None] = lambda: None,
+        *,
+        max_bytes: int = MAX_MESSAGE_BYTES,
     ) -> None:
         """Prepare the channel; `open` connects it.
 
@@ -59,9 +59,12 @@ class Channel(asyncio.Protocol):
                 for it, which is cancelled when the asker gives up. An exception goes to the loop's
                 exception handler, and the asker learns only its class (I11).
             on_lost: is called once if the channel ends without `close`.
+            max_bytes: limit for one message or answer. While the other end has not read twice as
+                much, requests and notifications are refused.
 
         """
         self._decode = msgspec.msgpack.Decoder(messages).decode
+        self._max_bytes = max_bytes
         self._handle = handle
         self._on_lost = on_lost
         self._loop = asyncio.get_running_loop()
@@ -116,15 +119,15 @@ class Channel(asyncio.Protocol):
     def _begin(self, kind: int, message: object) -> int:
         if self._transport is None:
             raise NotSentError("the channel is closed")
-        if self._transport.get_write_buffer_size() + len(self._unsent) > MAX_BACKLOG_BYTES:
-            raise NotSentError(f"the other worker has not read {MAX_BACKLOG_BYTES} bytes")
+        if self._transport.get_write_buffer_size() + len(self._unsent) > 2 * self._max_bytes:
+            raise NotSentError(f"the other worker has not read {2 * self._max_bytes} bytes")
         number = next(self._numbers)
         self._queue(kind, number, _encode(message))
         return number
 
     def _queue(self, kind: int, number: int, payload: bytes) -> None:
-        if len(payload) > MAX_MESSAGE_BYTES:
-            raise NotSentError(f"a message of {len(payload)} bytes; at most {MAX_MESSAGE_BYTES}")
+        if len(payload) > self._max_bytes:
+            raise NotSentError(f"a message of {len(payload)} bytes; at most {self._max_bytes}")
         if not self._unsent:
             self._loop.call_soon(self._flush)
         self._unsent += _HEAD.pack(len(payload), kind, number) + payload
