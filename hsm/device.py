@@ -72,6 +72,8 @@ class Hsm:
     ) -> None:
         self.cluster_id = cluster_id
         self.seat = seat
+        self.stamp_label = stamps.LABEL
+        """The stamp that this process reads and writes; a worker sets it before it does either."""
         self._settings = settings
         self._seat = Seat(seat, seats, threshold, dict(check_values))
         self._queue: RequestQueue | None = None
@@ -222,7 +224,7 @@ class Hsm:
 
     def _write_stamp(self, token: OpenToken, data: bytes) -> None:
         try:
-            stamps.write(token, data)
+            stamps.write(token, data, self.stamp_label)
         except HsmRefused:
             self._stamp_refused = True
             raise
@@ -230,15 +232,19 @@ class Hsm:
 
     def read_stamp(self) -> bytes:
         """Return the newest stamp; blocks. Raises StampMissing, HsmAway, HsmClosed."""
+        return self.call(partial(stamps.read, label=self.stamp_label))
 
-        def read() -> bytes:
+    def call(self, work: Callable[[OpenToken], _T]) -> _T:
+        """Run `work` on the token; blocks, so it is only for a start. Raises HsmAway, HsmClosed."""
+
+        def run() -> _T:
             try:
-                return stamps.read(self._session()[0])
+                return work(self._session()[0])
             except HsmAway as error:
                 self._mark_away(error)
                 raise
 
-        return self._opened().call(read)
+        return self._opened().call(run)
 
     def _ask(
         self, operation: Operation, work: Callable[[OpenToken, SeatKeys], _T]
@@ -309,7 +315,7 @@ class Hsm:
         try:
             check_device(token)
             keys = open_keys(token, self._seat)
-            stamp = stamps.read(token)
+            stamp = stamps.read(token, self.stamp_label)
             self._check_same_node(token, keys)
             if self._stamp_refused:
                 self._write_stamp(token, stamp)
@@ -338,7 +344,7 @@ class Hsm:
     def _check(self) -> None:
         try:
             token, keys = self._session()
-            check_health(token, keys, self._seat)
+            check_health(token, keys, self._seat, self.stamp_label)
         except HsmError as error:
             self._mark_away(error)
         except Exception as error:

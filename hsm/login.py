@@ -8,6 +8,8 @@ refused, so that a supervisor's restarts cost no further tries. The record has n
 from __future__ import annotations
 
 import contextlib
+import fcntl
+import os
 from typing import TYPE_CHECKING, Final
 
 from pkcs11 import exceptions
@@ -20,6 +22,8 @@ from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.files import read_pin
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     import pkcs11
 
     from hsm.module import Module
@@ -42,6 +46,28 @@ def log_in(module: Module, settings: HsmSettings) -> pkcs11.Session:
         HsmAway: another error of the device.
 
     """
+    with _one_at_a_time(settings.pin_source):
+        return _log_in(module, settings)
+
+
+@contextlib.contextmanager
+def _one_at_a_time(source: PinSource | None) -> Iterator[None]:
+    """Make the workers of a node log in one after the other, by a lock on the record's folder.
+
+    Otherwise each would try a wrong PIN before the first refusal is recorded. Also, SoftHSM 2.6
+    rewrites the token's file at each login and unlocks it before flushing it: a process that reads
+    it then finds no token.
+    """
+    with contextlib.ExitStack() as undo:
+        if source is not None and source.records_refusal:
+            with contextlib.suppress(OSError):  # then there can be no record either
+                folder = os.open(source.refusal_file.parent, os.O_RDONLY | os.O_DIRECTORY)
+                undo.callback(os.close, folder)
+                fcntl.flock(folder, fcntl.LOCK_EX)
+        yield
+
+
+def _log_in(module: Module, settings: HsmSettings) -> pkcs11.Session:
     label, source = settings.token_label, settings.pin_source
     pin, version = _current_pin(settings)
     attempt = (str(module.path), label, pin.fingerprint())

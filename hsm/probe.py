@@ -171,7 +171,7 @@ def check_key(token: OpenToken, name: str, key: Handle, expected: bytes) -> None
         raise KeyMismatch(name, f"on token {token.label!r}")
 
 
-def check_health(token: OpenToken, keys: SeatKeys, seat: Seat) -> None:
+def check_health(token: OpenToken, keys: SeatKeys, seat: Seat, stamp_label: str) -> None:
     """Use every key on the token once; takes half a millisecond on SoftHSM.
 
     Raises:
@@ -183,4 +183,4 @@ def check_health(token: OpenToken, keys: SeatKeys, seat: Seat) -> None:
     state_key = token.sign(keys.on_token[NODE], STATE_KEY_MESSAGE)[:DERIVED_KEY_BYTES]
     if not hmac.compare_digest(state_key, keys.state_key):
         raise NodeKeyChanged(token.label)
-    stamps.read(token)
+    stamps.read(token, stamp_label)

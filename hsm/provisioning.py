@@ -184,7 +184,10 @@ def _destroy_all(token: OpenToken) -> int:
     keys = set(token.vault_keys()) - set(token.private_objects(stamps.LABEL))
     for key in keys:
         token.destroy(key)
-    return len(keys) + stamps.destroy(token)
+    of_workers = stamps.worker_objects(token)
+    for handle in of_workers:
+        token.destroy(handle)
+    return len(keys) + len(of_workers) + stamps.destroy(token)
 
 
 def _init_token(module: Module, label: str, so_pin: Pin, pin: Pin) -> None:

@@ -8,6 +8,8 @@ complete stamp is the old or the new one. The next write removes the rest.
 The stamp is a data object. On a device without private data objects, the same bytes are split over
 the CKA_ID of private keys that have no other use. Both places share one sequence and are always
 read, so a change of place is an ordinary write.
+
+Each of several workers has a further stamp with its own label, so no two processes write one stamp.
 """
 
 from __future__ import annotations
@@ -19,7 +21,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from pkcs11.constants import Attribute
 
 from hsm.errors import HsmRefused, StampMissing
-from hsm.key_names import KEY_BYTES
+from hsm.key_names import KEY_BYTES, LABEL_PREFIX
 from hsm.softhsm_sync import sync_token_files
 from quorumvault_engines.encoding import u32, u64
 
@@ -48,6 +50,21 @@ class _Stamp(NamedTuple):
     handles: list[Handle]
 
 
+def label_of(worker: int, workers: int) -> str:
+    """Return the label of a worker's stamp; the only worker uses the node's."""
+    return LABEL if workers == 1 else f"{LABEL}/{workers}/{worker}"
+
+
+def worker_objects(token: OpenToken) -> list[Handle]:
+    """Return the objects of all stamps except the node's."""
+    prefix = f"{LABEL_PREFIX}{LABEL}/".encode()
+    return [
+        handle
+        for handle in token.calls.find({Attribute.TOKEN: True, Attribute.PRIVATE: True})
+        if token.calls.attribute(handle, Attribute.LABEL).startswith(prefix)
+    ]
+
+
 def pack(sequence: int, data: bytes) -> bytes:
     """Return the object's value: magic ‖ u64 sequence ‖ u32 length ‖ data ‖ SHA-256(…)[:16]."""
     if len(data) > MAX_STAMP_BYTES:
@@ -67,25 +84,27 @@ def unpack(value: bytes) -> tuple[int, bytes] | None:
     return int.from_bytes(body[4:12], "big"), body[_HEADER_BYTES:]
 
 
-def read(token: OpenToken) -> bytes:
+def read(token: OpenToken, label: str = LABEL) -> bytes:
     """Return the data of the newest complete stamp; raises StampMissing, HsmAway."""
-    complete, _ = _find(token)
+    complete, _ = _find(token, label)
     if not complete:
         raise StampMissing(token.label)
     return complete[-1].data
 
 
-def write(token: OpenToken, data: bytes) -> None:
+def write(token: OpenToken, data: bytes, label: str = LABEL) -> None:
     """Replace the stamp; it is durable when this returns. Raises HsmAway, ValueError."""
-    complete, incomplete = _find(token)
+    complete, incomplete = _find(token, label)
     sequence = complete[-1].sequence + 1 if complete else 1
     value = pack(sequence, data)
     if len(complete) > 1:
         sync_token_files(token.module.path)  # the newest may be of an interrupted write
     _destroy(token, complete[:-1], incomplete)  # first: failing writes must not fill the device
-    _create(token, value)
+    _create(token, label, value)
     sync_token_files(token.module.path)
-    if not any((stamp.sequence, stamp.data) == (sequence, data) for stamp in _find(token)[0]):
+    if not any(
+        (stamp.sequence, stamp.data) == (sequence, data) for stamp in _find(token, label)[0]
+    ):
         raise HsmRefused(
             "it does not return the stamp as it was written",
             "try another hsm.stamp_storage (--stamp-storage)",
@@ -93,11 +112,11 @@ def write(token: OpenToken, data: bytes) -> None:
     _destroy(token, complete[-1:], [])
 
 
-def _create(token: OpenToken, value: bytes) -> None:
+def _create(token: OpenToken, label: str, value: bytes) -> None:
     storage = token.settings.stamp_storage
     if storage != "key-ids":
         try:
-            token.create_data(LABEL, value)
+            token.create_data(label, value)
         except HsmRefused:
             if storage == "data-object":
                 raise
@@ -106,7 +125,7 @@ def _create(token: OpenToken, value: bytes) -> None:
     write_id = secrets.token_bytes(_WRITE_ID_BYTES)
     for index, start in enumerate(range(0, len(value), _PART_BYTES)):
         part = write_id + bytes([index]) + value[start : start + _PART_BYTES]
-        token.import_key(LABEL, secrets.token_bytes(KEY_BYTES), on_token=True, key_id=part)
+        token.import_key(label, secrets.token_bytes(KEY_BYTES), on_token=True, key_id=part)
 
 
 def exists(token: OpenToken) -> bool:
@@ -114,9 +133,9 @@ def exists(token: OpenToken) -> bool:
     return bool(token.private_objects(LABEL))
 
 
-def destroy(token: OpenToken) -> int:
-    """Destroy every stamp, the newest last; return the number of objects."""
-    return _destroy(token, *_find(token))
+def destroy(token: OpenToken, label: str = LABEL) -> int:
+    """Destroy every stamp with this label, the newest last; return the number of objects."""
+    return _destroy(token, *_find(token, label))
 
 
 def _destroy(token: OpenToken, complete: list[_Stamp], incomplete: list[Handle]) -> int:
@@ -126,11 +145,11 @@ def _destroy(token: OpenToken, complete: list[_Stamp], incomplete: list[Handle])
     return len(handles)
 
 
-def _find(token: OpenToken) -> tuple[list[_Stamp], list[Handle]]:
+def _find(token: OpenToken, label: str) -> tuple[list[_Stamp], list[Handle]]:
     """Return complete stamps in ascending order, and the objects of incomplete ones."""
     complete: list[_Stamp] = []
     incomplete: list[Handle] = []
-    for value, handles in _values(token):
+    for value, handles in _values(token, label):
         parsed = unpack(value)
         if parsed is None:
             incomplete += handles
@@ -139,10 +158,10 @@ def _find(token: OpenToken) -> tuple[list[_Stamp], list[Handle]]:
     return sorted(complete, key=lambda stamp: stamp.sequence), incomplete
 
 
-def _values(token: OpenToken) -> Iterator[tuple[bytes, list[Handle]]]:
+def _values(token: OpenToken, label: str) -> Iterator[tuple[bytes, list[Handle]]]:
     """Yield what each write has left on the token, with its objects."""
     writes: dict[bytes, dict[Handle, bytes]] = {}
-    for handle in token.private_objects(LABEL):
+    for handle in token.private_objects(label):
         if token.is_key(handle):
             part = token.calls.attribute(handle, Attribute.ID)
             writes.setdefault(part[:_WRITE_ID_BYTES], {})[handle] = part[_WRITE_ID_BYTES:]

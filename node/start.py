@@ -4,20 +4,23 @@ Configuration, cluster file, certificates and ports come first: an operator's mi
 one line, with exit code 2 or 8, before the data directory or the HSM token is touched. Then come
 the directory, the token (its PIN is tried once), the store, and the check of disk against stamp
 (I9).
+
+The first process calls `claim_node`, forks the other workers and calls `prepare_node`. Then each
+process calls `open_worker`.
 """
 
 from __future__ import annotations
 
 import errno
 import socket
-from contextlib import ExitStack
-from dataclasses import dataclass, field
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, field, fields
 from typing import TYPE_CHECKING, Final
 
 from cluster.membership import cluster_file
 from cluster.membership.config import ClusterConfig
 from cluster.next_step import for_node
-from cluster.raft.boot import BootRefused, BootState, boot
+from cluster.raft.boot import BootRefused, BootState
 from cluster.storage.data_dir import DataDir, DataDirError, DataDirForeignError, DataDirInUseError
 from cluster.storage.format import (
     StoreError,
@@ -25,14 +28,16 @@ from cluster.storage.format import (
     StoreInUseError,
     StoreWrongKeyError,
 )
-from cluster.storage.store import LmdbStore
+from cluster.storage.regroup import newest_head
+from cluster.storage.schema import META_AUDIT_HEAD
 from cluster.transport.certificates import (
     CertificateError,
     TlsFiles,
     replace_certificate,
     server_context,
 )
-from hsm import Hsm, HsmError, HsmSettings
+from cluster.workers import WorkerSlot
+from hsm import Hsm, HsmError, HsmSettings, stamps
 from hsm.errors import HsmAway, HsmRefused, KeyMismatch, ModuleDown, TokenMissing
 from node import systemd
 from node.audit.acts import started
@@ -41,15 +46,18 @@ from node.audit.recovery import open_database
 from node.config import public_certificate, reload, tls_files
 from node.config.files import ConfigError
 from node.config.hsm_settings import hsm_settings
+from node.move import Mover
+from node.stores import open_store
 from node.wait_for_space import StopRequested, wait_for_space
 from quorumvault_engines.inputs import InputError
 
 if TYPE_CHECKING:
     import ssl
-    from collections.abc import Callable, Mapping
+    from collections.abc import Callable, Iterable, Iterator, Mapping
     from pathlib import Path
 
     from cluster.membership.cluster_file import ClusterFile, NodeEntry
+    from cluster.storage.store import LmdbStore
     from node.config.node_toml import NodeConfig
     from node.config.reload_plan import RunningConfig
 
@@ -87,29 +95,48 @@ class StartRefused(Exception):  # noqa: N818 - it says what happened, and the pr
 
 
 @dataclass(slots=True)
-class OpenedNode:
-    """The open resources of a node; `closing` closes them in reverse order."""
+class ClaimedNode:
+    """What the workers of a node share; `closing` closes all resources in reverse order."""
 
     path: Path
     config: NodeConfig
     running: RunningConfig
     cluster: ClusterFile
     entry: NodeEntry
-    cluster_config: ClusterConfig
     tls: TlsFiles
     client_tls: ssl.SSLContext
     admin_tls: ssl.SSLContext
     sockets: Mapping[str, socket.socket]
     directory: DataDir
     hsm: Hsm
-    store: LmdbStore
-    state: BootState
-    trail: Database
+    """Not started yet: each process has a session of its own."""
     closing: ExitStack = field(repr=False)
 
 
+@dataclass(slots=True)
+class OpenedNode(ClaimedNode):
+    """The open resources of one worker."""
+
+    cluster_config: ClusterConfig
+    snapshots: Path
+    store: LmdbStore
+    state: BootState
+    audit_head: bytes
+    """This store's copy of the head of the audit trail; may be empty."""
+    trail: Database | None
+    """Only worker 0 has it."""
+
+
 def open_node(path: Path, report: Callable[[str], None] = lambda _: None) -> OpenedNode:
-    """Open the node that the TOML file at `path` describes; waits while its disk is full.
+    """All three steps, for a node with one worker; raises StartRefused."""
+    claimed = claim_node(path, report)
+    return open_worker(claimed, 0, prepare_node(claimed, report))
+
+
+def claim_node(path: Path, report: Callable[[str], None] = lambda _: None) -> ClaimedNode:
+    """Check the settings, bind the ports and lock the directory; waits while the disk is full.
+
+    It opens no token or store and leaves no thread, so the process may fork afterwards.
 
     Args:
         path: the node's configuration.
@@ -143,41 +170,102 @@ def open_node(path: Path, report: Callable[[str], None] = lambda _: None) -> Ope
             sockets[name] = undo.enter_context(_listener(name, *getattr(config.listen, name)))
             if name == "ops":
                 _wait_for_space(config.data_dir, sockets[name], report)
-        try:
+        with _refusals(config, undo):
             directory = DataDir.claim(config.data_dir, cluster.cluster_id, config.node_id)
-            undo.callback(directory.release)
-            hsm = _hsm(settings, cluster, entry)
-            undo.callback(hsm.close)
-            store = LmdbStore.open(directory.store, hsm.state_key, map_bytes=config.map_bytes)
-            undo.callback(store.close)
-            cluster_config = ClusterConfig.from_file(cluster, entry.id)
-            state = boot(store, hsm.read_stamp(), cluster_config)
-            trail = open_database(directory.path, store, cluster_config, hsm.state_key)
-            undo.callback(trail.close)
-            trail.append([started(cluster, state.incarnation)])
-        except BootRefused as error:
-            raise StartRefused(f"{config.data_dir}: {error}", EXIT_CONFLICT) from error
-        except tuple(EXIT_CODES) as error:
-            code = next(code for kind, code in EXIT_CODES.items() if isinstance(error, kind))
-            raise StartRefused(for_node(str(error), config.node_id), code) from error
-        return OpenedNode(
+        undo.callback(directory.release)
+        hsm = _hsm(settings, cluster, entry)
+        undo.callback(hsm.close)
+        return ClaimedNode(
             path=path,
             config=config,
             running=running,
             cluster=cluster,
             entry=entry,
-            cluster_config=cluster_config,
             tls=tls,
             client_tls=client_tls,
             admin_tls=admin_tls,
             sockets=sockets,
             directory=directory,
             hsm=hsm,
-            store=store,
-            state=state,
-            trail=trail,
             closing=undo.pop_all(),
         )
+
+
+def prepare_node(claimed: ClaimedNode, report: Callable[[str], None] = lambda _: None) -> int:
+    """Try the PIN, and move the shards if `workers` has changed; returns this start's incarnation.
+
+    Raises:
+        StartRefused: nothing stays open.
+
+    """
+    with _refusals(claimed.config, claimed.closing):
+        _start_hsm(claimed.hsm)
+        config = ClusterConfig.from_file(claimed.cluster, claimed.entry.id)
+        return Mover(claimed.config, config, claimed.directory, claimed.hsm, report).run()
+
+
+def open_worker(
+    claimed: ClaimedNode,
+    index: int,
+    incarnation: int,
+    other_heads: Callable[[], Iterable[bytes]] = tuple,
+) -> OpenedNode:
+    """Open the token and a worker's store in this process, and check the store against its stamp.
+
+    Args:
+        claimed: from `claim_node`, in this process or its parent.
+        index: of the worker.
+        incarnation: from `prepare_node`.
+        other_heads: returns the `audit_head` of the other workers; only worker 0 calls it.
+
+    Raises:
+        StartRefused: nothing stays open.
+
+    """
+    node, cluster, hsm, undo = claimed.config, claimed.cluster, claimed.hsm, claimed.closing
+    with _refusals(node, undo):
+        hsm.stamp_label = stamps.label_of(index, node.workers)
+        _start_hsm(hsm)
+        slot = WorkerSlot(index, node.workers, cluster.shards)
+        config = ClusterConfig.from_file(cluster, claimed.entry.id, slot)
+        store, state = open_store(undo, node, config, hsm.state_key, hsm.read_stamp(), incarnation)
+        head, trail = store.get("meta", META_AUDIT_HEAD) or b"", None
+        if index == 0:
+            newest = newest_head([head, *other_heads()])
+            trail = open_database(node.data_dir, newest, config, hsm.state_key)
+            undo.callback(trail.close)
+            trail.append([started(cluster, incarnation)])
+        return OpenedNode(
+            **{each.name: getattr(claimed, each.name) for each in fields(ClaimedNode)},
+            cluster_config=config,
+            snapshots=claimed.directory.snapshots_of(index),
+            store=store,
+            state=state,
+            audit_head=head,
+            trail=trail,
+        )
+
+
+@contextmanager
+def _refusals(config: NodeConfig, opened: ExitStack) -> Iterator[None]:
+    """After an error, close what is `opened`; a known error becomes StartRefused."""
+    try:
+        with ExitStack() as undo:
+            undo.push(opened)
+            yield
+            undo.pop_all()
+    except BootRefused as error:
+        line = for_node(f"{config.data_dir}: {error}", config.node_id)
+        raise StartRefused(line, EXIT_CONFLICT) from error
+    except tuple(EXIT_CODES) as error:
+        code = next(code for kind, code in EXIT_CODES.items() if isinstance(error, kind))
+        raise StartRefused(for_node(str(error), config.node_id), code) from error
+    except OSError as error:
+        raise StartRefused(
+            f"data directory {config.data_dir} cannot be used ({error}): check permissions and"
+            " space",
+            EXIT_CONFIGURATION,
+        ) from error
 
 
 def _listener(name: str, host: str, port: int) -> socket.socket:
@@ -219,7 +307,7 @@ def _wait_for_space(directory: Path, ops: socket.socket, report: Callable[[str],
 
 def _hsm(settings: HsmSettings, cluster: ClusterFile, entry: NodeEntry) -> Hsm:
     try:
-        hsm = Hsm(
+        return Hsm(
             settings,
             seat=entry.seat,
             cluster_id=cluster.cluster_id,
@@ -229,6 +317,12 @@ def _hsm(settings: HsmSettings, cluster: ClusterFile, entry: NodeEntry) -> Hsm:
             threshold=cluster.threshold,
             seats=len(cluster.nodes),
         )
+    except ValueError as error:
+        raise StartRefused(str(error), EXIT_CONFIGURATION) from error
+
+
+def _start_hsm(hsm: Hsm) -> None:
+    try:
         hsm.start()
     except KeyMismatch:
         raise
@@ -236,4 +330,3 @@ def _hsm(settings: HsmSettings, cluster: ClusterFile, entry: NodeEntry) -> Hsm:
         absent = isinstance(error, ModuleDown | TokenMissing | HsmAway)
         again = absent and not isinstance(error, HsmRefused) and systemd.socket_address()
         raise StartRefused(str(error), EXIT_TRY_AGAIN if again else EXIT_CONFIGURATION) from error
-    return hsm

@@ -3,8 +3,8 @@
 A node that starts on a full disk would exit at its first write, and its supervisor would restart it
 again and again. Instead it logs one line, answers `/livez` and `/readyz` (not ready, with the
 reason) on the ops listener, and starts when there is enough space. Meanwhile it does not touch the
-data directory, which another process may be using. Snapshots that an earlier run left there count
-as free space, because the node deletes them first.
+data directory, which another process may be using. Snapshots and the spare copy of an interrupted
+move count as free space, because the node deletes them first.
 """
 
 from __future__ import annotations
@@ -17,8 +17,9 @@ from typing import TYPE_CHECKING, Final
 
 from aiohttp import web
 
-from cluster.storage.data_dir import SNAPSHOTS_NAME
+from cluster.storage.data_dir import snapshot_folders
 from cluster.storage.disk_space import Space, SpaceLevel, bytes_to_start, space_level
+from cluster.storage.layout import leftover_bytes
 from cluster.storage.snapshot_dir import snapshot_bytes
 from node.listeners import Listeners
 
@@ -59,8 +60,8 @@ def wait_for_space(directory: Path, ops: socket.socket, report: Callable[[str], 
 
 
 def _shortage(directory: Path) -> Space | None:
-    """The disk space if it is too little to start, else None; left-over snapshots count as free."""
-    copies = snapshot_bytes(directory / SNAPSHOTS_NAME)
+    """The disk space if it is too little to start, else None; left-over copies count as free."""
+    copies = sum(map(snapshot_bytes, snapshot_folders(directory))) + leftover_bytes(directory)
     while not os.path.exists(directory) and directory != directory.parent:  # noqa: PTH110 - no raise
         directory = directory.parent
     try:

@@ -89,7 +89,7 @@ class BootState:
     founding: bool
     """The directory is empty and the node never ran."""
     incarnation: int
-    """The incarnation of this start: one more than in the stamp."""
+    """The incarnation of this start: one more than in the stamp of any worker."""
     incarnation_on_disk: bool
     """An earlier start wrote this incarnation to disk, but failed before stamping the HSM.
     """
@@ -99,24 +99,30 @@ class BootState:
     marks: dict[NodeId, MarkRow]
 
 
-def boot(store: ReadView, stamp_data: bytes, config: ClusterConfig) -> BootState:
+def boot(
+    store: ReadView, stamp_data: bytes, config: ClusterConfig, incarnation: int | None = None
+) -> BootState:
     """Read and check everything.
 
     Args:
         store: the opened store of this node.
         stamp_data: the HSM's data object.
         config: the cluster, and the id of this node.
+        incarnation: `next_incarnation` of all workers; not needed for the only one.
 
     Raises:
         BootRefused: the node must not start.
 
     """
     stamp = own_stamp(stamp_data, config)
+    incarnation = incarnation or stamp.incarnation + 1
+    if incarnation <= stamp.incarnation:
+        raise BootRefused("another process has just started with this HSM token: stop that one")
     try:
         stored = store.get("meta", META_IDENTITY)
         if stored is None:
-            return _found(store, stamp, config)
-        return _resume(store, stamp, config, decode_identity(stored))
+            return _found(store, stamp, config, incarnation)
+        return _resume(store, stamp, config, decode_identity(stored), incarnation)
     except msgspec.DecodeError as error:
         raise BootRefused(
             f"the data directory does not decode ({error}): {replace_node(config.node_id)}"
@@ -153,7 +159,7 @@ def own_stamp(stamp_data: bytes, config: ClusterConfig) -> Stamp:
     return stamp
 
 
-def _found(store: ReadView, stamp: Stamp, config: ClusterConfig) -> BootState:
+def _found(store: ReadView, stamp: Stamp, config: ClusterConfig, incarnation: int) -> BootState:
     """Start with an empty directory."""
     if any(_some(store, table) for table in TABLES):
         raise _Lost("the data directory has contents but no identity")
@@ -171,7 +177,7 @@ def _found(store: ReadView, stamp: Stamp, config: ClusterConfig) -> BootState:
     row = founding_group(config.founders, ledger=config.node_id in config.founders)
     return BootState(
         founding=True,
-        incarnation=1,
+        incarnation=incarnation,
         incarnation_on_disk=False,
         groups=tuple(
             GroupState(shard, row, (), {}, no_records(), b"", leftovers=False)
@@ -188,16 +194,16 @@ def _some(store: ReadView, table: Table) -> bool:
 
 
 def _resume(
-    store: ReadView, stamp: Stamp, config: ClusterConfig, identity: StoreIdentity
+    store: ReadView, stamp: Stamp, config: ClusterConfig, identity: StoreIdentity, incarnation: int
 ) -> BootState:
-    _check_identity(identity, stamp, config)
+    _check_identity(identity, stamp, config, incarnation)
     groups = tuple(_group(store, config, shard) for shard in config.worker.shards)
     _check_stamp(groups, stamp, config.rules.first_era)
     rows, rows_hash = _ledger(store)
     return BootState(
         founding=False,
-        incarnation=stamp.incarnation + 1,
-        incarnation_on_disk=identity.incarnation == stamp.incarnation + 1,
+        incarnation=incarnation,
+        incarnation_on_disk=identity.incarnation == incarnation,
         groups=groups,
         ledger_rows=rows,
         ledger_hash=rows_hash,
@@ -208,7 +214,9 @@ def _resume(
     )
 
 
-def _check_identity(identity: StoreIdentity, stamp: Stamp, config: ClusterConfig) -> None:
+def _check_identity(
+    identity: StoreIdentity, stamp: Stamp, config: ClusterConfig, incarnation: int
+) -> None:
     if identity.life_id != config.life_id.bytes:
         raise BootRefused("the data directory belongs to another cluster: check data_dir")
     if identity.node_id != config.node_id:
@@ -228,7 +236,7 @@ def _check_identity(identity: StoreIdentity, stamp: Stamp, config: ClusterConfig
             f" {identity.incarnation} < {stamp.incarnation}): it is an old copy: put the"
             " right one back; if that is lost"
         )
-    if identity.incarnation > stamp.incarnation + 1:
+    if identity.incarnation > incarnation:
         raise BootRefused(
             f"the HSM's stamp is older than the data directory (incarnation {stamp.incarnation} <"
             f" {identity.incarnation}): this node last ran with another token; insert that one"

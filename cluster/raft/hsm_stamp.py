@@ -9,16 +9,16 @@ Rules (a) to (e) are in raft-host.md, Rolled-back disks.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Annotated
 
 import msgspec
-from msgspec import Struct
+from msgspec import Meta, Struct
 
 from cluster.decoding import Decoder
 from cluster.next_step import replace_node
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterable, Sequence
     from uuid import UUID
 
     from cluster.types import NodeId
@@ -43,12 +43,19 @@ class Stamp(Struct, frozen=True, array_like=True, tag=1, forbid_unknown_fields=T
     shards: tuple[Stamped, ...]
 
 
+class WorkersStamp(Struct, frozen=True, array_like=True, tag=2, forbid_unknown_fields=True):
+    """The stamp of a node with several workers. Each of them has a `Stamp` for its own shards."""
+
+    workers: Annotated[int, Meta(ge=2, le=256)]
+
+
 class StampError(Exception):
     """The data object is not a stamp of this version; the message has the next step."""
 
 
 _encoder = msgspec.msgpack.Encoder()
 _decoder = Decoder(Stamp)
+_workers_decoder = Decoder(WorkersStamp)
 
 
 def enrolment(life_id: UUID, node_id: NodeId) -> bytes:
@@ -61,6 +68,27 @@ def encode_stamp(
 ) -> bytes:
     """The bytes of a stamp: up to about 30 for each shard."""
     return _encoder.encode(Stamp(cluster_id, node_id, incarnation, tuple(shards)))
+
+
+def encode_workers(workers: int) -> bytes:
+    """The bytes of a `WorkersStamp`."""
+    return _encoder.encode(WorkersStamp(workers))
+
+
+def stamped_workers(data: bytes) -> int:
+    """The number of workers by a node's stamp. If it is 1, `decode_stamp` judges the bytes."""
+    try:
+        return _workers_decoder.decode(data).workers
+    except msgspec.DecodeError:
+        return 1
+
+
+def next_incarnation(worker_stamps: Iterable[bytes]) -> int:
+    """The incarnation of a start; raises StampError.
+
+    A worker greets its peers once its own stamp is written, so one stamp uses a number up.
+    """
+    return 1 + max(decode_stamp(data).incarnation for data in worker_stamps)
 
 
 def decode_stamp(data: bytes) -> Stamp:

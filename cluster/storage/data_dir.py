@@ -1,8 +1,9 @@
-"""The data directory of a node: it belongs to one node and is used by one process (I9).
+"""The data directory of a node: it belongs to one node and is used by one start of it (I9).
 
 - `node.lock` is locked by the running node and contains its process id.
-- `identity.json` names cluster and node. It is written once, before anything else.
-- `store/` is the LMDB environment, `snapshots/` contains snapshot files in transit.
+- `identity.json` names cluster and node. It is written before anything else.
+- `store/` or `store-N/` has the stores (`cluster.storage.layout`).
+- `snapshots/` contains snapshot files in transit, `snapshots-I/` those of a further worker.
 
 The identity is not authenticated; it only gives a clear error for the wrong directory. The store's
 MAC key ties the data to the node.
@@ -12,6 +13,7 @@ from __future__ import annotations
 
 import fcntl
 import os
+import re
 from typing import TYPE_CHECKING, Final
 from uuid import UUID  # noqa: TC003 - msgspec reads the annotations at run time
 
@@ -20,16 +22,20 @@ from msgspec import Struct
 
 from cluster.next_step import replace_node
 from cluster.storage.durable_file import replace_file
+from cluster.storage.layout import STORE_NAME
 from cluster.storage.snapshot_dir import SnapshotDirectory
 
 if TYPE_CHECKING:
     from pathlib import Path
 
 FORMAT_VERSION: Final = 1
+SEVERAL_STORES_FORMAT: Final = 2
+"""Makes releases that know only `store/` refuse the directory before they touch it."""
+FORMATS: Final = (FORMAT_VERSION, SEVERAL_STORES_FORMAT)
 LOCK_NAME: Final = "node.lock"
 IDENTITY_NAME: Final = "identity.json"
-STORE_NAME: Final = "store"
 SNAPSHOTS_NAME: Final = "snapshots"
+_WORKER_SNAPSHOTS: Final = re.compile(SNAPSHOTS_NAME + "-[0-9]{1,3}")
 _TEMPORARY_PREFIXES: Final = (f".{IDENTITY_NAME}.", "identity.new")
 
 
@@ -56,11 +62,13 @@ class DirectoryIdentity(Struct, frozen=True, forbid_unknown_fields=True):
 class DataDir:
     """A locked data directory. Create it with `DataDir.claim`."""
 
-    def __init__(self, path: Path, lock: int) -> None:
+    def __init__(self, path: Path, lock: int, identity: DirectoryIdentity) -> None:
         self.path = path
         self.store = path / STORE_NAME
         self.snapshots = path / SNAPSHOTS_NAME
         self._lock: int | None = lock
+        self._identity = identity
+        self._pid = os.getpid()
 
     @classmethod
     def claim(cls, path: Path, cluster_id: UUID, node_id: int) -> DataDir:
@@ -81,9 +89,10 @@ class DataDir:
             try:
                 _check_identity(path, wanted)
                 (path / SNAPSHOTS_NAME).mkdir(mode=0o700, exist_ok=True)
-                files = SnapshotDirectory(path / SNAPSHOTS_NAME)
-                for name in files.names():
-                    files.remove(name)
+                for folder in snapshot_folders(path):
+                    files = SnapshotDirectory(folder)
+                    for name in files.names():
+                        files.remove(name)
             except BaseException:
                 os.close(lock)
                 raise
@@ -92,14 +101,38 @@ class DataDir:
                 f"data directory {path} cannot be used ({error.strerror}): "
                 "check path, permissions and space",
             ) from error
-        return cls(path, lock)
+        return cls(path, lock, wanted)
+
+    def snapshots_of(self, worker: int) -> Path:
+        """Return a worker's snapshot folder, creating it if needed; raises OSError."""
+        folder = self.path / f"{SNAPSHOTS_NAME}-{worker}" if worker else self.snapshots
+        folder.mkdir(mode=0o700, exist_ok=True)
+        return folder
+
+    def set_format(self, *, several_stores: bool) -> None:
+        """Replace the format in identity.json durably; raises OSError."""
+        version = SEVERAL_STORES_FORMAT if several_stores else FORMAT_VERSION
+        _write_identity(self.path, msgspec.structs.replace(self._identity, format=version))
 
     def release(self) -> None:
-        """Unlock the directory; does nothing the second time."""
-        if self._lock is not None:
+        """Unlock the directory; does nothing the second time, or in a forked worker."""
+        if self._lock is not None and os.getpid() == self._pid:
             fcntl.flock(self._lock, fcntl.LOCK_UN)  # a forked child may still share the descriptor
             os.close(self._lock)
             self._lock = None
+
+
+def snapshot_folders(path: Path) -> list[Path]:
+    """Return the snapshot folders of all workers that have run in data directory `path`."""
+    try:
+        further = [each for each in path.iterdir() if _WORKER_SNAPSHOTS.fullmatch(each.name)]
+    except OSError:
+        further = []
+    return [path / SNAPSHOTS_NAME, *further]
+
+
+def _write_identity(path: Path, identity: DirectoryIdentity) -> None:
+    replace_file(path / IDENTITY_NAME, msgspec.json.encode(identity) + b"\n", 0o600)
 
 
 def _lock(path: Path) -> int:
@@ -130,7 +163,7 @@ def _check_identity(path: Path, wanted: DirectoryIdentity) -> None:
                 f"data directory {path} has no {IDENTITY_NAME} but contains {min(others)!r}: "
                 "give the node an empty directory, or its own",
             ) from None
-        replace_file(file, msgspec.json.encode(wanted) + b"\n", 0o600)
+        _write_identity(path, wanted)
         return
     try:
         found = msgspec.json.decode(data, type=DirectoryIdentity)
@@ -139,12 +172,12 @@ def _check_identity(path: Path, wanted: DirectoryIdentity) -> None:
             f"{file} is damaged or was written by another program ({error}): "
             f"keep the directory for inspection and {replace_node(wanted.node_id)}",
         ) from error
-    if found.format != wanted.format:
+    if found.format not in FORMATS:
         raise DataDirForeignError(
             f"data directory {path} has format {found.format}, this program reads "
-            f"{wanted.format}: run the version that wrote it",
+            f"up to {max(FORMATS)}: run the version that wrote it",
         )
-    if found != wanted:
+    if (found.cluster_id, found.node_id) != (wanted.cluster_id, wanted.node_id):
         raise DataDirForeignError(
             f"data directory {path} belongs to node {found.node_id} of cluster "
             f"{found.cluster_id}, not to node {wanted.node_id} of {wanted.cluster_id}: "

@@ -163,6 +163,11 @@ def outbox_key(shard: int, index: int = 0, position: int = 0) -> bytes:
     return b"event/" + u16(shard) + u64(index) + u32(position)
 
 
+def outbox_shard(key: bytes) -> int:
+    """The shard in an `outbox_key`."""
+    return int.from_bytes(key[-14:-12], "big")
+
+
 def outbox_index(key: bytes) -> int:
     """The log index in an `outbox_key`."""
     return int.from_bytes(key[-12:-4], "big")

@@ -215,6 +215,11 @@ class LmdbStore:
             raise
         self._commits += 1
 
+    @property
+    def level(self) -> int:
+        """The level in the format row."""
+        return self._level
+
     def space(self) -> Space:
         """Return the used and free space of the map and the disk."""
         try:

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from cluster.state_machine.outbox import Gap
-from cluster.storage.schema import META_AUDIT_HEAD
 from node.audit.database import DIRECTORY_NAME, Database, State, TrailDamagedError
 from node.audit.lines import Line, lines_of
 
@@ -20,14 +19,14 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from cluster.membership.config import ClusterConfig
-    from cluster.ports import ReadView
 
 
-def open_database(data_dir: Path, store: ReadView, config: ClusterConfig, key: bytes) -> Database:
+def open_database(
+    data_dir: Path, stored_head: bytes | None, config: ClusterConfig, key: bytes
+) -> Database:
     """Open or create the trail, and record any loss. Raises TrailError."""
     directory = data_dir / DIRECTORY_NAME
     life, node = str(config.life_id), config.node_id
-    stored_head = store.get("meta", META_AUDIT_HEAD)
     head = msgspec.json.decode(stored_head, type=State) if stored_head else State()
     try:
         database = Database(directory, life, node, key)

@@ -69,7 +69,7 @@ def test_a_directory_with_other_things_in_it_is_refused(tmp_path: Path) -> None:
     [
         (b"", "damaged or was written by another program"),
         (b"{}", "damaged or was written by another program"),
-        (b'{"format":2,"cluster_id":"%s","node_id":3}' % str(CLUSTER).encode(), "has format 2"),
+        (b'{"format":3,"cluster_id":"%s","node_id":3}' % str(CLUSTER).encode(), "has format 3"),
         (b'{"format":1,"cluster_id":"%s","node_id":3,"x":1}' % str(CLUSTER).encode(), "unknown"),
     ],
 )

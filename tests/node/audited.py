@@ -9,6 +9,7 @@ from cryptography import x509
 from table_cluster import CLUSTER_ID
 
 from chaos.sim import World
+from cluster.storage.schema import META_AUDIT_HEAD
 from cluster.transport.certificates import create_authority, issue, node_uri
 from node.audit.lines import decode_line
 from node.audit.recorder import Recorder
@@ -33,7 +34,8 @@ class Audited:
         world = world or World()
         member = world.nodes[node] if world.nodes[node].up else world.nodes[node].start()
         folder.mkdir(exist_ok=True)
-        self.database = open_database(folder, member.store, world.config(node), bytes(32))
+        head = member.store.get("meta", META_AUDIT_HEAD)
+        self.database = open_database(folder, head, world.config(node), bytes(32))
         self.events = EventLog(structlog.wrap_logger(structlog.ReturnLogger()))
         self.metrics = Metrics(version="0", seats=[1])
         config = SimpleNamespace(audit=AuditSettings(max_mib=1))

@@ -1,0 +1,177 @@
+"""The stores and stamps of a node for another number of workers (I4, I8; workers.md).
+
+Rows of a shard are copied unchanged. Ledger totals, marks and the head of the audit trail belong to
+a whole store, and are divided or joined. Nothing here writes: `node.move` has the order of steps.
+"""
+
+from __future__ import annotations
+
+import heapq
+from itertools import chain, zip_longest
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+from msgspec import Struct
+
+from cluster.ports import Batch
+from cluster.raft.hsm_stamp import Stamped, encode_stamp
+from cluster.storage import schema, state_hash
+from cluster.storage.format import StoreForeignError
+from cluster.types import ShardId
+from cluster.workers import worker_of
+from quorumvault_engines.identifiers import shard_of
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Sequence
+
+    from cluster.membership.config import ClusterConfig
+    from cluster.ports import ReadView, Table
+    from cluster.raft.boot import BootState
+
+    Stores = Sequence[tuple[ReadView, BootState]]
+    """The booted stores of all workers of a node, in their order."""
+    _Rows = Iterator[tuple[int, Table, bytes, bytes]]
+    """The new worker, table, key and value."""
+
+BATCH_BYTES: Final = 4 << 20
+"""Keys and values in memory at one time, for all new stores together."""
+_STORE_ROWS: Final = (schema.META_IDENTITY, schema.META_LEDGER, schema.META_AUDIT_HEAD)
+
+
+class _AuditHead(Struct):
+    seq: int
+
+
+def newest_head(heads: Iterable[bytes | None]) -> bytes:
+    """The latest of the workers' copies of the audit trail's head; empty if none has one."""
+    return max(
+        filter(None, heads),
+        key=lambda head: msgspec.json.decode(head, type=_AuditHead).seq,
+        default=b"",
+    )
+
+
+def regroup(sources: Stores, config: ClusterConfig, workers: int) -> Iterator[tuple[int, Batch]]:
+    """Yield the writes that fill empty stores, each with the index of its worker.
+
+    Identities come last, so an unfinished store does not boot.
+
+    Raises:
+        StoreForeignError: a source has a row that this version does not know.
+
+    """
+    owners = [worker_of(shard, workers, config.shards) for shard in range(config.shards)]
+    batches: dict[int, Batch] = {}
+    size = 0
+    for worker, table, key, value in chain(
+        _events(sources, owners),
+        _shards(sources, owners),
+        _ledger(sources, owners, workers),
+        _marks(sources, owners, workers),
+        _identities(sources, config, workers),
+    ):
+        if worker not in batches:
+            batches[worker] = Batch()
+            batches[worker].level = config.level
+        batches[worker].put(table, key, value)
+        size += len(key) + len(value)
+        if size >= BATCH_BYTES:
+            yield from batches.items()
+            batches, size = {}, 0
+    yield from batches.items()
+
+
+def regrouped_stamps(
+    states: Sequence[BootState], config: ClusterConfig, workers: int
+) -> list[bytes]:
+    """The stamp for each store that `regroup` fills."""
+    stamped: list[list[Stamped]] = [[] for _ in range(workers)]
+    for group in chain.from_iterable(state.groups for state in states):
+        row, worker = group.row, worker_of(group.shard, workers, config.shards)
+        applied = max(0, row.applied - config.rules.first_era)
+        stamped[worker].append(Stamped(row.term, row.vote, applied))
+    last = states[0].incarnation - 1
+    return [encode_stamp(config.life_id.bytes, config.node_id, last, own) for own in stamped]
+
+
+def same_contents(sources: Stores, copies: Stores, shards: int) -> bool:
+    """Whether nothing was lost or changed. `boot` has compared records and ledger with hashes."""
+    pairs = zip_longest(_contents(sources, shards), _contents(copies, shards))
+    return all(source == copy for source, copy in pairs)
+
+
+def _contents(stores: Stores, shards: int) -> Iterator[object]:
+    states = [state for _, state in stores]
+    for state in states:
+        yield from ((group.shard, group.row, group.entries) for group in state.groups)
+    yield sum(state.ledger_rows for state in states)
+    yield sum(state.ledger_hash for state in states) % (1 << 8 * state_hash.STATE_HASH_BYTES)
+    yield _head(stores)
+    yield from _marks(stores, [0] * shards, 1)
+    yield from _events(stores, [0] * shards)
+
+
+def _head(stores: Stores) -> bytes:
+    return newest_head(store.get("meta", schema.META_AUDIT_HEAD) for store, _ in stores)
+
+
+def _events(sources: Stores, owners: Sequence[int]) -> _Rows:
+    first, end = schema.outbox_key(0), schema.outbox_key(len(owners))
+    for store, _ in sources:
+        for key, value in store.items("meta", *schema.WHOLE_TABLE):
+            if first <= key < end:
+                yield owners[schema.outbox_shard(key)], "meta", key, value
+            elif key not in _STORE_ROWS:
+                raise StoreForeignError(
+                    f"the store has a row {key[:32]!r} that this version cannot move: change the"
+                    " number of workers with the version that wrote it"
+                )
+
+
+def _shards(sources: Stores, owners: Sequence[int]) -> _Rows:
+    """Leaves out the staging slot, which every start deletes."""
+    for store, state in sources:
+        for group in state.groups:
+            shard, worker = group.shard, owners[group.shard]
+            yield worker, "group", schema.group_key(shard), schema.encode_row(group.row)
+            log = schema.log_key(shard, 0), schema.log_key(ShardId(shard + 1), 0)
+            for key, value in store.items("log", *log):
+                yield worker, "log", key, value
+            for key, value in store.items("records", *schema.slot_range(shard, group.row.slot)):
+                yield worker, "records", key, value
+
+
+def _ledger(sources: Stores, owners: Sequence[int], workers: int) -> _Rows:
+    """In the order of the keys, so that LMDB writes each page once."""
+    rows, hashes = [0] * workers, [state_hash.EMPTY_HASH] * workers
+    tables = [store.items("ledger", *schema.WHOLE_TABLE) for store, _ in sources]
+    for key, value in heapq.merge(*tables):
+        worker = owners[shard_of(key, len(owners))]
+        rows[worker] += 1
+        hashes[worker] = state_hash.add(hashes[worker], key, value)
+        yield worker, "ledger", key, value
+    for worker in range(workers):
+        totals = schema.LedgerTotals(rows[worker], state_hash.encode_hash(hashes[worker]))
+        yield worker, "meta", schema.META_LEDGER, schema.encode_row(totals)
+
+
+def _marks(sources: Stores, owners: Sequence[int], workers: int) -> _Rows:
+    """Every new worker remembers the latest start of a peer that any old one saw."""
+    for peer in sorted({peer for _, state in sources for peer in state.marks}):
+        rows = [state.marks[peer] for _, state in sources if peer in state.marks]
+        latest = max(rows, key=lambda row: row.incarnation)
+        for worker in range(workers):
+            own = tuple(mark for row in rows for mark in row.marks if owners[mark.shard] == worker)
+            joined = schema.MarkRow(latest.incarnation, latest.nonce, own)
+            yield worker, "marks", schema.marks_key(peer), schema.encode_row(joined)
+
+
+def _identities(sources: Stores, config: ClusterConfig, workers: int) -> _Rows:
+    head, last = _head(sources), sources[0][1].incarnation - 1
+    identity = schema.StoreIdentity(
+        config.life_id.bytes, config.node_id, config.shards, config.limit, last
+    )
+    for worker in range(workers):
+        if head:
+            yield worker, "meta", schema.META_AUDIT_HEAD, head
+        yield worker, "meta", schema.META_IDENTITY, schema.encode_row(identity)

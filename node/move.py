@@ -1,0 +1,188 @@
+"""Moves a node's shards into the stores of another number of workers, at a start (I4, I9).
+
+1. Check the old stores as a start does, and the free space.
+2. Write the marker.
+3. Copy. Open the copies again, check them as a start does, and compare them with the old stores.
+4. Write the stamps of the new workers.
+5. Replace the node's stamp. Before this step only the old stores count, after it only the new ones.
+6. Delete the stores and stamps that do not count, then the marker.
+
+A start that finds the marker checks the stores that count, and does step 6.
+"""
+
+from __future__ import annotations
+
+import time
+from contextlib import ExitStack, closing, suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
+
+from cluster.next_step import replace_node
+from cluster.raft.boot import BootRefused, own_stamp
+from cluster.raft.hsm_stamp import encode_workers, next_incarnation
+from cluster.storage import layout
+from cluster.storage.data_dir import DataDirError
+from cluster.storage.disk_space import bytes_to_start
+from cluster.storage.durable_file import sync_directory
+from cluster.storage.format import REPLACE_NODE, StoreError
+from cluster.storage.regroup import regroup, regrouped_stamps, same_contents
+from cluster.storage.scan import SCAN_TIMEOUT_S
+from cluster.storage.store import LmdbStore
+from cluster.workers import WorkerSlot
+from hsm import HsmError, stamps
+from node import systemd
+from node.stores import check_layout, open_store, read_stamps
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from cluster.membership.config import ClusterConfig
+    from cluster.raft.boot import BootState
+    from cluster.storage.data_dir import DataDir
+    from hsm import Hsm
+    from node.config.node_toml import NodeConfig
+
+    _Stores = Sequence[tuple[LmdbStore, BootState]]
+
+SPACE_FACTOR: Final = 1.25
+"""Room for the copy, relative to the pages in use. It is written in key order, so it is denser."""
+PROGRESS_EVERY_S: Final = 5.0
+
+
+@dataclass(frozen=True, slots=True)
+class Mover:
+    """Brings a locked data directory to the number of workers in `node`."""
+
+    node: NodeConfig
+    config: ClusterConfig
+    directory: DataDir
+    hsm: Hsm
+    report: Callable[[str], None]
+
+    def run(self) -> int:
+        """Finish an interrupted move, and make a new one if needed; returns the next incarnation.
+
+        Raises:
+            BootRefused, DataDirError, HsmError, StoreError, OSError.
+
+        """
+        stamped = self.hsm.call(read_stamps)
+        for stamp in stamped:
+            own_stamp(stamp, self.config)
+        workers = len(stamped)
+        check_layout(self.directory.path, workers)
+        if move := layout.unfinished_move(self.directory.path):
+            self._progress(f"a move was interrupted; the stores for workers = {workers} count")
+            with ExitStack() as undo:
+                self._open(undo, stamped)
+            # The interrupted start may have written the stamp without making it durable.
+            self.hsm.call(lambda token: stamps.write(token, stamps.read(token)))
+            self._clean_up(*move, keep=workers)
+        if workers != self.node.workers:
+            self._move(stamped)
+        return next_incarnation(stamped)
+
+    def _move(self, stamped: Sequence[bytes]) -> None:
+        source, target = len(stamped), self.node.workers
+        self._progress(f"from workers = {source} to {target}")
+        with ExitStack() as undo:
+            sources = self._open(undo, stamped)
+            self._check_space(sources)
+            try:
+                layout.marker(self.directory.path, source, target).touch(0o600)
+                sync_directory(self.directory.path)
+                self.directory.set_format(several_stores=True)
+                self._copy(sources)
+                switch = self._check_and_stamp(sources)
+            except (BootRefused, StoreError, OSError) as error:
+                with suppress(OSError, HsmError):  # the next start does the rest
+                    self._clean_up(source, target, keep=source)
+                # Without its next step: a damaged copy is no reason to replace the node.
+                reason = str(error).removesuffix(f": {REPLACE_NODE}")
+                reason = reason.removesuffix(f": {replace_node(self.node.node_id)}")
+                raise StoreError(
+                    f"the stores could not be copied ({reason}); the old ones are unchanged: check"
+                    f" the disk and start again, or set workers = {source}"
+                ) from error
+            self.hsm.call(partial(stamps.write, data=switch))
+        self._clean_up(source, target, keep=target)
+        self._progress("done")
+
+    def _open(self, undo: ExitStack, stamped: Sequence[bytes]) -> _Stores:
+        opened, incarnation = [], next_incarnation(stamped)
+        for index, path in enumerate(layout.store_paths(self.directory.path, len(stamped))):
+            self._progress(f"checking {path}")
+            slot = WorkerSlot(index, len(stamped), self.config.shards)
+            config, key = self.config.for_worker(slot), self.hsm.state_key
+            opened.append(open_store(undo, self.node, config, key, stamped[index], incarnation))
+        return opened
+
+    def _check_space(self, sources: _Stores) -> None:
+        spaces = [store.space() for store, _ in sources]
+        size = int(SPACE_FACTOR * sum(space.map_used for space in spaces))
+        needed, free = size + bytes_to_start(spaces[0]), spaces[0].disk_free
+        target, stay = self.node.workers, f"or set workers = {len(sources)}"
+        if free < needed:
+            raise DataDirError(
+                f"workers = {target}: the move needs {needed} bytes free in {self.directory.path},"
+                f" which has {free}: free space, {stay}"
+            )
+        largest = size * len(WorkerSlot(0, target, self.config.shards).shards) // self.config.shards
+        if largest > self.node.map_bytes:
+            raise DataDirError(
+                f"workers = {target}: a store would need {largest} bytes, and store.map_bytes is"
+                f" {self.node.map_bytes}: raise it, {stay}"
+            )
+
+    def _copy(self, sources: _Stores) -> None:
+        root, workers = self.directory.path, self.node.workers
+        layout.folder(root, workers).mkdir(mode=0o700, exist_ok=True)
+        sync_directory(root)
+        level = max(self.config.level, *(store.level for store, _ in sources))
+        rows = sum(
+            state.ledger_rows + sum(each.row.records + len(each.entries) for each in state.groups)
+            for _, state in sources
+        )
+        create = partial(
+            LmdbStore.open, state_key=self.hsm.state_key, map_bytes=self.node.map_bytes
+        )
+        with ExitStack() as undo:
+            paths = layout.store_paths(root, workers)
+            copies = [undo.enter_context(closing(create(path))) for path in paths]
+            done, report_at = 0, 0.0
+            for index, batch in regroup(sources, replace(self.config, level=level), workers):
+                if time.monotonic() >= report_at:
+                    self._progress(f"copied {min(done, rows):,} of {rows:,} rows")
+                    report_at = time.monotonic() + PROGRESS_EVERY_S
+                copies[index].commit(batch)
+                done += len(batch)
+
+    def _check_and_stamp(self, sources: _Stores) -> bytes:
+        """Returns the node's stamp that makes the copies count."""
+        workers = self.node.workers
+        stamped = regrouped_stamps([state for _, state in sources], self.config, workers)
+        with ExitStack() as undo:
+            if not same_contents(sources, self._open(undo, stamped), self.config.shards):
+                raise StoreError("the copy differs from the original")
+        if workers == 1:
+            return stamped[0]
+        for index, stamp in enumerate(stamped):
+            self.hsm.call(partial(stamps.write, data=stamp, label=stamps.label_of(index, workers)))
+        return encode_workers(workers)
+
+    def _clean_up(self, source: int, target: int, *, keep: int) -> None:
+        root, other = self.directory.path, source if keep == target else target
+        layout.remove(root, other)
+        if other > 1:
+            for index in range(other):
+                self.hsm.call(partial(stamps.destroy, label=stamps.label_of(index, other)))
+        self.directory.set_format(several_stores=keep > 1)
+        layout.marker(root, source, target).unlink()
+        sync_directory(root)
+
+    def _progress(self, line: str) -> None:
+        systemd.notify(f"EXTEND_TIMEOUT_USEC={SCAN_TIMEOUT_S * 1_000_000}")
+        self.report(f"moving shards: {line}")

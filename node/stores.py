@@ -1,0 +1,102 @@
+"""Pairs the stores of a node's workers with their HSM stamps (I8, I9; workers.md).
+
+The node's stamp is that of its only worker, or names the number of workers, each of which then has
+a stamp of its own.
+"""
+
+from __future__ import annotations
+
+from contextlib import closing
+from typing import TYPE_CHECKING
+
+from cluster.next_step import replace_node
+from cluster.raft.boot import BootRefused, boot
+from cluster.raft.hsm_stamp import stamped_workers
+from cluster.storage import layout
+from cluster.storage.format import DATA_FILE
+from cluster.storage.schema import WHOLE_TABLE
+from cluster.storage.store import LmdbStore
+from hsm import stamps
+from hsm.errors import StampMissing
+
+if TYPE_CHECKING:
+    from contextlib import ExitStack
+    from pathlib import Path
+
+    from cluster.membership.config import ClusterConfig
+    from cluster.raft.boot import BootState
+    from hsm.token import OpenToken
+    from node.config.node_toml import NodeConfig
+
+
+def read_stamps(token: OpenToken) -> list[bytes]:
+    """The stamp of each worker whose store counts; raises BootRefused, HsmError."""
+    own = stamps.read(token)
+    workers = stamped_workers(own)
+    if workers == 1:
+        return [own]
+    try:
+        return [stamps.read(token, stamps.label_of(index, workers)) for index in range(workers)]
+    except StampMissing as error:
+        raise BootRefused(
+            f"token {token.label!r} has lost the stamp of one of {workers} workers: "
+            + replace_node()
+        ) from error
+
+
+def check_layout(data_dir: Path, workers: int) -> None:
+    """Refuse a directory that lacks a store of the stamped `workers`, or has others beside them.
+
+    Raises:
+        BootRefused, OSError.
+
+    """
+    own = layout.folder(data_dir, workers).name
+    found, move = layout.layouts(data_dir), layout.unfinished_move(data_dir) or ()
+    others = [count for count in found if count != workers]
+    put_back = f"put the right one back; if that is lost: {replace_node()}"
+    if (others and workers not in found) or (move and workers not in move):
+        raise BootRefused(
+            f"the HSM's stamp is for workers = {workers} ({own}), but the data directory is for"
+            f" workers = {(others or move)[0]}: it is an old copy, or the token is another one:"
+            f" {put_back}"
+        )
+    for index, path in enumerate(layout.store_paths(data_dir, workers)):
+        if workers > 1 and path / DATA_FILE not in found.get(workers, ()):
+            raise BootRefused(
+                f"{own}/{index}, the store of worker {index}, is missing: mount its disk, or"
+                f" {put_back}"
+            )
+    for count in others:
+        if count not in move:
+            raise BootRefused(
+                f"{layout.folder(data_dir, count).name} is an old copy beside {own}, which the"
+                " HSM's stamp names: remove the old copy"
+            )
+
+
+def open_store(
+    undo: ExitStack,
+    node: NodeConfig,
+    config: ClusterConfig,
+    state_key: bytes,
+    stamp: bytes,
+    incarnation: int,
+) -> tuple[LmdbStore, BootState]:
+    """Open and check the store of `config.worker`; raises BootRefused, StoreError."""
+    slot = config.worker
+    path = layout.store_paths(node.data_dir, slot.count)[slot.index]
+    name = path.relative_to(node.data_dir)
+    store = undo.enter_context(closing(LmdbStore.open(path, state_key, map_bytes=node.map_bytes)))
+    shards = [int.from_bytes(key, "big") for key, _ in store.items("group", *WHOLE_TABLE)]
+    if slot.count > 1 and shards and tuple(shards) != slot.shards:
+        raise BootRefused(
+            f"{name} has shards {shards[0]} to {shards[-1]}, but worker {slot.index} needs"
+            f" {slot.shards[0]} to {slot.shards[-1]}: put each store back in its own folder"
+        )
+    try:
+        return store, boot(store, stamp, config, incarnation)
+    except BootRefused as error:
+        if slot.count == 1:
+            raise
+        raise BootRefused(f"{name}: {error}") from error
