@@ -1,0 +1,241 @@
+"""Stores and stamps of several workers, and the move between two numbers of them."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+from functools import partial
+
+import pytest
+from msgspec.structs import replace
+from stopped_node import StoppedNode, put
+
+from cluster.ports import TABLES
+from cluster.storage import layout, regroup, schema, store
+from cluster.storage.scan import read_everything
+from hsm import provisioning, stamps
+from hsm.provisioning import with_token
+from hsm.token import OpenToken
+from node import move
+from node.start import EXIT_CONFIGURATION, EXIT_CONFLICT, EXIT_UNEXPECTED, StartRefused
+
+pytestmark = pytest.mark.slow
+
+
+def unpacked(root, monkeypatch):
+    made = StoppedNode(root)
+    monkeypatch.setenv("SOFTHSM2_CONF", str(made.folder / "softhsm2.conf"))
+    return made
+
+
+@pytest.fixture(scope="module")
+def _filled(tmp_path_factory):
+    with pytest.MonkeyPatch.context() as patched:
+        patched.setattr(store, "scan", read_everything)  # the same check, without a new process
+        made = unpacked(tmp_path_factory.mktemp("vault"), patched)
+        made.refill(shards=8, accounts=50)
+        yield made, made.save(tmp_path_factory.mktemp("filled"))
+
+
+@pytest.fixture
+def node(_filled):
+    made, filled = _filled
+    made.put_back(filled)
+    made.lines.clear()
+    return made
+
+
+def refusal(node, workers, code=EXIT_CONFLICT):
+    before = {file: file.read_bytes() for file in layout.data_files(node.data)}
+    with pytest.raises(StartRefused) as raised:
+        node.contents(workers)
+    assert raised.value.exit_code == code
+    assert {file: file.read_bytes() for file in layout.data_files(node.data)} == before
+    return str(raised.value)
+
+
+def assert_one_copy(node, workers):
+    names = {path.name for path in node.data.iterdir() if path.name.startswith(("store", "mov"))}
+    assert names == {layout.folder(node.data, workers).name}
+    assert len(node.worker_stamps()) == (workers if workers > 1 else 0)
+    assert json.loads((node.data / "identity.json").read_text())["format"] == min(workers, 2)
+
+
+def test_a_released_directory_opens_unchanged_and_moves(tmp_path, monkeypatch):
+    node = unpacked(tmp_path, monkeypatch)
+    file = node.data / "store/data.mdb"
+    released, before = file.read_bytes(), node.contents(1)
+    assert file.read_bytes() == released
+    assert node.contents(2) == before
+    assert_one_copy(node, 2)
+
+
+def test_every_row_is_kept_through_any_number_of_workers(node, monkeypatch):
+    monkeypatch.setattr(regroup, "BATCH_BYTES", 2000)
+    before = node.contents(1)
+    assert {key[0] for key in before} == set(TABLES)
+    assert not node.lines
+    for workers in (4, 3, 8, 1):
+        assert node.contents(workers) == before
+        assert_one_copy(node, workers)
+    assert node.lines[-1] == "moving shards: done"
+
+
+def crash_images(node, workers, folder):
+    """Disk and token as a kill would leave them before each write of a start."""
+    images = {}
+
+    def saving(function):
+        def call(*args, **named):
+            files = [*node.data.rglob("*"), *(node.folder / "tokens").rglob("*-*.object")]
+            if node.lines[-1:] not in ([], ["moving shards: done"]):
+                kept = [file for file in files if file.is_file() and file.name != "lock.mdb"]
+                state = frozenset((file, file.read_bytes()) for file in kept)
+                if state not in images:
+                    images[state] = node.save(folder / str(len(images)))
+            return function(*args, **named)
+
+        return call
+
+    writes = {os: ["fsync"], store.LmdbStore: ["commit"], OpenToken: ["create_data", "destroy"]}
+    with pytest.MonkeyPatch.context() as patched:
+        for owner, names in writes.items():
+            for name in names:
+                patched.setattr(owner, name, saving(getattr(owner, name)))
+        node.contents(workers)
+    return list(images.values())
+
+
+@pytest.mark.parametrize(("source", "target", "then"), [(1, 2, 2), (2, 1, 3), (2, 3, 2)])
+def test_after_a_crash_at_any_step_one_whole_copy_counts(node, tmp_path, source, target, then):
+    before = node.contents(source)
+    counting = []
+    for image in crash_images(node, target, tmp_path):
+        node.put_back(image)
+        counting.append(len(with_token(node.token, move.read_stamps)))
+        assert node.contents(then) == before
+        assert_one_copy(node, then)
+    switch = counting.index(target)
+    assert counting == [source] * switch + [target] * (len(counting) - switch)
+    assert 3 < switch < len(counting) - 3
+
+
+def test_a_move_is_not_cleaned_up_while_the_copy_that_counts_is_damaged(node, tmp_path):
+    node.save(tmp_path)
+    node.contents(2)
+    node.put_back(tmp_path, "data/store")
+    layout.marker(node.data, 1, 2).touch()
+    assert layout.leftover_bytes(node.data) > 0
+    (node.data / "store-2/1/data.mdb").write_bytes(bytes(16384))
+    assert "store-2/1" in refusal(node, 2, EXIT_UNEXPECTED)
+
+
+@pytest.mark.parametrize("table", TABLES)
+def test_a_copy_that_lacks_a_row_never_counts(node, monkeypatch, table):
+    def lossy(*args):
+        for index, batch in regroup.regroup(*args):
+            batch.ops.remove(next(op for op in batch.ops if op[1] == table))
+            yield index, batch
+
+    monkeypatch.setattr(move, "regroup", lossy)
+    line = refusal(node, 2, EXIT_UNEXPECTED)
+    assert line.endswith("or set workers = 1")
+    assert "member replace" not in line
+    assert_one_copy(node, 1)
+
+
+def test_an_unknown_row_is_not_dropped(node):
+    with node.opened(1) as (only,):
+        put(only, "meta", b"later", b"")
+    assert "cannot move" in refusal(node, 2, EXIT_UNEXPECTED)
+
+
+@pytest.mark.parametrize(
+    ("space", "step"),
+    [
+        ({"disk_free": 100_000}, "free space"),
+        ({"map_used": 1 << 37, "disk_free": 1 << 40}, "raise it"),
+    ],
+)
+def test_a_move_without_room_does_not_begin(node, monkeypatch, space, step):
+    real = store.LmdbStore.space
+    monkeypatch.setattr(store.LmdbStore, "space", lambda self: replace(real(self), **space))
+    assert refusal(node, 2, EXIT_CONFIGURATION).endswith(f"{step}, or set workers = 1")
+    assert_one_copy(node, 1)
+
+
+def test_the_latest_audit_head_and_peer_start_of_any_worker_count(node):
+    with node.opened(3) as workers:
+        for worker, number in zip(workers, (90, 100, 80), strict=True):
+            put(worker, "meta", schema.META_AUDIT_HEAD, b'{"seq":%d}' % number)
+            row = schema.MarkRow(number, bytes([number]), ())
+            put(worker, "marks", schema.marks_key(2), schema.encode_row(row))
+    with node.opened(3) as workers:
+        assert "to 100" in workers[0].trail.loss
+    joined = node.contents(1)
+    assert joined["meta", schema.META_AUDIT_HEAD] == b'{"seq":100}'
+    assert joined["marks", schema.marks_key(2)] == (100, bytes([100]))
+
+
+def test_an_incarnation_is_used_up_once_any_worker_has_stamped_it(node):
+    first = node.start(3)
+    taken = [node.start(3, stamped=stamped) - first for stamped in (0, 1, 1, 2, 0)]
+    assert taken == [1, 1, 2, 3, 4]
+    assert node.start(1) - first == 4
+
+
+def test_a_new_node_starts_with_several_workers_once(node):
+    node.enrol_again()
+    assert node.start(4) == 1
+    shutil.rmtree(node.data)
+    for workers in (4, 1):
+        assert "is missing: mount its disk" in refusal(node, workers)
+
+
+@pytest.mark.parametrize("workers", [2, 1])
+def test_a_missing_swapped_or_old_store_is_refused(node, tmp_path, workers):
+    node.start(2)
+    old = node.save(tmp_path / "old")
+    node.start(2)
+    first, second = layout.store_paths(node.data, 2)
+    second.rename(tmp_path / "second")
+    assert "store-2/1, the store of worker 1, is missing" in refusal(node, workers)
+    node.put_back(old, "data/store-2/1")
+    assert "store-2/1: the data directory is older" in refusal(node, workers)
+    shutil.rmtree(second)
+    first.rename(second)
+    (tmp_path / "second").rename(first)
+    assert "put each store back in its own folder" in refusal(node, workers)
+
+
+def test_an_old_layout_is_refused(node, tmp_path):
+    old = node.save(tmp_path / "old")
+    node.start(2)
+    right = node.save(tmp_path / "right")
+    node.put_back(old, "data/store")
+    assert "store is an old copy beside store-2" in refusal(node, 2)
+    node.put_back(old, "data")
+    for workers in (1, 2):
+        assert "it is an old copy" in refusal(node, workers)
+    node.put_back(right)
+    node.contents(1)
+    for copy in (old, right):
+        node.put_back(copy, "data")
+        assert "it is an old copy" in refusal(node, 1)
+
+
+def test_a_lost_stamp_of_one_worker_is_refused(node):
+    node.start(2)
+    with_token(node.token, partial(stamps.destroy, label=stamps.label_of(1, 2)))
+    assert "member replace 1" in refusal(node, 2)
+
+
+@pytest.mark.parametrize("storage", ["data-object", "key-ids"])
+def test_destroying_the_keys_destroys_the_stamps_of_all_workers(node, monkeypatch, storage):
+    monkeypatch.setenv("QUORUMVAULT_HSM_STAMP_STORAGE", storage)
+    node.start(3)
+    node.start(2)
+    assert_one_copy(node, 2)
+    provisioning.destroy(node.token)
+    assert not with_token(node.token, lambda token: token.calls.find({}))
