@@ -270,3 +270,12 @@ async def test_asks_of_one_pass_travel_in_one_frame(phone, world):
     guesses = [phone.guess(b"%d" % n)[1] for n in range(5)]
     await asyncio.gather(*(phone.attempt(ke1, 1) for ke1 in guesses))
     assert world.nodes[1].frames - before <= 8
+
+
+async def test_a_request_for_another_workers_record_is_declined(world, phone):
+    await phone.register()
+    _, ke1 = phone.guess()
+    era = (await phone.attempt(ke1)).era
+    world.nodes[1].assembly.exchange._route = lambda _peer, _record_id: None
+    answer = await Peer(world).ask(AttemptAsk(1, phone.record_id, era, ke1))
+    assert answer == Declined(1, Reason.NOT_A_GIVER)

@@ -1,0 +1,151 @@
+"""A request for another worker's shard. Two nodes of the World stand for two workers."""
+
+import asyncio
+import itertools
+import socket
+import time
+from contextlib import AsyncExitStack
+from types import SimpleNamespace
+
+import aiohttp
+import msgspec
+import pytest
+from node_world import LIMIT, SHARDS
+from phone import Phone
+from test_api import Edge
+from test_listener import until
+
+from cluster.api import Unknown
+from node.api import forwarding
+from node.api.events import TenantEvents
+from node.api.tokens import Caller
+from node.config.tenants import SignInLimits
+from node.listeners import Listeners
+from node.workers.mesh import Mesh
+from quorumvault_engines.encoding import b64u_encode
+from quorumvault_engines.identifiers import shard_of
+
+
+@pytest.fixture
+async def two(world):
+    """The client talks to worker 1; worker 0 has its account."""
+    phones = (Phone(world, f"user{number}") for number in itertools.count())
+    phone = next(each for each in phones if shard_of(each.record_id, SHARDS) == 0)
+    await phone.register(3)
+    owner, entry, mesh = world.nodes[2], world.nodes[1], Mesh(2)
+    bound = socket.create_server(("127.0.0.1", 0))
+    port = bound.getsockname()[1]
+    async with AsyncExitStack() as closing, AsyncExitStack() as owner_runs:
+        await owner.api.join(owner_runs, mesh.ends[0])
+        await entry.api.join(closing, mesh.ends[1])
+        await Listeners({"client": bound}, 8).listen(closing, "client", entry.api.serve, None)
+        async with aiohttp.ClientSession(f"http://127.0.0.1:{port}") as session:
+            edge = Edge(world, session)
+            edge.token = world.token(time.time(), sub=phone.caller.sub)
+            attempt = ("POST", "/v1/attempts", {"ke1": b64u_encode(phone.guess()[1])})
+            yield SimpleNamespace(
+                owner=owner,
+                entry=entry,
+                edge=edge,
+                attempt=attempt,
+                end_owner=owner_runs.aclose,
+                port=port,
+            )
+    await until(lambda: all(end.fileno() < 0 for ends in mesh.ends for end in ends.calls.values()))
+    for ends in mesh.ends:
+        ends.close()
+
+
+async def held_attempt(two):
+    two.owner.host.held = True
+    task = asyncio.create_task(two.edge.ask(*two.attempt))
+    await until(lambda: two.owner.host.proposed)
+    return task
+
+
+def counted(node, name, **labels):
+    samples = (
+        each for family in node.assembly.metrics.registry.collect() for each in family.samples
+    )
+    return sum(
+        each.value
+        for each in samples
+        if each.name == f"quorumvault_{name}_total" and labels.items() <= each.labels.items()
+    )
+
+
+async def test_the_owner_charges_and_all_else_happens_once(two):
+    two.owner.api._tokens.adopt([])
+    status, body, _ = await two.edge.ask(*two.attempt)
+    assert (status, body["guesses_remaining"]) == (200, LIMIT - 1)
+    workers = (two.entry, two.owner)
+    assert [len(each.host.proposed) for each in workers] == [0, 1]
+    assert [counted(each, "requests") for each in workers] == [1, 0]
+    assert [counted(each, "tenant_guesses") for each in workers] == [0, 1]
+
+
+def test_the_limits_of_a_sign_in_reach_the_owner():
+    caller = Caller("demo", "é", frozenset({"a"}), 1.5, bytes(32), SignInLimits(60, 3), 7)
+    sent = msgspec.msgpack.encode(forwarding.Call("GET", b"/", caller, b""))
+    assert msgspec.msgpack.decode(sent, type=forwarding.Call).caller == caller
+
+
+async def test_the_owner_limits_the_rate_of_the_account(two):
+    two.owner.api._rate.retune(1)
+    await two.edge.ask(*two.attempt)
+    status, body, headers = await two.edge.ask(*two.attempt)
+    assert (status, body["charged"]) == (429, "no")
+    assert int(headers["Retry-After"]) > 30
+
+
+async def test_the_owner_says_what_was_charged(two):
+    two.owner.host.scripted.append(Unknown("lost", sends=1))
+    assert (await two.edge.problem(*two.attempt))["charged"] == "unknown"
+    two.owner.device.break_seals = True
+    body = await two.edge.problem(*two.attempt)
+    assert (body["charged"], body["guesses_remaining"]) == ("yes", LIMIT - 1)
+
+
+async def test_an_owner_that_ends_may_have_charged_only_what_was_sent(two):
+    held = await held_attempt(two)
+    await two.end_owner()
+    assert (await held)[1]["charged"] == "unknown"
+    body = await two.edge.problem(*two.attempt)
+    assert (body["code"], body["charged"]) == ("busy", "no")
+
+
+async def test_a_silent_owner_may_have_charged(two, monkeypatch):
+    monkeypatch.setattr(forwarding, "ANSWER_S", 0.05)
+    two.owner.host.held = True
+    body = await two.edge.problem(*two.attempt)
+    assert (body["code"], body["charged"]) == ("internal", "unknown")
+
+
+async def test_a_client_that_hangs_up_frees_its_slot_and_is_counted(two):
+    (await held_attempt(two)).cancel()
+    await until(lambda: two.owner.assembly.slots.taken == 0)
+    assert counted(two.owner, "tenant_guesses", charged="unknown") == 1
+
+
+async def test_both_workers_drain_a_request_under_way(two):
+    held = await held_attempt(two)
+    idle = [asyncio.create_task(x.assembly.slots.until_idle()) for x in (two.entry, two.owner)]
+    two.owner.assembly.gate.draining = True
+    body = await two.edge.problem(*two.attempt)
+    assert (body["code"], body["charged"]) == ("draining", "no")
+    assert not any(each.done() for each in idle)
+    two.owner.host.held = False
+    two.owner.host.catch_up()
+    await asyncio.gather(*idle)
+    assert (await held)[0] == 200
+
+
+@pytest.mark.parametrize(("token", "status"), [(b"right", b"200"), (b"\xff", b"401")])
+async def test_worker_0_answers_tenants(world, two, token, status):
+    two.owner.api.events = TenantEvents(None, world.cluster, bytes(32), lambda: True)
+    two.owner.api.events.adopt([SimpleNamespace(tenant="demo", tokens=["right"])])
+    reader, writer = await asyncio.open_connection("127.0.0.1", two.port)
+    writer.write(b"GET /v1/events/account-key HTTP/1.0\r\nAuthorization: Bearer %s\r\n\r\n" % token)
+    answer = await reader.read()
+    writer.close()
+    assert answer.split()[1] == status
