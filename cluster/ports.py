@@ -22,8 +22,8 @@ if TYPE_CHECKING:
 Table = Literal["meta", "group", "log", "records", "ledger", "marks"]
 TABLES: Final[tuple[Table, ...]] = ("meta", "group", "log", "records", "ledger", "marks")
 
-Op = tuple[Literal["put", "delete", "delete_range"], Table, bytes, bytes]
-"""("put", table, key, value) · ("delete", table, key, b"") · ("delete_range", table, lo, hi)."""
+Op = tuple[Literal["put", "put_packed", "delete", "delete_range"], Table, bytes, bytes]
+"""The name and the arguments of a method of `Batch`; a "delete" ends with b""."""
 
 T = TypeVar("T")
 
@@ -41,6 +41,10 @@ class Batch:
     def put(self, table: Table, key: bytes, value: bytes) -> None:
         """Write `value` (without MAC: the store adds it) under `key`, replacing any other."""
         self.ops.append(("put", table, key, value))
+
+    def put_packed(self, table: Table, prefix: bytes, packed: bytes) -> None:
+        """Write each value of `packed` (see `ReadView.packed`) under `prefix` + its id."""
+        self.ops.append(("put_packed", table, prefix, packed))
 
     def delete(self, table: Table, key: bytes) -> None:
         """Remove `key`; no error when absent."""
@@ -63,6 +67,15 @@ class ReadView(Protocol):
 
     def items(self, table: Table, lo: bytes, hi: bytes) -> Iterator[tuple[bytes, bytes]]:
         """(key, value) pairs with lo ≤ key < hi, ascending."""
+        ...
+
+    def packed(
+        self, table: Table, prefix: bytes, shard: int = 0, shards: int = 1
+    ) -> Iterator[bytes]:
+        """The rows whose key is `prefix` + a record id of this shard, ascending.
+
+        Each chunk is one or more whole `id[32] ‖ u32(len value) ‖ value`, up to about 1 MiB.
+        """
         ...
 
 

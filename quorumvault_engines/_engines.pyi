@@ -7,9 +7,63 @@ process with a message on stderr, because the Raft state could be inconsistent.
 """
 
 from collections.abc import Sequence
+from pathlib import Path
 from typing import TypeAlias
 
 __version__: str
+
+# ---------------------------------------------------------------- store (not in the client wheel)
+
+StoreOp: TypeAlias = tuple[str, str, bytes, bytes]
+"""An `Op` of `cluster.ports`; it may also name the table "store"."""
+
+class StoreDamage(Exception):  # noqa: N818 - `StoreDamagedError` is the one with a next step
+    """Stored bytes are not those that were written. Other failures of the store are OSError."""
+
+def store_mac(state_key: bytes, table: str, key: bytes, value: bytes) -> bytes:
+    """HMAC-SHA-256(K_state, enc("state", table, key, value))[:16]."""
+
+class StoreEnv:
+    """An open LMDB environment, for any thread. Reads check the MAC and remove it."""
+
+    def __init__(self, path: Path, state_key: bytes, map_bytes: int, *, new: bool) -> None:
+        """The caller has locked the directory, and scanned the store unless it is `new`."""
+    def commit(self, ops: Sequence[StoreOp]) -> None:
+        """Write one transaction with MACs, sums and fsync; releases the GIL."""
+    def get(self, table: str, key: bytes) -> bytes | None:
+        """Return a value of the last durable transaction."""
+    def view(self, *, release_gil: bool) -> StoreView:
+        """Begin a read transaction."""
+    def space(self) -> tuple[int, int]:
+        """Return the bytes of the pages with data, and of the whole map."""
+    def flags(self) -> int:
+        """Return the result of mdb_env_get_flags."""
+    def close(self) -> None:
+        """Refuse further calls; the files are closed with the last view."""
+
+class StoreView:
+    """A read transaction. A range comes in parts, each with the `lo` of the next one, or None."""
+
+    def get(self, table: str, key: bytes) -> bytes | None: ...
+    def items(
+        self, table: str, lo: bytes, hi: bytes, most: int
+    ) -> tuple[list[tuple[bytes, bytes]], bytes | None]: ...
+    def packed(
+        self, table: str, prefix: bytes, lo: bytes, shard: int, shards: int
+    ) -> tuple[bytes, bytes | None]: ...
+    def close(self) -> None: ...
+
+class CommitQueue:
+    """Batches on their way to the disk thread."""
+
+    def submit(self, ops: Sequence[StoreOp] | None) -> None:
+        """Add a batch; None ends `serve` after those before it."""
+    def serve(self, env: StoreEnv) -> None:
+        """Commit batch after batch without the GIL; raises at the first that fails."""
+    def fileno(self) -> int:
+        """Return a descriptor that is readable while `finished` has a result."""
+    def finished(self) -> float | None:
+        """Return the seconds that the next batch took, once it is durable; else None."""
 
 # ---------------------------------------------------------------- encoding, signatures, group
 

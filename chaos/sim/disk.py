@@ -11,13 +11,17 @@ import bisect
 import contextlib
 import errno
 import hashlib
+import io
 import os
 from typing import TYPE_CHECKING, Final
 
 from cluster.levels import FIRST_LEVEL
-from cluster.ports import TABLES, Batch, Table
+from cluster.ports import TABLES, Batch, Op, Table
 from cluster.storage.disk_space import FULL_BYTES, SHORT_BYTES, Space, SpaceLevel, space_level
 from cluster.storage.format import Macs, StoreDamagedError, TableSum
+from cluster.storage.schema import WHOLE_TABLE
+from quorumvault_engines.encoding import u32
+from quorumvault_engines.identifiers import ID_BYTES, shard_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -45,6 +49,15 @@ class SimStore:
         for key in keys[bisect.bisect_left(keys, lo) : bisect.bisect_left(keys, hi)]:
             yield key, rows[key]
 
+    def packed(
+        self, table: Table, prefix: bytes, shard: int = 0, shards: int = 1
+    ) -> Iterator[bytes]:
+        """See `ReadView`; one row in each chunk, so that even a small store has several."""
+        for key, value in self.items(table, prefix, prefix + WHOLE_TABLE[1]):
+            record_id = key[len(prefix) :]
+            if shard_of(record_id, shards) == shard:
+                yield record_id + u32(len(value)) + value
+
     @contextlib.contextmanager
     def reading(self) -> Iterator[SimStore]:
         """One consistent view."""
@@ -59,7 +72,7 @@ class SimStore:
     def apply(self, batch: Batch) -> None:
         """Apply a batch, which is durable from then on."""
         self.level = max(self.level, batch.level)
-        for kind, table, first, second in batch.ops:
+        for kind, table, first, second in single_ops(batch):
             rows = self.tables[table]
             if kind == "put":
                 rows[bytes(first)] = bytes(second)
@@ -68,6 +81,19 @@ class SimStore:
             else:
                 for key in [key for key in rows if first <= key < second]:
                     del rows[key]
+
+
+def single_ops(batch: Batch) -> Iterator[Op]:
+    """The writes of a batch, with one "put" for each row of a "put_packed"."""
+    for op in batch.ops:
+        kind, table, prefix, packed = op
+        if kind != "put_packed":
+            yield op
+            continue
+        stream = io.BytesIO(packed)
+        while record_id := stream.read(ID_BYTES):
+            value = stream.read(int.from_bytes(stream.read(4), "big"))
+            yield "put", table, prefix + record_id, value
 
 
 def flipped_byte_is_found(store: SimStore, where: float) -> bool:

@@ -3,16 +3,19 @@
 LMDB ties a write transaction to its thread, and a commit blocks for as long as the disk needs. So
 one thread commits all batches, one at a time. After a failed commit, memory is ahead of the disk:
 the process ends at once and starts again from the durable state.
+
+The thread stays in the crate and wakes the loop through a socket, so it never takes the interpreter
+lock from the loop.
 """
 
 from __future__ import annotations
 
 import threading
-from queue import SimpleQueue
 from typing import TYPE_CHECKING
 
 from cluster.fatal import end_process
 from cluster.types import check
+from quorumvault_engines._engines import CommitQueue
 
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
@@ -40,45 +43,46 @@ class DiskThread:
         self._loop = loop
         self._run_callback = run_callback
         self._on_commit = on_commit
-        self._queue: SimpleQueue[tuple[Batch, Callable[[], None]] | None] = SimpleQueue()
-        self._submitted: float | None = None
+        self._queue = CommitQueue()
+        self._in_flight: tuple[Callable[[], None], int] | None = None
+        """The callback of a batch, and the number of its writes."""
+        self._submitted = 0.0
         self._stopped = False
         self._thread = threading.Thread(target=self._run, name="disk", daemon=True)
         self._thread.start()
+        loop.add_reader(self._queue.fileno(), self._finished)
 
     def submit(self, batch: Batch, done: Callable[[], None]) -> None:
         """Commit a batch, then call `done` on the loop thread. One batch at a time."""
-        check(self._submitted is None, "disk: a batch was submitted while one is being written")
+        check(self._in_flight is None, "disk: a batch was submitted while one is being written")
         check(not self._stopped, "disk: a batch was submitted after the stop")
         self._submitted = self._loop.time()
-        self._queue.put((batch, done))
+        self._in_flight = done, len(batch)
+        self._store.submit(batch, self._queue)
 
     def busy_s(self) -> float:
         """Return the age of the batch that is being committed, or 0.0."""
-        return 0.0 if self._submitted is None else self._loop.time() - self._submitted
+        return 0.0 if self._in_flight is None else self._loop.time() - self._submitted
 
     def stop(self) -> None:
         """Finish the batch in flight and end the thread; blocks. No `done` is called any more."""
         if not self._stopped:
             self._stopped = True
-            self._queue.put(None)
+            self._queue.submit(None)
             self._thread.join()
+            self._loop.call_soon_threadsafe(self._loop.remove_reader, self._queue.fileno())
 
     def _run(self) -> None:
-        while (work := self._queue.get()) is not None:
-            batch, done = work
-            began = self._loop.time()
-            try:
-                self._store.commit(batch)
-            except BaseException as error:  # noqa: BLE001 - after any error the process must end
-                end_process(str(error) or type(error).__name__)
-            if not self._stopped:
-                seconds = self._loop.time() - began
-                self._loop.call_soon_threadsafe(self._finished, done, seconds, len(batch))
+        try:
+            self._store.serve(self._queue)
+        except BaseException as error:  # noqa: BLE001 - after any error the process must end
+            end_process(str(error) or type(error).__name__)
 
-    def _finished(self, done: Callable[[], None], seconds: float, writes: int) -> None:
-        self._submitted = None
+    def _finished(self) -> None:
+        seconds = self._queue.finished()
+        if seconds is None or self._in_flight is None:
+            return
+        (done, writes), self._in_flight = self._in_flight, None
         self._on_commit(seconds, writes)
         if not self._stopped:
-            self._store.release()
             self._run_callback(done)

@@ -21,6 +21,7 @@ from quorumvault_engines.encoding import enc, u16, u32, u64
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
+    from pathlib import Path
 
 FORMAT_OFFSET: Final = 2
 """The format of a store is its level plus this; formats 1 and 2 were never released."""
@@ -71,14 +72,24 @@ class CommitFailedError(StoreError):
     """A batch is not durable; the process must end."""
 
 
+def damaged(path: Path, error: Exception) -> StoreDamagedError:
+    """Add place and next step to what the crate found."""
+    return StoreDamagedError(f"store {path}: {error}: {REPLACE_NODE}")
+
+
+def check_state_key(state_key: bytes) -> None:
+    """Raise StoreError for a key of the wrong length."""
+    if len(state_key) != STATE_KEY_BYTES:
+        raise StoreError(f"the state key has {len(state_key)} bytes, not {STATE_KEY_BYTES}")
+
+
 class Macs:
     """Adds and checks the MACs of stored values; never reveals K_state."""
 
     __slots__ = ("_keyed",)
 
     def __init__(self, state_key: bytes) -> None:
-        if len(state_key) != STATE_KEY_BYTES:
-            raise StoreError(f"the state key has {len(state_key)} bytes, not {STATE_KEY_BYTES}")
+        check_state_key(state_key)
         self._keyed = {table: hmac.new(state_key, _prefix(table), "sha256") for table in ALL_TABLES}
 
     def mac(self, table: str, key: bytes, value: bytes) -> bytes:

@@ -2,7 +2,7 @@
 
 A damaged page header or a truncated file can kill the reader with SIGBUS or SIGSEGV. The child
 checks every page in use (`cluster.storage.pages`), every row, and all sums. It reads the state key
-from stdin and writes one line to stdout: `ok <rows>`, or the kind of the error and its message.
+from stdin and writes one line to stdout: `ok <level>`, or the kind of the error and its message.
 
 Run as `python -m cluster.storage.scan PATH`.
 """
@@ -32,6 +32,7 @@ from cluster.storage.format import (
     StoreForeignError,
     StoreWrongKeyError,
     TableSum,
+    check_format,
     check_txn,
     read_sums,
 )
@@ -48,7 +49,7 @@ _KINDS: Final = {
 
 
 def scan(path: Path, state_key: bytes) -> int:
-    """Check the store at `path` in a child process; return the number of its rows.
+    """Check the store at `path` in a child process; return its level.
 
     Raises:
         StoreError: of the kind that the child found, or StoreDamagedError if it was killed.
@@ -84,7 +85,7 @@ def scan(path: Path, state_key: bytes) -> int:
 
 
 def read_everything(path: Path, state_key: bytes) -> int:
-    """Check every page in use, then every row of every table; return the number of rows.
+    """Check every page in use, then every row of every table; return the level.
 
     Raises:
         StoreError: the first error found.
@@ -97,13 +98,13 @@ def read_everything(path: Path, state_key: bytes) -> int:
         with lmdb.open(
             str(path), readonly=True, lock=False, create=False, max_dbs=len(TABLES) + 1
         ) as env:
-            rows = _read_tables(env, macs, path)
+            level = _read_tables(env, macs, path)
         _check_metas(path / DATA_FILE, checked, macs)
     except (lmdb.Error, OSError) as error:
         raise StoreDamagedError(
             f"store {path} cannot be read ({str(error)[:200]}): {REPLACE_NODE}",
         ) from error
-    return rows
+    return level
 
 
 def _check_metas(file: Path, checked: CheckedFile, macs: Macs) -> None:
@@ -137,7 +138,7 @@ def _read_tables(env: lmdb.Environment, macs: Macs, path: Path) -> int:
                     f"store {path}: table {table!r} has {found.rows} rows where {wanted.rows} were "
                     f"written, or other ones: {REPLACE_NODE}",
                 )
-    return sum(table.rows for table in sums.values())
+        return check_format(macs, txn.get(FORMAT_KEY, db=own), str(path))
 
 
 def _open_table(env: lmdb.Environment, table: str) -> lmdb._Database | None:
@@ -152,12 +153,12 @@ def main() -> int:
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # the state key is in this memory (I11)
     state_key = sys.stdin.buffer.read(STATE_KEY_BYTES)
     try:
-        rows = read_everything(Path(sys.argv[1]), state_key)
+        level = read_everything(Path(sys.argv[1]), state_key)
     except StoreError as error:
         kinds = [word for word, kind in _KINDS.items() if isinstance(error, kind)]
         sys.stdout.write(f"{kinds[0] if kinds else 'error'} {error}\n")
         return 1
-    sys.stdout.write(f"ok {rows}\n")
+    sys.stdout.write(f"ok {level}\n")
     return 0
 
 

@@ -1,5 +1,6 @@
 //! Raft (`multiraft`) and OPAQUE with a threshold OPRF (`group`, `threshold`, `dleq`,
 //! `opaque_server`, `opaque_client`), with their encoding and signatures (`enc`, `sign`).
+//! A node's store (`store`), and work on many of its rows at once (`packed`, `sha256`).
 //! `boundary` exposes the modules to Python; `_engines.pyi` documents that interface.
 
 pub mod dleq;
@@ -7,6 +8,8 @@ pub mod enc;
 pub mod group;
 pub mod opaque_client;
 pub mod opaque_server;
+pub mod packed;
+pub mod sha256;
 pub mod sign;
 pub mod threshold;
 
@@ -14,11 +17,15 @@ pub mod threshold;
 mod boundary;
 #[cfg(feature = "python")]
 mod multiraft;
+#[cfg(feature = "node")]
+mod store;
 
 #[cfg(feature = "python")]
 #[pyo3::pymodule]
 fn _engines(module: &pyo3::Bound<'_, pyo3::types::PyModule>) -> pyo3::PyResult<()> {
     boundary::register(module)?;
     multiraft::register(module)?;
+    #[cfg(feature = "node")]
+    store::register(module)?;
     Ok(())
 }

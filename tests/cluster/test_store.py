@@ -10,12 +10,14 @@ import signal
 import subprocess
 import sys
 import threading
+from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import lmdb
 import pytest
 
+from chaos.sim.disk import SimStore
 from cluster.ports import TABLES, Batch
 from cluster.storage.format import (
     CommitFailedError,
@@ -29,8 +31,7 @@ from cluster.storage.format import (
 )
 from cluster.storage.schema import WHOLE_TABLE
 from cluster.storage.store import DATA_FILE, LmdbStore
-from cluster.types import InvariantError
-from quorumvault_engines.encoding import enc, u64
+from quorumvault_engines.encoding import enc, u32, u64
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -125,27 +126,47 @@ def test_get_sees_each_new_batch_and_reading_stays_where_it_began(store: LmdbSto
         assert list(walk) == [(b"\1", b"old")]
         assert view.get("log", b"\1") == b"old"
         assert store.get("log", b"\1") == b"new"
-    store.release()
     assert store.get("log", b"\1") == b"new"
 
 
-def test_reading_works_in_another_thread_and_get_does_not(store: LmdbStore) -> None:
-    store.commit(batch(("put", "log", b"\1", b"x")))
-    seen: list[object] = []
+def test_random_batches_leave_what_they_leave_in_the_simulator(store, tmp_path: Path) -> None:
+    dice, model = random.Random(1), SimStore()
+    ids = sorted(dice.randbytes(32) for _ in range(2000))
+    for _ in range(20):
+        at, prefix = dice.randrange(1900), dice.choice((b"a", b"b"))
+        pairs = [(each, bytes(dice.randrange(3000))) for each in dice.sample(ids, 200)]
+        made = batch(
+            ("put", "records", prefix + pairs[0][0], b"replaced"),
+            ("put_packed", "records", prefix, b"".join(k + u32(len(v)) + v for k, v in pairs)),
+            ("put_packed", "records", prefix, b""),
+            ("delete_range", "records", prefix + ids[at], prefix + ids[at + 99]),
+            ("delete", "records", prefix + pairs[1][0]),
+            ("put", "records", prefix + pairs[2][0], pairs[2][1]),
+        )
+        store.commit(made)
+        model.apply(made)
+    store.close()
+    with closing(LmdbStore.open(tmp_path / "store", KEY)) as again:
+        assert list(again.items("records", *WHOLE_TABLE)) == sorted(model.tables["records"].items())
+        assert len(list(again.packed("records", b"a"))) > 1
+        assert list(again.packed("records", b"c")) == []
+        for part in (("records", b"a"), ("records", b"b", 2, 3)):
+            assert b"".join(again.packed(*part)) == b"".join(model.packed(*part))
 
-    def elsewhere() -> None:
-        with store.reading() as view:
-            seen.append(view.get("log", b"\1"))
-        try:
-            store.get("log", b"\1")
-        except InvariantError as error:
-            seen.append(str(error))
 
-    thread = threading.Thread(target=elsewhere)
-    thread.start()
-    thread.join()
-    assert seen[0] == b"x"
-    assert "another thread" in seen[1]
+def test_incomplete_packed_rows_fail_the_whole_batch(store: LmdbStore) -> None:
+    with pytest.raises(CommitFailedError, match="incomplete"):
+        store.commit(batch(("put", "log", b"1", b""), ("put_packed", "ledger", b"", bytes(71))))
+    assert rows(store) == dict.fromkeys(TABLES, 0)
+
+
+def test_closing_ends_the_reads_that_are_under_way(store: LmdbStore, tmp_path: Path) -> None:
+    with store.reading() as view:
+        store.close()
+        LmdbStore.open(tmp_path / "store", KEY).close()
+        for reader in (view, store):
+            with pytest.raises(StoreError, match="it is closed"):
+                reader.get("log", b"1")
 
 
 def test_released_pages_are_used_again(store: LmdbStore) -> None:
@@ -163,11 +184,7 @@ def test_space_names_map_and_disk(store: LmdbStore) -> None:
 
 
 def test_sync_cannot_be_switched_off(store: LmdbStore) -> None:
-    flags = store._env.flags()
-    assert flags["sync"]
-    assert flags["metasync"]
-    assert not flags["writemap"]
-    assert not flags["map_async"]
+    assert store._env.flags() == 0x200000  # MDB_NOTLS alone
 
 
 @pytest.mark.usefixtures("store")

@@ -89,10 +89,9 @@ async def test_the_store_does_not_grow_while_the_node_waits_for_its_client(sourc
     pages = []
 
     async def write(_piece):
-        store.release()
         for _ in range(10):
             store.commit(batch)
-        pages.append(store._env.info()["last_pgno"])
+        pages.append((store._path / "data.mdb").stat().st_size // 4096)
 
     batch = Batch()
     batch.put("meta", b"key", b"value")

@@ -12,11 +12,11 @@ import signal
 import sys
 from pathlib import Path
 
-from cluster.storage.store import LmdbStore
+from cluster.storage.disk_thread import DiskThread
 from quorumvault.cli import cluster_directory, main
 
 STEP = sys.argv.pop(1)
-replace, commit, hand_out = Path.replace, LmdbStore.commit, cluster_directory.hand_out
+replace, submit, hand_out = Path.replace, DiskThread.submit, cluster_directory.hand_out
 
 
 def reached(step: str, really: bool = True) -> None:
@@ -30,9 +30,12 @@ def replacing(source, target):
     reached("renamed", Path(target).name == "cluster.json")
 
 
-def committing(store, batch):
-    commit(store, batch)
-    reached("stored", batch.level == 4)
+def submitting(disk, batch, done):
+    def durable():
+        reached("stored", batch.level == 4)
+        done()
+
+    submit(disk, batch, durable)
 
 
 def handing_out(client, cluster, nodes, news):
@@ -40,5 +43,5 @@ def handing_out(client, cluster, nodes, news):
     reached("sent")
 
 
-Path.replace, LmdbStore.commit, cluster_directory.hand_out = replacing, committing, handing_out
+Path.replace, DiskThread.submit, cluster_directory.hand_out = replacing, submitting, handing_out
 main()

@@ -49,7 +49,7 @@ class Node(ProcessNode):
 
     def stored(self) -> tuple[int, int]:
         """The level in its cluster file, and the format of its store."""
-        with lmdb.open(str(self.data_dir / "store"), readonly=True, max_dbs=1) as env:
+        with lmdb.open(str(self.data_dir / "store"), readonly=True, lock=False, max_dbs=1) as env:
             table = env.open_db(b"store", create=False)
             with env.begin(table) as txn:
                 return load(self.cluster_file).level, txn.get(b"format")[-1]
