@@ -4,7 +4,8 @@ Each `chaos/bugs/NN-name.patch` is a small diff with a header: the bug, the syst
 it, the rule that it breaks. For each one the current tree is copied and patched. Then the checks
 run, cheapest first, until one fails: seeds of the simulator, scenario tests in the simulator, unit
 tests. A patch that no check catches shows a gap in the checks. The first row is the control:
-without a patch no check may fail. With `Restores: N`, the simulator runs as with `--restores N`.
+without a patch no check may fail. With `Restores: N`, the simulator runs as with `--restores N`;
+with `Workers: N`, as with `--workers N`.
 
 Patches with `Crate: raft` change a copy of the raft crate. These and patches of the Rust sources in
 `quorumvault_engines/` are compiled, with a shared build directory in `target/`.
@@ -67,6 +68,8 @@ class Bug:
     """`raft` if the patch is for that crate, else empty."""
     restores: int
     """How often the simulator restores the vault in each seed."""
+    workers: int
+    """The most workers of a simulated node."""
 
     @property
     def compiled(self) -> bool:
@@ -125,6 +128,7 @@ def _read(path: Path) -> Bug:
         tests,
         lines.get("Crate", ""),
         int(lines.get("Restores", 0)),
+        int(lines.get("Workers", 1)),
     )
 
 
@@ -221,16 +225,16 @@ from chaos.sim.plan import Settings
 from chaos.sim.run import run_seed
 for seed in range(int(sys.argv[1]), int(sys.argv[2]) + 1):
     print(json.dumps([seed, ""]), flush=True)
-    verdict = run_seed(seed, Settings(restores=int(sys.argv[3])))
+    verdict = run_seed(seed, Settings(restores=int(sys.argv[3]), workers=int(sys.argv[4])))
     if verdict.broken:
         print(json.dumps([seed, verdict.broken[0]]), flush=True)
         break
 """
 
 
-def simulate(tree: Path, row: BugResult, seeds: int, restores: int) -> bool:
+def simulate(tree: Path, row: BugResult, seeds: int, restores: int = 0, workers: int = 1) -> bool:
     """Run seeds of the simulator; returns whether one failed."""
-    command = [sys.executable, "-c", _SEEDS, "1", str(seeds), str(restores)]
+    command = [sys.executable, "-c", _SEEDS, "1", str(seeds), str(restores), str(workers)]
     done = _run(command, tree, timeout=max(1, seeds) * SEED_S, PYTHONPATH=str(tree))
     lines = [json.loads(line) for line in done.stdout.splitlines() if line.startswith("[")]
     last, said = lines[-1] if lines else (0, "")
@@ -286,15 +290,18 @@ def tried(bug: Bug | None, seeds: int, *, simulator_only: bool = False) -> BugRe
             row.wrong = _patched(bug, tree)
         if not row.wrong:
             began = time.monotonic()
-            caught = simulate(tree, row, seeds, 0 if bug is None else bug.restores)
+            restores, workers = (0, 1) if bug is None else (bug.restores, bug.workers)
+            caught = simulate(tree, row, seeds, restores, workers)
             _ = caught or simulator_only or _tests(tree, row, bug)
             row.seconds = time.monotonic() - began
     return row
 
 
 def _tests(tree: Path, row: BugResult, bug: Bug | None) -> bool:
-    """Run the bug's tests, or all; the control runs the tests of all bugs, and restores."""
-    if bug is None and simulate(tree, row, row.seeds, restores=1):
+    """Run the bug's tests, or all; the control runs the tests of all bugs, restores and workers."""
+    if bug is None and (
+        simulate(tree, row, row.seeds, restores=1) or simulate(tree, row, row.seeds, workers=2)
+    ):
         return True
     named = bug.tests if bug is not None else sorted({t for each in bugs() for t in each.tests})
     scenes = [each for each in named if each.startswith(SCENARIOS)]

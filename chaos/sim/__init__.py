@@ -3,8 +3,9 @@
 `World` is five nodes and the links between them; nothing in it sleeps, and the same seed gives the
 same run. From the inside out:
 
-- the world: `world` (time, links), `node` (one machine's life, its clock and its HSM), `disk` (the
-  store, as a power cut leaves it), `members` (cluster.json), `account` (a user).
+- the world: `world` (time, links), `node` (one machine's life and clock), `worker` (the ports of
+  one host), `disk` (the store, as a power cut leaves it), `members` (cluster.json), `account` (a
+  user).
 - the nodes' client API: `api` runs the product's request code (`node.api`, `node.evaluation`) on
   `event_loop`, with the keys of `device`.
 - a run: `plan` (faults and client operations, drawn from a seed), `inject` with `link_faults` and
@@ -17,8 +18,9 @@ same run. From the inside out:
 
 from chaos.sim.account import Account
 from chaos.sim.disk import SimFiles, SimStore
-from chaos.sim.node import Killed, Moment, SimNode
+from chaos.sim.node import Killed, SimNode
 from chaos.sim.units import CLUSTER, MS, SECOND
+from chaos.sim.worker import Moment
 from chaos.sim.world import World
 
 __all__ = [

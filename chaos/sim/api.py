@@ -38,6 +38,7 @@ from node.evaluation.witness import Witness
 from node.monitoring.metrics import Metrics
 from quorumvault_engines.api import encode
 from quorumvault_engines.encoding import b64u_encode
+from quorumvault_engines.identifiers import shard_of
 
 B = TypeVar("B", bound=Struct)
 
@@ -49,6 +50,7 @@ if TYPE_CHECKING:
     from chaos.sim.node import SimNode
     from chaos.sim.reference import Reference
     from chaos.sim.shares import ShareLog
+    from chaos.sim.worker import SimWorker
     from chaos.sim.world import World
     from cluster.api import ProposalResult, ShareVerdict
     from cluster.membership.config import ClusterConfig
@@ -77,10 +79,18 @@ class CheckedHost(Host):
     """A node's host whose answers are compared with the agreed log."""
 
     def __init__(
-        self, api: SimApi, node: SimNode, config: ClusterConfig, state: BootState, ports: Ports
+        self,
+        api: SimApi,
+        worker: SimWorker,
+        config: ClusterConfig,
+        state: BootState,
+        ports: Ports,
+        *,
+        nonce: bytes | None,
+        on_doubt: Callable[[bool], None],
     ) -> None:
-        self._api, self._node = api, node
-        super().__init__(config, state, ports)
+        self._api, self._worker = api, worker
+        super().__init__(config, state, ports, nonce=nonce, on_doubt=on_doubt)
 
     def propose(
         self,
@@ -91,19 +101,21 @@ class CheckedHost(Host):
         shard: ShardId | None = None,
     ) -> Waiter:
         """See Host."""
-        node, reference = self._node, self._api.reference
+        worker, reference = self._worker, self._api.reference
 
         def checked(result: ProposalResult) -> None:
             if isinstance(command, Barrier):
                 pass
             elif isinstance(result, Applied):
-                self._api.invariants.check(node)
+                self._api.invariants.check(worker)
                 reference.answered(
-                    node.id, result.shard, result.index, encode_command(command), result.outcome
+                    worker.id, result.shard, result.index, encode_command(command), result.outcome
                 )
             elif isinstance(result, NotAppended) and waiter.command.seq:
                 incarnation = self._parts.durability.incarnation
-                reference.not_appended((node.id, incarnation, waiter.command.seq))
+                reference.not_appended(
+                    (worker.id, incarnation, waiter.command.seq, waiter.command.shard)
+                )
             done(result)
 
         waiter = super().propose(command, timeout_s=timeout_s, done=checked, shard=shard)
@@ -113,8 +125,8 @@ class CheckedHost(Host):
         """See Host."""
         verdict = super().share_verdict(record_id, era, attempt_id)
         if isinstance(verdict, Give):
-            self._api.invariants.check(self._node)
-            self._api.shares.check(self._node, record_id, attempt_id, verdict)
+            self._api.invariants.check(self._worker)
+            self._api.shares.check(self._worker, record_id, attempt_id, verdict)
         return verdict
 
 
@@ -151,20 +163,21 @@ class SimWitness(Witness):
 class NodeApi:
     """The request and share code of one process."""
 
-    def __init__(self, api: SimApi, node: SimNode) -> None:
+    def __init__(self, api: SimApi, worker: SimWorker) -> None:
+        self._worker, node = worker, worker.node
         config = api.world.config(node.id)
         seat, seats = int(config.seats[node.id]), len(config.seats)
         self.loop = SimLoop(node.soon, node.clock)  # type: ignore[abstract]
-        host = node.running
+        host = worker.running
         witness = SimWitness(api.shares, node.id, seat)
-        device = SimDevice(node, self.loop, seat, seats, config.threshold)
+        device = SimDevice(worker, self.loop, seat, seats, config.threshold)
         scheme = Scheme(CLUSTER, seat, seats, config.threshold)
         self.exchange = Exchange(
             node.id,
             ShareService(scheme, host, device, witness, api.metrics),
-            lambda to, payload, _shard: api.world.carry_service(node.id, to, payload),
+            self._send,
             api.metrics,
-            lambda _peer, _record_id: 0,
+            self._route,
         )
         self.context = CallContext(
             cluster=api.cluster,
@@ -180,6 +193,18 @@ class NodeApi:
             log=api.log,
         )
         self.requests: dict[SimRequest, None] = {}
+
+    def _route(self, peer: NodeId, record_id: bytes) -> int | None:
+        """See `PeerLinks.route`."""
+        own, world = self._worker.slot, self._worker.node.world
+        shard = shard_of(record_id, world.shards)
+        theirs = world.machines[peer].worker_of(shard).slot
+        return max(own.shards[0], theirs.shards[0]) if own.has(shard) else None
+
+    def _send(self, to: NodeId, payload: bytes, shard: int | None) -> bool:
+        own, world = self._worker, self._worker.node.world
+        receiver = world.machines[to].worker_of(own.slot.shards[0] if shard is None else shard)
+        return world.carry_service(own, receiver, payload)
 
     def on_frame(self, sender: NodeId, payload: bytes) -> None:
         """One frame of the share protocol."""
@@ -284,7 +309,7 @@ class SimApi:
                 ended=(),
             )
             self.cluster = msgspec.structs.replace(self.cluster, restore=restore)
-        self._nodes: dict[NodeId, NodeApi] = {}
+        self._workers: dict[SimWorker, NodeApi] = {}
         world.make_host = partial(CheckedHost, self)
         world.lives.append(self._life)
 
@@ -294,24 +319,26 @@ class SimApi:
         raise structlog.DropEvent
 
     def _life(self, node: SimNode, what: str) -> None:
-        if what == "started":
-            self._nodes[node.id] = NodeApi(self, node)
-            node.service = self._nodes[node.id]
-        elif node.id in self._nodes:
-            self._nodes.pop(node.id).killed()
+        for worker in node.workers:
+            if what == "started":
+                worker.service = self._workers[worker] = NodeApi(self, worker)
+            elif worker in self._workers:
+                self._workers.pop(worker).killed()
 
     def close(self) -> None:
         """The run is over: end the running requests."""
-        for api in self._nodes.values():
+        for api in self._workers.values():
             api.killed()
 
     def latency_ns(self) -> int:
         """The one-way delay between a client and a node."""
         return int((1 + 20 * self.world.random.random()) * MS)
 
-    def ask(self, at: NodeId, call: Call, done: Callable[[Reply], None]) -> SimRequest | None:
-        """Send a client's request to a node; None if the node does not run."""
-        node = self._nodes.get(at)
+    def ask(
+        self, at: NodeId, record_id: bytes, call: Call, done: Callable[[Reply], None]
+    ) -> SimRequest | None:
+        """Send a client's request to the record's worker; None if the node does not run."""
+        node = self._workers.get(self.world.machines[at].worker_for(record_id))
         if node is None:
             self.world.at(self.latency_ns(), lambda: done(Reply(at, 0, {}, sent=False)))
             return None
@@ -321,7 +348,7 @@ class SimApi:
 
     def share(self, node: SimNode, record_id: RecordId, era: Era, attempt: AttemptId) -> None:
         """Ask a node for its share, as a malicious peer can do at any time."""
-        verdict = node.running.share_verdict(record_id, era, attempt)
+        verdict = node.worker_for(record_id).running.share_verdict(record_id, era, attempt)
         if isinstance(verdict, Give) and not node.hsm_away:
             seat = int(self.world.config(node.id).seats[node.id])
             self.shares.count(seat, attempt, verdict)

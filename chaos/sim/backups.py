@@ -89,11 +89,11 @@ class BackupService:
 
     def _back_up(self, node: SimNode) -> None:
         """Like `--node`, it waits for no Barrier: the node may be far behind."""
-        if not node.up or not node.store.tables["group"]:
+        if not node.up or not all(each.store.tables["group"] for each in node.workers):
             return
         self.backups += 1
         for shard in map(ShardId, range(self._world.shards)):
-            steps = list(seal_shard(node.store, KEY, "simulated", shard))
+            steps = list(seal_shard(node.worker_of(shard).store, KEY, "simulated", shard))
             (file,) = (each for each in steps if isinstance(each, ShardFile))
             if file.index < self._world.members.rules.first_era:
                 continue  # a replacement that still waits for its snapshot
@@ -116,11 +116,11 @@ class BackupService:
             storage.named |= {(seat, record_id, lie) for record_id in self._records}
             return
         for shard in map(ShardId, range(members.shards)):
-            entries = node.running.endings()[shard].since(storage.newest(shard).at)
+            entries = node.worker_of(shard).running.endings()[shard].since(storage.newest(shard).at)
             for record_id, era, locked in ENTRY.iter_unpack(entries):
                 storage.named.add((seat, record_id, Ending(era, locked)))
         for record_id in self._records:
-            record, _ = node.running.view(record_id)
+            record, _ = node.worker_for(record_id).running.view(record_id)
             if record is not None and record.active is None:
                 storage.seen.setdefault((record_id, record.era), set()).add(seat)
 

@@ -240,7 +240,7 @@ class _Client:
             if not answered.done():
                 answered.set_result(reply)
 
-        request = clients.api.ask(node, ask.call, answer)
+        request = clients.api.ask(node, ask.account.record_id, ask.call, answer)
         try:
             async with asyncio.timeout(job.patience_ms / 1000):
                 reply = await answered

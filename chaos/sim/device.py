@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     import asyncio
 
     from chaos.sim.event_loop import SimLoop
-    from chaos.sim.node import SimNode
+    from chaos.sim.worker import SimWorker
     from hsm.sealing import SealedContents
 
 
@@ -36,8 +36,10 @@ AKE: Final = AkeKeys(*opaque_derive_key_pair(_key("ake")[:32]))
 class SimDevice:
     """`node.evaluation.hsm_port.HsmPort` of one process."""
 
-    def __init__(self, node: SimNode, loop: SimLoop, seat: int, seats: int, threshold: int) -> None:
-        self._node = node
+    def __init__(
+        self, worker: SimWorker, loop: SimLoop, seat: int, seats: int, threshold: int
+    ) -> None:
+        self._worker = worker
         self._loop = loop
         self._subsets = {
             bytes(subset): _key(f"oprf/{subset}")
@@ -48,7 +50,7 @@ class SimDevice:
     @property
     def healthy(self) -> bool:
         """Whether the HSM works, according to the last health check."""
-        return self._node.hsm.healthy
+        return self._worker.hsm.healthy
 
     async def _served(self) -> None:
         """Wait for one operation; a caller that is cancelled meanwhile costs the HSM no time."""
@@ -58,7 +60,7 @@ class SimDevice:
             if not served.done():
                 served.set_result(there)
 
-        self._node.hsm.use(done, wanted=lambda: not served.done())
+        self._worker.hsm.use(done, wanted=lambda: not served.done())
         if not await served:
             raise HsmAway("simulated")
 

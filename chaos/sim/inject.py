@@ -2,8 +2,8 @@
 
 A fault names a seat; it hits the node that has the seat at that time.
 
-- kill: at once, or at one of the node's next steps (see `chaos.sim.node.Moment`). A batch in flight
-  is complete on the disk, or absent.
+- kill: at once, or at one of the node's next steps (see `chaos.sim.worker.Moment`). A batch in
+  flight is complete on the disk, or absent.
 - partition, cut, flap: the links are lost at once, or stall first (`chaos.sim.link_faults`).
 - bad-wire: the sender is told that a frame was not sent (a full buffer), or the frame disappears,
   which TCP would not do; Raft messages arrive twice or late (`chaos.sim.world`).
@@ -27,9 +27,10 @@ from typing import TYPE_CHECKING, Final, assert_never
 from chaos import faults as f
 from chaos.sim.disk import BRIM, LEVELS, TOTAL, flipped_byte_is_found
 from chaos.sim.link_faults import SimLinkFaults
-from chaos.sim.node import DISK_FAILED, NO_SPACE, SHARE_MS, STAMP_MS, Killed, Moment
+from chaos.sim.node import SHARE_MS, STAMP_MS, Killed
 from chaos.sim.old_disk import OldDisks
 from chaos.sim.units import MS, SECOND
+from chaos.sim.worker import DISK_FAILED, NO_SPACE, Moment, SimWorker
 from cluster.raft.boot import BootRefused
 
 if TYPE_CHECKING:
@@ -197,7 +198,7 @@ class Injector:
                 self._fill(node, rng.choice(LEVELS), rng.choice((1, 1, 10, 50)))
             case f.DiskFreed():
                 self._filling.pop(node.id, None)
-                node.space.free = TOTAL
+                node.set_free_bytes(TOTAL)
                 self._later(POLL_NS, partial(self._start, node))
             case f.DiskFails():
                 node.disk_fails = True
@@ -240,16 +241,18 @@ class Injector:
                 assert_never(fault)
 
     def _set_drained(self, node: SimNode, *, drained: bool) -> None:
-        if node.up:
-            node.call(lambda: node.running.set_drained(drained=drained))
+        for worker in node.workers:
+            if worker.host is not None:
+                node.call(partial(worker.host.set_drained, drained=drained))
 
     def _transfer(self, shard: int, heir: SimNode) -> None:
         """Ask every node that considers itself the leader; there may be two."""
         for node in self._world.alive:
-            if node.running.status().groups[shard].role == "leader":
+            host = node.worker_of(shard).running
+            if any(each.shard == shard and each.role == "leader" for each in host.status().groups):
                 self._trace.say(node.id, f"is asked to hand shard {shard} to node {heir.id}")
                 told = partial(self._transferred, node, shard)
-                node.call(partial(node.running.transfer, shard, heir.id, told))
+                node.call(partial(host.transfer, shard, heir.id, told))
 
     def _transferred(self, node: SimNode, shard: int, result: TransferResult) -> None:
         self._trace.say(node.id, f"shard {shard}: {type(result).__name__}")
@@ -273,7 +276,7 @@ class Injector:
         self._links.heal()
         for node in list(world.nodes.values()):
             node.disk_fails = False
-            node.space.free = TOTAL
+            node.set_free_bytes(TOTAL)
             node.disk_ms, node.stamp_ms, node.share_ms = world.disk_ms, STAMP_MS, SHARE_MS
             node.clock.run(1.0)
             self._hsm(node, away=False)
@@ -312,7 +315,7 @@ class Injector:
         if self._armed.pop(node.id, None) is not None and node.up:
             node.crash()
 
-    def _moment(self, node: SimNode, moment: Moment, _what: bytes | Batch) -> None:
+    def _moment(self, node: SimWorker, moment: Moment, _what: bytes | Batch) -> None:
         armed = self._armed.get(node.id)
         if armed is None or armed[0] != moment:
             return
@@ -376,7 +379,7 @@ class Injector:
 
         def write(step: int) -> None:
             if self._filling.get(node.id) is filling:
-                node.space.free = end + (BRIM - end) * (steps - step) // steps
+                node.set_free_bytes(end + (BRIM - end) * (steps - step) // steps)
 
         for step in range(1, steps + 1):
             self._later((step - 1) * FILL_NS, partial(write, step))
@@ -395,7 +398,7 @@ class Injector:
         if node.up:
             node.crash()
         self._down.discard(node.id)
-        if not flipped_byte_is_found(node.store, where):
+        if not flipped_byte_is_found(node.workers[-1].store, where):
             self._broken(f"flip-unnoticed: node {node.id}, at {where}")
         self.refusals += 1
         self.lost.add(node.id)
@@ -403,7 +406,8 @@ class Injector:
 
     def _hsm(self, node: SimNode, *, away: bool) -> None:
         node.hsm_away = away
-        node.hsm.check_soon()
+        for worker in node.workers:
+            worker.hsm.check_soon()
 
     def _strobe(self, node: SimNode, ms: int, every_ms: int) -> None:
         node.clock.jump(ms * MS)
@@ -441,7 +445,7 @@ class Injector:
         if self._new is None:
             return False
         for node in self._world.alive:
-            groups = node.running.status().groups
+            groups = [group for each in node.workers for group in each.running.status().groups]
             if all(self._new.id in group.voters for group in groups):
                 self._new = None
                 return False

@@ -32,9 +32,10 @@ from cluster.types import ShardId
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from chaos.sim.node import Moment, SimNode
+    from chaos.sim.node import SimNode
     from chaos.sim.reference import Reference
     from chaos.sim.trace import Trace
+    from chaos.sim.worker import Moment, SimWorker
     from chaos.sim.world import World
     from cluster.raft.state import Group
 
@@ -105,36 +106,37 @@ class Invariants:
             self._watched[node] = watched
         return watched
 
-    def _moment(self, node: SimNode, moment: Moment, what: bytes | Batch) -> None:
+    def _moment(self, worker: SimWorker, moment: Moment, what: bytes | Batch) -> None:
         if moment == "sending" and isinstance(what, bytes):
-            self._sending(node, what)
+            self._sending(worker, what)
         elif moment == "fsynced" and isinstance(what, Batch):
-            self._fsynced(node, what)
+            self._fsynced(worker, what)
         elif moment == "stamp written" and isinstance(what, bytes):
-            self._stamped(node, what)
+            self._stamped(worker, what)
         elif moment in ("turned", "durable", "stamped"):
-            self.check(node)
+            self.check(worker)
 
     def _life(self, node: SimNode, what: str) -> None:
-        """Check that a new process has all data that was durable."""
+        """Check that the new processes have all data that was durable."""
         watched = self._of(node.id)
         if what == "ended":
             self._trace_role(node.id, watched)
             return
-        self._incarnation(node)
-        for group, disk in zip(node.running._core.groups.values(), watched.disk, strict=True):  # noqa: SLF001
-            self._began(node, group, watched, disk)
-        self._stamped(node, node.stamp)
+        for worker in node.workers:
+            self._incarnation(worker)
+            for shard, group in worker.running._core.groups.items():  # noqa: SLF001
+                self._began(worker, group, watched, watched.disk[shard])
+            self._stamped(worker, worker.stamp)
 
-    def _incarnation(self, node: SimNode) -> None:
+    def _incarnation(self, worker: SimWorker) -> None:
         """Check that no two processes of a node that sent frames have the same incarnation."""
-        incarnation = node.running.status().incarnation
-        if (node.id, incarnation) in self._spoke:
-            self._broken(f"incarnation-again: node {node.id} already used {incarnation}")
-        self._reference.silent_until_now(node.id, incarnation)
+        incarnation = worker.running.status().incarnation
+        if (worker.id, incarnation) in self._spoke:
+            self._broken(f"incarnation-again: node {worker.id} already used {incarnation}")
+        self._reference.silent_until_now(worker.id, incarnation)
 
-    def _began(self, node: SimNode, group: Group, watched: _Watched, disk: _Disk) -> None:
-        name = f"node {node.id}, shard {group.shard}"
+    def _began(self, worker: SimWorker, group: Group, watched: _Watched, disk: _Disk) -> None:
+        name = f"node {worker.id}, shard {group.shard}"
         if group.term < disk.term or group.commit < disk.commit or group.applied < disk.applied:
             self._broken(f"forgot: {name}: started with less than its disk had: {disk}")
         if group.term == disk.term and disk.vote not in (0, group.vote):
@@ -145,7 +147,7 @@ class Invariants:
                 self._broken(f"second-vote: {name}, term {group.term}: {before}, then {group.vote}")
         if group.commit > disk.commit:
             # The last batch was durable when the node was killed, so this commit was never checked.
-            self._reference.commit(node.id, group.shard, group.commit, group.voters)
+            self._reference.commit(worker.id, group.shard, group.commit, group.voters)
         disk.term, disk.vote = group.term, group.vote
         disk.commit, disk.applied = group.commit, group.applied
         watched.ram[group.shard] = _Seen(group.term, group.vote, group.commit, group.applied)
@@ -155,12 +157,13 @@ class Invariants:
             if seen.role == LEADER:
                 self._trace.say(node, f"led shard {shard} in term {seen.term} when it ended")
 
-    def check(self, node: SimNode) -> None:
+    def check(self, worker: SimWorker) -> None:
         """Check what has changed at a node since the last check."""
-        if node.host is None:
+        if worker.host is None:
             return
-        watched = self._of(node.id)
-        for group, seen in zip(node.host._core.groups.values(), watched.ram, strict=True):  # noqa: SLF001
+        watched = self._of(worker.id)
+        for shard, group in worker.host._core.groups.items():  # noqa: SLF001
+            seen = watched.ram[shard]
             if (
                 group.commit != seen.commit
                 or group.applied != seen.applied
@@ -168,10 +171,10 @@ class Invariants:
                 or group.vote != seen.vote
                 or group.role != seen.role
             ):
-                self._moved(node, group, seen)
+                self._moved(worker, group, seen)
 
-    def _moved(self, node: SimNode, group: Group, seen: _Seen) -> None:
-        shard, name = group.shard, f"node {node.id}, shard {group.shard}"
+    def _moved(self, worker: SimWorker, group: Group, seen: _Seen) -> None:
+        shard, name = group.shard, f"node {worker.id}, shard {group.shard}"
         if group.term < seen.term or group.commit < seen.commit or group.applied < seen.applied:
             self._broken(
                 f"not-monotonic: {name}: term {seen.term}, commit {seen.commit}, applied"
@@ -181,38 +184,38 @@ class Invariants:
             self._broken(f"second-vote: {name}, term {group.term}: {seen.vote}, then {group.vote}")
         if group.role == LEADER and (seen.role != LEADER or seen.term != group.term):
             self.elections += 1
-            self._trace.say(node.id, f"leads shard {shard} in term {group.term}")
-            other = self._leaders.setdefault((shard, group.term), node.id)
-            if other != node.id:
-                self._broken(f"two-leaders: shard {shard}, term {group.term}: {other}, {node.id}")
+            self._trace.say(worker.id, f"leads shard {shard} in term {group.term}")
+            other = self._leaders.setdefault((shard, group.term), worker.id)
+            if other != worker.id:
+                self._broken(f"two-leaders: shard {shard}, term {group.term}: {other}, {worker.id}")
         elif seen.role == LEADER and group.role != LEADER:
-            self._trace.say(node.id, f"no longer leads shard {shard}")
+            self._trace.say(worker.id, f"no longer leads shard {shard}")
         if group.truncated_index > seen.applied:
             self.snapshots += 1
-            self._trace.say(node.id, f"has shard {shard} from a snapshot at {group.applied}")
+            self._trace.say(worker.id, f"has shard {shard} from a snapshot at {group.applied}")
         if group.commit > seen.commit:
-            self._reference.commit(node.id, shard, group.commit, group.voters)
+            self._reference.commit(worker.id, shard, group.commit, group.voters)
         if group.applied != seen.applied:
-            records = node.running._core.overlay.shards[shard]  # noqa: SLF001
-            self._reference.state(node.id, shard, group.applied, records.hash, "state")
+            records = worker.running._core.overlay.shards[shard]  # noqa: SLF001
+            self._reference.state(worker.id, shard, group.applied, records.hash, "state")
         seen.term, seen.vote, seen.role = group.term, group.vote, group.role
         seen.commit, seen.applied = group.commit, group.applied
 
-    def _fsynced(self, node: SimNode, batch: Batch) -> None:
-        watched = self._of(node.id)
+    def _fsynced(self, worker: SimWorker, batch: Batch) -> None:
+        watched = self._of(worker.id)
         for kind, table, key, value in batch.ops:
             if table == "group" and kind == "put":
                 shard = ShardId(int.from_bytes(key, "big"))
-                self._row(node, watched, shard, decode_group(value))
-            elif table == "log" and kind == "put" and node.store.level < ATTRIBUTION_LEVEL:
+                self._row(worker, watched, shard, decode_group(value))
+            elif table == "log" and kind == "put" and worker.store.level < ATTRIBUTION_LEVEL:
                 _, entry_kind, data = split_log_value(value)
-                if entry_kind == NORMAL_ENTRY and entry_level(data) > node.store.level:
-                    self._broken(f"level: node {node.id} has an entry above its store's level")
-        self._tails(node, batch)
-        if node.store.level > self._world.members.level:
-            self._broken(f"level: node {node.id} raised its store before the vault was finalized")
+                if entry_kind == NORMAL_ENTRY and entry_level(data) > worker.store.level:
+                    self._broken(f"level: node {worker.id} has an entry above its store's level")
+        self._tails(worker, batch)
+        if worker.store.level > self._world.members.level:
+            self._broken(f"level: node {worker.id} raised its store before the vault was finalized")
 
-    def _tails(self, node: SimNode, batch: Batch) -> None:
+    def _tails(self, worker: SimWorker, batch: Batch) -> None:
         """Check that no entry remains after the last one written: a new leader replaced them."""
         written = {
             key[:2]: int.from_bytes(key[2:], "big")
@@ -221,14 +224,14 @@ class Invariants:
         }
         for raw, index in written.items():
             shard = ShardId(int.from_bytes(raw, "big"))
-            if node.store.get("log", log_key(shard, index + 1)) is not None:
+            if worker.store.get("log", log_key(shard, index + 1)) is not None:
                 self._broken(
-                    f"old-tail: the disk of node {node.id}, shard {shard}: an old entry"
+                    f"old-tail: the disk of node {worker.id}, shard {shard}: an old entry"
                     f" remains after the new entry {index}"
                 )
 
-    def _row(self, node: SimNode, watched: _Watched, shard: ShardId, row: GroupRow) -> None:
-        disk, name = watched.disk[shard], f"the disk of node {node.id}, shard {shard}"
+    def _row(self, worker: SimWorker, watched: _Watched, shard: ShardId, row: GroupRow) -> None:
+        disk, name = watched.disk[shard], f"the disk of node {worker.id}, shard {shard}"
         if row.term < disk.term or row.commit < disk.commit or row.applied < disk.applied:
             self._broken(f"not-monotonic: {name}: {disk} became {row}")
         if row.vote:
@@ -238,37 +241,38 @@ class Invariants:
         if row.commit > disk.commit:
             # Usually this commit was checked in memory before, but not if the process was killed in
             # between.
-            self._reference.commit(node.id, shard, row.commit, row.voters)
-            self._matching(node, shard, max(disk.commit, row.truncated_index), row.commit)
+            self._reference.commit(worker.id, shard, row.commit, row.voters)
+            self._matching(worker, shard, max(disk.commit, row.truncated_index), row.commit)
         if row.applied != disk.applied:
-            self._reference.state(node.id, shard, row.applied, decode_hash(row.hash), "disk")
+            self._reference.state(worker.id, shard, row.applied, decode_hash(row.hash), "disk")
         disk.term, disk.vote = row.term, row.vote
         disk.commit, disk.applied = row.commit, row.applied
 
-    def _matching(self, node: SimNode, shard: ShardId, after: int, upto: int) -> None:
-        log, values = node.store.tables["log"], self._reference.values[shard]
+    def _matching(self, worker: SimWorker, shard: ShardId, after: int, upto: int) -> None:
+        log, values = worker.store.tables["log"], self._reference.values[shard]
         for index in range(after + 1, upto + 1):
             stored, agreed = log.get(log_key(shard, index)), values.get(index)
             if stored is not None and agreed is not None and stored != agreed:
                 self._broken(
-                    f"log-differs: node {node.id}: entry {index} of shard {shard} is not the"
+                    f"log-differs: node {worker.id}: entry {index} of shard {shard} is not the"
                     " committed one"
                 )
 
-    def _stamped(self, node: SimNode, data: bytes) -> None:
-        watched = self._of(node.id)
-        for shard, stamped in enumerate(decode_stamp(data).shards):
+    def _stamped(self, worker: SimWorker, data: bytes) -> None:
+        watched = self._of(worker.id)
+        for shard, stamped in zip(worker.slot.shards, decode_stamp(data).shards, strict=False):
             watched.disk[shard].stamped = (stamped.term, stamped.vote)
 
-    def _sending(self, node: SimNode, payload: bytes) -> None:
+    def _sending(self, worker: SimWorker, payload: bytes) -> None:
         """Check a frame that is sent while memory is ahead of disk or HSM."""
-        host, watched = node.host, self._of(node.id)
+        host, watched = worker.host, self._of(worker.id)
         if host is None:
             return
-        self._spoke.add((node.id, host._parts.durability.incarnation))  # noqa: SLF001
+        self._spoke.add((worker.id, host._parts.durability.incarnation))  # noqa: SLF001
+        disks = (watched.disk[shard] for shard in worker.slot.shards)
         ahead = {
             group.shard
-            for group, disk in zip(host._core.groups.values(), watched.disk, strict=True)  # noqa: SLF001
+            for group, disk in zip(host._core.groups.values(), disks, strict=True)  # noqa: SLF001
             if not (group.term, group.vote) == (disk.term, disk.vote) == disk.stamped
         }
         if not ahead:
@@ -281,13 +285,13 @@ class Invariants:
                 if shard in ahead:
                     kind, _, to, term, *_ = raft.peek(message)
                     if kind in BOUND:
-                        self._bound(node, host._core.groups[shard], watched, kind, to, term)  # noqa: SLF001
+                        self._bound(worker, host._core.groups[shard], watched, kind, to, term)  # noqa: SLF001
 
     def _bound(
-        self, node: SimNode, group: Group, watched: _Watched, kind: int, to: int, term: int
+        self, worker: SimWorker, group: Group, watched: _Watched, kind: int, to: int, term: int
     ) -> None:
         disk = watched.disk[group.shard]
-        name = f"node {node.id}, shard {group.shard}, message kind {kind} to {to} of term {term}"
+        name = f"node {worker.id}, shard {group.shard}, message kind {kind} to {to} of term {term}"
         if term > disk.term:
             self._broken(f"spoke-before-fsync: {name}; its disk has term {disk.term}")
         elif term > disk.stamped[0] and disk.stamped[0]:

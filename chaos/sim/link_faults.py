@@ -70,7 +70,10 @@ class SimLinkFaults:
         self._rewire(set())
 
     def flap(self, node: SimNode, every_ms: int) -> None:
-        """Cut all links of a node for half of `every_ms`."""
+        """Cut all links of a node, or those to one of its workers, for half of `every_ms`."""
+        if len(node.workers) > 1 and self._world.random.random() < 0.5:
+            self._flap_worker((node.id, self._world.random.randrange(len(node.workers))), every_ms)
+            return
         pairs = self._pairs(node)
         self._flapped |= pairs
         self._rewire(set())
@@ -81,8 +84,19 @@ class SimLinkFaults:
 
         self._later(every_ms * MS // 2, back)
 
+    def _flap_worker(self, worker: tuple[int, int], every_ms: int) -> None:
+        self._world.unreachable.add(worker)
+        self._rewire(set())
+
+        def back() -> None:
+            self._world.unreachable.discard(worker)
+            self._rewire(set())
+
+        self._later(every_ms * MS // 2, back)
+
     def heal(self) -> None:
         """End every cut."""
+        self._world.unreachable.clear()
         self._cut, self._parted, self._flapped = set(), set(), set()
         self._rewire(set())
 

@@ -37,7 +37,9 @@ class LyingPeer:
     def _life(self, node: SimNode, what: str) -> None:
         if what == "started":
             for who in self._accounts:
-                node.running.watch(who.record_id, partial(self._look, node, who))
+                node.worker_for(who.record_id).running.watch(
+                    who.record_id, partial(self._look, node, who)
+                )
 
     def _round(self) -> None:
         for node in self._world.alive:
@@ -47,7 +49,7 @@ class LyingPeer:
         self._world.at(EVERY_NS, self._round)
 
     def _look(self, node: SimNode, who: Someone) -> None:
-        record, _ = node.running.view(who.record_id)
+        record, _ = node.worker_for(who.record_id).running.view(who.record_id)
         if record is None:
             return
         for attempt in who.attempts[-LATEST:]:

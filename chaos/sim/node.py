@@ -1,30 +1,30 @@
-"""One simulated machine: its disk, files, HSM and clock survive, its process does not.
+"""One simulated machine: its disk, files, HSM and clock survive, its processes do not.
 
-`SimNode` implements the ports of `cluster.host` by scheduling into the world's heap. An exception
-that leaves the host ends the process, as in `cluster.failstop`.
+Its workers start, pause and end together. An exception that leaves any host ends them all.
 """
 
 from __future__ import annotations
 
 import random
-from collections import deque
-from functools import partial
-from typing import TYPE_CHECKING, Final, Literal, ParamSpec, Protocol, TypeVar
+from typing import TYPE_CHECKING, Literal, ParamSpec, TypeVar
 
-from chaos.sim.disk import SimFiles, SimSpace, SimStore
-from chaos.sim.units import MS
-from cluster.limits import TICK_MS
-from cluster.ports import Batch, Ports
-from cluster.raft.boot import boot
-from cluster.raft.hsm_stamp import enrolment
+from cluster.storage.regroup import regroup, regrouped_stamps, same_contents
+
+from chaos.sim.disk import SimStore
+from chaos.sim.worker import SimWorker
+from cluster.components import NONCE_BYTES
+from cluster.raft.boot import BootRefused, BootState, boot
+from cluster.raft.hsm_stamp import enrolment, next_incarnation
 from cluster.types import HostStopped, InvariantError, NodeId
+from cluster.workers import WorkerSlot, worker_of
+from quorumvault_engines.identifiers import shard_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from chaos.sim.members import SimMembers
     from chaos.sim.world import World
-    from cluster.host import Host
+    from cluster.membership.config import ClusterConfig
 
 
 class SimClock:
@@ -68,135 +68,30 @@ class SimClock:
         self._ahead = local - self._since
 
 
-HEALTH_NS: Final = 300 * MS
-"""After this time the health check notices that the HSM came or went."""
-
-
-class SimHsm:
-    """The HSM as one process uses it: one operation at a time, in the order of the requests.
-
-    An operation that ends while the HSM is away has failed. A request whose caller has given up
-    before its turn costs no time.
-    """
-
-    def __init__(self, node: SimNode) -> None:
-        self._node = node
-        self._waiting: deque[tuple[Callable[[bool], None], bool, Callable[[], bool]]] = deque()
-        self._busy = False
-        self._to_look = False
-        self.healthy = True
-        """Whether the HSM works, according to the last health check."""
-
-    def write(self, data: bytes, done: Callable[[bool], None]) -> None:
-        """Replace the stamp; `done(False)` if the HSM is away."""
-        node = self._node
-        node.moment("stamping", data)
-
-        def finish(there: bool) -> None:  # noqa: FBT001 - as the port's callback
-            if there:
-                node.stamp = data
-                node.moment("stamp written", data)
-            done(there)
-            node.moment("stamped", data)
-
-        self._ask(finish, stamp=True, wanted=lambda: True)
-
-    def use(self, done: Callable[[bool], None], wanted: Callable[[], bool]) -> None:
-        """Do one operation with a key, if it is still `wanted` when its turn comes."""
-        self._ask(done, stamp=False, wanted=wanted)
-
-    def check_soon(self) -> None:
-        """Schedule a health check."""
-        if not self._to_look:
-            self._to_look = True
-            self._node.soon(HEALTH_NS, self._check)
-
-    def _check(self) -> None:
-        self._to_look = False
-        self._look()
-
-    def _look(self) -> None:
-        node = self._node
-        self.healthy = not node.hsm_away
-        node.running.set_hsm(working=self.healthy)
-        if not self.healthy:
-            self.check_soon()
-
-    def _ask(
-        self, done: Callable[[bool], None], *, stamp: bool, wanted: Callable[[], bool]
-    ) -> None:
-        self._waiting.append((done, stamp, wanted))
-        if not self._busy:
-            self._next()
-
-    def _next(self) -> None:
-        while self._waiting:
-            done, stamp, wanted = self._waiting.popleft()
-            if wanted():
-                self._busy = True
-                node = self._node
-                ms = node.stamp_ms if stamp else node.share_ms
-                node.soon(int(ms * MS), partial(self._done, done))
-                return
-
-    def _done(self, done: Callable[[bool], None]) -> None:
-        self._busy = False
-        there = not self._node.hsm_away
-        done(there)
-        if not there:
-            self._look()
-        self._next()
-
-
 P = ParamSpec("P")
 T = TypeVar("T")
+Booted = list[tuple[SimStore, BootState]]
 
 WORKER_MS = 5
 STAMP_MS = 4
 SHARE_MS = 1
-NO_SPACE = "the batch could not be committed: no space left on device"
-DISK_FAILED = "the batch could not be committed: input/output error"
-
-Moment = Literal[
-    "sending", "sent", "received", "turned", "batch", "submitted", "fsynced", "durable",
-    "stamping", "stamp written", "stamped",
-]  # fmt: skip
-"""A step of a node; the process can be killed at each of them.
-
-"batch": a batch is complete; "submitted": the disk has it; "fsynced": it is durable, but the host
-does not know yet; "durable": the host knows. The same for the stamp. "turned": a turn has ended.
-"""
-
-
-class Service(Protocol):
-    """The part of a process that uses the same links as its host."""
-
-    def on_frame(self, sender: NodeId, payload: bytes) -> None:
-        """A frame of the service channel arrived."""
-        ...
-
-    def on_link_down(self, peer: NodeId) -> None:
-        """The link to `peer` is lost."""
-        ...
 
 
 class Killed(BaseException):
     """SIGKILL at any point of the host; only `SimNode.guard` catches it."""
 
 
-class SimNode:
-    """One machine and, while its process runs, the host."""
+class SimNode(SimWorker):
+    """One machine. As in a real node, the process that manages the workers is also worker 0."""
 
     def __init__(self, world: World, node_id: NodeId) -> None:
         self.world = world
         self.id = node_id
         self.members = world.members
         """This machine's cluster.json."""
-        self.store = SimStore()
-        self.stamp = enrolment(self.members.config(node_id).life_id, node_id)
-        self.files: dict[str, bytes] = {}
-        self.host: Host | None = None
-        self.service: Service | None = None
+        config = self.members.config(node_id)
+        super().__init__(self, config.worker, SimStore(), enrolment(config.life_id, node_id))
+        self.workers: list[SimWorker] = [self]
         self.life = 0
         self.stopped: str | None = None
         self.hsm_away = False
@@ -205,15 +100,10 @@ class SimNode:
         self.worker_ms: float = WORKER_MS
         self.share_ms: float = SHARE_MS
         """The duration of one operation with a key."""
-        self.hsm = SimHsm(self)
-        self.space = SimSpace(self.files)
         self.disk_fails = False
         self.clock = SimClock(world)
         self.backlog: list[Callable[[], object]] | None = None
         """Calls that wait until the paused process continues; None while it runs."""
-        self.pending: Batch | None = None
-        self.turn_due = False
-        self.random = random.Random(0)  # noqa: S311 - a seed reproduces, it does not protect
 
     @property
     def up(self) -> bool:
@@ -221,14 +111,20 @@ class SimNode:
         return self.host is not None
 
     @property
-    def running(self) -> Host:
-        """The host; the process must be running."""
-        if self.host is None:
-            raise AssertionError(f"node {self.id} is down: {self.stopped}")
-        return self.host
+    def stepping(self) -> bool:
+        """Whether Raft runs in all workers."""
+        return self.up and all(each.running.status().stepping for each in self.workers)
 
-    def start(self) -> SimNode:
-        """Start the process from what is on the disk.
+    def worker_of(self, shard: int) -> SimWorker:
+        """The worker that has the shard."""
+        return self.workers[worker_of(shard, len(self.workers), self.world.shards)]
+
+    def worker_for(self, record_id: bytes) -> SimWorker:
+        """The worker that has the record."""
+        return self.worker_of(shard_of(record_id, self.world.shards))
+
+    def start(self, workers: int | None = None) -> SimNode:
+        """Start from what is on the disk, with this many workers or as the world chooses.
 
         Raises:
             BootRefused: the node refuses to start.
@@ -236,50 +132,73 @@ class SimNode:
         if self.up:
             raise AssertionError(f"node {self.id} runs already")
         self.life += 1
-        self.stopped = None
-        seed = f"{self.world.seed}/{self.id}/{self.life}"
-        self.random = random.Random(seed)  # noqa: S311
+        self.stopped = self.backlog = None
         if self.id not in self.world.outdated:
             self.members = self.world.members
         config = self.members.config(self.id)
-        state = boot(self.store, self.stamp, config)
-        self.hsm = SimHsm(self)
-        ports = Ports(
-            clock=self.clock,
-            disk=self,
-            store=self.store,
-            worker=self,
-            network=SimNetwork(self),
-            stamper=self.hsm,
-            files=SimFiles(self.files, self.space),
-            random=self.random,
-            wake=self.wake,
-        )
-        self.space.started()
-        self.turn_due = False
-        self.pending = None
-        self.backlog = None
-        self.host = self.world.make_host(self, config, state, ports)
+        workers = workers or self.world.choose_workers(self)
+        booted = self._boot(config)
+        if workers != len(self.workers):
+            booted = self._move(booted, config, workers)
+        seed = f"{self.world.seed}/{self.id}/{self.life}"
+        nonce = random.Random(seed).randbytes(NONCE_BYTES) if workers > 1 else None  # noqa: S311
+        for worker, (_, state) in zip(self.workers, booted, strict=True):
+            worker.open(config, state, seed, nonce)
         self._tell("started")
-        self.guard(self.host.start)
+        for worker in self.workers:
+            if worker.host is not None:  # it may have been killed with an earlier one
+                self.guard(worker.host.start)
         self.world.links_changed()
-        self._tick()
+        for worker in self.workers:
+            worker.tick()
         return self
+
+    def _boot(self, config: ClusterConfig) -> Booted:
+        several = len(self.workers) > 1
+        incarnation = next_incarnation(each.stamp for each in self.workers) if several else None
+        return [
+            (each.store, boot(each.store, each.stamp, config.for_worker(each.slot), incarnation))
+            for each in self.workers
+        ]
+
+    def _move(self, sources: Booted, config: ClusterConfig, count: int) -> Booted:
+        """Copy as `node.move` does, in one step; that module's own tests interrupt it."""
+        stamps = regrouped_stamps([state for _, state in sources], config, count)
+        slots = [WorkerSlot(index, count, config.shards) for index in range(count)]
+        self.slot, self.store, self.stamp = slots[0], SimStore(), stamps[0]
+        self.workers[1:] = [SimWorker(self, s, SimStore(), stamps[s.index]) for s in slots[1:]]
+        self.set_free_bytes(self.space.free)
+        for index, batch in regroup(sources, config, count):
+            self.workers[index].store.apply(batch)
+        copies = self._boot(config)
+        if not same_contents(sources, copies, config.shards):
+            raise BootRefused("the moved shards differ from the original")
+        self.world.moves += 1
+        return copies
+
+    def set_free_bytes(self, free: int) -> None:
+        """Fill or empty the disk."""
+        for worker in self.workers:
+            worker.space.free = free
+
+    def spread_doubt(self) -> None:
+        """Tell each worker whether another one is in doubt."""
+        for worker in self.workers:
+            doubt = any(each.in_doubt for each in self.workers if each is not worker)
+            worker.running.set_sibling_doubt(doubt=doubt)
 
     def adopt(self, members: SimMembers) -> None:
         """Write a new cluster.json to the disk and have the host use it."""
         self.members = members
-        self.running.adopt(members.config(self.id))
+        for worker in self.workers:
+            worker.running.adopt(members.config(self.id))
 
     def crash(self) -> None:
-        """SIGKILL or power cut: the batch in flight is complete on the disk, or absent."""
-        if self.pending is not None and self.world.random.random() < 0.5:
-            self.store.apply(self.pending)
-        self.pending = None
+        """SIGKILL or power cut."""
+        for worker in self.workers:
+            worker.end()
         self.backlog = None
-        self.host = self.service = None
         self.life += 1
-        self.store = self.store.copy()
         self._tell("ended")
         self.world.links_changed()
 
@@ -319,11 +238,6 @@ class SimNode:
             self.crash()
             return None
 
-    def moment(self, moment: Moment, what: bytes | Batch = b"") -> None:
-        """Report a step to the functions in `World.moments`, which may raise `Killed`."""
-        for watch in self.world.moments:
-            watch(self, moment, what)
-
     def soon(self, delay_ns: int, call: Callable[[], object]) -> None:
         """Call after `delay_ns`, unless the process ends before."""
         life = self.life
@@ -333,100 +247,3 @@ class SimNode:
                 self.call(call)
 
         self.world.at(delay_ns, run)
-
-    def _tick(self) -> None:
-        if self.host is not None:
-            self.space.look(self.host)
-            self.host.on_tick()
-            self.soon(self.clock.real_ns(TICK_MS * MS), self._tick)
-
-    def wake(self) -> None:
-        """Schedule a turn of the host."""
-        if not self.turn_due:
-            self.turn_due = True
-            self.soon(0, self._turn)
-
-    def _turn(self) -> None:
-        self.turn_due = False
-        self.running.turn()
-        self.moment("turned")
-
-    def submit(self, batch: Batch, done: Callable[[], None]) -> None:
-        """Write and fsync."""
-        if self.pending is not None:
-            raise AssertionError(f"node {self.id}: two batches in flight")
-        self.moment("batch", batch)
-        self.pending = batch
-
-        def durable() -> None:
-            self._may_fail(batch)
-            self.store.apply(batch)
-            self.pending = None
-            self.moment("fsynced", batch)
-            done()
-            self.moment("durable", batch)
-
-        self.soon(int(self.disk_ms * MS), durable)
-        self.moment("submitted", batch)
-
-    def _may_fail(self, batch: Batch) -> None:
-        """Fail the commit if the disk is full or broken; after EIO the batch may be on the disk."""
-        full = not self.space.left
-        if not (full or self.disk_fails):
-            return
-        self.pending = batch if self.disk_fails else None
-        self.disk_fails = False
-        raise HostStopped(NO_SPACE if full else DISK_FAILED)
-
-    def run(self, job: Callable[[], T], done: Callable[[T | Exception], None]) -> None:
-        """Run a long read, which sees the store as of now."""
-        result: T | Exception
-        try:
-            result = job()
-        except Exception as error:  # noqa: BLE001 - the port hands it on
-            result = error
-        self.soon(int(self.worker_ms * MS), lambda: done(result))
-
-
-class SimNetwork:
-    """A node's links."""
-
-    def __init__(self, node: SimNode) -> None:
-        self.node = node
-
-    def send(self, to: NodeId, frame: bytes) -> bool:
-        """Send a host frame."""
-        self.node.moment("sending", frame)
-        taken = self.node.world.carry(self.node.id, to, frame)
-        self.node.moment("sent", frame)
-        return taken
-
-    def cut(self, peer: NodeId, reason: str) -> None:
-        """Record that a peer broke the protocol."""
-        self.node.world.cuts.append((self.node.id, peer, reason))
-
-    def fetch_snapshot(
-        self,
-        from_node: NodeId,
-        name: str,
-        into: str,
-        *,
-        shard: int,
-        size: int,
-        done: Callable[[bool], None],
-    ) -> None:
-        """Copy a peer's snapshot file."""
-        node, world = self.node, self.node.world
-        data = world.machines[from_node].files.get(name)
-        refused = world.refuse_file is not None and world.refuse_file(from_node, name)
-        if not world.connected(node.id, from_node) or refused or (data and len(data) > size):
-            data = None
-
-        def finish() -> None:
-            fits = data is not None and len(data) <= node.space.left
-            if data is not None and fits:
-                spoil, world.spoil_once = world.spoil_once, None
-                node.files[into] = spoil(data) if spoil else data
-            done(fits)
-
-        node.soon(world.fetch_ms * MS, finish)

@@ -1,5 +1,8 @@
 """Old disk images: nodes restart from an earlier copy, while their HSM has today's stamp.
 
+An image has the stores of all workers, or of one. If the number of workers has changed since, the
+stores that count are missing.
+
 What must happen (raft-host.md, Rolled-back disks, rules a to d):
 
 - Another running node, not restored itself, remembers more of the node than the image has: the node
@@ -20,8 +23,9 @@ from __future__ import annotations
 
 import random
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
+from chaos.sim.disk import SimStore
 from chaos.sim.units import MS, SECOND
 from cluster.raft.hsm_stamp import decode_stamp
 from cluster.storage.schema import (
@@ -38,10 +42,10 @@ from cluster.types import EPOCH_SPAN, NodeId, ShardId
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from chaos.sim.disk import SimStore
     from chaos.sim.node import SimNode
+    from chaos.sim.worker import SimWorker
     from chaos.sim.world import World
-    from cluster.raft.rollback_check import PeerMemory
+    from cluster.workers import WorkerSlot
 
 PAUSE_NS: Final = 6 * SECOND
 REST_NS: Final = 3 * SECOND
@@ -70,7 +74,7 @@ class OldDisks:
         self._broken = broken
         self.over = False
         """The run is being healed: no old disk is tried any more."""
-        self._images: dict[NodeId, tuple[SimStore, dict[NodeId, int]]] = {}
+        self._images: dict[NodeId, tuple[dict[WorkerSlot, SimStore], dict[NodeId, int]]] = {}
         """Each image, and the life of every node when it was taken."""
         self._chosen: list[tuple[SimNode, Known | None]] = []
         """Nodes restored at the same time, with the marks that each remembered if it was
@@ -83,7 +87,17 @@ class OldDisks:
     def copied(self, node: SimNode) -> None:
         """Take an image."""
         lives = {each.id: each.life for each in self._world.nodes.values()}
-        self._images[node.id] = (node.store.copy(), lives)
+        workers, rng = node.workers, self._world.random
+        if len(workers) > 1 and rng.random() < 0.5:
+            workers = [rng.choice(workers)]
+        self._images[node.id] = ({each.slot: each.store.copy() for each in workers}, lives)
+
+    def _stores(self, node: SimNode) -> dict[SimWorker, SimStore]:
+        """What each worker finds once the image is put back."""
+        image, _ = self._images[node.id]
+        if not any(each.slot in image for each in node.workers):
+            return {each: SimStore() for each in node.workers}
+        return {each: image.get(each.slot, each.store).copy() for each in node.workers}
 
     def restore(self, node: SimNode) -> None:
         """Kill the node; nodes restored at the same time come back together."""
@@ -107,8 +121,10 @@ class OldDisks:
 
     def _demand(self, node: SimNode, chosen: list[tuple[SimNode, Known | None]]) -> bool | None:
         """Whether the node must be refused; None if that is unknown."""
-        image, lives = self._images[node.id]
-        marks = _marks(image, self._world.shards)
+        _, lives = self._images[node.id]
+        marks: dict[int, ShardMark] = {}
+        for worker, store in self._stores(node).items():
+            marks |= _marks(store, worker.slot.shards)
         together = [each for each, _ in chosen]
         others = [each for each in self._world.nodes.values() if each not in together]
         if any(each.up and _tells_more(each, node.id, marks) for each in others):
@@ -127,18 +143,19 @@ class OldDisks:
         self.coming.discard(node.id)
         if self.over or node.up or self._world.nodes.get(node.id) is not node:
             return
-        image, _ = self._images[node.id]
-        self._world.former_disks.setdefault(node.id, []).append(node.store)
-        node.store = image.copy()
+        for worker, store in self._stores(node).items():
+            self._world.former_disks.setdefault(node.id, []).append(worker.store)
+            worker.store = store
+        behind = any(map(_is_behind, node.workers))
         self.restored.add(node.id)
         self._start(node)
-        if node.host is not None and _is_behind(image, node.stamp):
+        if node.host is not None and behind:
             self._broken(f"old-disk-started: node {node.id}: its HSM has a later stamp")
         if refused:
             self._world.at(REST_NS, partial(self._judge, node, node.life))
 
     def _judge(self, node: SimNode, life: int) -> None:
-        if node.up and node.life == life and node.running.status().stepping:
+        if node.life == life and node.stepping:
             self._broken(
                 f"old-disk-runs: node {node.id}: a running node remembers more than the disk has"
             )
@@ -146,16 +163,18 @@ class OldDisks:
 
 def _tells_more(peer: SimNode, node: NodeId, marks: dict[int, ShardMark]) -> bool:
     """Whether a running peer remembers more of the node than the image has."""
-    if not peer.running.status().stepping or peer.backlog is not None:
+    if not peer.stepping or peer.backlog is not None:
         return False
     return any(_beyond(mark, marks[mark.shard]) for mark in _known(peer).get(node, ()))
 
 
 def _known(peer: SimNode) -> Known:
     """The marks of the others that a running node remembers."""
-    host: Any = peer.running
-    memory: PeerMemory = getattr(host, "_parts", host).memory
-    return {node: tuple(each.marks.values()) for node, each in memory._known.items()}  # noqa: SLF001
+    known: Known = {}
+    for worker in peer.workers:
+        for node, each in worker.running._parts.memory._known.items():  # noqa: SLF001
+            known[node] = (*known.get(node, ()), *each.marks.values())
+    return known
 
 
 def _beyond(mark: ShardMark, own: ShardMark) -> bool:
@@ -163,10 +182,10 @@ def _beyond(mark: ShardMark, own: ShardMark) -> bool:
     return own.term < mark.term or behind or own.commit < mark.commit
 
 
-def _marks(image: SimStore, shards: int) -> dict[int, ShardMark]:
+def _marks(image: SimStore, shards: tuple[int, ...]) -> dict[int, ShardMark]:
     """The mark of each shard in the image, as the node would report it."""
-    marks = {shard: ShardMark(shard, 0, 0, 0) for shard in range(shards)}
-    for shard in range(shards):
+    marks = {shard: ShardMark(shard, 0, 0, 0) for shard in shards}
+    for shard in shards:
         stored = image.get("group", group_key(ShardId(shard)))
         if stored is None:  # The image is older than the first batch.
             continue
@@ -179,13 +198,13 @@ def _marks(image: SimStore, shards: int) -> dict[int, ShardMark]:
     return marks
 
 
-def _is_behind(image: SimStore, stamp: bytes) -> bool:
+def _is_behind(worker: SimWorker) -> bool:
     """Whether the HSM stamp is newer than the disk."""
-    known = decode_stamp(stamp)
+    image, known = worker.store, decode_stamp(worker.stamp)
     identity = image.get("meta", META_IDENTITY)
     if identity is None or decode_identity(identity).incarnation < known.incarnation:
         return True
-    for shard, stamped in enumerate(known.shards):
+    for shard, stamped in zip(worker.slot.shards, known.shards, strict=False):
         stored = image.get("group", group_key(ShardId(shard)))
         if stored is None:
             return True

@@ -22,6 +22,8 @@ from cluster.types import MAX_EPOCH, NodeId
 NODES: Final = 5
 LANES: Final = 6
 """Clients; each has one operation open at a time."""
+FIRST_WORKERS_SEED: Final = 42
+"""The bug bank names lower seeds, so they stay as they are."""
 
 Work = Literal[
     "enrol",
@@ -71,6 +73,8 @@ class Settings(Struct, frozen=True, forbid_unknown_fields=True):
     """Use only these kinds of faults; if empty, all of them."""
     restores: int = 0
     """How often the vault is lost and restored; the seed then draws limit and accounts."""
+    workers: int | None = None
+    """The most workers of a node; None: 1, but one for each shard in every third seed."""
 
 
 class Job(Struct, frozen=True, forbid_unknown_fields=True):
@@ -112,6 +116,8 @@ class Plan(Struct, frozen=True, forbid_unknown_fields=True):
     disasters: tuple[Disaster, ...] = ()
     finalize_ms: int | None = None
     """When the vault leaves level 1."""
+    workers: int = 1
+    """Once its level allows it, a node draws 1 to this many workers at each start."""
 
 
 def to_json(plan: Plan) -> bytes:
@@ -132,6 +138,7 @@ def draw(seed: int, settings: Settings) -> Plan:
     """The plan of a seed."""
     rng = random.Random(seed)  # noqa: S311 - a seed reproduces, it does not protect
     low, high = rng.choice([(0.2, 1.0), (1, 10), (5, 40), (20, 120), (1, 200)])
+    has_workers = seed >= FIRST_WORKERS_SEED and seed % 3 == 0
     plan = Plan(
         seed=seed,
         settings=settings,
@@ -139,6 +146,7 @@ def draw(seed: int, settings: Settings) -> Plan:
         jobs=_jobs(rng, settings),
         delay_ms=(low, high),
         curious=rng.random() < 0.5,
+        workers=settings.workers or (settings.shards if has_workers else 1),
     )
     if settings.restores:
         plan = _with_disasters(rng, plan)

@@ -41,8 +41,8 @@ if TYPE_CHECKING:
     from chaos.sim.world import World
     from cluster.ports import ReadView
 
-Proposal = tuple[int, int, int]
-"""(origin node, its incarnation, its sequence number)."""
+Proposal = tuple[int, int, int, int]
+"""(origin node, its incarnation, sequence number, shard): each worker counts for itself."""
 
 
 class LoggedCharge(NamedTuple):
@@ -142,7 +142,7 @@ class Reference:
         state = self.hashes[shard][index - 1]
         told: list[tuple[bytes, Outcome]] = []
         for origin, incarnation, seq, encoded in decode_entry(data) if kind == NORMAL_ENTRY else ():
-            proposal = (origin, incarnation, seq)
+            proposal = (origin, incarnation, seq, shard)
             if proposal in self.refused:
                 self._broken(
                     f"no-was-a-lie: node {origin} said that its command {seq} is in no log;"

@@ -102,7 +102,7 @@ class Legacy:
         """On an honest log, each ledger has the key and the list of its node's record."""
         for account in self.accounts:
             for node, row in _rows(world, account.record_id):
-                record, _ = node.running.view(account.record_id)
+                record, _ = node.worker_for(account.record_id).running.view(account.record_id)
                 if record is None or record.active is None:
                     continue
                 same_key = row.current == ledger.Current.of(record.active)
@@ -113,7 +113,7 @@ class Legacy:
 def _rows(world: World, record_id: RecordId) -> Iterator[tuple[SimNode, ledger.LedgerRow]]:
     """The applied row of each running node whose ledger is complete."""
     for node in world.alive:
-        core = node.running._core  # noqa: SLF001
+        core = node.worker_for(record_id).running._core  # noqa: SLF001
         if core.groups[shard_of(record_id, world.shards)].ledger:
             yield node, core.overlay.row(record_id) or ledger.NO_ROW
 

@@ -73,6 +73,8 @@ class SimTotals(Struct):
     backups: int = 0
     restores: int = 0
     restored_keys: int = 0
+    moves: int = 0
+    """Starts with another number of workers."""
 
     @property
     def speed(self) -> float:
@@ -98,6 +100,7 @@ class SimTotals(Struct):
         self.backups += other.backups
         self.restores += other.restores
         self.restored_keys += other.restored_keys
+        self.moves += other.moves
 
 
 def _sum(into: dict[str, int], more: Mapping[str, int]) -> None:
@@ -192,6 +195,9 @@ class _Life:
             members=None if inherited is None else inherited.members,
         )
         world.late_frames = bool(plan.seed % 2)
+        world.most_workers = min(plan.workers, settings.shards)
+        if plan.workers > 1 and plan.finalize_ms == 0:
+            world.members = world.members.finalized()  # so that the first start has workers
         self.trace = Trace(world)
         self._rules = rules = world.members.rules
         self._reference = Reference(world, rules, self._break)
@@ -246,6 +252,7 @@ class _Life:
             elections=self._invariants.elections,
             snapshots=self._invariants.snapshots,
             entries=sum(index - self._rules.first_era for index in reference.last),
+            moves=world.moves,
             frames=world.frames,
             backups=self._backups,
             restores=int(self._inherited is not None),
@@ -369,11 +376,11 @@ class _Life:
             if node.host is None:
                 words.append(f"node {node.id} down ({node.stopped or 'not started'})")
                 continue
-            status = node.host.status()
             words += [
                 f"node {node.id}, shard {group.shard}: {group.role} of {group.leader} in term"
                 f" {group.term}, {group.applied}/{group.commit}/{group.last_index}"
                 f" {status.waiting_for}"
+                for status in (each.running.status() for each in node.workers)
                 for group in status.groups
             ]
         return "; ".join(words)
@@ -400,9 +407,10 @@ class _Life:
         states = [
             NodeState(node, group.shard, group.applied, hex(records.hash))
             for node in members
+            for worker in world.nodes[node].workers
             for group, records in zip(
-                world.nodes[node].running._core.groups.values(),  # noqa: SLF001
-                world.nodes[node].running._core.overlay.shards.values(),  # noqa: SLF001
+                worker.running._core.groups.values(),  # noqa: SLF001
+                worker.running._core.overlay.shards.values(),  # noqa: SLF001
                 strict=True,
             )
         ]
@@ -423,6 +431,8 @@ class _Life:
             self._replay_old_lives()
             for error in inherited.ledger_errors(self._world):
                 self._break(error)
+        for node, peer, reason in self._world.cuts:
+            self._break(f"honest-peer-cut: node {node} cut its links with node {peer}: {reason}")
         given = gathered(self._shares.given)
         for finding in judge(clients.history.events, given, final, self._settings.limit, restored):
             self._break(f"{finding.check}: {finding}")

@@ -19,8 +19,8 @@ from cluster.state_machine.ledger import decode_row
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from chaos.sim.node import SimNode
     from chaos.sim.reference import Reference
+    from chaos.sim.worker import SimWorker
     from cluster.api import Give
     from cluster.types import AttemptId, RecordId, RegistrationId
 
@@ -64,26 +64,30 @@ class ShareLog:
         if self._combined.setdefault((registration, attempt), evaluation) != evaluation:
             self._broken(f"two-evaluations: attempt {attempt.hex()[:8]}")
 
-    def check(self, node: SimNode, record_id: RecordId, attempt: AttemptId, verdict: Give) -> None:
+    def check(
+        self, worker: SimWorker, record_id: RecordId, attempt: AttemptId, verdict: Give
+    ) -> None:
         """Check that the node may give this share now."""
         share = LoggedCharge(record_id, attempt, verdict.registration_id, verdict.era)
         name = f"attempt {share.attempt_id.hex()[:8]} in era {share.era}"
         where = self._reference.charged.get(share)
         if where is None:
-            self._broken(f"share-without-charge: node {node.id}, {name}: no log charged it")
+            self._broken(f"share-without-charge: node {worker.id}, {name}: no log charged it")
             return
-        applied = node.running._core.groups[where[0]].applied  # noqa: SLF001
+        applied = worker.running._core.groups[where[0]].applied  # noqa: SLF001
         if applied < where[1]:
             self._broken(
-                f"share-before-charge: node {node.id}, {name}: charged at {where[1]}, applied here"
-                f" is {applied}"
+                f"share-before-charge: node {worker.id}, {name}: charged at {where[1]}, applied"
+                f" here is {applied}"
             )
-        stored = node.store.get("ledger", share.record_id)
+        stored = worker.store.get("ledger", share.record_id)
         if stored is None or share.attempt_id not in decode_row(stored).ids:
-            self._broken(f"share-before-ledger: node {node.id}, {name}: not in its ledger on disk")
+            self._broken(
+                f"share-before-ledger: node {worker.id}, {name}: not in its ledger on disk"
+            )
         locked = self._reference.expired.get(share.registration_id)
         if locked is not None and applied >= locked[1]:
-            self._broken(f"share-after-lock: node {node.id}, {name}: locked at {locked[1]}")
+            self._broken(f"share-after-lock: node {worker.id}, {name}: locked at {locked[1]}")
 
     def _few(self, registration: RegistrationId, era: int, attempt: AttemptId, seat: int) -> None:
         name = f"registration {registration.hex()[:8]} in era {era}"

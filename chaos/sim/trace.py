@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING
 from chaos.sim.units import MS
 
 if TYPE_CHECKING:
-    from chaos.sim.node import Moment, SimNode
+    from chaos.sim.node import SimNode
+    from chaos.sim.worker import Moment, SimWorker
     from chaos.sim.world import World
     from cluster.ports import Batch
 
@@ -51,7 +52,7 @@ class Trace:
             for now, node, text in chosen
         ]
 
-    def _moment(self, node: SimNode, moment: Moment, what: bytes | Batch) -> None:
+    def _moment(self, node: SimWorker, moment: Moment, what: bytes | Batch) -> None:
         parts = self._parts
         parts.append(f"{self._world.now} {node.id} {moment} ".encode())
         if isinstance(what, bytes):
@@ -68,4 +69,5 @@ class Trace:
 
     def _life(self, node: SimNode, what: str) -> None:
         why = f": {node.stopped}" if what == "ended" and node.stopped else ""
-        self.say(node.id, f"process {what}{why}")
+        who = "process" if len(node.workers) == 1 else f"{len(node.workers)} workers"
+        self.say(node.id, f"{who} {what}{why}")

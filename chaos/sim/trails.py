@@ -28,7 +28,10 @@ def check_trails(
         rows = store.items("meta", outbox_key(0), outbox_key(world.shards))
         return [line for _, value in rows for line in lines_of(decode_event(value), 0)]
 
-    trails = {int(node.id): stored(node.store) for node in world.alive}
+    trails = {
+        int(node.id): [line for each in node.workers for line in stored(each.store)]
+        for node in world.alive
+    }
     earlier = [
         line for node in world.machines for disk in world.disks(node) for line in stored(disk)
     ]

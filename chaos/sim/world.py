@@ -14,6 +14,7 @@ from __future__ import annotations
 import heapq
 import random
 from functools import partial
+from itertools import permutations
 from typing import TYPE_CHECKING
 
 from chaos.sim.members import SimMembers
@@ -21,18 +22,19 @@ from chaos.sim.node import SimNode
 from chaos.sim.units import MS, SECOND
 from cluster.api import Applied, ProposalResult
 from cluster.host import Host
+from cluster.levels import WORKERS_LEVEL
 from cluster.raft.messages import HostFrame, Item, RaftMessages, decode_frame, encode_frame
 from cluster.raft.state import LEADER, Group
+from cluster.state_machine.commands import Barrier
 from cluster.types import NodeId, ShardId
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from chaos.sim.disk import SimStore
-    from chaos.sim.node import Moment
+    from chaos.sim.worker import Moment, SimWorker
     from cluster.membership.config import ClusterConfig
-    from cluster.ports import Batch, Ports
-    from cluster.raft.boot import BootState
+    from cluster.ports import Batch
     from cluster.state_machine.commands import Command, Outcome
     from cluster.storage.state_hash import StateHash
 
@@ -40,7 +42,7 @@ LATEST_MS = 4_000
 """Longer than an election, so that an answer can arrive in the next term."""
 
 
-def scramble(world: World, a: NodeId, b: NodeId, payload: bytes) -> bytes:
+def scramble(world: World, a: SimWorker, b: SimWorker, payload: bytes) -> bytes:
     """Send some Raft messages of a frame late or twice; return the frame that keeps its place."""
     frame = decode_frame(payload)
     kept: list[Item] = []
@@ -61,13 +63,13 @@ def scramble(world: World, a: NodeId, b: NodeId, payload: bytes) -> bytes:
     for item in astray:
         late = int(world.random.random() ** 3 * LATEST_MS * MS)
         alone = encode_frame(HostFrame(frame.incarnation, [item]))
-        world.arrive(a, b, partial(world.deliver, a, b, alone), world.now + late)
+        world.arrive(a, b, partial(b.receive, a.id, a.slot, alone), world.now + late)
     return encode_frame(HostFrame(frame.incarnation, kept))
 
 
-Lives = tuple[NodeId, int, NodeId, int]
-"""One connection: the sender and its life, the receiver and its life. A life is the number of a
-process of that node.
+Lives = tuple[NodeId, int, NodeId, int, int]
+"""The links of one worker to a peer: the sender and its life, the receiver and its life, and the
+index of the sending worker. A life is the number of a start of that node.
 """
 
 
@@ -111,19 +113,22 @@ class World:
         self.number = 0
         self.cut_pairs: set[tuple[int, int]] = set()
         self.links: set[Lives] = set()
-        self.last_arrival: dict[tuple[int, int], int] = {}
+        self.last_arrival: dict[tuple[SimWorker, SimWorker], int] = {}
+        self.unreachable: set[tuple[int, int]] = set()
+        """(node, index) of workers to which no link is up, whatever their siblings have."""
+        self.most_workers = 1
+        self.moves = 0
+        """Starts with another number of workers."""
         self.cuts: list[tuple[NodeId, NodeId, str]] = []
         self.frames = 0
         self.late_frames = False
         """Whether frames of a process that has ended still arrive, as from a socket buffer."""
         self.lives: list[Callable[[SimNode, str], object]] = []
         """Functions to call when a process has started or ended."""
-        self.moments: list[Callable[[SimNode, Moment, bytes | Batch], object]] = []
-        """Functions to call at every step of every node; see `chaos.sim.node.Moment`."""
+        self.moments: list[Callable[[SimWorker, Moment, bytes | Batch], object]] = []
+        """Functions to call at every step of every node; see `chaos.sim.worker.Moment`."""
         self.observe: list[Callable[[NodeId, NodeId, bytes], object]] = []
-        self.make_host: Callable[[SimNode, ClusterConfig, BootState, Ports], Host] = (
-            lambda _node, *parts: Host(*parts)
-        )
+        self.make_host: Callable[..., Host] = lambda _worker, *parts, **named: Host(*parts, **named)
         self.members = members or SimMembers.founded(nodes, shards, limit, grace_s)
         """The newest cluster.json."""
         self.outdated: set[NodeId] = set()
@@ -140,6 +145,12 @@ class World:
     def config(self, node_id: int) -> ClusterConfig:
         """The cluster configuration that node `node_id` uses."""
         return self.machines[NodeId(node_id)].members.config(NodeId(node_id))
+
+    def choose_workers(self, node: SimNode) -> int:
+        """The number of workers for a start."""
+        if self.most_workers == 1 or node.members.level < WORKERS_LEVEL:
+            return len(node.workers)
+        return self.random.randint(1, self.most_workers)
 
     def replace(self, old: int, *, tell: Iterable[int] | None = None) -> NodeId:
         """Replace a member; return the id of the new node, which is not started yet.
@@ -176,8 +187,9 @@ class World:
             self.links_changed()
 
     def disks(self, node: int) -> list[SimStore]:
-        """The disk of this node and all its earlier disks, to check what was durable."""
-        return [self.machines[NodeId(node)].store, *self.former_disks.get(node, ())]
+        """The stores of this node and all its earlier ones, to check what was durable."""
+        workers = self.machines[NodeId(node)].workers
+        return [*(each.store for each in workers), *self.former_disks.get(node, ())]
 
     def at(self, delay_ns: int, call: Callable[[], object]) -> None:
         """Call after `delay_ns`; calls at the same time keep their order."""
@@ -216,40 +228,50 @@ class World:
         known = a in other.members.seats and b in one.members.seats
         return known and one.up and other.up and (a, b) not in self.cut_pairs
 
+    def reaches(self, worker: SimWorker, b: NodeId) -> bool:
+        """Whether all links of this worker to node b are up, as in `cluster.transport.bundle`."""
+        if self.unreachable:
+            theirs = worker.slot.counterparts(len(self.machines[b].workers))
+            if any((b, each.index) in self.unreachable for each in theirs):
+                return False
+        return self.connected(worker.id, b)
+
     def links_changed(self) -> None:
-        """Take links down and bring them up according to `connected`."""
-        for a in self.machines:
-            for b in self.machines:
-                if a == b:
-                    continue
-                lives = (a, self.machines[a].life, b, self.machines[b].life)
-                want = self.connected(a, b)
-                for link in [link for link in self.links if link[0] == a and link[2] == b]:
+        """Take links down and bring them up according to `reaches`."""
+        for (a, one), (b, other) in permutations(self.machines.items(), 2):
+            for index, worker in enumerate(one.workers):
+                lives = (a, one.life, b, other.life, index)
+                want = self.reaches(worker, b)
+                for link in [link for link in self.links if link[::2] == (a, b, index)]:
                     if not want or link != lives:
                         self.links.discard(link)
-                        self._down(link)
+                        self._down(worker, link)
                 if want and lives not in self.links:
                     self.links.add(lives)
-                    self.machines[a].soon(self._delay(), partial(self._up, a, b))
+                    one.soon(self._delay(), partial(self._up, worker, b))
 
-    def _down(self, link: Lives) -> None:
-        node = self.machines[link[0]]
-        if node.host is not None and link[1] == node.life:
-            node.call(partial(node.host.on_link_down, link[2]))
-            if node.service is not None:
-                node.call(partial(node.service.on_link_down, link[2]))
+    def _down(self, worker: SimWorker, link: Lives) -> None:
+        node = worker.node
+        if worker.host is not None and link[1] == node.life:
+            node.call(partial(worker.host.on_link_down, link[2]))
+            if worker.service is not None:
+                node.call(partial(worker.service.on_link_down, link[2]))
 
-    def _up(self, a: NodeId, b: NodeId) -> None:
-        if self.connected(a, b):
-            self.machines[a].running.on_link_up(b)
+    def _up(self, worker: SimWorker, b: NodeId) -> None:
+        if self.reaches(worker, b):
+            worker.running.on_link_up(b)
 
     def _delay(self) -> int:
         low, high = self.delay_ms
         return int((low + (high - low) * self.random.random()) * MS)
 
     def carry(self, a: NodeId, b: NodeId, frame: bytes) -> bool:
+        """Send a host frame between nodes of one worker each; tests replace this method."""
+        return self.carry_part(self.machines[a], self.machines[b], frame)
+
+    def carry_part(self, a: SimWorker, b: SimWorker, frame: bytes) -> bool:
         """Send a host frame; returns False if the sender knows that it was not sent."""
-        if not self.connected(a, b):
+        if not self.reaches(a, b.id):
             return False
         if self.refused and self.random.random() < self.refused:
             return False
@@ -258,42 +280,38 @@ class World:
         if self.double or self.reorder:
             frame = scramble(self, a, b, frame)
         for watch in self.observe:
-            watch(a, b, frame)
-        self._queue(a, b, partial(self.deliver, a, b, frame))
+            watch(a.id, b.id, frame)
+        self._queue(a, b, partial(b.receive, a.id, a.slot, frame))
         return True
 
-    def carry_service(self, a: NodeId, b: NodeId, frame: bytes) -> bool:
+    def carry_service(self, a: SimWorker, b: SimWorker, frame: bytes) -> bool:
         """Send a frame of the share protocol, which is never lost while the link is up."""
-        if not self.connected(a, b) or (self.refused and self.random.random() < self.refused):
+        if not self.reaches(a, b.id) or (self.refused and self.random.random() < self.refused):
             return False
-        service = self.machines[b].service
+        service = b.service
         if service is not None:
-            self._queue(a, b, partial(service.on_frame, a, frame))
+            self._queue(a, b, partial(service.on_frame, a.id, frame))
         return True
 
-    def _queue(self, a: NodeId, b: NodeId, take: Callable[[], object]) -> None:
+    def _queue(self, a: SimWorker, b: SimWorker, take: Callable[[], object]) -> None:
         self.frames += 1
         arrival = max(self.now + self._delay(), self.last_arrival.get((a, b), 0) + 1)
         self.last_arrival[a, b] = arrival
         self.arrive(a, b, take, arrival)
 
-    def deliver(self, a: NodeId, b: NodeId, frame: bytes) -> None:
-        """Hand a frame to the receiver's host."""
-        target = self.machines[b]
-        target.running.on_frame(a, frame)
-        target.moment("received", frame)
-
-    def arrive(self, a: NodeId, b: NodeId, take: Callable[[], object], arrival: int) -> None:
+    def arrive(self, a: SimWorker, b: SimWorker, take: Callable[[], object], arrival: int) -> None:
         """Call `take` in the receiving process at that time, unless the connection is lost."""
-        source, target = self.machines[a], self.machines[b]
+        source, target, pair = a.node, b.node, (a.id, b.id)
         lives = (source.life, target.life)
 
         def arrived() -> None:
             same = target.life == lives[1] and (self.late_frames or source.life == lives[0])
-            if not same or not target.up or (a, b) in self.cut_pairs:
+            if not same or not target.up or pair in self.cut_pairs:
                 return
-            if (a, b) in self.stalled:
-                self.held.setdefault((a, b), []).append(arrived)
+            if (b.id, b.slot.index) in self.unreachable:
+                return
+            if pair in self.stalled:
+                self.held.setdefault(pair, []).append(arrived)
                 return
             target.call(take)
 
@@ -312,7 +330,7 @@ class World:
 
     def heal(self) -> None:
         """End every cut."""
-        self.cut_pairs = set()
+        self.cut_pairs, self.unreachable = set(), set()
         self.unstall()
         self.links_changed()
 
@@ -366,7 +384,11 @@ class World:
     def state_hashes(self) -> set[tuple[StateHash, ...]]:
         """The state hashes of every running node, by shard."""
         return {
-            tuple(records.hash for records in node.running._core.overlay.shards.values())  # noqa: SLF001
+            tuple(
+                records.hash
+                for worker in node.workers
+                for records in worker.running._core.overlay.shards.values()  # noqa: SLF001
+            )
             for node in self.alive
         }
 
@@ -375,7 +397,11 @@ class World:
     ) -> list[ProposalResult]:
         """Propose at a node; the result is appended to the returned list."""
         results: list[ProposalResult] = []
-        host = self.nodes[NodeId(node)].running
+        machine = self.nodes[NodeId(node)]
+        if isinstance(command, Barrier):
+            host = machine.worker_of(shard or 0).running
+        else:
+            host = machine.worker_for(command.record_id).running
         target = None if shard is None else ShardId(shard)
         host.propose(command, timeout_s=timeout_s, shard=target, done=results.append)
         return results
@@ -398,4 +424,4 @@ class World:
 
 def _group(node: SimNode, shard: int) -> Group:
     """`until` checks its condition after every event, and a status costs more than an event."""
-    return node.running._core.groups[shard]  # noqa: SLF001
+    return node.worker_of(shard).running._core.groups[shard]  # noqa: SLF001

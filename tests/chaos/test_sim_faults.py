@@ -10,11 +10,11 @@ from chaos.sim.api import SimApi, caller_of, received
 from chaos.sim.disk import TOTAL
 from chaos.sim.inject import Injector
 from chaos.sim.invariants import Invariants
-from chaos.sim.node import NO_SPACE
 from chaos.sim.reference import Reference
 from chaos.sim.shares import ShareLog
 from chaos.sim.trace import Trace
 from chaos.sim.units import CLUSTER, MS, SECOND
+from chaos.sim.worker import NO_SPACE
 from cluster.peers import PeerMessaging
 from cluster.raft.rollback_check import StartGate
 from cluster.state_machine.record import Rules
@@ -56,6 +56,7 @@ class Bench:
         body = received(AttemptBody(self.account.ke1(number)))
         self.api.ask(
             node.id,
+            self.account.record_id,
             lambda context: Attempt(context, caller_of(self.account.record_id), body).answer(),
             replies.append,
         )

@@ -80,7 +80,7 @@ SEEDS = (*range(1, 7), *BROKE_A_RULE_ONCE)
 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_random_run_breaks_no_rule(seed):
-    plan = draw(seed, Settings())
+    plan = draw(seed, Settings(workers=1))
     # A finalize would change the timing that made these seeds fail.
     verdict = run_plan(replace(plan, finalize_ms=None) if seed in BROKE_A_RULE_ONCE else plan)
     assert not verdict.broken, verdict.broken

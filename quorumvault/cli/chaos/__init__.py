@@ -51,6 +51,15 @@ def sim(
         typer.Option(min=0, help="Stop after this much CPU time, or after the last seed."),
     ] = None,
     shards: Annotated[int, typer.Option(min=1, max=16, help="Raft groups.")] = 2,
+    workers: Annotated[
+        int | None,
+        typer.Option(
+            min=1,
+            max=16,
+            help="Nodes start with 1 to this many workers.",
+            show_default="by the seed",
+        ),
+    ] = None,
     restores: Annotated[
         int,
         typer.Option(min=0, max=16, help="Lose the vault and restore it this often in each seed."),
@@ -80,19 +89,25 @@ def sim(
     if not keep.is_dir():
         raise Failure(f"--keep {keep}: no such folder; create it first", Exit.USAGE)
     if schedule is not None:
-        if seeds or cpu_minutes or faults or restores:
+        if seeds or cpu_minutes or faults or restores or workers:
             raise Failure(
-                "--schedule replays a whole run: leave out --seeds, --cpu-minutes, --restores and"
-                " --faults",
+                "--schedule replays a whole run: leave out --seeds, --cpu-minutes, --restores,"
+                " --workers and --faults",
                 Exit.USAGE,
             )
         verdict = run_plan(_read_plan(schedule))
         _say(f"plan of seed {verdict.plan.seed}, trace {verdict.trace_hash}")
         _finish(verdict.totals, [verdict] if verdict.broken else [], report, output)
         return
+    if workers is not None and workers > shards:
+        raise Failure(
+            f"--workers {workers}: each needs a shard; add --shards {workers}", Exit.USAGE
+        )
     if seeds is None:
         seeds = f"{random_start()}.." if cpu_minutes else f"{random_start()}"
-    settings = Settings(seconds=seconds, shards=shards, kinds=_kinds(faults), restores=restores)
+    settings = Settings(
+        seconds=seconds, shards=shards, kinds=_kinds(faults), restores=restores, workers=workers
+    )
     numbers = _seeds(seeds)
     _say(f"seeds {seeds}, {seconds:g} virtual seconds of load each, {shards} shards")
     with _Progress() as progress:
