@@ -56,7 +56,7 @@ def _one_at_a_time(source: PinSource | None) -> Iterator[None]:
 
     Otherwise each would try a wrong PIN before the first refusal is recorded. Also, SoftHSM 2.6
     rewrites the token's file at each login and unlocks it before flushing it: a process that reads
-    it then finds no token.
+    it just then would find no token.
     """
     with contextlib.ExitStack() as undo:
         if source is not None and source.records_refusal:

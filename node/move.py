@@ -73,7 +73,7 @@ class Mover:
         for stamp in stamped:
             own_stamp(stamp, self.config)
         workers = len(stamped)
-        check_layout(self.directory.path, workers)
+        check_layout(self.directory.path, workers, self.config.shards)
         if move := layout.unfinished_move(self.directory.path):
             self._progress(f"a move was interrupted; the stores for workers = {workers} count")
             with ExitStack() as undo:

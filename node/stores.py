@@ -1,4 +1,4 @@
-"""Pairs the stores of a node's workers with their HSM stamps (I8, I9; workers.md).
+"""Pairs the stores of a node's workers with their HSM stamps (I8, I9; worker-stores.md).
 
 The node's stamp is that of its only worker, or names the number of workers, each of which then has
 a stamp of its own.
@@ -20,11 +20,13 @@ from hsm import stamps
 from hsm.errors import StampMissing
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
     from contextlib import ExitStack
     from pathlib import Path
 
     from cluster.membership.config import ClusterConfig
     from cluster.raft.boot import BootState
+    from cluster.workers import WorkerSlot
     from hsm.token import OpenToken
     from node.config.node_toml import NodeConfig
 
@@ -44,13 +46,18 @@ def read_stamps(token: OpenToken) -> list[bytes]:
         ) from error
 
 
-def check_layout(data_dir: Path, workers: int) -> None:
+def check_layout(data_dir: Path, workers: int, shards: int) -> None:
     """Refuse a directory that lacks a store of the stamped `workers`, or has others beside them.
 
     Raises:
         BootRefused, OSError.
 
     """
+    if workers > shards:
+        raise BootRefused(
+            f"the HSM's stamp is for {workers} workers, cluster.json says {shards} shards: bring"
+            " back the old cluster.json"
+        )
     own = layout.folder(data_dir, workers).name
     found, move = layout.layouts(data_dir), layout.unfinished_move(data_dir) or ()
     others = [count for count in found if count != workers]
@@ -58,7 +65,7 @@ def check_layout(data_dir: Path, workers: int) -> None:
     if (others and workers not in found) or (move and workers not in move):
         raise BootRefused(
             f"the HSM's stamp is for workers = {workers} ({own}), but the data directory is for"
-            f" workers = {(others or move)[0]}: it is an old copy, or the token is another one:"
+            f" workers = {(others or move)[0]}; it is an old copy, or the token is another one:"
             f" {put_back}"
         )
     for index, path in enumerate(layout.store_paths(data_dir, workers)):
@@ -75,6 +82,16 @@ def check_layout(data_dir: Path, workers: int) -> None:
             )
 
 
+def check_shards(slot: WorkerSlot, group_keys: Iterable[bytes], name: Path) -> None:
+    """Raise BootRefused for the store of another worker, which `boot` would take for damaged."""
+    shards = tuple(int.from_bytes(key, "big") for key in group_keys)
+    if slot.count > 1 and shards and shards != slot.shards:
+        raise BootRefused(
+            f"{name} has shards {shards[0]} to {shards[-1]}, but worker {slot.index} needs"
+            f" {slot.shards[0]} to {slot.shards[-1]}: put each store back in its own folder"
+        )
+
+
 def open_store(
     undo: ExitStack,
     node: NodeConfig,
@@ -88,12 +105,7 @@ def open_store(
     path = layout.store_paths(node.data_dir, slot.count)[slot.index]
     name = path.relative_to(node.data_dir)
     store = undo.enter_context(closing(LmdbStore.open(path, state_key, map_bytes=node.map_bytes)))
-    shards = [int.from_bytes(key, "big") for key, _ in store.items("group", *WHOLE_TABLE)]
-    if slot.count > 1 and shards and tuple(shards) != slot.shards:
-        raise BootRefused(
-            f"{name} has shards {shards[0]} to {shards[-1]}, but worker {slot.index} needs"
-            f" {slot.shards[0]} to {slot.shards[-1]}: put each store back in its own folder"
-        )
+    check_shards(slot, (key for key, _ in store.items("group", *WHOLE_TABLE)), name)
     try:
         return store, boot(store, stamp, config, incarnation)
     except BootRefused as error:

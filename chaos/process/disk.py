@@ -15,6 +15,7 @@ import time
 from pathlib import Path
 from typing import Final
 
+from cluster.storage.layout import data_files
 from cluster.storage.pages import BRANCH, LEAF, PAGE_BYTES
 
 SIZE_BYTES: Final = 128 * 1024 * 1024
@@ -121,12 +122,14 @@ class NodeDisk:
         _copy(self._image, self.path)
 
     def flip(self, where: float) -> str:
-        """Change one bit of the store, at `where` (0 to 1) of its length; returns a description.
+        """Change one bit of the stores, at `where` (0 to 1) of their length; describes it.
 
         Gaps within pages are skipped, because nothing reads them; free pages are not.
         """
         self._set_aside()
-        file = self.path / STORE_FILE
+        files = data_files(self.path)
+        index = min(int(where * len(files)), len(files) - 1)
+        file, where = files[index], where * len(files) - index
         size = file.stat().st_size
         at = _beyond_gap(file, min(int(size * where), size - 1))
         with file.open("r+b") as opened:
@@ -134,7 +137,8 @@ class NodeDisk:
             byte = opened.read(1)[0]
             opened.seek(at)
             opened.write(bytes([byte ^ 0x10]))
-        return f"byte {at % PAGE_BYTES} of page {at // PAGE_BYTES} of {size // PAGE_BYTES}"
+        place = f"byte {at % PAGE_BYTES} of page {at // PAGE_BYTES} of {size // PAGE_BYTES}"
+        return place if len(files) == 1 else f"{place} of worker {index}"
 
     def restore_original(self) -> None:
         """Restore the right contents."""

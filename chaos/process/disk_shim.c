@@ -50,7 +50,11 @@ static int is_below(int fd) {
     char link[64], path[PATH_MAX];
     snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
     ssize_t length = readlink(link, path, sizeof path - 1);
-    return length >= (ssize_t)below_length && memcmp(path, below, below_length) == 0;
+    if (length <= (ssize_t)below_length || memcmp(path, below, below_length) != 0) return 0;
+    path[length] = 0;
+    const char *rest = path + below_length;
+    if (*rest == '-') rest += 1 + strspn(rest + 1, "0123456789"); /* store-N */
+    return *rest == '/';
 }
 
 /* The errno that this call is to fail with, or 0: let it pass. fd -1: no file to look at. */

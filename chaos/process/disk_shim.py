@@ -62,7 +62,7 @@ class DiskShim:
     Args:
         library: the path from `build`.
         rules: the rules file; it is created without rules.
-        below: only files in this directory are affected.
+        below: only files in this directory, and in `below`-N of N workers, are affected.
     """
 
     def __init__(self, library: Path, rules: Path, below: Path) -> None:
@@ -79,7 +79,7 @@ class DiskShim:
         return {
             "LD_PRELOAD": str(self._library),
             "QUORUMVAULT_SHIM_RULES": str(self._rules),
-            "QUORUMVAULT_SHIM_BELOW": f"{self._below.resolve()}/",
+            "QUORUMVAULT_SHIM_BELOW": str(self._below.resolve()),
         }
 
     def set(

@@ -1,4 +1,4 @@
-"""The stores and stamps of a node for another number of workers (I4, I8; workers.md).
+"""The stores and stamps of a node for another number of workers (I4, I8; worker-stores.md).
 
 Rows of a shard are copied unchanged. Ledger totals, marks and the head of the audit trail belong to
 a whole store, and are divided or joined. Nothing here writes: `node.move` has the order of steps.

@@ -77,7 +77,7 @@ def test_what_a_device_cannot_do_is_named_and_leaves_nothing(ground, blank, name
 
 def test_doctor_names_a_device_that_cannot_import_keys(ground, blank):
     seat = Seat(2, 5, 3, ground.ceremony.check_values)
-    facts = _round_trip(blank("cloudkms"), seat, ground.root, 0)
+    facts = _round_trip(blank("cloudkms"), seat, None)
     assert "refuses permanently (C_CreateObject" in facts.error
     assert "use another one" in facts.next_step
 

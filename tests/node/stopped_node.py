@@ -17,6 +17,7 @@ from pkcs11.constants import Attribute
 from released_vault import _renew, _unpack
 
 from cluster.levels import WORKERS_LEVEL
+from cluster.membership import cluster_file
 from cluster.ports import TABLES, Batch
 from cluster.raft.hsm_stamp import decode_stamp, enrolment
 from cluster.state_machine.outbox import Gap, decode_event
@@ -26,6 +27,9 @@ from hsm.provisioning import with_token
 from node.config import node_toml
 from node.config.hsm_settings import hsm_settings
 from node.start import OpenedNode, claim_node, open_worker, prepare_node
+from quorumvault.cli.doctor import gather, hsm, judge
+from quorumvault.cli.doctor.facts import Finding
+from quorumvault.cli.hsm import seat_of
 from quorumvault_engines.identifiers import shard_of
 
 STATE = ("data", "tokens")
@@ -140,6 +144,14 @@ class StoppedNode:
                 new = schema.encode_row(replace(old, incarnation=incarnation))
                 each.hsm.call(partial(stamps.write, data=new, label=label))
         return incarnation
+
+    def doctor(self) -> Finding:
+        """The doctor's verdict on stamps and stores."""
+        cluster = cluster_file.load(self.folder / "cluster.json")
+        stores = hsm._Stores(self.data, cluster.shards)
+        facts = hsm._round_trip(self.token, seat_of(cluster, 1), stores)
+        owner = f"node 1 of cluster {cluster.life_id}"
+        return judge._stamp(facts, owner, gather.directory(self.data))
 
     def worker_stamps(self) -> set[str]:
         def labels(token) -> set[str]:

@@ -19,6 +19,7 @@ from hsm.provisioning import with_token
 from hsm.token import OpenToken
 from node import move
 from node.start import EXIT_CONFIGURATION, EXIT_CONFLICT, EXIT_UNEXPECTED, StartRefused
+from quorumvault.cli.doctor.facts import Level
 
 pytestmark = pytest.mark.slow
 
@@ -52,6 +53,7 @@ def refusal(node, workers, code=EXIT_CONFLICT):
         node.contents(workers)
     assert raised.value.exit_code == code
     assert {file: file.read_bytes() for file in layout.data_files(node.data)} == before
+    assert code != EXIT_CONFLICT or node.doctor().level is Level.FAIL
     return str(raised.value)
 
 
@@ -182,6 +184,7 @@ def test_an_incarnation_is_used_up_once_any_worker_has_stamped_it(node):
     first = node.start(3)
     taken = [node.start(3, stamped=stamped) - first for stamped in (0, 1, 1, 2, 0)]
     assert taken == [1, 1, 2, 3, 4]
+    assert node.doctor().level is Level.OK
     assert node.start(1) - first == 4
 
 

@@ -80,7 +80,7 @@ def test_another_user_and_a_folder_that_cannot_be_written_are_warnings():
         (HERE, "ok", "no node runs"),
         (replace(HERE, holder=7), "ok", "process 7"),
         (replace(HERE, identity="node 2 of cluster c"), "fail", "belongs to node 2"),
-        (replace(HERE, format=2), "fail", "format 2"),
+        (replace(HERE, format=3), "fail", "format 3"),
         (replace(HERE, identity="", others="cat.jpg"), "fail", "cat.jpg"),
         (replace(HERE, error="Permission denied"), "fail", "Permission denied"),
     ],

@@ -11,7 +11,7 @@ from lost_vault import ADA, BOB, cut, flip
 from node_toml import SOFTHSM
 from vault_backup_kit import NOON
 
-from cluster.raft.hsm_stamp import encode_stamp
+from cluster.raft.hsm_stamp import encode_stamp, encode_workers
 from cluster.storage.data_dir import DataDir
 from hsm import HsmSettings, Pin, stamps
 from hsm.provisioning import with_token
@@ -115,6 +115,23 @@ def test_a_node_loads_until_it_has_run(prepared):
     token = HsmSettings(Path(SOFTHSM), "seat-1", Pin("123456"))
     with_token(token, lambda opened: stamps.write(opened, started))
     prepared.refuses(8, "second load", *prepared.load)
+    shutil.rmtree(prepared.root / "data")
+    prepared.refuses(8, "second load", *prepared.load)
+
+
+def test_a_node_that_had_several_workers_loads_nothing(prepared):
+    prepared.enrol()
+    prepared.run(*prepared.load)
+    (prepared.root / "data/store-2").mkdir()
+    (prepared.root / "data/store").rename(prepared.root / "data/store-2/0")
+    prepared.refuses(8, "store of another token", *prepared.load)
+
+    def divide(token):
+        for index in range(2):
+            stamps.write(token, stamps.read(token), stamps.label_of(index, 2))
+        stamps.write(token, encode_workers(2))
+
+    with_token(HsmSettings(Path(SOFTHSM), "seat-1", Pin("123456")), divide)
     shutil.rmtree(prepared.root / "data")
     prepared.refuses(8, "second load", *prepared.load)
 

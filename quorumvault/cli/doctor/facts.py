@@ -117,6 +117,10 @@ class HsmFacts(Struct, frozen=True):
     stored: int | None = None
     """The incarnation in the data directory; None: not read, or empty."""
     stored_error: str = ""
+    store: str = "the data directory"
+    """What `stamped` and `stored` describe: one worker's store, if that one is wrong."""
+    refusal: str = ""
+    """Why a start would refuse this set of stores, with the next step."""
 
 
 class MachineFacts(Struct, frozen=True):

@@ -22,8 +22,9 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from cluster.storage.data_dir import IDENTITY_NAME, LOCK_NAME, STORE_NAME, DirectoryIdentity
+from cluster.storage.data_dir import IDENTITY_NAME, LOCK_NAME, DirectoryIdentity
 from cluster.storage.disk_space import Space
+from cluster.storage.layout import data_files
 from node.hardening import open_files
 from quorumvault._constants import VERSION
 from quorumvault.cli.doctor.facts import (
@@ -141,7 +142,7 @@ def disk(path: Path, map_bytes: int) -> DiskFacts:
     found = os.statvfs(place)
     used = 0
     with contextlib.suppress(OSError):
-        used = (path / STORE_NAME / "data.mdb").stat().st_size
+        used = max((file.stat().st_size for file in data_files(path)), default=0)  # a map each
     space = Space(used, map_bytes, found.f_bavail * found.f_frsize, found.f_blocks * found.f_frsize)
     kind = _file_system(place)
     return DiskFacts(str(place), kind, bool(found.f_flag & os.ST_RDONLY), space)
@@ -204,8 +205,8 @@ def _unnamed_file(place: Path) -> Iterator[int]:
 def clock(config: NodeConfig) -> ClockFacts:
     """The wall clock, the newest of the node's files, and whether the clock is synchronised."""
     newest, newest_path = 0.0, ""
-    store = config.data_dir / STORE_NAME / "data.mdb"
-    for path in (config.cluster_file, config.tls_cert, config.data_dir / IDENTITY_NAME, store):
+    stores = data_files(config.data_dir)
+    for path in (config.cluster_file, config.tls_cert, config.data_dir / IDENTITY_NAME, *stores):
         with contextlib.suppress(OSError):
             changed = path.stat().st_mtime
             if changed > newest:

@@ -1,7 +1,7 @@
 """Uses a node's HSM token for `quorumvault doctor`, with the code of the node.
 
 It tries the PIN once, and creates only session objects, so the token does not change. When no node
-runs, it also reads the identity row of the store, without a lock, to compare it with the stamp. It
+runs, it also reads the identity row of each store, without a lock, to compare it with its stamp. It
 works in a separate process, because a vendor's library may hang (some while holding the
 interpreter's lock) or crash when its device is unavailable.
 """
@@ -9,21 +9,26 @@ interpreter's lock) or crash when its device is unavailable.
 from __future__ import annotations
 
 import multiprocessing
+import os
 import resource
 import signal
 import statistics
 import time
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import lmdb
 import msgspec
+from msgspec.structs import replace
 
+from cluster.next_step import for_node
 from cluster.ports import TABLES
-from cluster.raft.hsm_stamp import StampError, decode_stamp
-from cluster.storage.data_dir import STORE_NAME
-from cluster.storage.format import Macs, StoreError
+from cluster.raft.boot import BootRefused
+from cluster.raft.hsm_stamp import Stamp, StampError, decode_stamp
+from cluster.storage.format import DATA_FILE, Macs, StoreError
+from cluster.storage.layout import store_paths
 from cluster.storage.schema import META_IDENTITY, decode_identity
-from hsm import errors, stamps
+from cluster.workers import WorkerSlot
+from hsm import errors
 from hsm.errors import HsmError
 from hsm.key_names import NODE
 from hsm.module import get_module
@@ -31,6 +36,7 @@ from hsm.prf import CHECK_MESSAGE
 from hsm.probe import Seat, check_device, open_keys
 from hsm.token import open_token
 from node.config.hsm_settings import hsm_settings
+from node.stores import check_layout, check_shards, read_stamps
 from quorumvault.cli.doctor.facts import HsmFacts
 
 if TYPE_CHECKING:
@@ -68,6 +74,13 @@ _STEPS: Final[tuple[tuple[type[HsmError], str], ...]] = (
 )
 
 
+class _Stores(NamedTuple):
+    """The stores of a node that does not run."""
+
+    data_dir: Path
+    shards: int
+
+
 def round_trip(config: NodeConfig, cluster: ClusterFile, entry: NodeEntry, holder: int) -> HsmFacts:
     """Open the token as the node does, sign, and read the stamp.
 
@@ -79,12 +92,11 @@ def round_trip(config: NodeConfig, cluster: ClusterFile, entry: NodeEntry, holde
         seat = Seat(entry.seat, len(cluster.nodes), cluster.threshold, checks)
     except ValueError as error:
         return HsmFacts(f"not tried: {error}", "write the token's PIN to hsm.pin_file")
+    stores = None if holder else _Stores(config.data_dir, cluster.shards)
     # Forked, not spawned: a spawned process would import modules from the working directory.
     context = multiprocessing.get_context("fork")
     receiver, sender = context.Pipe(duplex=False)
-    probe = context.Process(
-        target=_probe, args=(sender, settings, seat, config.data_dir / STORE_NAME, holder)
-    )
+    probe = context.Process(target=_probe, args=(sender, settings, seat, stores))
     probe.start()
     sender.close()
     try:
@@ -106,10 +118,10 @@ def round_trip(config: NodeConfig, cluster: ClusterFile, entry: NodeEntry, holde
         receiver.close()
 
 
-def _probe(sender: Connection, settings: HsmSettings, seat: Seat, store: Path, holder: int) -> None:
+def _probe(sender: Connection, settings: HsmSettings, seat: Seat, stores: _Stores | None) -> None:
     """Runs in the separate process."""
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # this process has the PIN in memory
-    sender.send_bytes(msgspec.json.encode(_round_trip(settings, seat, store, holder)))
+    sender.send_bytes(msgspec.json.encode(_round_trip(settings, seat, stores)))
 
 
 def _ending(code: int | None) -> str:
@@ -121,10 +133,10 @@ def _ending(code: int | None) -> str:
         return f"signal {-code}"
 
 
-def _round_trip(settings: HsmSettings, seat: Seat, store: Path, holder: int) -> HsmFacts:
+def _round_trip(settings: HsmSettings, seat: Seat, stores: _Stores | None) -> HsmFacts:
     try:
         module = get_module(settings.module, settings.init_args)
-        return module.call(lambda: _on_thread(module, settings, seat, store, holder))
+        return module.call(lambda: _on_thread(module, settings, seat, stores))
     except errors.HsmRefused as error:
         return HsmFacts(f"the HSM refuses permanently ({error.what})", error.next_step)
     except HsmError as error:
@@ -135,7 +147,7 @@ def _round_trip(settings: HsmSettings, seat: Seat, store: Path, holder: int) -> 
 
 
 def _on_thread(
-    module: Module, settings: HsmSettings, seat: Seat, store: Path, holder: int
+    module: Module, settings: HsmSettings, seat: Seat, stores: _Stores | None
 ) -> HsmFacts:
     token = open_token(module, settings)
     try:
@@ -143,20 +155,42 @@ def _on_thread(
         keys = open_keys(token, seat)
         facts = HsmFacts(keys=len(keys.on_token), sign_ms=_sign_ms(token, keys))
         try:
-            stamp = decode_stamp(_stamp(token))
+            stamped = [decode_stamp(data) for data in _stamps(token)]
         except (HsmError, StampError) as error:
-            return msgspec.structs.replace(facts, stamp_error=str(error))
+            return replace(facts, stamp_error=str(error))
+        except BootRefused as error:
+            return replace(facts, refusal=str(error))
     finally:
         token.close()
-    stored, wrong = (None, "") if holder else _stored(store, keys.state_key)
-    cluster_id = _uuid(stamp.cluster_id)
-    return msgspec.structs.replace(
+    facts = replace(
         facts,
-        stamp_holder=f"node {stamp.node_id} of cluster {cluster_id}",
-        stamped=stamp.incarnation,
-        stored=stored,
-        stored_error=wrong,
+        stamp_holder=f"node {stamped[0].node_id} of cluster {_uuid(stamped[0].cluster_id)}",
+        stamped=max(stamp.incarnation for stamp in stamped),
     )
+    if stores is None or not os.path.exists(stores.data_dir):  # noqa: PTH110 - it must not raise
+        return facts
+    try:
+        return _compare(facts, stamped, stores, keys.state_key)
+    except BootRefused as error:
+        return replace(facts, refusal=for_node(str(error), stamped[0].node_id))
+    except (lmdb.Error, StoreError, msgspec.DecodeError, OSError) as error:
+        wrong = f"the store cannot be read with this token's key ({str(error)[:200]})"
+        return replace(facts, stored_error=wrong)
+
+
+def _compare(facts: HsmFacts, stamped: list[Stamp], stores: _Stores, state_key: bytes) -> HsmFacts:
+    """Add the incarnation of the only store, or of the first that does not fit its stamp."""
+    workers = len(stamped)
+    check_layout(stores.data_dir, workers, stores.shards)
+    for index, path in enumerate(store_paths(stores.data_dir, workers)):
+        stored, groups = _stored(path, state_key)
+        if workers == 1:
+            return replace(facts, stored=stored)
+        name, own = path.relative_to(stores.data_dir), stamped[index].incarnation
+        check_shards(WorkerSlot(index, workers, stores.shards), groups, name)
+        if stored is None or not own <= stored <= facts.stamped + 1:
+            return replace(facts, stamped=own, stored=stored, store=str(name))
+    return replace(facts, stored=facts.stamped)
 
 
 def _uuid(data: bytes) -> UUID | str:
@@ -174,30 +208,29 @@ def _sign_ms(token: OpenToken, keys: SeatKeys) -> float:
     return statistics.median(times)
 
 
-def _stamp(token: OpenToken) -> bytes:
+def _stamps(token: OpenToken) -> list[bytes]:
     for _ in range(STAMP_TRIES - 1):
         try:
-            return stamps.read(token)
-        except (errors.HsmAway, errors.StampMissing):
+            return read_stamps(token)
+        except (errors.HsmAway, errors.StampMissing, BootRefused):
             continue
-    return stamps.read(token)
+    return read_stamps(token)
 
 
-def _stored(store: Path, state_key: bytes) -> tuple[int | None, str]:
-    """The incarnation in a store that is not open, or why it cannot be read."""
-    if not (store / "data.mdb").exists():
-        return None, ""
-    try:
-        with (
-            lmdb.open(
-                str(store), readonly=True, lock=False, create=False, max_dbs=len(TABLES) + 1
-            ) as environment,
-            environment.begin() as transaction,
-        ):
-            meta = environment.open_db(b"meta", transaction, create=False)
-            found = transaction.get(META_IDENTITY, db=meta)
-        if found is None:
-            return None, ""
-        return decode_identity(Macs(state_key).open("meta", META_IDENTITY, found)).incarnation, ""
-    except (lmdb.Error, StoreError, msgspec.DecodeError, OSError) as error:
-        return None, f"the store cannot be read with this token's key ({str(error)[:200]})"
+def _stored(store: Path, state_key: bytes) -> tuple[int | None, list[bytes]]:
+    """The incarnation in a store that is not open, and the keys of its shards."""
+    if not (store / DATA_FILE).exists():
+        return None, []
+    with (
+        lmdb.open(
+            str(store), readonly=True, lock=False, create=False, max_dbs=len(TABLES) + 1
+        ) as environment,
+        environment.begin() as transaction,
+    ):
+        meta = environment.open_db(b"meta", transaction, create=False)
+        found = transaction.get(META_IDENTITY, db=meta)
+        group = environment.open_db(b"group", transaction, create=False)
+        keys = [key for key, _ in transaction.cursor(group).iternext(keys=True, values=True)]
+    if found is None:
+        return None, keys
+    return decode_identity(Macs(state_key).open("meta", META_IDENTITY, found)).incarnation, keys

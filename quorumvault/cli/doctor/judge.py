@@ -13,7 +13,7 @@ from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from cluster.membership.cluster_file import split_address
-from cluster.storage.data_dir import FORMAT_VERSION
+from cluster.storage.data_dir import FORMATS
 from cluster.storage.disk_space import SpaceLevel, bytes_to_start, space_level
 from cluster.transport.chains import authorities_of
 from node.config import tls_files
@@ -132,10 +132,10 @@ def directory(facts: DirectoryFacts, wanted: str) -> Finding:
             f"{facts.path} has no identity.json but contains {facts.others!r}",
             "set data_dir to the node's own directory, or to an empty one",
         )
-    if facts.identity and facts.format != FORMAT_VERSION:
+    if facts.identity and facts.format not in FORMATS:
         return fail(
             check,
-            f"{facts.path} has format {facts.format}, this program reads {FORMAT_VERSION}",
+            f"{facts.path} has format {facts.format}, this program reads up to {max(FORMATS)}",
             "run the version that wrote it",
         )
     if facts.identity and facts.identity != wanted:
@@ -333,7 +333,7 @@ def _not_restored(
     facts: HsmFacts, wanted: str, data: DirectoryFacts, epoch: int, *, founder: bool
 ) -> Finding | None:
     check = "HSM stamp"
-    if not epoch or facts.stamp_error:
+    if not epoch or facts.stamp_error or facts.refusal:
         return None
     if facts.stamp_holder != wanted:
         step = "provision a new token (quorumvault hsm provision), or correct hsm.token_label"
@@ -346,6 +346,9 @@ def _not_restored(
 
 def _stamp(facts: HsmFacts, wanted: str, data: DirectoryFacts) -> Finding:
     check = "HSM stamp"
+    if facts.refusal:
+        found, _, step = facts.refusal.partition(": ")
+        return fail(check, found, step)
     if facts.stamp_error:
         step = "provision the token (quorumvault hsm provision), or correct hsm.token_label"
         return fail(check, facts.stamp_error, step)
@@ -360,20 +363,20 @@ def _stamp(facts: HsmFacts, wanted: str, data: DirectoryFacts) -> Finding:
     if facts.stored is None and facts.stamped:
         return fail(
             check,
-            f"this node has run {facts.stamped} times, and its data directory is empty",
+            f"this node has run {facts.stamped} times, and {facts.store} is empty",
             "mount its disk; if it is lost: quorumvault member replace",
         )
     if facts.stored is not None and facts.stored < facts.stamped:
         return fail(
             check,
-            f"the data directory is from start {facts.stored}, the stamp from {facts.stamped}:"
+            f"{facts.store} is from start {facts.stored}, the stamp from {facts.stamped}:"
             " it is an old copy",
             "restore the newest one; if it is lost: quorumvault member replace",
         )
     if facts.stored is not None and facts.stored > facts.stamped + 1:
         return fail(
             check,
-            f"the stamp is from start {facts.stamped}, the data directory from {facts.stored}",
+            f"the stamp is from start {facts.stamped}, {facts.store} from {facts.stored}",
             "insert the token that this node used last",
         )
     return ok(check, f"start {facts.stamped}; the data directory is up to date")

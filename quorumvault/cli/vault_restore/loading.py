@@ -14,6 +14,7 @@ from cluster.backup.document import BackupDamagedError
 from cluster.backup.ended_list import agreed_endings, complete_until
 from cluster.backup.restore_set import RestoreMismatchError, check_same_vault, open_pinned
 from cluster.membership.config import ClusterConfig
+from cluster.next_step import replace_node
 from cluster.raft.boot import BootRefused, own_stamp
 from cluster.snapshots.restoring import RestoreSource, checked_records, contradiction, load_store
 from cluster.snapshots.snapshot_file import SnapshotDamagedError
@@ -21,11 +22,13 @@ from cluster.state_machine.record import state_of
 from cluster.state_machine.restore import ended
 from cluster.storage.data_dir import DataDir
 from cluster.storage.format import StoreWrongKeyError
-from hsm import errors, stamps
+from cluster.storage.layout import layouts, unfinished_move
+from hsm import errors
 from hsm.probe import open_keys
 from hsm.provisioning import with_token
 from node.config.hsm_settings import hsm_settings
 from node.start import EXIT_CODES
+from node.stores import read_stamps
 from quorumvault.cli import hsm
 from quorumvault.cli.backup.output import Bars
 from quorumvault.cli.exits import Exit, Failure, failing
@@ -69,7 +72,7 @@ def load(repository: Repository, node: NodeConfig, cluster: ClusterFile) -> Load
     with _refusals(f"use another copy of the storage, or {again}"):
         token, keys = _open_token(node, cluster)
         with failing({BootRefused: Exit.DENIED}):
-            own_stamp(with_token(token, stamps.read), config)
+            own_stamp(with_token(token, read_stamps)[0], config)
         chosen = _pinned(repository, keys.backup_key, cluster, restore)
         endings = agreed_endings(keys.backup_key, cluster, chosen.lists)
         with (
@@ -77,12 +80,24 @@ def load(repository: Repository, node: NodeConfig, cluster: ClusterFile) -> Load
             _reader(repository, keys.backup_key, cluster, chosen.backups) as pairs_of,
         ):
             # Read again under the lock: the node may have run in between.
-            stamp = with_token(token, stamps.read)
+            stamp = _only_stamp(with_token(token, read_stamps), node)
             source = RestoreSource(pairs_of, endings, restore.guesses)
             states = load_store(
                 directory.store, keys.state_key, stamp, config, source, map_bytes=node.map_bytes
             )
     return LoadedBackup(chosen, states)
+
+
+def _only_stamp(stamped: Sequence[bytes], node: NodeConfig) -> bytes:
+    """A backup is loaded into one store; the node's first start divides it among its workers."""
+    if len(stamped) > 1:
+        raise BootRefused(
+            f"node {node.node_id} was started since the restore, and a second load would give"
+            f" guesses back: start it, or if its disk is lost, {replace_node(node.node_id)}"
+        )
+    if layouts(node.data_dir).keys() - {1} and not unfinished_move(node.data_dir):
+        raise StoreWrongKeyError
+    return stamped[0]
 
 
 def rehearse(
