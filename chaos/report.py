@@ -70,6 +70,8 @@ class RunReport(Struct, frozen=True):
     violations: tuple[str, ...]
     audit: dict[str, int] = {}
     """Number of lines in the members' audit trails by kind; an account event counts once."""
+    workers: tuple[int, ...] = ()
+    """For each seat; empty without --workers."""
 
     @property
     def good(self) -> bool:
@@ -127,7 +129,8 @@ def as_text(report: RunReport) -> str:
     lines = [
         f"Chaos run {report.name}, seed {report.seed}: "
         + ("no rule was broken" if report.good else f"{len(report.violations)} VIOLATIONS"),
-        f"  ground      driver {report.driver}, WAN {report.wan}, {report.shards} shards",
+        f"  ground      driver {report.driver}, WAN {report.wan}, {report.shards} shards"
+        + (f", workers {','.join(map(str, report.workers))}" if report.workers else ""),
         f"  load        {report.clients} clients, {report.limit} guesses each",
         f"  time        {report.seconds:.0f} s; all ready {report.healed_s:.1f} s after healing",
         f"  attempts    {report.attempts} sent, {report.evaluated} evaluated (three seats)",

@@ -58,6 +58,7 @@ class RunPlan:
     limit: int
     careful: bool = False
     """Never take away a third node, even if starts take longer than planned."""
+    workers: tuple[int, ...] = ()
 
 
 class Run:
@@ -245,6 +246,7 @@ class Run:
             seed=plan.seed,
             driver=self._driver.name,
             wan=plan.wan,
+            workers=plan.workers,
             shards=plan.shards,
             limit=plan.limit,
             clients=plan.clients,

@@ -7,18 +7,33 @@ from __future__ import annotations
 
 import os
 import sys
-from typing import Final, NoReturn
+from typing import TYPE_CHECKING, Final, NoReturn
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 EXIT_FATAL: Final = 70
 """EX_SOFTWARE of sysexits.h."""
 
 
+def _print(line: str) -> None:
+    sys.stderr.write(f"quorumvault: fatal: {line}\n")
+    sys.stderr.flush()
+
+
+_report: Callable[[str], None] = _print
+
+
+def report_with(report: Callable[[str], None]) -> None:
+    """Hand the last line of this process to `report` instead of stderr."""
+    global _report  # noqa: PLW0603 - it belongs to the process
+    _report = report
+
+
 def end_process(reason: str) -> NoReturn:
     """Write one line to stderr and exit with EXIT_FATAL; from any thread."""
     try:
-        line = " ".join(reason.split())
-        sys.stderr.write(f"quorumvault: fatal: {line}\n")
-        sys.stderr.flush()
+        _report(" ".join(reason.split()))
     finally:
         # Exit even if the line could not be written: stderr may be a file on a full disk.
         os._exit(EXIT_FATAL)

@@ -134,14 +134,14 @@ class Admin:
             case "POST", acts.CHECKPOINT_PATH:
                 return _json(200, {"seq": await self._audit.checkpoint()})
             case "POST", "/v1/drain":
-                leads = self._actions.drain(operator)
+                leads = await self._actions.drain(operator)
                 return _json(200, {"draining": True, "leads": leads})
             case "POST", "/v1/undrain":
-                return self._undrain(operator)
+                return await self._undrain(operator)
             case "POST", "/v1/leader/transfer":
                 return await self._transfer(body, operator)
             case "POST", "/v1/leader/balance":
-                asked = [int(shard) for shard in self._actions.balance(operator)]
+                asked = [int(shard) for shard in await self._actions.balance(operator)]
                 return _json(200, {"asked": asked})
             case "PUT", "/v1/cluster":
                 return await self._put_cluster(request, body)
@@ -153,7 +153,7 @@ class Admin:
     async def _read(self, request: web.BaseRequest) -> web.Response:
         match request.path:
             case "/v1/status":
-                body = msgspec.json.encode(self._reporter.report())
+                body = msgspec.json.encode(await self._reporter.report())
             case "/v1/events":
                 query = parse_query(list(request.query.items()))
                 body = msgspec.json.encode(self._events.page(query))
@@ -177,9 +177,9 @@ class Admin:
         except BackupRefused as refused:
             return _problem(refused.status, refused.code, str(refused))
 
-    def _undrain(self, operator: str) -> web.Response:
+    async def _undrain(self, operator: str) -> web.Response:
         try:
-            self._actions.undrain(operator)
+            await self._actions.undrain(operator)
         except Stopping as late:
             return _problem(409, "conflict", str(late))
         return _json(200, {"draining": False})

@@ -1,4 +1,4 @@
-"""Connects the parts of one node around its Raft host and its HSM; opens no socket."""
+"""Connects the parts of one worker around its Raft host and its HSM; opens no socket."""
 
 from __future__ import annotations
 
@@ -16,8 +16,7 @@ from node.evaluation.combine import Hedge, distinct_seats
 from node.evaluation.exchange import Exchange
 from node.evaluation.share_service import Scheme, ShareService
 from node.evaluation.witness import Witness
-from node.monitoring.collectors import health_metrics, host_metrics
-from node.monitoring.health import Health, HealthCheck, HealthInputs
+from node.monitoring.health import HealthInputs
 from node.monitoring.metrics import Metrics
 from node.start import EXIT_CONFLICT, StartRefused
 from quorumvault_engines import identifiers
@@ -42,14 +41,15 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Assembly:
-    """The parts of one node."""
+    """The parts of one worker."""
 
     context: CallContext
     exchange: Exchange
     api: Api
     slots: RequestSlots
     gate: RequestGate
-    health: Health
+    check: Callable[[], HealthInputs]
+    """Also closes the gate while the disk is short or slow."""
     metrics: Metrics
     witness: Witness
 
@@ -83,7 +83,6 @@ def assemble(
     log: structlog.typing.FilteringBoundLogger,
     fatal: Callable[[str], None],
     key_sets: Mapping[KeySetUrl, KeySet] | None = None,
-    client_checks: Callable[[], tuple[HealthCheck, ...]] = tuple,
 ) -> Assembly:
     """Create the parts of the node that `config` describes.
 
@@ -98,7 +97,6 @@ def assemble(
         log: the node's logger.
         fatal: ends the process with one line.
         key_sets: has the keys of each tenant with a URL.
-        client_checks: returns the readiness checks that need sockets or certificates.
 
     Raises:
         StartRefused: see `ake_keys`.
@@ -146,28 +144,25 @@ def assemble(
         fatal=fatal,
     )
 
-    def health_inputs() -> HealthInputs:
+    def check() -> HealthInputs:
+        status = host.status()
         inputs = HealthInputs(
-            status=host.status(),
+            status=status,
             space=space(),
             hsm=hsm.healthy,
             hsm_reason=hsm.reason,
             draining=gate.draining,
             drained=gate.drained,
             share_servers=min(
-                len(distinct_seats(host.share_servers(shard))) for shard in cluster.shard_ids()
+                len(distinct_seats(host.share_servers(group.shard))) for group in status.groups
             ),
             threshold=cluster.threshold,
-            client_checks=client_checks(),
         )
         gate.disk_short = inputs.is_short
         gate.disk_slow = inputs.status.slow_disk
         return inputs
 
-    health = Health(health_inputs)
-    metrics.collect(lambda: health_metrics(*health.current()))
-    metrics.collect(lambda: host_metrics(host.status()))
     metrics.gauge("requests_in_flight", "Client requests under way.").set_function(
         lambda: slots.taken
     )
-    return Assembly(context, exchange, api, slots, gate, health, metrics, witness)
+    return Assembly(context, exchange, api, slots, gate, check, metrics, witness)

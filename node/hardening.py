@@ -11,6 +11,7 @@ import ctypes
 import faulthandler
 import os
 import resource
+import signal
 from asyncio.sslproto import SSLProtocol
 from typing import Final, Literal
 
@@ -28,6 +29,7 @@ MIN_CLIENTS: Final = 64
 TLS_BUFFER_BYTES: Final = 32 << 10
 """asyncio's read buffer for each TLS connection, even an idle one. With its default of 256 KiB,
 1,500 idle connections took 460 MB; a tenth of that costs no measurable speed."""
+PR_SET_PDEATHSIG: Final = 1
 PR_SET_DUMPABLE: Final = 4
 """From linux/prctl.h."""
 
@@ -66,7 +68,17 @@ def harden() -> None:
     if soft != resource.RLIM_INFINITY:
         resource.setrlimit(resource.RLIMIT_NOFILE, (open_files(), hard))
     SSLProtocol.max_size = TLS_BUFFER_BYTES
-    libc = ctypes.CDLL(None, use_errno=True)
-    if libc.prctl(PR_SET_DUMPABLE, 0, 0, 0, 0) != 0:
+    _prctl("PR_SET_DUMPABLE", PR_SET_DUMPABLE, 0)
+
+
+def end_with_parent(parent: int) -> None:
+    """Have the kernel kill this process when process `parent` ends; raises OSError."""
+    _prctl("PR_SET_PDEATHSIG", PR_SET_PDEATHSIG, signal.SIGKILL)
+    if os.getppid() != parent:  # it has ended already
+        signal.raise_signal(signal.SIGKILL)
+
+
+def _prctl(name: str, option: int, value: int) -> None:
+    if ctypes.CDLL(None, use_errno=True).prctl(option, value, 0, 0, 0) != 0:
         number = ctypes.get_errno()
-        raise OSError(number, f"prctl(PR_SET_DUMPABLE, 0): {os.strerror(number)}")
+        raise OSError(number, f"prctl({name}, {value}): {os.strerror(number)}")

@@ -1,4 +1,4 @@
-"""The process of one node: SIGHUP reopens its log and reloads it, SIGTERM drains and stops it.
+"""The processes of one node: SIGHUP reopens its log and reloads it, SIGTERM drains and stops it.
 
 `quorumvault node run` calls `run`, which returns an exit code (docs/node.md, Exit codes).
 """
@@ -6,36 +6,57 @@
 from __future__ import annotations
 
 import asyncio
-import gc
+import os
 import signal
 import sys
-import threading
 from contextlib import AsyncExitStack, suppress
-from pathlib import Path
-from typing import BinaryIO
+from typing import TYPE_CHECKING
 
-from node import logs, systemd
+from cluster.components import NONCE_BYTES
+from cluster.fatal import end_process
+from node import systemd
 from node.hardening import harden
 from node.node import Node
+from node.process import Process
 from node.start import (
     EXIT_CONFIGURATION,
     EXIT_OK,
-    OpenedNode,
     StartRefused,
-    open_node,
+    claim_node,
+    open_worker,
+    prepare_node,
 )
+from node.worker import Siblings, Worker
+from node.workers.group import MANAGER, WorkerGroup
+from node.workers.mesh import Mesh
+from node.workers.processes import Children
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from node.start import ClaimedNode, OpenedNode
+    from node.workers.processes import Parent
 
 
 def run(config_path: Path) -> int:
     """Run one node until it is stopped; returns the exit code."""
     reloads: list[int] = []  # SIGHUPs that came during the start
     signal.signal(signal.SIGHUP, lambda number, _frame: reloads.append(number))
+    children = Children()
     try:
         harden()
         systemd.notify("STATUS=opening the HSM and checking the store")
-        opened = open_node(config_path, _print)
-        with opened.closing:
-            asyncio.run(_serve(opened, _open_log(opened), reloads))
+        claimed = claim_node(config_path, _print)
+        with claimed.closing:
+            siblings = _fork(claimed, children)
+            incarnation = prepare_node(claimed, _print)
+            children.start(incarnation)
+            opened = open_worker(claimed, MANAGER, incarnation, children.wait_until_open)
+            process = Process(opened, siblings.group)
+            process.run(_manage(process, opened, siblings, children, reloads))
+            if failure := children.close():
+                end_process(failure)
+            process.log.info("stopped")
     except StartRefused as refused:
         _print(str(refused))
         return refused.exit_code
@@ -45,16 +66,6 @@ def run(config_path: Path) -> int:
     return EXIT_OK
 
 
-def _open_log(opened: OpenedNode) -> BinaryIO:
-    path = opened.config.log_file
-    if path is None:
-        return sys.stderr.buffer
-    try:
-        return opened.closing.enter_context(path.open("ab"))
-    except OSError as error:
-        raise StartRefused(f"log.file: {error}; correct the path", EXIT_CONFIGURATION) from error
-
-
 def _print(line: str) -> None:
     systemd.notify(f"STATUS={line}")
     with suppress(OSError):  # if there is no standard error, the exit code still tells the reason
@@ -62,43 +73,66 @@ def _print(line: str) -> None:
         sys.stderr.flush()
 
 
-async def _serve(opened: OpenedNode, stream: BinaryIO, reloads: list[int]) -> None:
-    config = opened.config
-    log = logs.configure(config.log_level, stream, config.node_id)
-    node = Node(opened, log)
+def _fork(claimed: ClaimedNode, children: Children) -> Siblings:
+    """Start the other workers; returns only in the manager."""
+    count, nonce = claimed.config.workers, os.urandom(NONCE_BYTES)
+    mesh = Mesh(count) if count > 1 else None
 
-    def on_hangup() -> None:
-        if config.log_file is not None:
-            logs.reopen(stream, config.log_file, log)
-        node.request_reload()
+    def siblings_of(index: int) -> Siblings:
+        return Siblings(WorkerGroup(index, count), mesh.keep(index) if mesh else None, nonce)
 
-    loop = asyncio.get_running_loop()
-    loop.set_exception_handler(node.on_loop_exception)
-    for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, node.request_stop)
-    loop.add_signal_handler(signal.SIGHUP, on_hangup)
-    if reloads:
-        on_hangup()
+    def run_child(index: int, parent: Parent) -> None:
+        siblings = siblings_of(index)
+        for bound in claimed.sockets.values():
+            bound.close()  # the manager accepts the connections
+        with claimed.closing:
+            if (incarnation := parent.wait_for_start()) is not None:
+                opened = open_worker(claimed, index, incarnation)
+                process = Process(opened, siblings.group)
+                process.run(_work(process, opened, siblings, parent))
+
+    claimed.closing.callback(children.close)
+    for index in range(MANAGER + 1, count):
+        children.fork(index, run_child)
+    return siblings_of(MANAGER)
+
+
+async def _work(process: Process, opened: OpenedNode, siblings: Siblings, parent: Parent) -> None:
+    """Do what the manager says, until it closes the channel."""
+    stopped = asyncio.Event()
+
+    def stop() -> None:
+        siblings.group.close()
+        stopped.set()
+
     async with AsyncExitStack() as closing:
-        closing.callback(setattr, sys, "unraisablehook", sys.unraisablehook)
-        # `ssl` reports a server name that is not ASCII this way, so these lines need a limit too.
-        sys.unraisablehook = lambda ignored: loop.call_soon_threadsafe(
-            loop.call_exception_handler, {"message": "ignored", "exception": ignored.exc_value}
-        )
+        Worker(opened, siblings, process.log, closing)
+        parent.report_open(opened.audit_head)
+        await siblings.group.connect(MANAGER, parent.control, stop)
+        await stopped.wait()
+
+
+async def _manage(
+    process: Process, opened: OpenedNode, siblings: Siblings, children: Children, reloads: list[int]
+) -> None:
+    group, loop = siblings.group, asyncio.get_running_loop()
+    async with AsyncExitStack() as closing:
+        await children.connect(group, closing)
+        node = Node(opened, Worker(opened, siblings, process.log, closing), process.log)
+
+        def on_hangup() -> None:
+            group.tell_all(Process.reopen_log)
+            node.request_reload()
+
+        for number in (signal.SIGTERM, signal.SIGINT):
+            loop.add_signal_handler(number, node.request_stop)
+        loop.add_signal_handler(signal.SIGHUP, on_hangup)
+        if reloads:
+            on_hangup()
         await node.start(closing)
-        _name_threads()
-        gc.collect()
-        gc.freeze()  # objects that live from the start on need no further collection
-        systemd.notify(f"READY=1\nSTATUS=node {config.node_id} is running")
+        await group.each(Process.finish_start)
+        systemd.notify(f"READY=1\nSTATUS=node {opened.config.node_id} is running")
         closing.callback(loop.create_task(systemd.feed_watchdog()).cancel)
         await node.wait_for_stop()
         systemd.notify("STOPPING=1\nSTATUS=")
         await node.drain()
-    log.info("stopped")
-
-
-def _name_threads() -> None:
-    """Show the threads' names in `top -H` and `quorumvault bench`; Python 3.14 does this itself."""
-    for thread in set(threading.enumerate()) - {threading.main_thread()}:
-        with suppress(OSError):  # not Linux, or the thread has ended
-            Path(f"/proc/self/task/{thread.native_id}/comm").write_text(thread.name)

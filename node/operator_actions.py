@@ -10,15 +10,18 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, assert_never
 
 from cluster.api import NotLeader, NotVoter, TargetNotReady, TimedOut, Transferred
+from cluster.host import Host
+from cluster.runtime import Runtime
+from cluster.workers import worker_of
+from node.api.admission import RequestGate
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Callable
 
     from cluster.api import TransferResult
-    from cluster.host import Host
     from cluster.types import ShardId
-    from node.api.admission import RequestGate
     from node.monitoring.events import EventLog
+    from node.workers.group import WorkerGroup
 
 
 class Stopping(Exception):  # noqa: N818 - a state, not a fault
@@ -26,34 +29,26 @@ class Stopping(Exception):  # noqa: N818 - a state, not a fault
 
 
 class OperatorActions:
-    """The actions of one node.
-
-    `transfer` has another node lead a shard; `is_stopping` is true once the node is stopping.
-    """
+    """The actions of one node; `is_stopping` is true once the node is stopping."""
 
     def __init__(
-        self,
-        host: Host,
-        gate: RequestGate,
-        transfer: Callable[[int, int], Awaitable[TransferResult]],
-        is_stopping: Callable[[], bool],
-        events: EventLog,
+        self, workers: WorkerGroup, shards: int, is_stopping: Callable[[], bool], events: EventLog
     ) -> None:
-        self._host = host
-        self._gate = gate
-        self._transfer = transfer
+        self._workers = workers
+        self._shards = shards
         self._is_stopping = is_stopping
         self._events = events
+        self._drained = False
 
-    def drain(self, operator: str) -> int:
+    async def drain(self, operator: str) -> int:
         """Refuse client requests, hand leadership over; returns how many shards it still leads."""
-        if not self._gate.drained:
+        if not self._drained:
             self._events.record("drain", f"drained by operator {operator}")
-        self._gate.drained = True
-        self._host.set_drained(drained=True)
-        return sum(group.role == "leader" for group in self._host.status().groups)
+        self._set_drained(drained=True)
+        hosts = await self._workers.each(Host.status)
+        return sum(group.role == "leader" for each in hosts for group in each.groups)
 
-    def undrain(self, operator: str) -> None:
+    async def undrain(self, operator: str) -> None:
         """Serve and lead again.
 
         Raises:
@@ -62,14 +57,21 @@ class OperatorActions:
         """
         if self._is_stopping():
             raise Stopping("this node is stopping; start it again afterwards")
-        if self._gate.drained:
+        if self._drained:
             self._events.record("undrain", f"undrained by operator {operator}")
-        self._gate.drained = False
-        self._host.set_drained(drained=False)
+        self._set_drained(drained=False)
+        await self._workers.settle()
+
+    def _set_drained(self, *, drained: bool) -> None:
+        self._drained = drained
+        self._workers.tell_all(RequestGate.set_drained, drained=drained)
+        self._workers.tell_all(Host.set_drained, drained=drained)
 
     async def transfer(self, operator: str, shard: int, to: int) -> TransferResult:
         """Have node `to` lead the shard; returns within 5 s."""
-        result = await self._transfer(shard, to)
+        # Any worker can say that a shard does not exist.
+        owner = worker_of(min(shard, self._shards - 1), self._workers.count, self._shards)
+        result = await self._workers.call(owner, Runtime.transfer, shard, to)
         is_expected = isinstance(result, Transferred | NotLeader)
         self._events.record(
             "transfer",
@@ -79,9 +81,9 @@ class OperatorActions:
         )
         return result
 
-    def balance(self, operator: str) -> list[ShardId]:
+    async def balance(self, operator: str) -> list[ShardId]:
         """Ask the preferred node of each shard led here to lead it; returns these shards."""
-        asked = self._host.balance()
+        asked = [shard for each in await self._workers.each(Host.balance) for shard in each]
         text = f"operator {operator}: the preferred nodes of {len(asked)} shards were asked to lead"
         self._events.record("transfer", text)
         return asked

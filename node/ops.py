@@ -22,14 +22,13 @@ from node.console.files import HEADERS
 from node.monitoring.metrics import CONTENT_TYPE
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Container
+    from collections.abc import Awaitable, Callable, Container
 
     from msgspec import Struct
 
     from node.console.state import ClusterSurvey, NodeView
     from node.console.stream import Streams
     from node.monitoring.health import Health
-    from node.monitoring.metrics import Metrics
 
 NOT_FOUND: Final = "no such page: / (the console), /livez, /readyz?verbose, /metrics\n"
 CONSOLE: Final = "/console/"
@@ -45,9 +44,9 @@ class OpsListener:
     def __init__(
         self,
         health: Health,
-        metrics: Metrics,
+        metrics: Callable[[], Awaitable[bytes]],
         survey: ClusterSurvey,
-        own_view: Callable[[], NodeView],
+        own_view: Callable[[], Awaitable[NodeView]],
         streams: Streams,
         host_names: Callable[[], Container[str]],
     ) -> None:
@@ -75,7 +74,7 @@ class OpsListener:
                 excluded = request.query.getall("exclude", ())
                 return self._ready(excluded, verbose="verbose" in request.query)
             case "/metrics":
-                body = self._metrics.render()
+                body = await self._metrics()
                 return web.Response(body=body, headers={"Content-Type": CONTENT_TYPE})
             case _:
                 return web.Response(status=404, text=NOT_FOUND)
@@ -101,7 +100,7 @@ class OpsListener:
             case "events":
                 return await self._streams.serve(request)
             case "node.json":
-                return _json(self._own_view())
+                return _json(await self._own_view())
             case "state.json":
                 return _json(await self._survey.state())
             case _:

@@ -50,7 +50,7 @@ def check(
         if line.record and merged.setdefault(line.id, event) != event:
             found.append(f"nodes differ about event {line.id}")
     by_record = defaultdict(list)
-    for line in sorted(merged.values(), key=_place):
+    for line in sorted(merged.values(), key=lambda each: each.place):
         by_record[line.record].append(line)
     for account, operations in by_account(pair(history)[0]).items():
         lines = by_record[records[account].hex()]
@@ -70,10 +70,6 @@ def check(
         found += [f"{account}: {each}" for each in errors]
     found += [each for node, lines in trails.items() for each in _order(node, lines)]
     return [Violation("audit", "trail", each) for each in found]
-
-
-def _place(line: Line) -> tuple[int, int]:
-    return line.index or 0, line.position or 0
 
 
 def _version(line: Line) -> int:
@@ -158,5 +154,5 @@ def _copies(required: Sequence[Line], trails: Mapping[int, Sequence[Line]]) -> I
 def _order(node: int, lines: Sequence[Line]) -> Iterator[str]:
     by_shard = sorted((line for line in lines if line.id), key=lambda line: line.shard or 0)
     for first, second in pairwise(by_shard):
-        if first.shard == second.shard and _place(first) >= _place(second):
+        if first.shard == second.shard and first.place >= second.place:
             yield f"node {node} has event {second.id} after {first.id}"

@@ -80,6 +80,7 @@ class DockerDriver:
         shards: Raft groups.
         limit: guesses per registration.
         grace_s: seconds of grace after the last guess.
+        workers: for each seat; by default one.
         say: called with progress messages.
     """
 
@@ -92,9 +93,10 @@ class DockerDriver:
         shards: int = 3,
         limit: int = 10,
         grace_s: int = 5,
+        workers: tuple[int, ...] = (),
         say: Callable[[str], None] = lambda _: None,
     ) -> None:
-        self._stack = Stack(root, shards=shards, limit=limit, grace_s=grace_s)
+        self._stack = Stack(root, shards=shards, limit=limit, grace_s=grace_s, workers=workers)
         self._network = ContainerNetwork(self._stack)
         self._say = say
         self.impossible: Mapping[str, str] = _impossible()

@@ -105,9 +105,13 @@ class Stack:
         shards: Raft groups.
         limit: guesses per registration.
         grace_s: seconds of grace after the last guess.
+        workers: for each seat; by default one.
     """
 
-    def __init__(self, root: Path, *, shards: int, limit: int, grace_s: int) -> None:
+    def __init__(
+        self, root: Path, *, shards: int, limit: int, grace_s: int, workers: tuple[int, ...] = ()
+    ) -> None:
+        self._workers = workers or (1,) * len(SEATS)
         self.root = root
         self._options = f"--shards {shards} --limit {limit} --grace {grace_s}"
         self._image = os.environ.get("QUORUMVAULT_IMAGE", IMAGE)
@@ -220,6 +224,7 @@ class Stack:
                 "environment": {
                     "QUORUMVAULT_WITNESS_FILE": f"{WITNESS_FOLDER}/{WITNESS}",
                     "QUORUMVAULT_LIMITS_ACCOUNT_PER_MINUTE": "0",
+                    "QUORUMVAULT_WORKERS": str(self._workers[seat - 1]),
                 },
                 "volumes": [f"{folder}:{WITNESS_FOLDER}"],
                 "logging": {

@@ -31,6 +31,7 @@ from cryptography.hazmat.primitives.serialization import (
     PublicFormat,
 )
 
+from chaos.process.workers import processes_of, with_workers
 from chaos.wan import DATA_CENTERS, Wan
 from cluster.membership.cluster_file import NodeEntry, split_address
 from cluster.types import NodeId, Seat
@@ -164,6 +165,15 @@ class ProcessNode:
         """Whether its process runs."""
         return self.process is not None and self.process.returncode is None
 
+    @property
+    def pids(self) -> list[int]:
+        """Its running workers, the manager first."""
+        return [] if self.process is None else processes_of(self.process.pid)
+
+    def set_workers(self, workers: int) -> None:
+        """Change its configuration for the next start."""
+        self.config.write_text(with_workers(self.config.read_text(), workers))
+
     def use_token_dir(self) -> None:
         """Configure SoftHSM for the node's commands."""
         softhsm = self.folder / "softhsm2.conf"
@@ -175,11 +185,12 @@ class ProcessNode:
 
     async def end(self) -> None:
         """SIGKILL it and wait until it has ended."""
-        if self.process is not None:
-            if self.running:
-                with contextlib.suppress(ProcessLookupError):
-                    self.process.kill()
+        if self.process is not None and self.running:
+            with contextlib.suppress(ProcessLookupError):
+                self.process.kill()
             await self.process.wait()
+            while self.pids:  # noqa: ASYNC110 - only their parent could wait for the other workers
+                await asyncio.sleep(POLL_S)
 
 
 def _toml(value: Any) -> str:
@@ -235,6 +246,7 @@ class ProcessCluster:
         """Seat → the custodians' words."""
         self._witness = False
         self._settings = ""
+        self._workers: Sequence[int] = ()
         self.ports: PortBlock | None = None
 
     @classmethod
@@ -249,6 +261,7 @@ class ProcessCluster:
         grace_s: int = creation.DEFAULT_GRACE_S,
         witness: bool = False,
         settings: str = "",
+        workers: Sequence[int] = (),
         say: Callable[[str], None] = lambda _: None,
     ) -> ProcessCluster:
         """Create keys, tokens and configuration files; no node is started.
@@ -262,12 +275,14 @@ class ProcessCluster:
             grace_s: seconds of grace after the last guess.
             witness: let each node log its shares, to check I1.
             settings: TOML appended to every node's configuration.
+            workers: for each seat; by default one.
             say: called with progress messages.
 
         Raises:
             ClusterError: a step failed; the message has its output.
         """
         self = cls(root, name, wan)
+        self._workers = workers
         try:
             await self._create(shards, limit, grace_s, witness=witness, settings=settings, say=say)
         except BaseException:
@@ -413,6 +428,8 @@ class ProcessCluster:
         if self._witness:
             lines += ["[witness]", f"file = {_toml(str(node.witness))}"]
         node.config.write_text("\n".join(lines) + "\n" + self._settings)
+        if self._workers:
+            node.set_workers(self._workers[entry.seat - 1])
 
     def connection(self) -> dict[str, Any]:
         """The content of the connection file, with the current process ids."""
@@ -523,20 +540,18 @@ class ProcessCluster:
         return f"node {node.id} ended with exit code {code}: {last[0]} (log: {node.log})"
 
     def signal(self, number: int, what: signal.Signals) -> None:
-        """Send a signal to a node."""
+        """Send a signal to a node; SIGSTOP and SIGCONT go to all its workers."""
         node = self.nodes[number]
         if node.running and node.process is not None:
             with contextlib.suppress(ProcessLookupError):
-                node.process.send_signal(what)
+                if what in (signal.SIGSTOP, signal.SIGCONT):
+                    os.killpg(node.process.pid, what)
+                else:
+                    node.process.send_signal(what)
 
     async def kill(self, *numbers: int) -> None:
         """SIGKILL nodes and wait until they have ended."""
-        for number in numbers:
-            self.signal(number, signal.SIGKILL)
-        for number in numbers:
-            process = self.nodes[number].process
-            if process is not None:
-                await process.wait()
+        await asyncio.gather(*(self.nodes[number].end() for number in numbers))
         self.write_connection()
 
     def pause(self, number: int) -> None:

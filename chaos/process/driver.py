@@ -12,6 +12,7 @@ import asyncio
 import contextlib
 import errno
 import json
+import os
 import shutil
 import signal
 import time
@@ -77,6 +78,7 @@ class ProcessDriver:
         shards: Raft groups.
         limit: guesses per registration.
         grace_s: seconds of grace after the last guess.
+        workers: for each seat; by default one.
         kinds: names of the faults to prepare for; None: all supported ones.
         say: called with progress messages.
     """
@@ -91,12 +93,15 @@ class ProcessDriver:
         shards: int = 3,
         limit: int = 10,
         grace_s: int = 5,
+        workers: Sequence[int] = (),
         kinds: frozenset[str] | None = None,
         say: Callable[[str], None] = lambda _: None,
     ) -> None:
         self._root = root
         self._wan_profile = wan
         self._shards, self._limit, self._grace_s = shards, limit, grace_s
+        self._workers = workers
+        self._kills = 0
         self._say = say
         self.impossible: Mapping[str, str] = _impossible(wan)
         self._kinds = set(map(tag, f.KINDS)) if kinds is None else set(kinds)
@@ -160,6 +165,7 @@ class ProcessDriver:
                 limit=self._limit,
                 grace_s=self._grace_s,
                 witness=True,
+                workers=self._workers,
                 say=self._say,
             )
             for number in self.nodes:
@@ -229,6 +235,22 @@ class ProcessDriver:
     async def _kill(self, number: int) -> None:
         self._mark_killed(number)
         await self.cluster.kill(number)
+
+    async def _kill_a_worker(self, number: int) -> str:
+        """SIGKILL one process of a node, each in turn; raises DriverError if the node goes on."""
+        pids = self.cluster.nodes[number].pids
+        self._kills += 1
+        index = self._kills % max(1, len(pids))
+        if index == 0 or not await self._is_ready(number):  # a paused manager notices nothing
+            await self._kill(number)
+            return "SIGKILL"
+        self._mark_killed(number)
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(pids[index], signal.SIGKILL)
+        if await self._ended(number, DEATH_S) != EXIT_FATAL:
+            raise DriverError(f"node {number} did not end with {EXIT_FATAL} after its worker")
+        self.cluster.write_connection()
+        return f"SIGKILL of worker {index}"
 
     async def _drain(self, number: int) -> str:
         """Send SIGTERM, and wait until the node has drained and ended.
@@ -338,8 +360,7 @@ class ProcessDriver:
     async def _to_one(self, fault: Fault) -> str:  # noqa: C901, PLR0912 - one case per kind
         match fault:
             case f.Kill(node):
-                await self._kill(node)
-                return "SIGKILL"
+                return await self._kill_a_worker(node)
             case f.Start(node):
                 return await self._start_node(node)
             case f.Stop(node):

@@ -134,6 +134,10 @@ class RequestGate:
         self.disk_short = False
         self.disk_slow = False
 
+    def set_drained(self, *, drained: bool) -> None:
+        """An operator drains or undrains the node."""
+        self.drained = drained
+
     def check(self) -> None:
         """Raises Problem (503 draining or 429 busy) if new requests are refused."""
         if self.draining or self.drained:

@@ -3,6 +3,8 @@
 Requests only read what is here and never wait for an issuer. A token can make a fetch happen
 earlier, within a limit; it cannot choose the URL. The last set is saved in the data directory with
 a MAC, like the store: whoever can write to the disk must not be able to add a key (I9).
+
+A node fetches each URL once for all its workers, and hands them copies.
 """
 
 from __future__ import annotations
@@ -15,8 +17,9 @@ import ssl
 import struct
 import time
 from contextlib import suppress
+from functools import partial
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import aiohttp
 from cryptography.hazmat.primitives.hashes import SHA256
@@ -97,36 +100,88 @@ class _SavedSet:
         return _TIME.unpack_from(data)[0], parse_key_set(data[_TIME.size :])
 
 
+class Fetched(NamedTuple):
+    """What is known of one URL."""
+
+    keys: tuple[TokenKey, ...] = ()
+    at: float = -math.inf
+    error: str = ""
+    """Why the last fetch failed."""
+
+    def trusted(self, now: float) -> tuple[TokenKey, ...]:
+        """The keys, unless they are too old."""
+        return self.keys if abs(now - self.at) < MAX_AGE_S else ()
+
+
 class KeySet:
-    """The keys at one URL; used on the event loop."""
+    """A worker's copy of the keys at one URL; `refresh` asks for an early fetch."""
 
-    def __init__(
-        self, source: KeySetUrl, saved: _SavedSet, events: EventLog, clock: Callable[[], float]
-    ) -> None:
-        self._source = source
-        self._saved = saved
-        self._events = events
+    def __init__(self, refresh: Callable[[], None], clock: Callable[[], float]) -> None:
+        self.refresh = refresh
         self._clock = clock
-        self._keys: tuple[TokenKey, ...] = ()
-        self._fetched_at = -math.inf
-        self._tried_at = -math.inf
-        self.task: asyncio.Task[None] | None = None
-        """The running or last fetch."""
-        self.error = ""
-        """Why the last fetch failed."""
-
-    def _since(self, moment: float) -> float:
-        return abs(self._clock() - moment)  # a clock that is set back must not stop the fetches
+        self.fetched = Fetched()
 
     @property
     def keys(self) -> tuple[TokenKey, ...]:
         """The keys to trust now."""
-        return self._keys if self._since(self._fetched_at) < MAX_AGE_S else ()
+        return self.fetched.trusted(self._clock())
 
     @property
     def is_fresh(self) -> bool:
         """The issuer has just answered, so a key that is missing here is not one of its keys."""
-        return not self.error and self._since(self._fetched_at) < PAUSE_S
+        return not self.fetched.error and abs(self._clock() - self.fetched.at) < PAUSE_S
+
+
+class KeySetCopies:
+    """The key sets of one worker; `refresh` leads to `KeySets.refresh`."""
+
+    def __init__(
+        self, refresh: Callable[[KeySetUrl], None], clock: Callable[[], float] = time.time
+    ) -> None:
+        self._refresh = refresh
+        self._clock = clock
+        self.by_url: dict[KeySetUrl, KeySet] = {}
+        """Changed in place, so that `Tokens` sees a reload."""
+
+    def adopt(self, tenants: Sequence[Tenant]) -> None:
+        """Follow these tenants; a URL that stays keeps what it has."""
+        for url in self.by_url.keys() - _urls(tenants):
+            del self.by_url[url]
+        for url in _urls(tenants) - self.by_url.keys():
+            self.by_url[url] = KeySet(partial(self._refresh, url), self._clock)
+
+    def update(self, url: KeySetUrl, fetched: Fetched) -> None:
+        """Take the result of a fetch."""
+        self.by_url[url].fetched = fetched
+
+
+def _urls(tenants: Sequence[Tenant]) -> set[KeySetUrl]:
+    return {each.keys for each in tenants if isinstance(each.keys, KeySetUrl)}
+
+
+class _Fetcher:
+    """Fetches one URL; used on the event loop."""
+
+    def __init__(
+        self,
+        source: KeySetUrl,
+        saved: _SavedSet,
+        events: EventLog,
+        publish: Callable[[KeySetUrl, Fetched], None],
+        clock: Callable[[], float],
+    ) -> None:
+        self._source = source
+        self._saved = saved
+        self._events = events
+        self._publish = publish
+        self._clock = clock
+        self.fetched = Fetched()
+        self._tried_at = -math.inf
+        self.task: asyncio.Task[None] | None = None
+        """The running or last fetch."""
+
+    def _since(self, moment: float) -> float:
+        return abs(self._clock() - moment)  # a clock that is set back must not stop the fetches
 
     def refresh(self, after_s: float = PAUSE_S) -> None:
         """Start a fetch, unless one is running or has ended less than `after_s` ago."""
@@ -138,68 +193,75 @@ class KeySet:
             await self._load()
         try:
             document = await download(self._source)
-            self._keys = await asyncio.to_thread(parse_key_set, document)
+            keys = await asyncio.to_thread(parse_key_set, document)
         except ValueError as error:
-            self._report(str(error))
+            self._update(self.fetched._replace(error=str(error)))
             return
         finally:
             self._tried_at = self._clock()
-        self._fetched_at = self._tried_at
-        self._report("" if self._keys else NO_USABLE_KEY)
+        self._update(Fetched(keys, self._tried_at, "" if keys else NO_USABLE_KEY))
         try:
-            await asyncio.to_thread(self._saved.write, self._fetched_at, document)
+            await asyncio.to_thread(self._saved.write, self.fetched.at, document)
         except OSError as error:
             self._warn(f"{self._saved.path} cannot be written ({error.strerror})")
 
     async def _load(self) -> None:
         try:
             with suppress(FileNotFoundError):
-                self._fetched_at, self._keys = await asyncio.to_thread(self._saved.read)
+                at, keys = await asyncio.to_thread(self._saved.read)
+                self._update(Fetched(keys, at))
         except (OSError, ValueError) as error:
             self._warn(f"saved keys are not used ({error}): {self._saved.path}")
 
-    def _report(self, error: str) -> None:
-        if error and not self.error:
-            self._warn(f"{self._source.url} {error}")
-        elif self.error and not error:
+    def _update(self, fetched: Fetched) -> None:
+        if fetched.error and not self.fetched.error:
+            self._warn(f"{self._source.url} {fetched.error}")
+        elif self.fetched.error and not fetched.error:
             self._events.record("tenant-keys", f"{self._source.url} answers again")
-        self.error = error
+        self.fetched = fetched
+        self._publish(self._source, fetched)
 
     def _warn(self, text: str) -> None:
         self._events.record("tenant-keys", text, level="warning")
 
 
 class KeySets:
-    """The key sets of all tenants; `folder` is the data directory, `clock` the wall clock."""
+    """Fetches the keys of all tenants; `folder` is the data directory, `clock` the wall clock."""
 
     def __init__(
         self,
         folder: Path,
         state_key: bytes,
         events: EventLog,
+        publish: Callable[[KeySetUrl, Fetched], None],
         clock: Callable[[], float] = time.time,
     ) -> None:
-        self._new: Callable[[KeySetUrl], KeySet] = lambda url: KeySet(
-            url, _SavedSet(folder, state_key, url), events, clock
+        self._new: Callable[[KeySetUrl], _Fetcher] = lambda url: _Fetcher(
+            url, _SavedSet(folder, state_key, url), events, publish, clock
         )
+        self._clock = clock
         self._tenants: Sequence[Tenant] = ()
-        self.by_url: dict[KeySetUrl, KeySet] = {}
-        """Changed in place, so that `Tokens` sees a reload."""
+        self.by_url: dict[KeySetUrl, _Fetcher] = {}
 
     def adopt(self, tenants: Sequence[Tenant]) -> None:
         """Follow these tenants, and fetch their keys; a URL that stays keeps what it has."""
         self._tenants = tenants
-        wanted = {each.keys for each in tenants if isinstance(each.keys, KeySetUrl)}
+        wanted = _urls(tenants)
         for url in self.by_url.keys() - wanted:
             if (task := self.by_url.pop(url).task) is not None:
                 task.cancel()
         for url in wanted:
             self.by_url.setdefault(url, self._new(url)).refresh()
 
+    def refresh(self, url: KeySetUrl) -> None:
+        """Fetch early, within the limit of PAUSE_S."""
+        if url in self.by_url:  # a reload may have removed it meanwhile
+            self.by_url[url].refresh()
+
     def tick(self) -> None:
         """Start the fetches that are due."""
         for each in self.by_url.values():
-            each.refresh(PAUSE_S if each.error else REFRESH_S)
+            each.refresh(PAUSE_S if each.fetched.error else REFRESH_S)
 
     def close(self) -> None:
         """Cancel all fetches."""
@@ -211,7 +273,8 @@ class KeySets:
         for tenant in self._tenants:
             keys, error = tenant.keys, ""
             if isinstance(keys, KeySetUrl):
-                error, keys = self.by_url[keys].error, self.by_url[keys].keys
+                fetched = self.by_url[keys].fetched
+                error, keys = fetched.error, fetched.trusted(self._clock())
             line = lines.get(tenant.name, TenantLine(tenant.name, 0, ""))
             lines[tenant.name] = TenantLine(tenant.name, line.keys + len(keys), line.error or error)
         return list(lines.values())

@@ -117,10 +117,9 @@ class Database:
 
     def _insert(self, state: State, line: Line, sign: Callable[[Line], Line] | None = None) -> None:
         if line.shard is not None:
-            position = (line.index or 0, line.position or 0)
-            if position <= state.positions.get(line.shard, (0, 0)):
+            if line.place <= state.positions.get(line.shard, (0, 0)):
                 return
-            state.positions[line.shard] = position
+            state.positions[line.shard] = line.place
         state.seq += 1
         now = timestamp(time.time())
         line = replace(

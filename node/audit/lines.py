@@ -16,7 +16,7 @@ from cluster.state_machine.outbox import Gap, Kind
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from cluster.state_machine.outbox import AccountEvent
+    from cluster.state_machine.outbox import AccountEvent, Position
 
 FIRST_PREV: Final = "0" * 64
 """The `prev` of line 1."""
@@ -57,6 +57,11 @@ class Line(Struct, frozen=True, kw_only=True, omit_defaults=True):
     prev: str = ""
     hash: str = ""
 
+    @property
+    def place(self) -> Position:
+        """Where an account event or a gap is in the log of its shard."""
+        return self.index or 0, self.position or 0
+
 
 decode_line = msgspec.json.Decoder(Line).decode
 
@@ -72,10 +77,17 @@ def parse_line(data: bytes) -> Line | None:
 
 def encode_line(line: Line) -> tuple[bytes, str]:
     """Return the line as ASCII with its hash as the last field, and that hash."""
-    fields = msgspec.to_builtins(replace(line, hash=""))
-    start = json.dumps(fields, separators=(",", ":")).encode()[:-1]
+    line = replace(line, hash="")
+    if line.record is None or not _is_plain(data := msgspec.json.encode(line)):
+        data = json.dumps(msgspec.to_builtins(line), separators=(",", ":")).encode()
+    start = data[:-1]
     digest = hashlib.sha256(start).hexdigest()
     return start + _HASH_FIELD % digest.encode(), digest
+
+
+def _is_plain(data: bytes) -> bool:
+    """Whether `json`, which is much slower, would escape nothing more than msgspec did."""
+    return data.isascii() and b"\x7f" not in data
 
 
 def hash_matches(data: bytes) -> bool:

@@ -13,8 +13,10 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from cluster.host import Host
 from cluster.transport.certificates import CertificateError
 from cluster.types import HostStopped
+from cluster.workers import WorkerSlot
 from node.audit import checkpoints
 from node.audit.acts import MAX_TEXT, new_certificate
 from node.audit.database import Database, TrailError
@@ -26,14 +28,16 @@ from node.monitoring.untrusted import cut
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
 
-    from cluster.host import Host
     from cluster.membership.cluster_file import ClusterFile
     from node.audit.lines import Details
     from node.config.reload_plan import RunningConfig
     from node.monitoring.events import EventLog
     from node.monitoring.metrics import Metrics
+    from node.workers.group import WorkerGroup
 
 FLUSH_S: Final = 0.25
+IDLE_S: Final = 0.75
+"""Added to FLUSH_S while nothing happens; a login with the right password is no event."""
 EVENTS_PER_FLUSH: Final = 4096
 """Of all shards together. The event loop reads them, so this bounds its pause."""
 CHECKPOINT_S: Final = 60.0
@@ -49,7 +53,7 @@ class Recorder:
     def __init__(
         self,
         database: Database,
-        host: Host,
+        workers: WorkerGroup,
         cluster: ClusterFile,
         running: Callable[[], RunningConfig],
         events: EventLog,
@@ -57,11 +61,13 @@ class Recorder:
     ) -> None:
         self.trail = Trail(database)
         self._database = database
-        self._host = host
+        self._workers = workers
         self._cluster = cluster
         self._running = running
         self._events = events
         self._queued: list[Line] = []
+        self._busy = asyncio.Event()
+        """A line was queued or written since the last flush began."""
         self._strangers = Throttle(STRANGERS_PER_SECOND)
         self._through: list[int] = []
         self._released = 0
@@ -126,6 +132,7 @@ class Recorder:
 
     def record_later(self, line: Line) -> None:
         """Record a result or a refusal with the next write."""
+        self._busy.set()
         if len(self._queued) < EVENTS_PER_FLUSH:
             self._queued.append(line)
         else:
@@ -153,7 +160,9 @@ class Recorder:
     async def flush(self) -> None:
         """Move the events that are due from the store to the trail. Raises TrailError."""
         limit = EVENTS_PER_FLUSH // self._cluster.shards
-        events, through = self._host.pending_events(self.trail.positions, limit)
+        found = await self._workers.each(Host.pending_events, self.trail.positions, limit)
+        events = [event for each in found for event in each.events]
+        through = {shard: index for each in found for shard, index in each.through.items()}
         if events or self._queued:
             await self._write(*(x for each in events for x in lines_of(each, self._cluster.epoch)))
         self._through = [through[shard] for shard in sorted(through)]
@@ -170,12 +179,17 @@ class Recorder:
             del self._queued[: len(queued)]
             return seq
 
+        self._busy.set()
         return await self.trail.run(write)
 
     def _release(self) -> None:
-        """Let the store delete the events that the trail has."""
+        """Let the stores delete the events that the trail has."""
         state = self._database.state
-        self._host.release_events(state.positions, msgspec.json.encode(state))
+        head, count = msgspec.json.encode(state), self._workers.count
+        for index in range(count):
+            slot = WorkerSlot(index, count, self._cluster.shards)
+            own = {shard: at for shard, at in state.positions.items() if slot.has(shard)}
+            self._workers.tell(index, Host.release_events, own, head)
         self._released = state.seq
 
     async def _limit_size(self) -> None:
@@ -204,7 +218,11 @@ class Recorder:
         certificate = self._running().pair.own
         with suppress(HostStopped):
             while True:
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(IDLE_S):
+                        await self._busy.wait()
                 await asyncio.sleep(FLUSH_S)
+                self._busy.clear()
                 if certificate != self._running().pair.own:
                     certificate = self._running().pair.own
                     self.record_later(new_certificate(certificate))

@@ -76,3 +76,6 @@ class BackupRefused(Exception):  # noqa: N818 - a refusal, not a fault
         super().__init__(detail)
         self.status = status
         self.code = code
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return BackupRefused, (self.status, self.code, str(self))

@@ -16,6 +16,8 @@ from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 import msgspec
 from msgspec import Meta, Struct
 
+from cluster.levels import WORKERS_LEVEL
+from cluster.membership import cluster_file
 from cluster.membership.cluster_file import split_address
 from cluster.workers import MAX_WORKERS
 from hsm.settings import KeyTypeName, StampStorage  # noqa: TC001 - msgspec reads them
@@ -205,7 +207,27 @@ def resolve(path: Path, raw: dict[str, Any], environment: Mapping[str, str]) -> 
         )
     config = _resolved(path, parsed)
     check_level(path, config.tenants, config.cluster_file)
+    if config.workers > 1:
+        _check_workers(path, config)
     return config
+
+
+def _check_workers(path: Path, config: NodeConfig) -> None:
+    setting = f"configuration {path}: workers = {config.workers}"
+    try:
+        cluster = cluster_file.load(config.cluster_file)
+    except cluster_file.ClusterFileError as error:
+        raise ConfigError(f"{setting} cannot be checked: {error}") from None
+    if cluster.level < WORKERS_LEVEL:
+        raise ConfigError(
+            f"{setting} needs level {WORKERS_LEVEL}, but {config.cluster_file} has level "
+            f"{cluster.level}; use 1 until 'quorumvault cluster finalize' has reached this node"
+        )
+    if config.workers > cluster.shards:
+        raise ConfigError(
+            f"{setting}, but each worker needs a shard and the vault has {cluster.shards}; "
+            f"use at most {cluster.shards}"
+        )
 
 
 def read_table(path: Path) -> dict[str, Any]:

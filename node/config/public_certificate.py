@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from cryptography import x509
 
-from cluster.transport.certificates import CertificateError, replace_certificate
+from cluster.transport.certificates import CertificateError, replace_certificate, to_pem
 from node.config import tls_files
 from node.config.files import ConfigError
 
@@ -28,6 +28,20 @@ class PublicCertificate:
     names: frozenset[str]
     """In lower case; `*.` stands for one label."""
     context: ssl.SSLContext = field(compare=False)
+    key_pem: bytes = field(compare=False, repr=False)
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return _load, (self.chain, self.names, self.key_pem)
+
+
+def _load(
+    chain: tuple[x509.Certificate, ...], names: frozenset[str], key_pem: bytes
+) -> PublicCertificate:
+    """A new context each time, so that a renewal may change the type of the key."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.minimum_version = ssl.TLSVersion.TLSv1_3
+    replace_certificate([context], to_pem(chain), key_pem)
+    return PublicCertificate(chain, names, context, key_pem)
 
 
 def read(config: NodeConfig, own: x509.Certificate) -> PublicCertificate | None:
@@ -42,24 +56,20 @@ def read(config: NodeConfig, own: x509.Certificate) -> PublicCertificate | None:
     cert, key = config.public_cert, config.public_key
     if cert is None or key is None:
         return None
-    chain, cert_pem, key_pem = tls_files.read_chain("clients", cert, key)
+    chain, _, key_pem = tls_files.read_chain("clients", cert, key)
     names = _host_names(chain[0]) - _host_names(own)
     if not names:
         raise ConfigError(
             f"clients.cert_file {cert} has no host name beside those of tls.cert_file and would "
             "never be served; get a certificate for a name of its own"
         )
-    # A new context each time, so that a renewal may change the type of the key.
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.minimum_version = ssl.TLSVersion.TLSv1_3
     try:
-        replace_certificate([context], cert_pem, key_pem)
+        return _load(chain, names, key_pem)
     except CertificateError:
         raise ConfigError(
             f"clients.key_file {key} does not load with clients.cert_file {cert}; "
             "use the key of this certificate"
         ) from None
-    return PublicCertificate(chain, names, context)
 
 
 def serve(

@@ -24,7 +24,7 @@ from node.config.reload_plan import ReloadPlan, RunningConfig, plan
 from node.delivery.probe import probe_receivers
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Awaitable, Callable
     from pathlib import Path
 
     from cluster.membership.cluster_file import ClusterFile, NodeEntry
@@ -62,6 +62,7 @@ class Reloader:
         apply: applies a plan on the event loop. It raises CertificateError or OSError before it
             has changed anything.
         events: records the result of each reload.
+        settle: returns when all workers have applied the plan.
 
     """
 
@@ -73,6 +74,7 @@ class Reloader:
         entry: NodeEntry,
         apply: Callable[[ReloadPlan], None],
         events: EventLog,
+        settle: Callable[[], Awaitable[None]],
     ) -> None:
         self._path = path
         self.running = running
@@ -80,6 +82,7 @@ class Reloader:
         self._entry = entry
         self._apply = apply
         self._events = events
+        self._settle = settle
         self._lock = asyncio.Lock()
         self._reload_error = ""
         self._renewal_error = ""
@@ -119,7 +122,10 @@ class Reloader:
                 raise ConfigError(self._reload_error) from None
             self.running = found.outcome
             self._reload_error = self._renewal_error = ""
-        self._record(who, found)
+        try:
+            await self._settle()
+        finally:  # also if the operator has hung up
+            self._record(who, found)
         return found
 
     async def watch(self) -> None:

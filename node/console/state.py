@@ -27,7 +27,7 @@ from node.monitoring.untrusted import Unintelligible, cut, decode
 from node.monitoring.verdict import Alarm, NodeLine, NodeLocation, ShardLine, Silent, Verdict
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Awaitable, Callable
 
     from cluster.api import HostStatus
     from cluster.membership.cluster_file import ClusterFile, NodeEntry
@@ -125,7 +125,7 @@ class ClusterSurvey:
         self,
         cluster_file: RunningClusterFile,
         node_id: int,
-        own_view: Callable[[], NodeView],
+        own_view: Callable[[], Awaitable[NodeView]],
         *,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
@@ -162,7 +162,7 @@ class ClusterSurvey:
 
     async def _ask(self, cluster: ClusterFile, entry: NodeEntry) -> NodeView | Silent:
         if entry.id == self._node_id:
-            return self._own_view()
+            return await self._own_view()
         try:
             view = decode(await self._fetch(f"http://{entry.ops}{VIEW_PATH}"), NodeView)
         except Unintelligible as error:

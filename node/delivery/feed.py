@@ -32,11 +32,6 @@ def end_of(index: int) -> Position:
     return index, END_OF_ENTRY
 
 
-def position_of(line: Line) -> Position:
-    """The position of an account event."""
-    return line.index or 0, line.position or 0
-
-
 @dataclass(frozen=True, slots=True)
 class Page:
     """All events of the tenant up to `end`; `gap` follows directly."""
@@ -75,7 +70,7 @@ class Feed:
         if after < self.oldest(shard):
             return Page([], after, Gap(shard, after[0], self.oldest(shard)[0]))
         lines = list(takewhile(lambda line: line.kind != "gap", found))
-        end = position_of(lines[-1]) if lines else after
+        end = lines[-1].place if lines else after
         if len(lines) < len(found):
             gap = found[len(lines)]
             end = max(end, end_of(gap.after or 0))

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from node.audit.lines import timestamp
-from node.delivery.feed import end_of, position_of
+from node.delivery.feed import end_of
 from node.delivery.http import HttpClient
 from node.delivery.loop import ReceiverStatus, deliver
 from node.delivery.progress import Progress, Report, encode_report
@@ -182,7 +182,7 @@ class ShardStream:
                 self._sending = False
                 return
             await self._webhook.client.send(self._feed.event(line))
-            before = self._advance(before, position_of(line))
+            before = self._advance(before, line.place)
             self._sending = True
             self._report(self._webhook.peers.ids())
 

@@ -155,6 +155,7 @@ class EventLog:
 
     def record(
         self,
+        /,
         kind: Kind,
         text: str,
         *,

@@ -15,7 +15,6 @@ from prometheus_client import (
     Gauge,
     Histogram,
     disable_created_metrics,
-    generate_latest,
 )
 from prometheus_client.platform_collector import PlatformCollector
 from prometheus_client.process_collector import ProcessCollector
@@ -221,10 +220,6 @@ class Metrics:
     def collect(self, function: Callable[[], Iterable[Metric]]) -> None:
         """Call `function` at each scrape, and add the metrics that it returns."""
         self.registry.register(ScrapeCollector(function))
-
-    def render(self) -> bytes:
-        """The text exposition format."""
-        return generate_latest(self.registry)
 
 
 def _samples(counter: Counter) -> Iterator[Sample]:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final, Literal
 import msgspec
 
 from cluster.levels import LEVELS
+from node.console.state import NodeView
 from node.monitoring.status_report import (
     CertificateLine,
     CheckReport,
@@ -29,12 +30,12 @@ if TYPE_CHECKING:
 
     from cryptography import x509
 
-    from cluster.transport.links import LinkReport
     from node.config.cluster_updates import RunningClusterFile
     from node.config.reload import Reloader
     from node.monitoring.events import EventLog
-    from node.monitoring.health import Health
+    from node.monitoring.overview import Overview
     from node.monitoring.status_report import TenantLine
+    from node.worker import Activity
 
 MAX_ERROR: Final = 200
 """Characters of a link's error that are shown: the peer may have chosen some of them."""
@@ -104,9 +105,7 @@ class Reporter:
         self,
         cluster_file: RunningClusterFile,
         reloader: Reloader,
-        health: Health,
-        timings: Timings,
-        links: Callable[[], Sequence[LinkReport]],
+        overview: Overview,
         events: EventLog,
         tenants: Callable[[], Sequence[TenantLine]],
     ) -> None:
@@ -114,19 +113,26 @@ class Reporter:
         self._cluster_file = cluster_file
         self._entry = cluster_file.current.node(reloader.running.config.node_id)
         self._reloader = reloader
-        self._health = health
-        self._timings = timings
-        self._links = links
+        self._overview = overview
         self._events = events
         self._started_at = time.monotonic()
 
-    def report(self) -> StatusReport:
+    async def view(self) -> NodeView:
+        """The status and the counts, for the console."""
+        await self._overview.refresh()
+        activity = self._overview.activity()
+        return NodeView(self._report(activity), activity.counts, self._cluster_file.current.name)
+
+    async def report(self) -> StatusReport:
         """The status of this node now."""
-        inputs, checks = self._health.refresh()
+        return (await self.view()).status
+
+    def _report(self, activity: Activity) -> StatusReport:
+        inputs, checks = self._overview.health.refresh()
         status, space, running = inputs.status, inputs.space, self._reloader.running
         config, limits = running.config, running.config.limits
         dcs = {entry.id: entry.dc for entry in self._cluster_file.current.nodes}
-        errors = {link.peer: link.last_error for link in self._links()}
+        errors = {link.peer: link.last_error for link in self._overview.links}
         failing = sorted((each for each in self._tenants() if each.error), key=lambda t: t.keys)
         now, public = dt.datetime.now(dt.UTC), running.public
         return StatusReport(
@@ -146,6 +152,7 @@ class Reporter:
             hsm=HsmReport(inputs.hsm, inputs.hsm_reason),
             draining=inputs.draining or inputs.drained,
             electing=dict(inputs.electing),
+            workers=config.workers,
             leaving=inputs.draining,
             groups=msgspec.convert(status.groups, list[GroupLine], from_attributes=True),
             peers=[
@@ -167,8 +174,8 @@ class Reporter:
             alarms=[*status.alarms, *self._reloader.alarms],
             uptime_s=round(time.monotonic() - self._started_at, 1),
             certificates=certificate_lines(running.pair.own, running.pair.authorities, now),
-            fsync_p99_ms=self._timings.fsync_p99_ms(),
-            loop_lag_ms=self._timings.loop_lag_ms(),
+            fsync_p99_ms=activity.fsync_p99_ms,
+            loop_lag_ms=activity.loop_lag_ms,
             log_level=config.log_level,
             limits=LimitsReport(
                 limits.concurrent_requests, limits.account_per_minute, limits.body_bytes

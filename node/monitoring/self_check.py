@@ -26,16 +26,18 @@ from node.monitoring.health import HealthCheck
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from cluster.transport.links import PeerLinks
+    from cluster.transport.links import LinkReport, PeerLinks
     from cluster.types import NodeId
     from node.config.cluster_updates import RunningClusterFile
     from node.config.reload import Reloader
+    from node.config.reload_plan import RunningConfig
     from node.config.tls_files import TlsPair
     from node.monitoring.status_report import TenantLine
 
-LISTENER_EVERY_S: Final = 5.0
+LISTENER_EVERY_S: Final = 15.0
+"""A failure, a reload and a new address cause a handshake at the next tick."""
 HANDSHAKE_S: Final = 3.0
-RETRY_S: Final = 1.0
+WRONG_CLOCK_EVERY_S: Final = 5.0
 CLOCKS_EVERY_S: Final = 30.0
 """For a drift. A step of this node's clock and a new link cause a measurement at once."""
 CLOCK_STEP_S: Final = 2.0
@@ -84,58 +86,65 @@ class SelfCheck:
         """Bounds of each peer's clock minus the monotonic one. They outlast a failed measurement,
         because a clock that is far off makes the peers' certificates look invalid."""
         self.clock_offset_s = 0.0
-
-    def certificate_problem(self) -> str:
-        """Why peers and clients refuse this node's certificate now; empty if it is valid."""
-        pair = self._reloader.running.pair
-        return client_checks.certificate_problem(pair, dt.datetime.now(dt.UTC))
+        self._failed_before = True
+        self._dialled: tuple[str, RunningConfig] | None = None
+        self._dialled_at = self._measured_at = self._wall_at = -math.inf
+        self._measured: list[NodeId] = []
+        self._tasks: dict[str, asyncio.Task[None]] = {}
 
     def checks(self) -> tuple[HealthCheck, ...]:
         """The client checks now."""
+        running, now = self._reloader.running, dt.datetime.now(dt.UTC)
         problems = {
-            "certificate": self.certificate_problem(),
+            "certificate": client_checks.certificate_problem(running.pair, now),
             "client-listener": self._listener,
             "clock": client_checks.clock_problem(self.clock_offset_s),
             "tenant-keys": client_checks.tenant_keys_problem(self._tenants()),
         }
-        if (public := self._reloader.running.public) is not None:
+        if (public := running.public) is not None:
             problems["public-certificate"] = client_checks.dates_problem(
-                "clients.cert_file", public.chain[0], dt.datetime.now(dt.UTC)
+                "clients.cert_file", public.chain[0], now
             )
         return tuple(HealthCheck(name, not text, text or "ok") for name, text in problems.items())
 
-    async def watch_listener(self) -> None:
-        """Check the client listener until cancelled."""
-        failed_before = True
-        while True:
-            running = self._reloader.running
-            published = self._cluster_file.current.node(running.config.node_id).client
-            address = running.config.self_check_address or published
-            problem = await listener_problem(address, split_address(published)[0], running.pair)
-            # A single failure may be a lost packet, or a reload during the handshake.
-            self._listener = problem if failed_before else ""
-            failed_before = bool(problem)
-            await asyncio.sleep(RETRY_S if problem else LISTENER_EVERY_S)
+    def tick(self, links: Sequence[LinkReport]) -> None:
+        """Start the measurements that are due; call it once a second."""
+        self._tasks = {name: task for name, task in self._tasks.items() if not task.done()}
+        now, running = time.monotonic(), self._reloader.running
+        target = self._cluster_file.current.node(running.config.node_id).client, running
+        is_due = now - self._dialled_at >= LISTENER_EVERY_S or target != self._dialled
+        if "listener" not in self._tasks and (is_due or self._failed_before):
+            self._dialled, self._dialled_at = target, now
+            self._tasks["listener"] = asyncio.create_task(self._check_listener(*target))
+        peers = [link.peer for link in links if link.connected]
+        if "clock" not in self._tasks and (self._is_clock_due(now) or peers != self._measured):
+            self._measured, self._measured_at, self._wall_at = peers, now, time.time()
+            self._tasks["clock"] = asyncio.create_task(self._check_clock(peers))
 
-    async def watch_clock(self) -> None:
-        """Compare the clock with those of the connected peers until cancelled."""
-        measured: list[NodeId] = []
-        measured_at = wall_at = -math.inf
-        while True:
-            peers = [link.peer for link in self._links.report() if link.connected]
-            elapsed_s = time.monotonic() - measured_at
-            is_wrong = client_checks.clock_problem(self.clock_offset_s)
-            if (
-                elapsed_s >= (LISTENER_EVERY_S if is_wrong else CLOCKS_EVERY_S)
-                or abs(time.time() - wall_at - elapsed_s) > CLOCK_STEP_S
-                or peers != measured
-            ):
-                measured, measured_at, wall_at = peers, time.monotonic(), time.time()
-                offsets = await asyncio.gather(*map(self._ahead_of, peers))
-                self.clock_offset_s = client_checks.clock_offset_s(
-                    offsets, len(self._cluster_file.current.nodes)
-                )
-            await asyncio.sleep(RETRY_S)
+    def close(self) -> None:
+        """Cancel the measurements."""
+        for task in self._tasks.values():
+            task.cancel()
+
+    async def _check_listener(self, published: str, running: RunningConfig) -> None:
+        address = running.config.self_check_address or published
+        problem = await listener_problem(address, split_address(published)[0], running.pair)
+        # A single failure may be a lost packet, or a reload during the handshake.
+        self._listener = problem if self._failed_before else ""
+        self._failed_before = bool(problem)
+
+    def _is_clock_due(self, now: float) -> bool:
+        elapsed_s = now - self._measured_at
+        is_wrong = client_checks.clock_problem(self.clock_offset_s)
+        return (
+            elapsed_s >= (WRONG_CLOCK_EVERY_S if is_wrong else CLOCKS_EVERY_S)
+            or abs(time.time() - self._wall_at - elapsed_s) > CLOCK_STEP_S
+        )
+
+    async def _check_clock(self, peers: Sequence[NodeId]) -> None:
+        offsets = await asyncio.gather(*map(self._ahead_of, peers))
+        members = len(self._cluster_file.current.nodes)
+        self.clock_offset_s = client_checks.clock_offset_s(offsets, members)
 
     async def _ahead_of(self, peer: NodeId) -> float:
         """How far this clock is ahead of the peer's at least; a slow answer adds nothing."""

@@ -151,3 +151,5 @@ class StatusReport(Struct, frozen=True):
     """0 unless the vault was restored."""
     electing: dict[int, int] = {}
     """The former leader of each shard whose election has just begun."""
+    workers: int = 1
+    """The number of its processes."""

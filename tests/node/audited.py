@@ -9,6 +9,7 @@ from cryptography import x509
 from table_cluster import CLUSTER_ID
 
 from chaos.sim import World
+from cluster.host import Host
 from cluster.storage.schema import META_AUDIT_HEAD
 from cluster.transport.certificates import create_authority, issue, node_uri
 from node.audit.lines import decode_line
@@ -17,6 +18,7 @@ from node.audit.recovery import open_database
 from node.audit.settings import AuditSettings
 from node.monitoring.events import EventLog
 from node.monitoring.metrics import Metrics
+from node.workers.group import WorkerGroup
 
 AUTHORITY = create_authority("audit")
 TRUSTED = x509.load_pem_x509_certificates(AUTHORITY.cert_pem)
@@ -41,8 +43,10 @@ class Audited:
         config = SimpleNamespace(audit=AuditSettings(max_mib=1))
         running = SimpleNamespace(pair=pair_of(node), config=config)
         cluster = SimpleNamespace(cluster_id=CLUSTER_ID, shards=world.shards, epoch=0)
+        workers = WorkerGroup()
+        workers.provide(Host, member.host)
         self.recorder = Recorder(
-            self.database, member.host, cluster, lambda: running, self.events, self.metrics
+            self.database, workers, cluster, lambda: running, self.events, self.metrics
         )
         self.trail = self.recorder.trail
 

@@ -12,13 +12,16 @@ from aiohttp.test_utils import RawTestServer
 from vault_backup_kit import KEY, ROOMY, Writer
 
 from cluster.backup.document import new_id
+from cluster.host import Host
 from cluster.ports import Batch
 from cluster.storage.disk_space import Space
 from cluster.storage.store import LmdbStore
 from node.backup.calls import BackupRefused, Begin, FetchShard, Finish
+from node.backup.reader import ShardReader
 from node.backup.routes import BackupRoutes
 from node.backup.source import BackupSource
 from node.monitoring.events import EventLog
+from node.workers.group import WorkerGroup
 
 ID = new_id(0, 1)
 FETCH = FetchShard(ID, 0)
@@ -38,23 +41,35 @@ def store(writer, tmp_path_factory):
 
 
 @pytest.fixture
-async def source(writer, store, tmp_path):
+def reader(store, tmp_path):
     groups = [SimpleNamespace(shard=n, applied=1, voters=(1,), leader=0) for n in range(2)]
     status = SimpleNamespace(node_id=1, groups=groups)
-    source = BackupSource(
+    reader = ShardReader(
         host=SimpleNamespace(status=lambda: status),
         replica=None,
         store=store,
         space=lambda: ROOMY,
         scratch=tmp_path,
+        key=lambda: KEY,
+        fatal=pytest.fail,
+    )
+    yield reader
+    reader.close()
+
+
+@pytest.fixture
+async def source(writer, reader):
+    workers = WorkerGroup()
+    workers.provide(Host, reader.host)
+    workers.provide(ShardReader, reader)
+    source = BackupSource(
+        workers=workers,
         cluster_file=SimpleNamespace(current=writer.cluster),
         author=lambda: writer.author(1),
         events=EventLog(structlog.wrap_logger(structlog.ReturnLogger())),
-        fatal=pytest.fail,
     )
     await source.begin(Begin(ID, barrier=False), "ada")
-    yield source
-    source.close()
+    return source
 
 
 async def test_a_second_backup_is_refused_until_the_first_client_is_gone(source):
@@ -74,10 +89,10 @@ async def test_a_second_backup_is_refused_until_the_first_client_is_gone(source)
     ("leader", "paced_s", "paced"), [(2, 600, True), (0, 600, False), (2, 0, False)]
 )
 async def test_a_node_pauses_while_it_has_clients_and_time(
-    source, monkeypatch, leader, paced_s, paced
+    source, reader, monkeypatch, leader, paced_s, paced
 ):
     pauses = asyncio.Queue()
-    source.host.status().groups[0].leader = leader
+    reader.host.status().groups[0].leader = leader
     monkeypatch.setattr("node.backup.source.PACED_S", paced_s)
     with monkeypatch.context() as patch:
         patch.setattr(asyncio, "sleep", pauses.put)
@@ -99,10 +114,10 @@ async def test_the_store_does_not_grow_while_the_node_waits_for_its_client(sourc
     assert pages[-1] - pages[0] < 10
 
 
-async def test_the_client_sees_a_cut_file_when_the_disk_gets_short_meanwhile(source):
+async def test_the_client_sees_a_cut_file_when_the_disk_gets_short_meanwhile(source, reader):
     nearly_short = Space(0, 100, 11, 100)
     # One look before the shard, one for each of its three segments, one before the first is sent.
-    source.space = iter([*[ROOMY] * 5, nearly_short]).__next__
+    reader.space = iter([*[ROOMY] * 5, nearly_short]).__next__
 
     async def serve(request):
         return await BackupRoutes(source, None).serve(request, await request.read(), "ada")

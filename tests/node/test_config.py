@@ -198,6 +198,17 @@ def test_a_tenant_key_may_be_der_or_openssh(tmp_path, form):
     assert load_public_key(tmp_path / "key", "EdDSA") == key
 
 
+def test_several_workers_need_the_level_and_a_shard_each(folder):
+    assert "cannot be checked" in refused(folder, f"workers = {FOUNDING.shards}\n{GOOD}")
+    save(folder / "cluster.json", at_level(FOUNDING, 3))
+    assert "has level 3; use 1 until 'quorumvault cluster finalize'" in refused(folder)
+    save(folder / "cluster.json", at_level(FOUNDING, 4))
+    assert load(folder / "node.toml", {}).workers == FOUNDING.shards
+    too_many = {"QUORUMVAULT_WORKERS": str(FOUNDING.shards + 1)}
+    assert f"use at most {FOUNDING.shards}" in refused(folder, environment=too_many)
+    assert "QUORUMVAULT_WORKERS" in refused(folder, environment={"QUORUMVAULT_WORKERS": "0"})
+
+
 def test_a_sign_in_limit_that_would_not_be_enforced_is_refused(folder):
     limited = GOOD + "guesses_per_sign_in = 3\n"
     assert "cannot be checked" in refused(folder, limited)

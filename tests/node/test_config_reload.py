@@ -38,6 +38,7 @@ from node.config.reload import Reloader
 from node.config.reload_plan import plan
 from node.monitoring.events import MAX_TEXT, EventLog, Query
 from node.monitoring.untrusted import cut
+from node.workers.group import WorkerGroup
 from quorumvault.cli.doctor import clients
 
 CONFIG = node_toml('[limits]\nbody_bytes = 9000\n[log]\nlevel = "info"', iss="one")
@@ -65,7 +66,13 @@ class Ground:
         self.wrong: Exception | None = None
         cluster = cluster_file()
         self.reloader = Reloader(
-            self.path, reload.read(self.path), cluster, cluster.node(1), self.use, self.events
+            self.path,
+            reload.read(self.path),
+            cluster,
+            cluster.node(1),
+            self.use,
+            self.events,
+            WorkerGroup().settle,
         )
 
     def use(self, found) -> None:

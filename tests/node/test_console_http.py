@@ -44,7 +44,7 @@ async def stand():
 @pytest.fixture
 async def served(stand):
     inside = OpsListener(
-        None, None, None, lambda: None, stand.streams, lambda: {"dc1.vault.example"}
+        None, None, None, lambda: asyncio.sleep(0), stand.streams, lambda: {"dc1.vault.example"}
     )
     async with RawTestServer(inside.serve, handler_cancellation=True) as server:
         yield server

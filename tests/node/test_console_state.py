@@ -72,7 +72,9 @@ class Stand:
             for entry in self._cluster.nodes
         )
         cluster_file = SimpleNamespace(current=msgspec.structs.replace(self._cluster, nodes=nodes))
-        made = ClusterSurvey(cluster_file, 1, lambda: view(1, self.cluster_id), clock=lambda: 0.0)
+        made = ClusterSurvey(
+            cluster_file, 1, lambda: asyncio.sleep(0, view(1, self.cluster_id)), clock=lambda: 0.0
+        )
         self._closing.push_async_callback(made.close)
         return made
 

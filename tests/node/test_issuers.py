@@ -15,7 +15,7 @@ from issuer import Issuer, jwk
 from node_toml import node_toml
 
 from node.api import key_sets
-from node.api.key_sets import MAX_AGE_S, PAUSE_S, REFRESH_S, KeySets
+from node.api.key_sets import MAX_AGE_S, PAUSE_S, REFRESH_S, KeySetCopies, KeySets
 from node.api.problems import Problem
 from node.api.tokens import Scope, Tokens
 from node.config.node_toml import ConfigError, load
@@ -51,9 +51,15 @@ class Verifier:
         self.configure(tables or f'[[tenants]]\niss = "app"\n{self.issuer.settings}')
         tenants, self.events = self.config.tenants, EventLog(structlog.get_logger())
         assert all(getattr(t.keys, "url", self.issuer.url) == self.issuer.url for t in tenants)
-        self.sets = KeySets(self.folder, state_key, self.events, lambda: self.now)
+        self.copies = KeySetCopies(lambda url: self.sets.refresh(url), lambda: self.now)  # noqa: PLW0108
+        self.sets = KeySets(
+            self.folder, state_key, self.events, self.copies.update, lambda: self.now
+        )
+        self.copies.adopt(tenants)
         self.sets.adopt(tenants)
-        self.tokens = Tokens(tenants, "vault", lambda *id_: id_, lambda: self.now, self.sets.by_url)
+        self.tokens = Tokens(
+            tenants, "vault", lambda *id_: id_, lambda: self.now, self.copies.by_url
+        )
         await self.after(0)
 
     async def after(self, seconds: float) -> None:
@@ -209,6 +215,7 @@ async def test_the_last_keys_serve_for_a_week_of_outage_also_after_a_restart(nod
     await node.after(MAX_AGE_S - 1)
     assert (node.under("old"), node.under("new")) == (AL, 503)
     await node.start()
+    node.copies.adopt(node.config.tenants)
     node.sets.adopt(node.config.tenants)
     assert node.under("old") == AL
     assert reason in node.sets.report()[0].error

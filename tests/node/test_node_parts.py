@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import logging
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -13,6 +14,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import make_mocked_request
 from node_world import World
+from prometheus_client import generate_latest
 
 from cluster.storage.disk_space import Space, SpaceLevel
 from node import logs
@@ -21,7 +23,7 @@ from node.api.problems import KINDS, Charged, Code, Problem
 from node.evaluation.combine import MAX_HEDGE_S, MIN_HEDGE_S, Hedge, settle
 from node.evaluation.witness import Witness
 from node.monitoring import metrics_page
-from node.monitoring.collectors import health_metrics
+from node.monitoring.collectors import ScrapeCollector, health_metrics, host_metrics
 from node.monitoring.health import ELECTION_S, MAX_AGE_S, Health, HealthInputs, checks
 from node.ops import OpsListener
 
@@ -129,8 +131,14 @@ async def test_probes_share_a_result_and_an_operator_gets_a_new_one(inputs):
 
 def listener(inputs: HealthInputs, world: World) -> OpsListener:
     """An ops listener without a console."""
-    metrics = world.nodes[1].assembly.metrics
-    return OpsListener(Health(lambda: inputs), metrics, None, None, None, set)
+    return OpsListener(Health(lambda: inputs), partial(rendered, world), None, None, None, set)
+
+
+async def rendered(world: World) -> bytes:
+    parts = world.nodes[1].assembly
+    inputs = parts.check()
+    families = [*health_metrics(inputs, checks(inputs)), *host_metrics(inputs.status)]
+    return generate_latest(parts.metrics.registry) + generate_latest(ScrapeCollector(families.copy))
 
 
 async def ask(ops: OpsListener, path: str, method: str = "GET") -> web.Response:
@@ -165,9 +173,7 @@ async def test_a_log_on_a_full_disk_does_not_raise():
 async def test_metrics_have_no_account(phone, world):
     await phone.register()
     await phone.attempt(phone.guess()[1])
-    assembly = world.nodes[1].assembly
-    assembly.health.current()
-    text = assembly.metrics.render().decode()
+    text = (await rendered(world)).decode()
     for name in (
         'quorumvault_charges_total{outcome="done"} 1.0',
         'quorumvault_evaluations_total{kind="attempt",verified="false"} 1.0',
@@ -184,7 +190,7 @@ async def test_metrics_have_no_account(phone, world):
 
 async def test_every_metric_is_on_its_page(world):
     page = (Path(__file__).parents[2] / "docs/metrics.md").read_text()
-    answer = world.nodes[1].assembly.metrics.render().decode()
+    answer = (await rendered(world)).decode()
     for family in metrics_page.families([answer]).values():
         if family.name.startswith(metrics_page.OURS):
             cells = f"| `{metrics_page.shown(family)}` |", f"| {family.documentation} |"

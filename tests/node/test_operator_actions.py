@@ -10,12 +10,15 @@ import pytest
 
 from chaos.sim import World as SimWorld
 from cluster.api import NotLeader, NotVoter, TargetNotReady, TimedOut, Transferred
+from cluster.host import Host
+from cluster.runtime import Runtime
 from cluster.storage.disk_space import Space
 from node.api.admission import RequestGate
 from node.api.problems import Code, Problem
 from node.monitoring.events import EventLog, Query
 from node.monitoring.health import HealthInputs, checks
 from node.operator_actions import OperatorActions, Stopping
+from node.workers.group import WorkerGroup
 
 
 @pytest.mark.parametrize(("flag", "words"), [("drained", "drained"), ("draining", "shutting down")])
@@ -51,32 +54,33 @@ async def test_a_drained_node_is_not_ready_and_names_the_shards_that_it_still_le
 
 def steering(sim, node, *, leaving):
     log = SimpleNamespace(log=lambda *_args, **_facts: None)
-    return OperatorActions(
-        sim.nodes[node].host, RequestGate(), None, lambda: leaving, EventLog(log)
-    )
+    workers, gate = WorkerGroup(), RequestGate()
+    workers.provide(Host, sim.nodes[node].host)
+    workers.provide(RequestGate, gate)
+    return OperatorActions(workers, sim.shards, lambda: leaving, EventLog(log)), gate
 
 
-def test_drain_returns_the_number_of_shards_still_led():
+async def test_drain_returns_the_number_of_shards_still_led():
     sim = SimWorld(shards=4).start()
     sim.run(1)
     leader = sim.leader(0)
-    desk = steering(sim, leader, leaving=False)
-    assert desk.drain("ada") == sum(sim.leader(shard) == leader for shard in range(4))
+    desk, gate = steering(sim, leader, leaving=False)
+    assert await desk.drain("ada") == sum(sim.leader(shard) == leader for shard in range(4))
     sim.until(lambda: leader not in [sim.leader(shard) for shard in range(4)])
-    assert desk.drain("ada") == 0
-    assert desk._gate.drained
-    desk.undrain("ada")
-    assert not desk._gate.drained
+    assert await desk.drain("ada") == 0
+    assert gate.drained
+    await desk.undrain("ada")
+    assert not gate.drained
     assert not sim.nodes[leader].host.status().drained
 
 
-def test_a_stopping_node_cannot_be_undrained():
+async def test_a_stopping_node_cannot_be_undrained():
     sim = SimWorld().start()
-    desk = steering(sim, 1, leaving=True)
-    desk.drain("ada")
+    desk, gate = steering(sim, 1, leaving=True)
+    await desk.drain("ada")
     with pytest.raises(Stopping, match="is stopping"):
-        desk.undrain("ada")
-    assert desk._gate.drained
+        await desk.undrain("ada")
+    assert gate.drained
     assert sim.nodes[1].host.status().drained
 
 
@@ -104,7 +108,9 @@ async def test_the_event_of_a_transfer_has_its_result(result, level, words):
         return result
 
     events = EventLog(SimpleNamespace(log=lambda *_args, **_facts: None))
-    desk = OperatorActions(None, RequestGate(), ask, lambda: False, events)
+    workers = WorkerGroup()
+    workers.provide(Runtime, SimpleNamespace(transfer=ask))
+    desk = OperatorActions(workers, 16, lambda: False, events)
     assert await desk.transfer("ada", 9, 2) == result
     (told,) = events.page(Query()).events
     assert (told.level, told.shard) == (level, 9)

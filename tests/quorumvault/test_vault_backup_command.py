@@ -20,10 +20,13 @@ from vault_backup_kit import KEY, ROOMY, Writer, refusal_of, result_of
 from chaos.sim import Account, World
 from cluster.backup.document import Author, new_id
 from cluster.backup.ended_list import open_ended
+from cluster.host import Host
 from cluster.storage.disk_space import Space
 from node.backup import calls
+from node.backup.reader import ShardReader
 from node.backup.source import BackupSource
 from node.monitoring.events import EventLog
+from node.workers.group import WorkerGroup
 from quorumvault.backup.storage import Storage
 from quorumvault.cli.admin.https import StreamLimits
 from quorumvault.cli.exits import Exit
@@ -49,6 +52,7 @@ class Vault:
             self.servers.connection_file(),
         ]
         self._cluster, self._asked, self._sources = cluster, SimpleQueue(), {}
+        self._readers = []
         self._loop = asyncio.new_event_loop()
         for node in self.world.nodes:
             for kind in (calls.Begin, calls.FetchShard, calls.Finish, calls.FetchEnded):
@@ -58,8 +62,8 @@ class Vault:
         self._loop.close()
         self.servers.close()
         self.repository.storage.close()
-        for source in self._sources.values():
-            source.close()
+        for reader in self._readers:
+            reader.close()
 
     def run(self, outcome_of, *options):
         """Run the command on another thread; only this one may call the Raft hosts."""
@@ -96,16 +100,24 @@ class Vault:
         machine = self.world.nodes[node]
         pair = [self.servers.folder / f"node-{node}.{end}" for end in ("pem", "key")]
         if machine.host not in self._sources:
-            self._sources[machine.host] = BackupSource(
+            reader = ShardReader(
                 host=machine.host,
                 replica=SimpleNamespace(propose=propose),
                 store=machine.store,
                 space=lambda: self.space,
                 scratch=self.servers.folder,
+                key=lambda: KEY,
+                fatal=pytest.fail,
+            )
+            self._readers.append(reader)
+            workers = WorkerGroup()
+            workers.provide(Host, machine.host)
+            workers.provide(ShardReader, reader)
+            self._sources[machine.host] = BackupSource(
+                workers=workers,
                 cluster_file=SimpleNamespace(current=self._cluster),
                 author=lambda: Author(KEY, *(path.read_bytes() for path in pair)),
                 events=EventLog(structlog.wrap_logger(structlog.ReturnLogger())),
-                fatal=pytest.fail,
             )
         return self._sources[machine.host]
 

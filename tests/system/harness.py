@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import threading
 import time
 from contextlib import contextmanager
@@ -12,6 +13,8 @@ from typing import TYPE_CHECKING, Any
 import jwt
 
 from chaos.process.cluster import ProcessCluster
+from chaos.process.workers import parse_workers
+from node.creation import DEFAULT_SHARDS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterator
@@ -22,6 +25,10 @@ class Vault5:
     """Five running nodes; every method blocks."""
 
     def __init__(self, root: Path, **options: Any) -> None:
+        if wanted := os.environ.get("QUORUMVAULT_TEST_WORKERS"):
+            shards = options.get("shards", DEFAULT_SHARDS)
+            numbers = [min(each, shards) for each in parse_workers(wanted, DEFAULT_SHARDS)]
+            options.setdefault("workers", numbers)
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, daemon=True)
         self._thread.start()

@@ -7,6 +7,7 @@ import random
 import shutil
 import signal
 import tempfile
+from dataclasses import replace
 from enum import StrEnum
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final
@@ -84,6 +85,10 @@ def run(
     ] = None,
     clients: Annotated[int, typer.Option(min=1, max=200, help="Concurrent clients.")] = 6,
     shards: Annotated[int, typer.Option(min=1, max=64, help="Raft groups.")] = 3,
+    workers: Annotated[
+        str | None,
+        typer.Option(help="Processes of each node, such as 2 or 1,2,3,1,2.", show_default="1"),
+    ] = None,
     grace: Annotated[int, typer.Option(min=1, max=600, help="Grace in seconds.")] = 5,
     root: Annotated[
         Path | None, typer.Option(help="Keep all files in this new or empty folder.")
@@ -98,17 +103,20 @@ def run(
     _check(scenario, duration, root, history, report, drawn=drawn)
     profile = _profile(driver, wan)
     from chaos.driver import DriverError, FaultRefusedError, possible
+    from chaos.process.workers import parse_workers
     from chaos.report import as_json, as_text
 
+    numbers = () if workers is None else parse_workers(workers, shards)
     folder = root or Path(tempfile.mkdtemp(prefix="quorumvault-chaos-"))
     folder.mkdir(parents=True, exist_ok=True)
     delete = False
     unwritten: list[str] = []
     try:
-        nodes = _driver(driver, folder.resolve(), profile, shards, grace)
+        nodes = _driver(driver, folder.resolve(), profile, shards, grace, numbers)
         plan = _plan(
             scenario, seed, duration or DURATION_S, possible(nodes), profile, clients, shards
         )
+        plan = replace(plan, workers=numbers)
         _say(f"chaos on {driver.value}: {plan.name}, seed {plan.seed}")
         found = asyncio.run(_run(nodes, plan, folder, history, unwritten))
         delete = found.good
@@ -185,14 +193,16 @@ def _profile(driver: DriverName, wan: WanProfile | None) -> str:
     return WanProfile.NONE.value
 
 
-def _driver(driver: DriverName, folder: Path, wan: str, shards: int, grace: int) -> Driver:
+def _driver(
+    driver: DriverName, folder: Path, wan: str, shards: int, grace: int, workers: tuple[int, ...]
+) -> Driver:
     if driver is DriverName.DOCKER:
         from chaos.docker.driver import DockerDriver
 
-        return DockerDriver(folder, shards=shards, grace_s=grace, say=_say)
+        return DockerDriver(folder, shards=shards, grace_s=grace, workers=workers, say=_say)
     from chaos.process.driver import ProcessDriver
 
-    return ProcessDriver(folder, wan=wan, shards=shards, grace_s=grace, say=_say)
+    return ProcessDriver(folder, wan=wan, shards=shards, grace_s=grace, workers=workers, say=_say)
 
 
 def _plan(

@@ -60,6 +60,12 @@ def demo(
     shards: Annotated[
         int | None, typer.Option(min=1, max=256, help="Raft groups.", show_default="16")
     ] = None,
+    workers: Annotated[
+        str | None,
+        typer.Option(
+            help="Processes of each node, such as 2 or 1,2,3,1,2.", show_default="1, or as before"
+        ),
+    ] = None,
     grace: Annotated[
         int | None, typer.Option(min=1, max=86_400, help="Grace in seconds.", show_default="120")
     ] = None,
@@ -93,7 +99,7 @@ def demo(
             code = asyncio.run(
                 _demo(
                     folder.resolve(),
-                    Wishes(wan, shards, grace, witness),
+                    Wishes(wan, shards, grace, witness, workers),
                     command=command,
                     connection_file=connection_file,
                     keep_words=root is not None,

@@ -11,6 +11,8 @@ import typer
 
 from chaos.process import reopening
 from chaos.process.cluster import ProcessCluster
+from chaos.process.workers import parse_workers
+from cluster.levels import WORKERS_LEVEL
 from cluster.membership.cluster_file import ClusterFileError, load
 from node import creation
 from quorumvault.cli import certs
@@ -35,6 +37,11 @@ class Wishes:
     shards: int | None
     grace: int | None
     witness: bool
+    workers: str | None = None
+
+    def worker_counts(self, shards: int) -> tuple[int, ...]:
+        """The number for each seat, if the user gave any; raises InputError."""
+        return () if self.workers is None else parse_workers(self.workers, shards)
 
 
 def has_vault(root: Path) -> bool:
@@ -51,11 +58,14 @@ def has_vault(root: Path) -> bool:
 
 async def create(root: Path, wishes: Wishes, *, keep_words: bool) -> ProcessCluster:
     """Create a vault, in place of one whose creation was interrupted."""
+    shards = wishes.shards or creation.DEFAULT_SHARDS
+    workers = wishes.worker_counts(shards)
     _begin(root)
     cluster = await ProcessCluster.create(
         root,
         wan=wishes.wan or "europe",
-        shards=wishes.shards or creation.DEFAULT_SHARDS,
+        shards=shards,
+        workers=workers,
         grace_s=wishes.grace or creation.DEFAULT_GRACE_S,
         witness=wishes.witness,
         say=_say,
@@ -88,12 +98,21 @@ async def reopen(root: Path, wishes: Wishes) -> ProcessCluster:
                 "change; leave the option out, or use a new folder",
                 Exit.CONFLICT,
             )
+    workers = wishes.worker_counts(file.shards)
+    if max(workers, default=1) > 1 and file.level < WORKERS_LEVEL:
+        raise Failure(
+            f"--workers needs level {WORKERS_LEVEL}, and the vault in {root} has {file.level}: "
+            "start it without the option, and run 'quorumvault cluster finalize'",
+            Exit.CONFLICT,
+        )
     with failing({reopening.FolderConflictError: Exit.CONFLICT}):
         cluster = await reopening.reopen(
             root, file, wan=wishes.wan, witness=wishes.witness, say=_say
         )
     _say(f"continuing with the vault in {root}")
     try:
+        for node in cluster.nodes.values() if workers else ():
+            node.set_workers(workers[node.entry.seat - 1])
         _renew_certificates(root / "cluster", file)
     except BaseException:
         await cluster.stop()

@@ -1,0 +1,158 @@
+"""Reads the shards of one worker for a backup; records leave it only sealed (I11).
+
+The store cannot reuse pages while a read transaction is open, and its file never shrinks. So a
+thread seals a shard into a temporary file at full speed. Throttling and network waits happen
+afterwards, while that file is sent.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import tempfile
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import IO, TYPE_CHECKING, Final, NamedTuple, TypeVar
+
+from cluster.api import Applied
+from cluster.backup.document import BackupDamagedError
+from cluster.backup.shard_file import ShardFile, seal_shard
+from cluster.limits import MIB
+from cluster.snapshots.snapshot_file import group_row
+from cluster.state_machine.commands import Barrier
+from cluster.storage.disk_space import Space, SpaceLevel, space_level
+from cluster.storage.format import StoreError
+from node.backup.calls import BackupRefused
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Sequence
+    from pathlib import Path
+
+    from cluster.host import Host
+    from cluster.ports import Store
+    from cluster.types import ShardId
+    from node.api.replica import Replica
+
+T = TypeVar("T")
+
+DURABLE_S: Final = 5.0
+"""Applied records reach the store within 100 ms, unless the disk is slow."""
+POLL_S: Final = 0.02
+
+
+class Endings(NamedTuple):
+    """The locks and deletions of one shard, up to the index `through`."""
+
+    entries: bytes
+    through: int
+    loaded_at: int
+
+
+@dataclass(kw_only=True)
+class ShardReader:
+    """Has one sealed shard at a time. The methods raise BackupRefused."""
+
+    host: Host
+    replica: Replica
+    store: Store
+    space: Callable[[], Space]
+    scratch: Path
+    key: Callable[[], bytes]
+    fatal: Callable[[str], None]
+
+    def __post_init__(self) -> None:
+        self._thread = ThreadPoolExecutor(1, "backup")
+        self._open = ExitStack()
+        """The read transaction and the temporary file; used only on that thread."""
+
+    def close(self) -> None:
+        """End the read transaction; call it before the store is closed."""
+        self.discard()
+        self._thread.shutdown()
+
+    async def seal(self, backup_id: str, shard: ShardId) -> tuple[ShardFile, float]:
+        """Seal a shard for `read`; also returns the CPU seconds. Always `discard` it afterwards."""
+        self.require_room()
+        steps = seal_shard(self.store, self.key(), backup_id, shard)
+
+        def begin() -> float:
+            self._open.enter_context(closing(steps))
+            self._spool = self._open.enter_context(tempfile.TemporaryFile(dir=self.scratch))  # noqa: SIM115
+            return time.thread_time()
+
+        began = await self._on_thread(begin)
+        while (file := await self._on_thread(partial(_write_segment, steps, self._spool))) is None:
+            self.require_room()
+        return file, await self._on_thread(time.thread_time) - began
+
+    async def read(self) -> bytes:
+        """The next piece of the sealed shard; empty at its end."""
+        if piece := await self._on_thread(partial(self._spool.read, MIB)):
+            self.require_room()
+        return piece
+
+    def discard(self) -> None:
+        """Delete the sealed shard."""
+        with suppress(RuntimeError):  # the node is stopping
+            self._thread.submit(self._open.close)
+
+    def endings(self, since: Sequence[int], room: int) -> list[Endings]:
+        """For each shard; once there are `room` bytes, the remaining shards stay at `since`."""
+        found, journals = [], self.host.endings()
+        for group in self.host.status().groups:
+            journal, start = journals[group.shard], since[group.shard]
+            entries, through = (journal.since(start), group.applied) if room > 0 else (b"", start)
+            found.append(Endings(entries, through, journal.loaded_at))
+            room -= len(entries)
+        return found
+
+    def require_room(self) -> None:
+        """Require enough free space to leave level SHORT, so that a backup never causes it."""
+        if space_level(SpaceLevel.SHORT, self.space()) is not SpaceLevel.ENOUGH:
+            raise BackupRefused(
+                503, "disk", "it is short of disk space; free some, or ask another node"
+            )
+
+    async def barriers(self, timeout_s: float) -> bool:
+        """Commit a barrier in every shard; True if this node applied them all in time (I7)."""
+        shards = [group.shard for group in self.host.status().groups]
+        try:
+            async with asyncio.timeout(timeout_s):
+                results = await asyncio.gather(
+                    *(self.replica.propose(Barrier(), each) for each in shards)
+                )
+        except TimeoutError:
+            return False
+        return all(isinstance(each, Applied) for each in results)
+
+    async def durable(self) -> bool:
+        """Wait until all applied entries are in the store; False on timeout."""
+        deadline = time.monotonic() + DURABLE_S
+        for group in self.host.status().groups:
+            while group_row(self.store, group.shard).applied < group.applied:
+                if time.monotonic() > deadline:
+                    return False
+                await asyncio.sleep(POLL_S)
+        return True
+
+    async def _on_thread(self, work: Callable[[], T]) -> T:
+        try:
+            return await asyncio.wrap_future(self._thread.submit(work))
+        except (StoreError, BackupDamagedError) as error:
+            self.fatal(str(error))  # I9
+            raise
+        except OSError as error:
+            raise BackupRefused(
+                503, "disk", f"its disk fails ({error.strerror}); ask another node"
+            ) from error
+
+
+def _write_segment(steps: Iterator[bytes | ShardFile], spool: IO[bytes]) -> ShardFile | None:
+    piece = next(each for each in steps if each)
+    if isinstance(piece, ShardFile):
+        spool.seek(0)
+        return piece
+    spool.write(piece)
+    return None

@@ -1,0 +1,104 @@
+"""One view of all workers of a node, for its status, readiness, metrics and events."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
+
+from prometheus_client import generate_latest
+
+from cluster.fatal import end_process
+from node.monitoring import collectors
+from node.monitoring.health import Health, HealthCheck
+from node.monitoring.verdict import ranges
+from node.worker import Activity, Worker
+from node.workers import merge
+from node.workers.poll import ANSWER_S, Poll
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+    from contextlib import AsyncExitStack
+
+    from prometheus_client.core import Metric
+
+    from cluster.transport.links import LinkReport
+    from node.listeners import ListenerReport
+    from node.monitoring.health import HealthInputs
+    from node.workers.group import WorkerGroup
+
+SILENT_S: Final = 2.0
+"""A node is not ready while a worker owes an answer for this long; its shards elect others."""
+HUNG_ROUNDS: Final = 30
+"""The node ends when a worker misses this many rounds of `watch` in a row. Rounds are counted, not
+seconds, so that a pause of the whole machine ends no node."""
+
+
+class Overview:
+    """Runs in the manager. What it has of other workers is as old as the last refresh."""
+
+    def __init__(
+        self, group: WorkerGroup, own: Worker, client_checks: Callable[[], tuple[HealthCheck, ...]]
+    ) -> None:
+        self._workers = group.count
+        self._client_checks = client_checks
+        self._states = Poll(group, Worker.check, own)
+        self._activity = Poll(group, Worker.activity, own)
+        self._metrics = Poll(group, Worker.metrics, own)
+        self._missed: dict[int, int] = {}
+        self.health = Health(self._read)
+        self.links: tuple[LinkReport, ...] = ()
+        """Read together with the health checks; so are the listeners."""
+        self.listeners: tuple[ListenerReport, ...] = ()
+
+    async def start(self, closing: AsyncExitStack) -> None:
+        """Get the first reports."""
+        for poll in (self._states, self._activity, self._metrics):
+            closing.callback(poll.close)
+            await poll.start()
+
+    async def watch(self) -> None:
+        """Refresh the inputs of `health`, and end the node if a worker hangs; once a second."""
+        await self._states.refresh()
+        self._missed = {i: self._missed.get(i, 0) + 1 for i in self._states.overdue(ANSWER_S)}
+        for index, rounds in self._missed.items():
+            if rounds >= HUNG_ROUNDS:
+                end_process(f"worker {index} has not answered for {rounds} s; start the node again")
+
+    async def refresh(self) -> None:
+        """Refresh the inputs of `health` and `activity`."""
+        if self._workers > 1:
+            await asyncio.gather(self._states.refresh(), self._activity.refresh())
+
+    def activity(self) -> Activity:
+        """The sums, and the slowest worker's times."""
+        parts = self._activity.latest()
+        return Activity(
+            merge.summed([each.counts for each in parts]),
+            merge.longest(each.fsync_p99_ms for each in parts),
+            max(each.loop_lag_ms for each in parts),
+        )
+
+    async def render_metrics(self) -> bytes:
+        """All metrics now, in Prometheus' text format."""
+        await asyncio.gather(self._states.refresh(), self._metrics.refresh())
+        return generate_latest(collectors.ScrapeCollector(self._collect))
+
+    def _collect(self) -> Iterator[Metric]:
+        inputs, checks = self.health.refresh()
+        yield from merge.metrics(self._metrics.latest())
+        yield from collectors.health_metrics(inputs, checks)
+        yield from collectors.host_metrics(inputs.status)
+        yield from collectors.link_metrics(self.links)
+        yield from collectors.listener_metrics(self.listeners)
+
+    def _read(self) -> HealthInputs:
+        states = self._states.latest()
+        self.links = merge.links([each.links for each in states])
+        self.listeners = merge.listeners([each.listeners for each in states])
+        checks = self._client_checks()
+        if self._workers > 1:
+            silent = self._states.overdue(SILENT_S)
+            detail = f"no answer from worker {ranges(silent)}" if silent else "ok"
+            checks += (HealthCheck("workers", not silent, detail),)
+        return replace(merge.health_inputs([each.health for each in states]), client_checks=checks)

@@ -1,0 +1,88 @@
+"""The log and the event loop of one process of a node."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import sys
+import threading
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, BinaryIO, Final
+
+from node import logs
+from node.start import EXIT_CONFIGURATION, StartRefused
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable
+
+    from node.start import OpenedNode
+    from node.workers.group import WorkerGroup
+
+LOOP_ERRORS: Final = 4
+"""Log lines a second: without file descriptors the event loop reports hundreds of tracebacks."""
+
+
+class Process:
+    """This process; raises StartRefused if the log cannot be opened."""
+
+    def __init__(self, opened: OpenedNode, group: WorkerGroup) -> None:
+        self._log_file = opened.config.log_file
+        self._stream = _open_log(opened)
+        self._loop_errors = logs.Throttle(LOOP_ERRORS)
+        self.log = logs.configure(opened.config.log_level, self._stream, opened.config.node_id)
+        group.provide(Process, self)
+
+    def run(self, main: Awaitable[None]) -> None:
+        """Run the event loop until `main` ends."""
+        asyncio.run(self._with_handlers(main))
+
+    async def _with_handlers(self, main: Awaitable[None]) -> None:
+        loop, former_hook = asyncio.get_running_loop(), sys.unraisablehook
+        loop.set_exception_handler(self._on_loop_exception)
+        # `ssl` reports a server name that is not ASCII this way, so these lines need a limit too.
+        sys.unraisablehook = lambda ignored: loop.call_soon_threadsafe(
+            loop.call_exception_handler, {"message": "ignored", "exception": ignored.exc_value}
+        )
+        try:
+            await main
+        finally:
+            sys.unraisablehook = former_hook
+
+    def _on_loop_exception(self, _loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+        """Log an exception that no task awaited; its message and class, no values."""
+        if not self._loop_errors.admit():
+            return
+        error = context.get("exception")
+        self.log.error(
+            "loop", text=context.get("message"), error=type(error).__name__ if error else None,
+            exc_info=error, left_out=self._loop_errors.take_omitted(),
+        )  # fmt: skip
+
+    def finish_start(self) -> None:
+        """Call it once all parts run."""
+        _name_threads()
+        gc.collect()
+        gc.freeze()  # objects that live from the start on need no further collection
+
+    def reopen_log(self) -> None:
+        """Write to the file that now has the log's name."""
+        if self._log_file is not None:
+            logs.reopen(self._stream, self._log_file, self.log)
+
+
+def _open_log(opened: OpenedNode) -> BinaryIO:
+    path = opened.config.log_file
+    if path is None:
+        return sys.stderr.buffer
+    try:
+        return opened.closing.enter_context(path.open("ab"))
+    except OSError as error:
+        raise StartRefused(f"log.file: {error}; correct the path", EXIT_CONFIGURATION) from error
+
+
+def _name_threads() -> None:
+    """Show the threads' names in `top -H` and `quorumvault bench`; Python 3.14 does this itself."""
+    for thread in set(threading.enumerate()) - {threading.main_thread()}:
+        with suppress(OSError):  # not Linux, or the thread has ended
+            Path(f"/proc/self/task/{thread.native_id}/comm").write_text(thread.name)

@@ -1,0 +1,296 @@
+"""What every process of a node runs: a Raft host for its shards, its links, and the client API.
+
+`node.node` directs the workers: it calls the public methods here through the `WorkerGroup`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import datetime as dt
+import math
+import time
+from contextlib import suppress
+from dataclasses import replace
+from typing import TYPE_CHECKING, NamedTuple
+
+import msgspec
+
+from cluster.fatal import end_process
+from cluster.host import Host
+from cluster.next_step import for_node
+from cluster.runtime import Runtime
+from cluster.storage.snapshot_dir import SnapshotDirectory
+from cluster.transport.certificates import files_in_memory, replace_certificate, to_pem
+from cluster.transport.links import PeerLinks
+from cluster.types import NodeId
+from hsm.errors import HsmAway, HsmBusy
+from node import logs
+from node.api.admission import RequestGate
+from node.api.key_sets import KeySetCopies, KeySets
+from node.assembly import assemble
+from node.backup.reader import ShardReader
+from node.config import public_certificate
+from node.console.state import counts
+from node.listeners import Listeners
+from node.monitoring.client_checks import certificate_problem
+from node.monitoring.collectors import hsm_metrics
+from node.monitoring.events import EventLog
+from node.monitoring.reporter import Timings
+from node.workers.doubt import SharedDoubt
+from node.workers.group import MANAGER
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from contextlib import AsyncExitStack
+
+    import structlog
+    from prometheus_client.core import Metric
+
+    from cluster.membership.cluster_file import ClusterFile
+    from cluster.transport.links import LinkReport
+    from node.config.node_toml import NodeConfig
+    from node.config.reload_plan import RunningConfig
+    from node.config.tls_files import TlsPair
+    from node.console.state import Counts
+    from node.listeners import ListenerReport
+    from node.monitoring.health import HealthInputs
+    from node.start import OpenedNode
+    from node.workers.group import WorkerGroup
+    from node.workers.mesh import MeshEnds
+
+
+class WorkerState(NamedTuple):
+    """What the node asks of each worker once a second."""
+
+    health: HealthInputs
+    links: tuple[LinkReport, ...]
+    listeners: tuple[ListenerReport, ...]
+
+
+class Activity(NamedTuple):
+    """What only the status and the console show."""
+
+    counts: Counts
+    fsync_p99_ms: float | None
+    loop_lag_ms: float
+
+
+class Siblings(NamedTuple):
+    """What connects a worker with the others."""
+
+    group: WorkerGroup
+    mesh: MeshEnds | None
+    nonce: bytes
+    """Of this start; peers must see the same from all workers."""
+
+
+class Worker:
+    """One worker; `closing` stops what it has started."""
+
+    def __init__(
+        self,
+        opened: OpenedNode,
+        siblings: Siblings,
+        log: structlog.typing.FilteringBoundLogger,
+        closing: AsyncExitStack,
+    ) -> None:
+        config = _own_share(opened.config)
+        self._opened = opened
+        self._closing = closing
+        self._mesh = siblings.mesh
+        self.group = group = siblings.group
+        self._pair = opened.running.pair
+        self._loop = asyncio.get_running_loop()
+        self._hsm_healthy: bool | None = None
+        self._timings = Timings()
+        self._key_sets = KeySetCopies(lambda url: group.tell(MANAGER, KeySets.refresh, url))
+        self._key_sets.adopt(config.tenants)
+        self.take_frame: Callable[[NodeId, bytes], bool] = lambda _peer, _frame: False
+        """Sees each service frame first; False if it is about shares."""
+        self.listeners = Listeners(
+            opened.sockets, config.limits.client_connections, self._mesh, opened.cluster.shards
+        )
+        files = SnapshotDirectory(opened.snapshots)
+        self.links = PeerLinks(
+            opened.cluster,
+            opened.entry.id,
+            opened.tls,
+            files,
+            addresses={NodeId(node): address for node, address in config.peer_addresses.items()},
+            worker=opened.cluster_config.worker,
+        )
+        replace_certificate(self.links.contexts, self._pair.cert_pem, self._pair.key_pem)
+        self.links.certificate_problem = self._certificate_problem
+        self.runtime = self._make_runtime(files, siblings.nonce)
+        self.parts = assemble(
+            config,
+            opened.cluster,
+            self.runtime.host,
+            opened.hsm,
+            send=self.runtime.send_service,
+            route=self.links.route,
+            space=opened.store.space,
+            log=log,
+            fatal=self._exit,
+            key_sets=self._key_sets.by_url,
+        )
+        closing.callback(self.parts.witness.close)
+        self.parts.metrics.collect(lambda: hsm_metrics(opened.hsm.stats))
+        group.provide(Worker, self)
+        group.provide(Runtime, self.runtime)
+        group.provide(Host, self.runtime.host)
+        group.provide(RequestGate, self.parts.gate)
+        group.provide(KeySetCopies, self._key_sets)
+
+    def _make_runtime(self, files: SnapshotDirectory, nonce: bytes) -> Runtime:
+        opened, doubt = self._opened, SharedDoubt(self.group)
+        return Runtime(
+            wall_clock=time.time,
+            make_host=lambda ports: Host(
+                opened.cluster_config, opened.state, ports, nonce=nonce, on_doubt=doubt.report
+            ),
+            store=opened.store,
+            links=self.links,
+            files=files,
+            write_stamp=opened.hsm.write_stamp,
+            stamp_away=(HsmAway, HsmBusy),
+            on_service=self._on_service,
+            on_peer_down=self._on_peer_down,
+            on_fatal=self._exit,
+            on_commit=self._on_commit,
+            on_tick_late=self._on_tick_late,
+        )
+
+    async def start(self) -> None:
+        """Listen to peers, and start the host."""
+        opened, closing, links = self._opened, self._closing, self.links
+        await self.listeners.listen_to_peers(closing, links.routes(), links.server_context)
+        self.runtime.start()
+        closing.push_async_callback(self.runtime.stop)
+        closing.callback(self.parts.exchange.close)
+        reader = ShardReader(
+            host=self.runtime.host,
+            replica=self.parts.context.replica,
+            store=opened.store,
+            space=opened.store.space,
+            scratch=opened.snapshots,
+            key=lambda: opened.hsm.backup_key,
+            fatal=self._exit,
+        )
+        closing.callback(reader.close)
+        self.group.provide(ShardReader, reader)
+        opened.hsm.on_health(self._on_hsm_thread)
+        self._update_hsm()
+        if self._mesh is not None:
+            await self.parts.api.join(closing, self._mesh)
+
+    async def serve_clients(self) -> None:
+        """Open the client listener."""
+        tls = self._opened.client_tls
+        await self.listeners.listen(self._closing, "client", self.parts.api.serve, tls)
+
+    def refuse_requests(self) -> int:
+        """Begin to stop; returns the number of requests under way."""
+        self.parts.gate.draining = True
+        return self.parts.slots.taken
+
+    async def finish_requests(self) -> None:
+        """Return when no request is under way."""
+        await self.parts.slots.until_idle()
+
+    def follow(self, cluster: ClusterFile) -> None:
+        """Follow a newer cluster file."""
+        self.runtime.adopt(cluster)
+        self.parts.api.adopt(cluster)
+
+    def reconfigure(self, running: RunningConfig) -> None:
+        """Apply a reload: the certificate first, because only that can fail."""
+        opened, pair, config = self._opened, running.pair, _own_share(running.config)
+        if pair.authorities != self._pair.authorities:
+            self._change_authorities(pair)
+        replace_certificate(self.links.contexts, pair.cert_pem, pair.key_pem)
+        replace_certificate([opened.client_tls], pair.client_cert_pem(opened.entry), pair.key_pem)
+        public_certificate.serve(opened.client_tls, running.public, pair.own)
+        self._pair = pair
+        logs.threshold.set(config.log_level)
+        self._key_sets.adopt(config.tenants)
+        self.parts.api.retune(config)
+        self.listeners.set_client_limit(config.limits.client_connections)
+
+    def _change_authorities(self, pair: TlsPair) -> None:
+        """Use new TLS contexts, because an authority cannot be removed from a context."""
+        with files_in_memory(to_pem(pair.authorities), pair.cert_pem, pair.key_pem) as files:
+            self.links.use_tls(files)
+        self.listeners.set_context("peer", self.links.server_context)
+        if set(self._pair.authorities) - set(pair.authorities):
+            self.listeners.close_untrusted(pair.trusts)
+            self.links.reconnect("an authority was removed from tls.ca_file")
+
+    def check(self) -> WorkerState:
+        """Bring the host and the request gate up to date with HSM, certificate and disk."""
+        self._update_hsm()  # an HSM that hangs makes no callback
+        self.runtime.host.set_certificate(valid=not self._certificate_problem())
+        return WorkerState(self.parts.check(), self.links.report(), self.listeners.report())
+
+    def activity(self) -> Activity:
+        """The present numbers."""
+        return Activity(
+            counts(self.parts.metrics, self.runtime.host.status()),
+            self._timings.fsync_p99_ms(),
+            self._timings.loop_lag_ms(),
+        )
+
+    def metrics(self) -> list[Metric]:
+        """What this process has counted."""
+        return list(self.parts.metrics.registry.collect())
+
+    def _certificate_problem(self) -> str:
+        return certificate_problem(self._pair, dt.datetime.now(dt.UTC))
+
+    def _exit(self, line: str) -> None:
+        end_process(for_node(line, self._opened.entry.id))
+
+    def _on_service(self, peer: NodeId, payload: bytes) -> None:
+        if not self.take_frame(peer, payload):
+            self.parts.exchange.on_frame(peer, payload)
+
+    def _on_peer_down(self, peer: NodeId) -> None:
+        self.parts.exchange.on_link_down(peer)
+
+    def _on_commit(self, seconds: float, writes: int) -> None:
+        self.parts.metrics.commit(seconds, writes)
+        self._timings.batch(seconds)
+
+    def _on_tick_late(self, seconds: float) -> None:
+        self.parts.metrics.late(seconds)
+        self._timings.tick_late(seconds)
+
+    def _on_hsm_thread(self, _healthy: bool) -> None:  # noqa: FBT001 - the HSM's callback
+        with suppress(RuntimeError):  # the loop is closed already
+            self._loop.call_soon_threadsafe(self._update_hsm)
+
+    def _update_hsm(self) -> None:
+        """Tell the host when the HSM has become available or unavailable."""
+        hsm, group = self._opened.hsm, self.group
+        healthy = hsm.healthy
+        if healthy is self._hsm_healthy:
+            return
+        where = f" for worker {group.index}" if group.count > 1 else ""
+        if not healthy:
+            text = f"HSM away{where}: {hsm.reason}"
+            group.tell(MANAGER, EventLog.record, "hsm-away", text, level="warning")
+        elif self._hsm_healthy is not None:
+            group.tell(MANAGER, EventLog.record, "hsm-back", f"the HSM works again{where}")
+        self._hsm_healthy = healthy
+        self.runtime.host.set_hsm(working=healthy)
+        self.runtime.wake()
+
+
+def _own_share(config: NodeConfig) -> NodeConfig:
+    """Divide the limits that are meant for the whole node."""
+    limits = msgspec.structs.replace(
+        config.limits,
+        concurrent_requests=math.ceil(config.limits.concurrent_requests / config.workers),
+        client_connections=math.ceil(config.limits.client_connections / config.workers),
+    )
+    return replace(config, limits=limits)

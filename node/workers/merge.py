@@ -1,0 +1,171 @@
+"""The reports of all workers as that of one node (pure): counts add up, and the worst state counts.
+
+Each function takes one report of each worker, in the order of their shards.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections import defaultdict
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+from msgspec import Struct
+from msgspec.structs import replace
+from prometheus_client.core import Metric
+
+from cluster.storage.disk_space import Space, SpaceLevel
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Sequence
+
+    from prometheus_client.samples import Sample
+
+    from cluster.api import HostStatus, PeerReport
+    from cluster.transport.links import LinkReport
+    from node.listeners import ListenerReport
+    from node.monitoring.health import HealthInputs
+
+S = TypeVar("S", bound=Struct)
+T = TypeVar("T")
+
+MAX_ALARMS: Final = 32
+"""As in one host."""
+NOT_SUMMED: Final[dict[str, Callable[[Iterable[float]], float]]] = {
+    "quorumvault_build_info": max,
+    "python_info": max,
+    "process_start_time_seconds": min,
+    "process_open_fds": max,
+    "process_max_fds": min,
+}
+
+
+def summed(parts: Sequence[S], **others: Any) -> S:
+    """Add up every field that `others` does not give."""
+    names = set(parts[0].__struct_fields__) - others.keys()
+    sums = {name: sum(getattr(each, name) for each in parts) for name in names}
+    return replace(parts[0], **sums, **others)
+
+
+def health_inputs(parts: Sequence[HealthInputs]) -> HealthInputs:
+    """The inputs of the node's checks."""
+    if len(parts) == 1:
+        return parts[0]
+    worst_hsm = min(parts, key=lambda each: each.hsm)
+    return dataclasses.replace(
+        parts[0],
+        status=host_status([each.status for each in parts]),
+        space=space([each.space for each in parts]),
+        hsm=worst_hsm.hsm,
+        hsm_reason=worst_hsm.hsm_reason,
+        share_servers=min(each.share_servers for each in parts),
+    )
+
+
+def host_status(parts: Sequence[HostStatus]) -> HostStatus:
+    """The status of a host that has all shards."""
+    if len(parts) == 1:
+        return parts[0]
+    peers = _grouped((each.peers for each in parts), lambda peer: peer.node_id)
+    return replace(
+        parts[0],
+        revision=min(each.revision for each in parts),
+        stepping=all(each.stepping for each in parts),
+        waiting_for=_first(each.waiting_for for each in parts),
+        hsm=all(each.hsm for each in parts),
+        groups=tuple(group for each in parts for group in each.groups),
+        peers=tuple(map(_peer, peers)),
+        hash_agreement=all(each.hash_agreement for each in parts),
+        alarms=tuple(dict.fromkeys(text for each in parts for text in each.alarms))[-MAX_ALARMS:],
+        counters=summed([each.counters for each in parts]),
+        batch_in_flight_ms=max(each.batch_in_flight_ms for each in parts),
+        proposals=sum(each.proposals for each in parts),
+        room=max((each.room for each in parts), key=list(SpaceLevel).index),
+        slow_disk=any(each.slow_disk for each in parts),
+    )
+
+
+def _peer(parts: Sequence[PeerReport]) -> PeerReport:
+    return replace(
+        parts[0],
+        connected=all(each.connected for each in parts),
+        rtt_ms=longest(each.rtt_ms for each in parts),
+        last_contact_ms=longest(each.last_contact_ms for each in parts),
+        hsm=all(each.hsm for each in parts),
+        share_server_shards=sum(each.share_server_shards for each in parts),
+        reluctant=any(each.reluctant for each in parts),
+    )
+
+
+def space(parts: Sequence[Space]) -> Space:
+    """`map_total` is what all stores will hold when the first is full, if they grow alike."""
+    used = sum(each.map_used for each in parts)
+    total = min(each.map_total * max(1, used) // max(1, each.map_used) for each in parts)
+    disk = min(parts, key=lambda each: each.disk_free)
+    return Space(used, total, disk.disk_free, disk.disk_total)
+
+
+def links(parts: Sequence[tuple[LinkReport, ...]]) -> tuple[LinkReport, ...]:
+    """A peer is connected if every worker reaches it."""
+    if len(parts) == 1:
+        return parts[0]
+    return tuple(
+        summed(
+            same,
+            peer=same[0].peer,
+            connected=all(each.connected for each in same),
+            last_error=_first(each.last_error for each in same),
+        )
+        for same in _grouped(parts, lambda link: link.peer)
+    )
+
+
+def listeners(parts: Sequence[tuple[ListenerReport, ...]]) -> tuple[ListenerReport, ...]:
+    """A listener is full if it is full in any worker."""
+    if len(parts) == 1:
+        return parts[0]
+    return tuple(
+        summed(
+            same,
+            name=same[0].name,
+            closed={why: sum(each.closed[why] for each in same) for why in same[0].closed},
+            is_full=any(each.is_full for each in same),
+        )
+        for same in _grouped(parts, lambda listener: listener.name)
+    )
+
+
+def metrics(parts: Sequence[list[Metric]]) -> list[Metric]:
+    """One series for each name and set of labels."""
+    if len(parts) == 1:
+        return parts[0]
+    merged = []
+    for same in _grouped(parts, lambda family: family.name):
+        family = Metric(same[0].name, same[0].documentation, same[0].type)
+        combine = NOT_SUMMED.get(family.name, sum)
+        family.samples = [
+            series[0]._replace(value=combine(each.value for each in series))
+            for series in _grouped((each.samples for each in same), _series)
+        ]
+        merged.append(family)
+    return merged
+
+
+def longest(times: Iterable[float | None]) -> float | None:
+    """None if no worker has a measurement."""
+    return max((each for each in times if each is not None), default=None)
+
+
+def _series(sample: Sample) -> object:
+    return sample.name, frozenset(sample.labels.items())
+
+
+def _first(texts: Iterable[str]) -> str:
+    return next(filter(None, texts), "")
+
+
+def _grouped(parts: Iterable[Iterable[T]], key: Callable[[T], object]) -> Iterable[list[T]]:
+    groups: defaultdict[object, list[T]] = defaultdict(list)
+    for part in parts:
+        for item in part:
+            groups[key(item)].append(item)
+    return groups.values()
