@@ -29,9 +29,10 @@ class Part(StrEnum):
     LOGINS = "logins"
     ETCD = "etcd"
     SHARDS = "shards"
+    WORKERS = "workers"
 
 
-VARIANTS: Final = {"logins": Variant(), "shards": Variant(shards=2)}
+VARIANTS: Final = {"logins": Variant(), "shards": Variant(shards=2), "workers": Variant(workers=4)}
 
 
 def main(

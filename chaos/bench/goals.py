@@ -26,7 +26,7 @@ class Figure(NamedTuple):
     at_least: float | None = None
 
 
-CPU, RATE = "node_cpu_ms_per_login", "logins_per_second"
+CPU, RATE, CEILING = "node_cpu_ms_per_login", "logins_per_second", "busiest_thread_ceiling"
 FIGURES: Final = (
     Figure("node CPU a login, 16 shards (ms)", ("logins", CPU), at_most=4),
     Figure("logins/s, client on the same cores", ("logins", RATE), at_least=300),
@@ -38,6 +38,12 @@ FIGURES: Final = (
         at_least=0.7,
     ),
     Figure("five idle nodes (% of a core)", ("logins", "idle_cpu_percent"), at_most=5),
+    Figure(
+        "4 workers against 1: ceiling of the busiest thread",
+        ("workers", CEILING),
+        ("logins", CEILING),
+        at_least=3.5,
+    ),
     Figure("16 shards against 2: node CPU a login", ("logins", CPU), ("shards", CPU), at_most=1),
     Figure("this build against the other: node CPU a login", ("logins", CPU), ("other", CPU)),
     Figure("this build against the other: logins/s", ("logins", RATE), ("other", RATE)),

@@ -14,6 +14,7 @@ from chaos.bench.load import BenchError
 from chaos.bench.measure import measure_idle, measure_logins, measure_registrations
 from chaos.bench.nodes import Nodes
 from chaos.bench.report import report_of
+from chaos.process.cluster import SEATS
 from cluster.limits import ERASE_AFTER_START_NS, SECOND
 
 if TYPE_CHECKING:
@@ -32,6 +33,7 @@ class Variant:
     """What differs between the vaults of a comparison."""
 
     shards: int = 16
+    workers: int = 1
     python: Path | None = None
     """The interpreter in the environment of another build."""
 
@@ -54,6 +56,8 @@ class LocalVault:
                 self._registrations = measure_registrations(file, self._accounts)
                 self._pgo = Nodes(file).pgo()
             run = measure_logins(file, load, self._accounts, idle_percent)
+        if run.node_processes != (expected := SEATS * self._variant.workers):
+            raise BenchError(f"the nodes had {run.node_processes} processes, not {expected}")
         self.runs.append(run)
         return run
 
@@ -65,6 +69,8 @@ class LocalVault:
     def _running(self) -> Iterator[Path]:
         variant, log = self._variant, self._root.with_suffix(".log")
         environment = {k: v for k, v in os.environ.items() if not k.startswith("QUORUMVAULT_")}
+        if variant.workers > 1:
+            environment["QUORUMVAULT_WORKERS"] = str(variant.workers)
         if variant.python is not None:
             environment.pop("PYTHONPATH", None)
         argv = [

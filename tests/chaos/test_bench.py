@@ -48,10 +48,10 @@ def test_one_flawed_run_makes_the_result_invalid(flaw):
 
 def test_the_table_compares_within_each_round():
     etcd = [EtcdRun(rate, 1, 1, []) for rate in (250, 800, 400)]
-    text = table({"logins": [run(1000), run(2000), run(3000)], "etcd": etcd, "shards": []})
+    text = table({"logins": [run(1000), run(2000), run(3000)], "etcd": etcd, "workers": []})
     assert "etcd's | 0.8 | 0.5 to 1.5 | ≥ 0.7 | met |" in text
     assert "| 200 | 100 to 300 | ≥ 300 | missed |" in text
-    assert "against 2: node CPU a login | | | | not measured |" in text
+    assert "busiest thread | | | | not measured |" in text
 
 
 def test_clients_use_every_account_and_share_none():
