@@ -78,8 +78,8 @@ class Mover:
             self._progress(f"a move was interrupted; the stores for workers = {workers} count")
             with ExitStack() as undo:
                 self._open(undo, stamped)
-            # The interrupted start may have written the stamp without making it durable.
-            self.hsm.call(lambda token: stamps.write(token, stamps.read(token)))
+            if workers == move[1]:  # the new stamp may not be durable yet
+                self.hsm.call(lambda token: stamps.write(token, stamps.read(token)))
             self._clean_up(*move, keep=workers)
         if workers != self.node.workers:
             self._move(stamped)
@@ -142,23 +142,20 @@ class Mover:
         layout.folder(root, workers).mkdir(mode=0o700, exist_ok=True)
         sync_directory(root)
         level = max(self.config.level, *(store.level for store, _ in sources))
-        rows = sum(
-            state.ledger_rows + sum(each.row.records + len(each.entries) for each in state.groups)
-            for _, state in sources
-        )
+        most = sum(store.space().map_used for store, _ in sources)
         create = partial(
             LmdbStore.open, state_key=self.hsm.state_key, map_bytes=self.node.map_bytes
         )
         with ExitStack() as undo:
             paths = layout.store_paths(root, workers)
             copies = [undo.enter_context(closing(create(path))) for path in paths]
-            done, report_at = 0, 0.0
+            report_at = 0.0
             for index, batch in regroup(sources, replace(self.config, level=level), workers):
                 if time.monotonic() >= report_at:
-                    self._progress(f"copied {min(done, rows):,} of {rows:,} rows")
+                    done = sum(copy.space().map_used for copy in copies)
+                    self._progress(f"copied {done >> 20} of about {most >> 20} MiB")
                     report_at = time.monotonic() + PROGRESS_EVERY_S
                 copies[index].commit(batch)
-                done += len(batch)
 
     def _check_and_stamp(self, sources: _Stores) -> bytes:
         """Returns the node's stamp that makes the copies count."""

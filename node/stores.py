@@ -65,7 +65,7 @@ def check_layout(data_dir: Path, workers: int, shards: int) -> None:
     if (others and workers not in found) or (move and workers not in move):
         raise BootRefused(
             f"the HSM's stamp is for workers = {workers} ({own}), but the data directory is for"
-            f" workers = {(others or move)[0]}; it is an old copy, or the token is another one:"
+            f" workers = {[*others, *move][0]}; it is an old copy, or the token is another one:"
             f" {put_back}"
         )
     for index, path in enumerate(layout.store_paths(data_dir, workers)):

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     Stores = Sequence[tuple[ReadView, BootState]]
     """The booted stores of all workers of a node, in their order."""
     _Rows = Iterator[tuple[int, Table, bytes, bytes]]
-    """The new worker, table, key and value."""
+    """The new worker, table, key and value; for `records` a key prefix and packed rows."""
 
 BATCH_BYTES: Final = 4 << 20
 """Keys and values in memory at one time, for all new stores together."""
@@ -73,7 +73,8 @@ def regroup(sources: Stores, config: ClusterConfig, workers: int) -> Iterator[tu
         if worker not in batches:
             batches[worker] = Batch()
             batches[worker].level = config.level
-        batches[worker].put(table, key, value)
+        put = Batch.put_packed if table == "records" else Batch.put
+        put(batches[worker], table, key, value)
         size += len(key) + len(value)
         if size >= BATCH_BYTES:
             yield from batches.items()
@@ -137,8 +138,9 @@ def _shards(sources: Stores, owners: Sequence[int]) -> _Rows:
             log = schema.log_key(shard, 0), schema.log_key(ShardId(shard + 1), 0)
             for key, value in store.items("log", *log):
                 yield worker, "log", key, value
-            for key, value in store.items("records", *schema.slot_range(shard, group.row.slot)):
-                yield worker, "records", key, value
+            prefix = schema.record_prefix(shard, group.row.slot)
+            for chunk in store.packed("records", prefix):
+                yield worker, "records", prefix, chunk
 
 
 def _ledger(sources: Stores, owners: Sequence[int], workers: int) -> _Rows:
