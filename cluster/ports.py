@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from random import Random
 
     from cluster.types import NodeId
+    from quorumvault_engines._engines import Tally
 
 Table = Literal["meta", "group", "log", "records", "ledger", "marks"]
 TABLES: Final[tuple[Table, ...]] = ("meta", "group", "log", "records", "ledger", "marks")
@@ -81,6 +82,14 @@ class ReadView(Protocol):
 
 class Store(ReadView, Protocol):
     """The read side of the store; `get` and `items` see the last durable batch."""
+
+    def take_tally(self, table: Table, prefix: bytes) -> Tally | None:
+        """The census of `packed(table, prefix)`, if the store made it when it was opened.
+
+        It is for the shards and the limit of the store's identity. There is none after a batch, the
+        second time, or if a row is not valid.
+        """
+        ...
 
     def reading(self) -> AbstractContextManager[ReadView]:
         """One consistent read transaction, usable from the thread that opens it."""

@@ -29,7 +29,6 @@ from cluster.storage.disk_space import bytes_to_start
 from cluster.storage.durable_file import sync_directory
 from cluster.storage.format import REPLACE_NODE, StoreError
 from cluster.storage.regroup import regroup, regrouped_stamps, same_contents
-from cluster.storage.scan import SCAN_TIMEOUT_S
 from cluster.storage.store import LmdbStore
 from cluster.workers import WorkerSlot
 from hsm import HsmError, stamps
@@ -50,6 +49,8 @@ if TYPE_CHECKING:
 SPACE_FACTOR: Final = 1.25
 """Room for the copy, relative to the pages in use. It is written in key order, so it is denser."""
 PROGRESS_EVERY_S: Final = 5.0
+STEP_TIMEOUT_S: Final = 1800
+"""For systemd: enough to check 100 GB on a slow disk."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -181,5 +182,5 @@ class Mover:
         sync_directory(root)
 
     def _progress(self, line: str) -> None:
-        systemd.notify(f"EXTEND_TIMEOUT_USEC={SCAN_TIMEOUT_S * 1_000_000}")
+        systemd.notify(f"EXTEND_TIMEOUT_USEC={STEP_TIMEOUT_S * 1_000_000}")
         self.report(f"moving shards: {line}")

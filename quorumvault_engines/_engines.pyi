@@ -23,6 +23,41 @@ class StoreDamage(Exception):  # noqa: N818 - `StoreDamagedError` is the one wit
 def store_mac(state_key: bytes, table: str, key: bytes, value: bytes) -> bytes:
     """HMAC-SHA-256(K_state, enc("state", table, key, value))[:16]."""
 
+def state_hash_change(record_id: bytes, old: bytes | None, new: bytes | None, /) -> bytes:
+    """Return what to add to a state hash, big-endian, when a value replaces another."""
+
+class Tally:
+    """A census under way (`cluster.storage.census`). `rules` are (shards, limit).
+
+    The methods that add release the GIL, and raise ValueError for a row that is not valid.
+    """
+
+    count: int
+    active: int
+    locked: int
+    def add_records(self, packed: bytes, shard: int, rules: tuple[int, int]) -> None: ...
+    def add_ledger_rows(self, packed: bytes) -> None: ...
+    def hash(self) -> bytes: ...
+    def full(self) -> list[tuple[bytes, int]]: ...
+    def ended(self) -> bytes: ...
+
+class StoreFile:
+    """The data file of a store that is not open, read without LMDB: damage cannot crash it."""
+
+    def __init__(self, path: Path) -> None: ...
+    def look_up(self, table: str, key: bytes) -> bytes | None:
+        """Return MAC and value, unchecked; None also for a value that has pages of its own."""
+    def check_branches(self) -> None:
+        """Check all pages but the leaves of the tables; this needs no key."""
+    def check(
+        self, state_key: bytes, rules: tuple[int, int] | None
+    ) -> dict[tuple[str, bytes], Tally | None]:
+        """Check all pages, MACs and sums, on all cores and without the GIL.
+
+        With `rules`, it returns a tally of the ledger and of each slot that has records, by table
+        and prefix of the keys; None where a row is not valid.
+        """
+
 class StoreEnv:
     """An open LMDB environment, for any thread. Reads check the MAC and remove it."""
 

@@ -16,8 +16,10 @@ from pathlib import Path
 from typing import Final
 
 from cluster.storage.layout import data_files
-from cluster.storage.pages import BRANCH, LEAF, PAGE_BYTES
 
+PAGE_BYTES: Final = 4096
+BRANCH, LEAF = 1, 2
+"""Kinds of LMDB pages."""
 SIZE_BYTES: Final = 128 * 1024 * 1024
 """A hundred times what a short run writes, with room for snapshots."""
 BALLAST: Final = "ballast"

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Final
 from cluster.levels import FIRST_LEVEL
 from cluster.ports import TABLES, Batch, Op, Table
 from cluster.storage.disk_space import FULL_BYTES, SHORT_BYTES, Space, SpaceLevel, space_level
-from cluster.storage.format import Macs, StoreDamagedError, TableSum
+from cluster.storage.format import Macs, StoreDamagedError
 from cluster.storage.schema import WHOLE_TABLE
 from quorumvault_engines.encoding import u32
 from quorumvault_engines.identifiers import ID_BYTES, shard_of
@@ -57,6 +57,9 @@ class SimStore:
             record_id = key[len(prefix) :]
             if shard_of(record_id, shards) == shard:
                 yield record_id + u32(len(value)) + value
+
+    def take_tally(self, table: Table, prefix: bytes) -> None:
+        """Nothing is counted in advance: `boot` reads the rows."""
 
     @contextlib.contextmanager
     def reading(self) -> Iterator[SimStore]:
@@ -99,7 +102,7 @@ def single_ops(batch: Batch) -> Iterator[Op]:
 def flipped_byte_is_found(store: SimStore, where: float) -> bool:
     """Whether the real checks find one changed byte; `where` (0 to 1) chooses it.
 
-    The bytes are those of `cluster.storage.format`: a MAC for each value, a sum for each table.
+    The bytes are those of `cluster.storage.format`: each value with its MAC.
     """
     macs = Macs(hashlib.sha256(b"state key").digest())
     stored = [
@@ -107,9 +110,6 @@ def flipped_byte_is_found(store: SimStore, where: float) -> bool:
         for table, rows in store.tables.items()
         for key, value in rows.items()
     ]
-    sums = {table: TableSum() for table in TABLES}
-    for table, _, data in stored:
-        sums[table].add(data)
     at = int(where * (sum(len(data) for _, _, data in stored) - 1))
     for place, (table, key, data) in enumerate(stored):
         if at < len(data):
@@ -117,14 +117,12 @@ def flipped_byte_is_found(store: SimStore, where: float) -> bool:
             stored[place] = (table, key, changed)
             break
         at -= len(data)
-    read = {table: TableSum() for table in TABLES}
     try:
         for table, key, data in stored:
             macs.open(table, key, data)
-            read[table].add(data)
     except StoreDamagedError:
         return True
-    return read != sums
+    return False
 
 
 class SimFiles:

@@ -14,17 +14,14 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from cluster.backup.endings import entry_of
 from cluster.next_step import for_node, replace_node
 from cluster.ports import TABLES
 from cluster.raft.hsm_stamp import Stamp, StampError, decode_stamp
-from cluster.state_machine import ledger
-from cluster.state_machine.record import decode_record, no_records, state_of
-from cluster.storage import state_hash
+from cluster.state_machine.record import no_records
+from cluster.storage import census, state_hash
 from cluster.storage.schema import (
     META_IDENTITY,
     META_LEDGER,
-    RECORD_KEY_PREFIX_BYTES,
     WHOLE_TABLE,
     GroupRow,
     MarkRow,
@@ -36,16 +33,16 @@ from cluster.storage.schema import (
     founding_group,
     group_key,
     log_key,
+    record_prefix,
     slot_range,
     split_log_value,
 )
 from cluster.storage.state_hash import EMPTY_HASH, StateHash
 from cluster.types import NodeId, RecordId, ShardId
-from quorumvault_engines.identifiers import shard_of
 
 if TYPE_CHECKING:
     from cluster.membership.config import ClusterConfig
-    from cluster.ports import ReadView, Table
+    from cluster.ports import ReadView, Store, Table
     from quorumvault_engines._engines import Entry
     from quorumvault_engines.api import RecordState
 
@@ -100,7 +97,7 @@ class BootState:
 
 
 def boot(
-    store: ReadView, stamp_data: bytes, config: ClusterConfig, incarnation: int | None = None
+    store: Store, stamp_data: bytes, config: ClusterConfig, incarnation: int | None = None
 ) -> BootState:
     """Read and check everything.
 
@@ -194,7 +191,7 @@ def _some(store: ReadView, table: Table) -> bool:
 
 
 def _resume(
-    store: ReadView, stamp: Stamp, config: ClusterConfig, identity: StoreIdentity, incarnation: int
+    store: Store, stamp: Stamp, config: ClusterConfig, identity: StoreIdentity, incarnation: int
 ) -> BootState:
     _check_identity(identity, stamp, config, incarnation)
     groups = tuple(_group(store, config, shard) for shard in config.worker.shards)
@@ -261,7 +258,7 @@ def _check_stamp(groups: tuple[GroupState, ...], stamp: Stamp, first_era: int) -
             )
 
 
-def _group(store: ReadView, config: ClusterConfig, shard: ShardId) -> GroupState:
+def _group(store: Store, config: ClusterConfig, shard: ShardId) -> GroupState:
     stored = store.get("group", group_key(shard))
     if stored is None:
         raise _Lost(f"shard {shard} has no group row: the data directory is damaged")
@@ -273,9 +270,11 @@ def _group(store: ReadView, config: ClusterConfig, shard: ShardId) -> GroupState
             f"shard {shard}: cut {row.truncated_index}, applied {row.applied}, commit {row.commit},"
             f" last {last} are out of order: the data directory is damaged"
         )
-    full, states, ended = _records(store, config, shard, row)
+    found = _records(store, config, shard, row)
     other = next(iter(store.items("records", *slot_range(shard, row.slot ^ 1))), None)
-    return GroupState(shard, row, entries, full, states, ended, leftovers=other is not None)
+    return GroupState(
+        shard, row, entries, found.full, found.states, found.ended, leftovers=other is not None
+    )
 
 
 def _entries(store: ReadView, shard: ShardId, row: GroupRow) -> tuple[Entry, ...]:
@@ -293,39 +292,29 @@ def _entries(store: ReadView, shard: ShardId, row: GroupRow) -> tuple[Entry, ...
     return tuple(entries)
 
 
-def _records(
-    store: ReadView, config: ClusterConfig, shard: ShardId, row: GroupRow
-) -> tuple[dict[RecordId, int], dict[RecordState, int], bytes]:
-    """Check count and state hash; returns `full`, `states` and `ended` of a GroupState."""
-    count, state, full, states = 0, EMPTY_HASH, {}, no_records()
-    ended = bytearray()
-    for key, value in store.items("records", *slot_range(shard, row.slot)):
-        record_id = RecordId(key[RECORD_KEY_PREFIX_BYTES:])
-        if shard_of(record_id, config.shards) != shard:
-            raise _Lost(
-                f"shard {shard} holds a record of another shard: the data directory is damaged"
-            )
-        record = decode_record(value)
-        state = state_hash.add(state, record_id, value)
-        count += 1
-        ended += entry_of(record_id, record)
-        states[state_of(record, config.limit).state] += 1
-        if record.active is not None and len(record.attempts) >= config.limit:
-            full[record_id] = record.era
-    if count != row.records or state_hash.encode_hash(state) != row.hash:
+def _records(store: Store, config: ClusterConfig, shard: ShardId, row: GroupRow) -> census.Census:
+    """Check every record, their count and their state hash."""
+    prefix = record_prefix(shard, row.slot)
+    tally = store.take_tally("records", prefix)
+    if tally is None:
+        chunks = store.packed("records", prefix)
+        found = census.of_records(chunks, shard, config.shards, config.limit)
+    else:
+        found = census.Census.of(tally)
+    if found.count != row.records or state_hash.encode_hash(found.hash) != row.hash:
         raise _Lost(
-            f"shard {shard}: {count} records do not match their stored count {row.records} and"
-            " state hash: the data directory is damaged"
+            f"shard {shard}: {found.count} records do not match their stored count {row.records}"
+            " and state hash: the data directory is damaged"
         )
-    return full, states, bytes(ended)
+    return found
 
 
-def _ledger(store: ReadView) -> tuple[int, StateHash]:
-    rows, state = 0, EMPTY_HASH
-    for key, value in store.items("ledger", *WHOLE_TABLE):
-        ledger.decode_row(value)
-        state = state_hash.add(state, key, value)
-        rows += 1
+def _ledger(store: Store) -> tuple[int, StateHash]:
+    tally = store.take_tally("ledger", b"")
+    if tally is None:
+        rows, state = census.of_ledger(store.packed("ledger", b""))
+    else:
+        rows, state = tally.count, state_hash.decode_hash(tally.hash())
     stored = store.get("meta", META_LEDGER)
     expected = (0, EMPTY_HASH)
     if stored is not None:

@@ -7,10 +7,10 @@ is not secure against chosen records, and nothing secret depends on it.
 
 from __future__ import annotations
 
-import hashlib
 from typing import Final, NewType
 
 from cluster.types import check
+from quorumvault_engines._engines import state_hash_change
 from quorumvault_engines.identifiers import ID_BYTES
 
 StateHash = NewType("StateHash", int)
@@ -27,9 +27,9 @@ def add(state: StateHash, record_id: bytes, value: bytes) -> StateHash:
 
 def replace(state: StateHash, record_id: bytes, old: bytes | None, new: bytes | None) -> StateHash:
     """Replace one value of a record by another; None stands for no record."""
-    removed = 0 if old is None else _term(record_id, old)
-    added = 0 if new is None else _term(record_id, new)
-    return StateHash((state - removed + added) % _MODULUS)
+    check(len(record_id) == ID_BYTES, "state hash: a record id must have 32 bytes")
+    change = int.from_bytes(state_hash_change(record_id, old, new), "big")
+    return StateHash((state + change) % _MODULUS)
 
 
 def encode_hash(state: StateHash) -> bytes:
@@ -47,8 +47,3 @@ def decode_hash(data: bytes) -> StateHash:
     if len(data) != STATE_HASH_BYTES:
         raise ValueError(f"a state hash has {STATE_HASH_BYTES} bytes, not {len(data)}")
     return StateHash(int.from_bytes(data, "big"))
-
-
-def _term(record_id: bytes, value: bytes) -> int:
-    check(len(record_id) == ID_BYTES, "state hash: a record id must have 32 bytes")
-    return int.from_bytes(hashlib.sha256(record_id + value).digest(), "big")

@@ -31,7 +31,7 @@ from cluster.storage.format import (
     damaged,
     format_row,
 )
-from cluster.storage.scan import scan
+from cluster.storage.scan import Scanned, scan
 from quorumvault_engines._engines import StoreDamage, StoreEnv
 
 if TYPE_CHECKING:
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from cluster.ports import Batch, Table
-    from quorumvault_engines._engines import CommitQueue, StoreOp, StoreView
+    from quorumvault_engines._engines import CommitQueue, StoreOp, StoreView, Tally
 
 DEFAULT_MAP_BYTES: Final = 64 << 30
 """The file is sparse: an unused map costs 48 KiB of memory. Growing it would kill live readers."""
@@ -97,11 +97,11 @@ class LmdbStore:
     Every read raises StoreDamagedError for a value that is not the one that was written.
     """
 
-    def __init__(self, path: Path, env: StoreEnv, lock: int, level: int) -> None:
+    def __init__(self, path: Path, env: StoreEnv, lock: int, scanned: Scanned) -> None:
         self._path = path
         self._env = env
         self._lock = lock
-        self._level = level
+        self._level, self._tallies = scanned
         self._views: set[StoreView] = set()
         self._closed = False
         self._failed = False
@@ -128,17 +128,14 @@ class LmdbStore:
             undo.callback(os.close, lock)
             if _is_absent(path):
                 _create(path, state_key, map_bytes)
-                level = FIRST_LEVEL
-            else:
-                level = scan(path, state_key)
+            scanned = scan(path, state_key)
             env = _environment(path, state_key, map_bytes)
             undo.pop_all()
-        return cls(path, env, lock, level)
+        return cls(path, env, lock, scanned)
 
-    @property
-    def level(self) -> int:
-        """The highest level of any batch."""
-        return self._level
+    def take_tally(self, table: Table, prefix: bytes) -> Tally | None:
+        """See `Store`."""
+        return self._tallies.pop((table, prefix), None)
 
     def get(self, table: Table, key: bytes) -> bytes | None:
         """Return the durable value under `key`, or None."""
@@ -197,6 +194,7 @@ class LmdbStore:
             queue.serve(self._env)
 
     def _ops(self, batch: Batch) -> Sequence[StoreOp]:
+        self._tallies.clear()
         self._writes = len(batch)
         if batch.level <= self._level:
             return batch.ops

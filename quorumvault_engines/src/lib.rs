@@ -1,6 +1,6 @@
 //! Raft (`multiraft`) and OPAQUE with a threshold OPRF (`group`, `threshold`, `dleq`,
 //! `opaque_server`, `opaque_client`), with their encoding and signatures (`enc`, `sign`).
-//! A node's store (`store`), and work on many of its rows at once (`packed`, `sha256`).
+//! A node's store (`store`), and work on many rows at once (`packed`, `rows`, `census`, `sha256`).
 //! `boundary` exposes the modules to Python; `_engines.pyi` documents that interface.
 
 pub mod dleq;
@@ -9,12 +9,15 @@ pub mod group;
 pub mod opaque_client;
 pub mod opaque_server;
 pub mod packed;
+pub mod rows;
 pub mod sha256;
 pub mod sign;
 pub mod threshold;
 
 #[cfg(feature = "python")]
 mod boundary;
+#[cfg(feature = "node")]
+mod census;
 #[cfg(feature = "python")]
 mod multiraft;
 #[cfg(feature = "node")]
@@ -27,5 +30,7 @@ fn _engines(module: &pyo3::Bound<'_, pyo3::types::PyModule>) -> pyo3::PyResult<(
     multiraft::register(module)?;
     #[cfg(feature = "node")]
     store::register(module)?;
+    #[cfg(feature = "node")]
+    census::register(module)?;
     Ok(())
 }

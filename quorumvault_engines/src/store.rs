@@ -1,15 +1,19 @@
-//! The work of a node's store that is done for every row (I4, I9). `cluster/storage/store.py` is
+//! The work of a node's store that is done for every row (I4, I9). `cluster/storage/` is
 //! its only user, and `_engines.pyi` documents the interface.
 //!
 //! - `format`: MACs and sums;
 //! - `tables`: writes and reads through LMDB;
-//! - `queue`: the way of a batch to the disk thread.
+//! - `queue`: the way of a batch to the disk thread;
+//! - `scan`, with `pages` and `trees`: the check of the whole file at a start.
 //!
 //! No thread waits for the GIL while it holds one of the mutexes here.
 
 mod format;
+mod pages;
 mod queue;
+mod scan;
 mod tables;
+mod trees;
 
 use std::num::{NonZeroU64, NonZeroUsize};
 use std::path::PathBuf;
@@ -195,6 +199,7 @@ impl StoreView {
 pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add("StoreDamage", module.py().get_type::<StoreDamage>())?;
     module.add_function(wrap_pyfunction!(store_mac, module)?)?;
+    module.add_class::<scan::StoreFile>()?;
     module.add_class::<StoreEnv>()?;
     module.add_class::<StoreView>()?;
     module.add_class::<queue::CommitQueue>()

@@ -11,13 +11,20 @@ import pytest
 from test_cluster_history import after
 
 from chaos.process.clock import SOURCE, WallClock
-from chaos.process.disk import HEADER, SIZE_BYTES, STORE_FILE, NodeDisk, why_no_mount
+from chaos.process.disk import (
+    HEADER,
+    LEAF,
+    PAGE_BYTES,
+    SIZE_BYTES,
+    STORE_FILE,
+    NodeDisk,
+    why_no_mount,
+)
 from chaos.process.disk_shim import build
 from chaos.process.driver import ProcessDriver
 from chaos.process.replacement import still_joining
 from cluster.ports import Batch
 from cluster.storage.format import StoreDamagedError
-from cluster.storage.pages import LEAF, PAGE_BYTES
 from cluster.storage.store import LmdbStore
 from node.monitoring.verdict import Silent
 from quorumvault.cli.admin.client import AdminClient

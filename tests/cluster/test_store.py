@@ -27,7 +27,6 @@ from cluster.storage.format import (
     StoreForeignError,
     StoreInUseError,
     StoreWrongKeyError,
-    _prefix,
 )
 from cluster.storage.schema import WHOLE_TABLE
 from cluster.storage.store import DATA_FILE, LmdbStore
@@ -63,7 +62,6 @@ def test_the_mac_is_that_of_the_golden_vector() -> None:
     node_key = bytes.fromhex(vector["node_key"])
     state_key = hmac.digest(node_key, enc("state-key"), "sha512")[:32]
     macs = Macs(state_key)
-    macs._keyed[vector["table"]] = hmac.new(state_key, _prefix(vector["table"]), "sha256")
     value = bytes.fromhex(vector["value"])
     assert macs.mac(vector["table"], bytes.fromhex(vector["key"]), value).hex() == vector["mac"]
     assert KEY.hex() not in repr(Macs(KEY))

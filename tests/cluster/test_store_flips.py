@@ -36,11 +36,10 @@ FLIPPER = """
 # the store is written to, as a node would, and scanned again.
 import json, os, sys
 from pathlib import Path
-import lmdb
 from cluster.ports import TABLES, Batch
 from cluster.storage.store import LmdbStore
 from cluster.storage.format import DATA_FILE, StoreError
-from cluster.storage.scan import read_everything
+from cluster.storage.scan import scan
 
 path, key = Path(sys.argv[1]), bytes(range(32))
 good = (path / DATA_FILE).read_bytes()
@@ -54,15 +53,13 @@ def contents(store):
         found[table] = rows
     return found
 
-import cluster.storage.store
-cluster.storage.store.scan = read_everything  # in this very process: it is a fork
 store = LmdbStore.open(path, key)
 wanted = contents(store)
 store.close()
 
 def verdict():
     try:
-        read_everything(path, key)
+        scan(path, key)
     except StoreError as error:
         return "found", str(error)
     store = LmdbStore.open(path, key)
@@ -75,7 +72,7 @@ def verdict():
             batch.put(table, bytes((number,)) * 7, bytes(5000))
         store.commit(batch)
     store.close()
-    read_everything(path, key)
+    scan(path, key)
     return "harmless", ""
 
 for line in sys.stdin:

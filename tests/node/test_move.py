@@ -13,7 +13,6 @@ from stopped_node import StoppedNode, put
 
 from cluster.ports import TABLES
 from cluster.storage import layout, regroup, schema, store
-from cluster.storage.scan import read_everything
 from hsm import provisioning, stamps
 from hsm.provisioning import with_token
 from hsm.token import OpenToken
@@ -33,7 +32,6 @@ def unpacked(root, monkeypatch):
 @pytest.fixture(scope="module")
 def _filled(tmp_path_factory):
     with pytest.MonkeyPatch.context() as patched:
-        patched.setattr(store, "scan", read_everything)  # the same check, without a new process
         made = unpacked(tmp_path_factory.mktemp("vault"), patched)
         made.refill(shards=8, accounts=50)
         yield made, made.save(tmp_path_factory.mktemp("filled"))

@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 import os
 import shutil
+import struct
 import sys
 import uuid
 from typing import TYPE_CHECKING
@@ -17,9 +18,8 @@ import pytest
 from disk_vault import mount, unmount
 from harness import wait_until
 
-from chaos.process.disk import STORE_FILE, why_no_mount
+from chaos.process.disk import PAGE_BYTES, STORE_FILE, why_no_mount
 from cluster.storage.data_dir import DataDir
-from cluster.storage.pages import PAGE_BYTES, PageFile
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -87,10 +87,11 @@ def replace(directory: Path, contents: Path | None) -> None:
 def test_a_node_does_not_start_from_a_store_with_a_flipped_bit(down: DiskVault) -> None:
     """tests/cluster/test_store_flips.py flips bits everywhere."""
     file = down.data_dir(VICTIM) / STORE_FILE
-    with PageFile(file) as pages:
-        newest, _ = pages.metas()
+    data = file.read_bytes()
+    metas = [struct.unpack_from("<QQQ", data, page * PAGE_BYTES + 128) for page in (0, 1)]
+    _, root = max((txn, main_root) for main_root, _, txn in metas)
     with file.open("r+b") as opened:
-        opened.seek(newest.main.root * PAGE_BYTES + PAGE_BYTES - 1)
+        opened.seek(root * PAGE_BYTES + PAGE_BYTES - 1)
         byte = opened.read(1)[0]
         opened.seek(-1, os.SEEK_CUR)
         opened.write(bytes((byte ^ 2,)))
