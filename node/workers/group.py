@@ -2,7 +2,7 @@
 
 Each worker provides its objects by class, so `group.each(Host.balance)` reaches every Raft host.
 The manager can call all workers; another worker only itself and the manager. Calls to one worker
-begin in the order in which they were made. A call to the own process is a plain call.
+arrive in the order in which they were made. A call to the own process is a plain call.
 
 Arguments and results are pickled, as in `multiprocessing`: only processes that the node has forked
 have an end of these sockets, and bytes from the network are never unpickled.
@@ -12,7 +12,8 @@ from __future__ import annotations
 
 import asyncio
 import pickle
-from inspect import iscoroutine
+from functools import partial
+from inspect import iscoroutine, iscoroutinefunction
 from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec, TypeVar, overload
 
 from cluster.fatal import end_process
@@ -83,7 +84,7 @@ class WorkerGroup:
         """The result in one worker. Cancelling the call cancels it there."""
         message = method.__qualname__, args, kwargs
         if index == self.index:
-            result = self._run(*message)
+            result = self._bind(*message)()
             return await result if iscoroutine(result) else result
         try:
             answer = await self._channels[index].ask(dumps(message), bytes)
@@ -122,7 +123,7 @@ class WorkerGroup:
         """Call without waiting. If another worker misses the call or fails in it, the node ends."""
         message = method.__qualname__, args, kwargs
         if index == self.index:
-            self._run(*message)
+            self._bind(*message)()
         elif not self._closed:
             data = dumps((WorkerGroup._run_or_end.__qualname__, message, {}))
             if not self._channels[index].tell(data):
@@ -142,28 +143,30 @@ class WorkerGroup:
     def _nothing(self) -> None:
         pass
 
-    def _run(self, name: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+    def _bind(self, name: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Callable[[], Any]:
         kind, method = name.split(".")
-        return getattr(self._objects[kind], method)(*args, **kwargs)
+        return partial(getattr(self._objects[kind], method), *args, **kwargs)
 
     def _run_or_end(self, name: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
         try:
-            self._run(name, args, kwargs)
+            self._bind(name, args, kwargs)()
         except HostStopped:
             pass  # the node is stopping
         except Exception as error:  # noqa: BLE001 - the workers would differ from now on
             end_process(f"{name} raised {type(error).__name__}; start the node again")
 
     def _handle(self, data: bytes) -> bytes | Coroutine[Any, Any, bytes]:
+        call = self._bind(*pickle.loads(data))  # noqa: S301 - see the top of this file
+        if iscoroutinefunction(call):
+            return _pickled(call)
         try:
-            result = self._run(*pickle.loads(data))  # noqa: S301 - see the top of this file
+            return dumps(call())
         except PASSED_ON as error:
             return dumps(error)
-        return _pickled(result) if iscoroutine(result) else dumps(result)
 
 
-async def _pickled(call: Coroutine[Any, Any, object]) -> bytes:
+async def _pickled(call: Callable[[], Coroutine[Any, Any, object]]) -> bytes:
     try:
-        return dumps(await call)
+        return dumps(await call())
     except PASSED_ON as error:
         return dumps(error)

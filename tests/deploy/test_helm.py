@@ -6,6 +6,7 @@ import os
 import re
 import subprocess
 import sys
+import tomllib
 from contextlib import suppress
 from pathlib import Path
 from urllib.request import ProxyHandler, build_opener
@@ -96,6 +97,11 @@ class Site:
 @pytest.fixture(scope="module")
 def site(tmp_path_factory):
     return Site(tmp_path_factory.mktemp("helm"))
+
+
+def test_the_number_of_workers_is_a_key_of_the_node(site):
+    text = site.render("workers=4")["ConfigMap/vault"]["data"]["node.toml"]
+    assert tomllib.loads(text)["workers"] == 4
 
 
 def test_services_have_the_ports_of_the_cluster_file(site):

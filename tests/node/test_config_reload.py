@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime as dt
 import os
+import pickle
 
 import jwt
 import pytest
@@ -39,6 +40,7 @@ from node.config.reload_plan import plan
 from node.monitoring.events import MAX_TEXT, EventLog, Query
 from node.monitoring.untrusted import cut
 from node.workers.group import WorkerGroup
+from node.workers.pickling import dumps
 from quorumvault.cli.doctor import clients
 
 CONFIG = node_toml('[limits]\nbody_bytes = 9000\n[log]\nlevel = "info"', iss="one")
@@ -497,3 +499,12 @@ async def test_reload_and_doctor_refuse_a_bad_public_certificate(ground, hosts, 
     assert not ground.used
     own, now = ground.reloader.running.pair.own, dt.datetime.now(dt.UTC)
     assert said in clients.certificate(load(ground.path, {}), own, now)[0].found
+
+
+def test_another_worker_gets_the_configuration_without_reading_a_file(ground):
+    issued = reissue(create_authority("public"), NODE, ["vault.example.com"], ends_in=DAY)
+    (ground.root / "public.pem").write_bytes(issued.cert_pem + issued.key_pem)
+    ground.edit("[log]", '[clients]\ncert_file = "public.pem"\nkey_file = "public.pem"\n[log]')
+    running = reload.read(ground.path)
+    (ground.root / "public.pem").unlink()
+    assert pickle.loads(dumps(running)) == running  # noqa: S301

@@ -47,6 +47,8 @@ serviceMonitor:
   enabled: false
   labels: {}
 
+# Processes of the node (docs/workers.md). Request a core for each.
+workers: 1
 resources:
   requests: {cpu: "1", memory: 512Mi}
   limits: {memory: 1Gi}

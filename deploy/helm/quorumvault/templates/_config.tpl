@@ -6,6 +6,9 @@ node_id = {{ .Values.nodeId | int64 }}
 cluster_file = "/var/lib/quorumvault/cluster.json"
 data_dir = "/var/lib/quorumvault/data"
 self_check_address = "127.0.0.1:8443"
+{{- if gt (int .Values.workers) 1 }}
+workers = {{ int .Values.workers }}
+{{- end }}
 
 {{ .Values.config | trimPrefix "\ufeff" }}
 

@@ -1,0 +1,121 @@
+"""The manager calls its workers over real sockets, and presents their reports as one."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from contextlib import AsyncExitStack
+from dataclasses import replace
+from types import SimpleNamespace
+
+import msgspec
+import pytest
+
+from chaos.sim import World
+from cluster.host import Host
+from cluster.storage.disk_space import Space, SpaceLevel
+from cluster.types import HostStopped
+from node.backup.calls import BackupRefused
+from node.monitoring.health import checks
+from node.monitoring.overview import HUNG_ROUNDS, Overview
+from node.worker import Worker
+from node.workers import merge
+from node.workers.doubt import SharedDoubt
+from node.workers.group import MANAGER, WorkerGroup
+
+
+@pytest.fixture
+async def groups():
+    made = [WorkerGroup(index, 3) for index in range(3)]
+    for other in made[1:]:
+        near, far = socket.socketpair()
+        await made[MANAGER].connect(other.index, near, lambda: None)
+        await other.connect(MANAGER, far, lambda: None)
+    yield made
+    for each in made:
+        each.close()
+    await asyncio.sleep(0)
+
+
+class Sample:
+    async def refuse(self):
+        raise BackupRefused(503, "disk", "it is full")
+
+    def fail(self):
+        raise ValueError("a secret")
+
+
+async def test_a_refusal_reaches_the_caller_and_a_closed_group_counts_as_stopped(groups):
+    groups[1].provide(Sample, Sample())
+    with pytest.raises(BackupRefused, match="it is full") as refused:
+        await groups[0].call(1, Sample.refuse)
+    assert (refused.value.status, refused.value.code) == (503, "disk")
+    groups[0].close()
+    with pytest.raises(HostStopped):
+        await groups[0].call(1, Sample.refuse)
+
+
+async def test_a_worker_that_cannot_do_what_it_is_told_ends_the_node(groups, monkeypatch):
+    lines = []
+    monkeypatch.setattr("node.workers.group.end_process", lines.append)
+    groups[1].provide(Sample, Sample())
+    groups[0].tell(1, Sample.fail)
+    await groups[0].settle()
+    assert lines == ["Sample.fail raised ValueError; start the node again"]
+
+
+async def test_a_host_gives_no_shares_while_any_other_worker_is_in_doubt(groups):
+    sim = World().start()
+    sim.run(1)
+    hosts = {node: sim.nodes[node].host for node in (1, 2, 3)}
+    for group, host in zip(groups, hosts.values(), strict=True):
+        group.provide(Host, host)
+    doubts = [SharedDoubt(group) for group in groups]
+    for source, doubt, serving in [
+        (1, True, [False, True, False]),
+        (0, True, [False, False, False]),
+        (1, False, [True, False, False]),
+        (0, False, [True, True, True]),
+    ]:
+        doubts[source].report(doubt)
+        await groups[0].settle()  # the manager has the report
+        await groups[0].settle()
+        assert [x.share_servers(0)[0].node_id == node for node, x in hosts.items()] == serving
+
+
+async def test_the_node_ends_when_a_worker_misses_many_rounds(groups, monkeypatch):
+    lines = []
+    monkeypatch.setattr("node.monitoring.overview.end_process", lines.append)
+    for group in groups:
+        group.provide(Worker, SimpleNamespace(check=list, activity=list, metrics=list))
+    overview = Overview(groups[0], None, tuple)
+    async with AsyncExitStack() as closing:
+        await overview.start(closing)
+        groups[2].provide(Worker, SimpleNamespace(check=asyncio.Event().wait))
+        for _ in range(HUNG_ROUNDS - 1):
+            await overview.watch()
+        assert not lines
+        await overview.watch()
+    assert lines == [f"worker 2 has not answered for {HUNG_ROUNDS} s; start the node again"]
+
+
+@pytest.mark.parametrize(
+    ("check", "inputs", "status"),
+    [
+        ("hsm", {"hsm": False}, {}),
+        ("share-givers", {"share_servers": 2}, {}),
+        ("raft", {}, {"stepping": False}),
+        ("disk", {}, {"slow_disk": True}),
+        ("disk", {}, {"room": SpaceLevel.SHORT}),
+        ("state-hash", {}, {"hash_agreement": False}),
+    ],
+)
+async def test_a_fault_of_one_worker_fails_the_check_of_the_node(world, check, inputs, status):
+    good = world.nodes[1].assembly.check()
+    bad = replace(good, status=msgspec.structs.replace(good.status, **status), **inputs)
+    merged = merge.health_inputs([good, bad, good])
+    assert [each.name for each in checks(merged) if not each.ok] == [check]
+
+
+def test_the_stores_of_a_node_are_as_full_as_the_fullest():
+    assert merge.space([Space(80, 100, 7, 9), Space(40, 100, 7, 9)]) == Space(120, 150, 7, 9)
