@@ -89,6 +89,7 @@ def test_a_broken_rule_ends_with_1_a_short_plan_and_its_trace(tmp_path, monkeypa
         ("--seeds", "6..1"),
         ("--seeds", "-1"),
         ("--faults", "meteor"),
+        ("--workers", "3"),
         ("--schedule", "no-such-plan.json"),
         ("--schedule", "pyproject.toml"),
         ("--schedule", "x.json", "--seeds", "1"),

@@ -26,7 +26,7 @@ SHORT = Settings(seconds=8)
 HASHES = """
 from chaos.sim.plan import Settings
 from chaos.sim.run import run_seed
-for seed in (7, 44):
+for seed in (7, 45):
     print(run_seed(seed, Settings(seconds=8)).trace_hash)
 """
 
@@ -84,6 +84,17 @@ def test_a_random_run_breaks_no_rule(seed):
     # A finalize would change the timing that made these seeds fail.
     verdict = run_plan(replace(plan, finalize_ms=None) if seed in BROKE_A_RULE_ONCE else plan)
     assert not verdict.broken, verdict.broken
+
+
+@pytest.mark.parametrize("seed", [2, 4])
+def test_a_random_run_with_workers_breaks_no_rule(seed):
+    verdict = run_plan(from_json(to_json(draw(seed, Settings(shards=5, workers=3)))))
+    assert not verdict.broken, verdict.broken
+    assert verdict.totals.moves > 0
+
+
+def test_every_third_seed_has_workers_but_none_of_the_bug_bank():
+    assert [seed for seed in range(50) if draw(seed, SHORT).workers > 1] == [42, 45, 48]
 
 
 def test_the_fixed_seeds_see_every_kind_of_fault_and_operation():
