@@ -1,7 +1,7 @@
 """Store, snapshot directory and free space of a simulated machine, in memory.
 
 LMDB commits a batch with one page write after the fsync, so a power cut leaves all of a batch or
-nothing of it. The tables here hold what was fsynced; a batch in flight is `SimNode.pending`.
+nothing of it. The tables here hold what was fsynced; a batch in flight is `SimWorker.pending`.
 The free space is judged as in `cluster.runtime` and before a start (ADR 0011).
 """
 
