@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 from functools import partial
-from typing import TYPE_CHECKING, ParamSpec, TypeVar, cast
+from typing import TYPE_CHECKING, ParamSpec, TypeVar, TypeVarTuple, cast
 
 from cluster.storage.format import StoreError
 from cluster.types import HostStopped, InvariantError
@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 
 P = ParamSpec("P")
 T = TypeVar("T")
+Ts = TypeVarTuple("Ts")
 
 _log = logging.getLogger("quorumvault.runtime")
 
@@ -43,15 +44,24 @@ class FailStop:
             raise HostStopped("the host has stopped")
         try:
             return call(*args, **kwargs)
-        except (HostStopped, InvariantError, StoreError) as error:
-            failure: Exception = error
-            reason = str(error)
-        except Exception as error:  # noqa: BLE001 - the outermost place that can end the process
+        except Exception as error:
+            raise HostStopped(self._fail_with(error)) from error
+
+    def run_callback(self, call: Callable[[*Ts], None], *args: *Ts) -> None:
+        """Like `run`, for the event loop: no caller needs to know that the host has stopped."""
+        if not self.stopped:
+            try:
+                call(*args)
+            except Exception as error:  # noqa: BLE001 - the outermost place that can end the process
+                self._fail_with(error)
+
+    def _fail_with(self, error: Exception) -> str:
+        reason = str(error)
+        if not isinstance(error, HostStopped | InvariantError | StoreError):
             _log.critical("the host failed", exc_info=error)
-            failure = error
             reason = f"{type(error).__name__}: {error}"
         self.fail(reason)
-        raise HostStopped(reason) from failure
+        return reason
 
     def fail(self, reason: str) -> None:
         """End the node."""
@@ -69,4 +79,6 @@ class _Guarded:
         self._fail_stop = fail_stop
 
     def __getattr__(self, method: str) -> Callable[..., object]:
-        return partial(self._fail_stop.run, getattr(self._host, method))
+        guarded = partial(self._fail_stop.run, getattr(self._host, method))
+        setattr(self, method, guarded)  # the next call finds it without this method
+        return guarded

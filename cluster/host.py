@@ -207,10 +207,10 @@ class Host:
             parts.receiver.stage_next()
             parts.receiver.ledger_changed(parts.ledger_receiver.apply_merges())
         parts.router.append()  # 4
-        self._ready_handler.take_all(now)  # 5
+        taken = self._ready_handler.take_all(now)  # 5
         self._ready_handler.deliver()  # 6
         parts.durability.write_or_defer(now)  # 7 and 8
-        return not parts.durability.busy and bool(self._core.raft.has_ready())
+        return taken and not parts.durability.busy and bool(self._core.raft.has_ready())
 
     def _tick_unstamped(self, now: int) -> None:
         self._parts.proposals.tick(now)

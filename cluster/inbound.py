@@ -49,8 +49,26 @@ class InboundRaft:
         self._core = core
         self._receiver = receiver
 
-    def step(self, peer: Peer, shard: ShardId, message: bytes) -> None:
-        """Check one message and step it: the checks of the next one may depend on its effect."""
+    def step_all(self, peer: Peer, messages: list[tuple[int, bytes]]) -> None:
+        """Check and step the messages in order: a check may depend on the message before.
+
+        The crate steps those to which no rule below can apply, and stops at any other.
+        """
+        core, position = self._core, 0
+        while position < len(messages):
+            if core.room is not SpaceLevel.FULL:
+                position = core.raft.step_routine(
+                    peer.node_id, messages, position, self._check_entry
+                )
+                if position == len(messages):
+                    return
+            shard, message = messages[position]
+            if shard not in core.groups:
+                raise FrameError(f"there is no shard {shard} here")
+            self._step(peer, core.groups[shard].shard, message)
+            position += 1
+
+    def _step(self, peer: Peer, shard: ShardId, message: bytes) -> None:
         raft = self._core.raft
         header = _Header(*raft.peek(message))
         self._check_rolled_back(peer, shard, header)
@@ -66,7 +84,7 @@ class InboundRaft:
         for _, manifest, snapshot in raft.step_frame(peer.node_id, [(shard, message)]):
             self._receiver.on_offer(peer.node_id, self._core.groups[shard], manifest, snapshot)
 
-    def _check_entry(self, shard: ShardId, data: bytes) -> None:
+    def _check_entry(self, shard: int, data: bytes) -> None:
         """Refuse an entry that this version could not apply.
 
         In the log, such an entry would end every node at each start. To refuse it only cuts the

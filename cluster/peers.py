@@ -7,9 +7,17 @@ this version does not know cuts the link (I9).
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, assert_never
+from typing import TYPE_CHECKING, Final, assert_never
 
-from cluster.limits import MARKS_AGAIN_NS, MAX_INBOX_BYTES, STATUS_PERIOD_NS, TURN_INPUT_BYTES
+from msgspec.structs import replace
+
+from cluster.limits import (
+    HEARTBEAT_TICKS,
+    MARKS_AGAIN_NS,
+    MAX_INBOX_BYTES,
+    STATUS_PERIOD_NS,
+    TURN_INPUT_BYTES,
+)
 from cluster.raft.messages import (
     Accepted,
     Forward,
@@ -39,6 +47,9 @@ if TYPE_CHECKING:
     from cluster.storage.schema import ShardMark
     from cluster.types import NodeId
 
+MAX_TIME_NS: Final = 2**63 - 1
+"""The most that a frame can hold; a peer may send any time."""
+
 
 class PeerMessaging:
     """Exchanges frames with the peers of one host."""
@@ -50,6 +61,9 @@ class PeerMessaging:
         self._hello = Hello(parts.core.config.life_id.bytes, self._incarnation, parts.nonce)
         self._next_status = 0
         self._next_marks = 0
+        self._status: StatusHeartbeat | None = None
+        self._patience_ticks = 0
+        """How long after the last frame to a peer routine items wait for the next one."""
 
     # ---- links
 
@@ -71,7 +85,7 @@ class PeerMessaging:
         if peer is None:
             return
         peer.connected = False
-        peer.rtt_ns = None
+        peer.rtt_ns = peer.pong_offset = peer.unsent_status = None
         peer.outbox.take(self._incarnation)
         peer.unsent_marks.clear()
 
@@ -86,18 +100,26 @@ class PeerMessaging:
 
     # ---- out
 
-    def send_status(self, now: int) -> None:
-        """Send a status heartbeat if it is due, and Hello again to peers that did not answer."""
-        if now < self._next_status:
-            return
+    def tick(self, now: int) -> None:
+        """Queue what is due. While a peer is silent, the quorum has less margin: nothing waits."""
+        self._patience_ticks = HEARTBEAT_TICKS
+        for peer in self._core.peers.values():
+            peer.quiet_ticks += 1
+            if not peer.heard(now):
+                self._patience_ticks = 0
+        if now >= self._next_status:
+            self._queue_status(now)
+
+    def _queue_status(self, now: int) -> None:
+        """Queue a status heartbeat, and Hello again for peers that did not answer."""
         self._next_status = now + STATUS_PERIOD_NS
         core = self._core
         shards, total = core.config.worker.shards, core.config.shards
         status = StatusHeartbeat(
-            now,
+            0,
             core.hsm,
             core.reluctant,
-            shard_bits((shard for shard in shards if self._parts.shares.serves(shard)), total),
+            shard_bits(self._parts.shares.served(), total),
             shard_bits((shard for shard in shards if core.groups[shard].durable_ledger), total),
             core.config.revision,
         )
@@ -105,7 +127,9 @@ class PeerMessaging:
             if peer.connected:
                 if not peer.welcomed:
                     peer.outbox.greet(self._hello)
-                peer.outbox.add(status)
+                peer.unsent_status = status
+                peer.outbox.urgent |= status != self._status
+        self._status = status
         if now >= self._next_marks:
             self._next_marks = now + MARKS_AGAIN_NS
             for peer in core.peers.values():
@@ -119,27 +143,43 @@ class PeerMessaging:
                     peer.outbox.add(HashReport(points), 48 * len(points))
 
     def flush(self, *, marks: bool) -> None:
-        """Send the items in the outboxes.
+        """Send the outboxes that cannot wait.
 
-        Changed marks travel with other items, because otherwise every batch would cost a frame to
-        every peer. With `marks`, once a tick, they are sent in any case. If a frame is dropped, its
-        marks go with the next one: without them a peer could not notice that this disk was rolled
-        back.
+        A frame costs both nodes more than its items. So answers that nobody waits for, and an
+        unchanged status, travel with the next frame, within one heartbeat period. Changed marks do
+        too; with `marks`, once a tick, they are sent in any case.
         """
-        counters = self._core.counters
         for peer in self._core.peers.values():
-            sent: dict[int, ShardMark] = {}
-            if peer.connected and peer.unsent_marks and (marks or peer.outbox):
-                sent, peer.unsent_marks = peer.unsent_marks, {}
-                peer.outbox.add(Marks(list(sent.values())), 24 * len(sent))
-            for frame in peer.outbox.take(self._incarnation):
-                if not peer.connected or not self._core.ports.network.send(peer.node_id, frame):
-                    counters.frames_dropped += 1
-                    self.report_unreachable(peer.node_id)
-                    peer.unsent_marks = sent | peer.unsent_marks
-                    continue
-                counters.frames_sent += 1
-                counters.bytes_sent += len(frame)
+            if (
+                peer.outbox.urgent
+                or (marks and peer.unsent_marks)
+                or peer.quiet_ticks >= self._patience_ticks
+            ):
+                self._send(peer, marks=marks)
+
+    def _send(self, peer: Peer, *, marks: bool) -> None:
+        core, outbox = self._core, peer.outbox
+        if peer.unsent_status is not None:
+            outbox.add(replace(peer.unsent_status, sent_ns=core.now()))
+        if peer.pong_offset is not None:
+            outbox.add(Pong(min(core.now() + peer.pong_offset, MAX_TIME_NS)))
+        peer.unsent_status = peer.pong_offset = None
+        sent: dict[int, ShardMark] = {}
+        if peer.connected and peer.unsent_marks and (marks or outbox):
+            sent, peer.unsent_marks = peer.unsent_marks, {}
+            outbox.add(Marks(list(sent.values())), 24 * len(sent))
+        if not outbox:
+            return
+        peer.quiet_ticks = 0
+        for frame in outbox.take(self._incarnation):
+            if peer.connected and core.ports.network.send(peer.node_id, frame):
+                core.counters.frames_sent += 1
+                core.counters.bytes_sent += len(frame)
+            else:
+                core.counters.frames_dropped += 1
+                self.report_unreachable(peer.node_id)
+                # Without its marks, the peer could not notice that this disk was rolled back.
+                peer.unsent_marks = sent | peer.unsent_marks
 
     def report_unreachable(self, peer: NodeId) -> None:
         """Tell raft-rs that a message to the peer was lost."""
@@ -227,14 +267,14 @@ class PeerMessaging:
         match item:
             case RaftMessages():
                 self._on_raft_messages(peer, item)
+            case Marks():
+                parts.memory.merge(peer.node_id, item.marks)
             case Forward():
                 self._check_shard(item.shard)
                 parts.router.on_forward(peer, item)
             case Nack() | Accepted():
                 self._check_shard(item.shard)  # each worker has sequence numbers of its own
                 parts.router.on_answer(peer, item)
-            case Marks():
-                parts.memory.merge(peer.node_id, item.marks)
             case HashReport():
                 self._on_hashes(peer, item, now)
             case StatusHeartbeat():
@@ -242,7 +282,7 @@ class PeerMessaging:
                 peer.hsm, peer.reluctant = item.hsm, item.reluctant
                 peer.serves_bits, peer.ledger_bits = item.serves, item.ledgers
                 peer.revision = item.revision
-                peer.outbox.add(Pong(item.sent_ns))
+                peer.pong_offset = item.sent_ns - now
             case Pong():
                 peer.rtt_ns = max(0, now - item.sent_ns)
             case SnapshotProgress():
@@ -276,9 +316,7 @@ class PeerMessaging:
     def _on_raft_messages(self, peer: Peer, item: RaftMessages) -> None:
         if not self._parts.gate.open:
             return
-        for shard, message in item.messages:
-            self._check_shard(shard)
-            try:
-                self._parts.inbound.step(peer, ShardId(shard), message)
-            except ValueError as error:
-                raise FrameError(str(error)) from error
+        try:
+            self._parts.inbound.step_all(peer, item.messages)
+        except ValueError as error:
+            raise FrameError(str(error)) from error

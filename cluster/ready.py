@@ -1,8 +1,8 @@
 """Steps 5 and 6 of a turn: take every Ready, then deliver the outcomes.
 
 For each Ready, in this order: hard state, snapshot, new entries, committed entries, messages.
-Between `ready` and `advance_append_async` nothing else may touch the group. A leader's messages
-leave at once, because its own disk is only one vote of the quorum; all others wait for the batch.
+A leader's messages leave at once, because its own disk is only one vote of the quorum; so do those
+that depend on no new write. All others wait for the batch.
 No message leaves with a term or vote that the HSM has not stamped (rule b).
 
 Rules (a) to (e) are in raft-host.md, Rolled-back disks.
@@ -18,7 +18,7 @@ from cluster.raft.state import LEADER
 from cluster.state_machine.log_entry import NORMAL_ENTRY, entry_level
 from cluster.storage.schema import log_key, log_value
 from cluster.storage.state_hash import encode_hash
-from cluster.types import Index, NodeId, ShardId, check
+from cluster.types import InvariantError, NodeId
 
 if TYPE_CHECKING:
     from cluster.components import HostComponents
@@ -36,13 +36,19 @@ class ReadyHandler:
         self._durability = parts.durability
         self._messaging = messaging
 
-    def take_all(self, now: int) -> None:
-        """Step 5."""
-        raft = self._core.raft
-        for shard in raft.has_ready():
-            self._take(self._core.groups[shard], raft.ready(ShardId(shard)), now)
-            raft.advance_append_async(shard)
+    def take_all(self, now: int) -> bool:
+        """Step 5; False if no shard had more than heartbeats. No batch may be under way."""
+        core = self._core
+        if not core.unstamped:
+            for to, (messages, leads) in core.raft.take_heartbeats().items():
+                if (peer := core.peers.get(NodeId(to))) is not None:
+                    for shard, message in messages:
+                        peer.outbox.add_message(shard, message, urgent=leads)
+        taken = core.raft.take_ready()
+        for shard, ready in taken:
+            self._take(core.groups[shard], ready, now)
         self._parts.sender.build_wanted()
+        return bool(taken)
 
     def _take(self, group: Group, ready: Ready, now: int) -> None:
         durability = self._durability
@@ -69,6 +75,7 @@ class ReadyHandler:
         self._core.overlay.outbox.note_snapshot(shard, applied, group.applied)
         parts.hashes.forget(shard)
         parts.reconciler.members_changed(group)
+        self._core.stale_timeouts.add(shard)
         parts.ledger_receiver.snapshot_installed(shard)
         parts.machine.full[shard] = parsed.full
         parts.machine.states[shard] = parsed.states
@@ -95,15 +102,14 @@ class ReadyHandler:
         parts, shard = self._parts, group.shard
         records = self._core.overlay.shards[shard]
         for index, term, kind, data in ready.committed:
-            check(
-                index == group.applied + 1,
-                f"shard {shard}: entry {index} to apply after {group.applied}",
-            )
+            if index != group.applied + 1:
+                raise InvariantError(f"shard {shard}: entry {index} to apply after {group.applied}")
             if kind == NORMAL_ENTRY:
-                if parts.machine.apply_entry(shard, Index(index), data):
+                if parts.machine.apply_entry(shard, index, data):
                     group.erase_index = index
             else:
                 parts.reconciler.apply(group, index, kind, data)
+                self._core.stale_timeouts.add(shard)
             group.applied, group.applied_term = index, term
             if parts.hashes.due(shard, index):
                 parts.hashes.record(shard, index, encode_hash(records.hash), now)
@@ -114,6 +120,7 @@ class ReadyHandler:
     def _update_leader(self, group: Group, ready: Ready, old_term: int) -> None:
         """The role of this node, the leader, or its term has changed."""
         parts, before = self._parts, (group.leader, old_term)
+        self._core.stale_timeouts.add(group.shard)
         if ready.role is not None:
             led = group.role == LEADER
             group.role = ready.role
@@ -138,7 +145,11 @@ class ReadyHandler:
             self._core.send(group.shard, ready.messages)
         elif ready.messages:
             group.awaiting_disk.extend(ready.messages)
-        group.awaiting_disk.extend(ready.persisted_messages)
+        if ready.committed and not ready.must_sync and group.is_stamped:
+            # A follower has only learned of a commit. The leader does not wait for its answer.
+            self._core.send(group.shard, ready.persisted_messages, urgent=False)
+        else:
+            group.awaiting_disk.extend(ready.persisted_messages)
 
     def deliver(self) -> None:
         """Step 6: report outcomes, whose entries are durable on a quorum and on this node."""

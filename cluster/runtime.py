@@ -9,13 +9,13 @@ loop. An exception that leaves the host ends the process with one line (I9). The
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 import random
 import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from typing import TYPE_CHECKING, Final, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar, TypeVarTuple
 
 from cluster.api import NotAppended, Unknown
 from cluster.failstop import FailStop
@@ -27,7 +27,7 @@ from cluster.storage.disk_space import SpaceLevel, space_level
 from cluster.storage.disk_thread import DiskThread
 from cluster.transport.framing import HOST_CHANNEL, SERVICE_CHANNEL
 from cluster.transport.links import HostNetwork
-from cluster.types import HostStopped, check
+from cluster.types import check
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from cluster.transport.links import PeerLinks
     from cluster.types import NodeId, ShardId
 
-P = ParamSpec("P")
+Ts = TypeVarTuple("Ts")
 T = TypeVar("T")
 
 TICK_S: Final = TICK_MS / 1000
@@ -54,16 +54,13 @@ DISK_WATCHDOG_S: Final = 30.0
 _log = logging.getLogger("quorumvault.runtime")
 
 
-class LoopClock:
-    """`cluster.ports.Clock` on the loop's own monotonic clock."""
+class SystemClock:
+    """`cluster.ports.Clock`. The event loop's own clock counts only milliseconds."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, wall_clock: Callable[[], float]) -> None:
-        self._loop = loop
+    monotonic_ns = staticmethod(time.monotonic_ns)
+
+    def __init__(self, wall_clock: Callable[[], float]) -> None:
         self._wall_clock = wall_clock
-
-    def monotonic_ns(self) -> int:
-        """See `Clock`."""
-        return int(self._loop.time() * 1e9)
 
     def unix_s(self) -> float:
         """See `Clock`."""
@@ -183,7 +180,7 @@ class Runtime:
         self._worker = WorkerThread(self._loop, self._call_host)
         self._stamper = HsmStamper(write_stamp, stamp_away, self._call_host)
         ports = Ports(
-            clock=LoopClock(self._loop, wall_clock),
+            clock=SystemClock(wall_clock),
             disk=self._disk,
             store=store,
             worker=self._worker,
@@ -328,16 +325,12 @@ class Runtime:
 
     def _turn(self) -> None:
         self._turn_scheduled = False
-        if not self._fail_stop.stopped:
-            with contextlib.suppress(HostStopped):
-                self._fail_stop.run(self._host.turn)
+        self._fail_stop.run_callback(self._host.turn)
 
-    def _call_host(self, call: Callable[P, None], *args: P.args, **kwargs: P.kwargs) -> None:
+    def _call_host(self, call: Callable[[*Ts], None], *args: *Ts) -> None:
         """Call into the host, or a callback of it, unless it has stopped; then run a turn."""
-        if not self._fail_stop.stopped:
-            with contextlib.suppress(HostStopped):
-                self._fail_stop.run(call, *args, **kwargs)
-            self.wake()
+        self._fail_stop.run_callback(call, *args)
+        self.wake()
 
 
 def _resolve(future: asyncio.Future[T], result: T) -> None:

@@ -39,6 +39,8 @@ class HostTimers:
         self._messaging = messaging
         self._next_hash = self._next_grace = self._next_second = self._next_reconcile = 0
         self._last_grace = 0
+        self._condition: object = None
+        """What the timeouts of all shards depend on, as of the last update."""
 
     def tick(self, now: int) -> None:
         """Run what is due."""
@@ -48,35 +50,38 @@ class HostTimers:
             core.slow_disk_until = now + SLOW_DISK_NS
         parts.gate.tick(now)
         if parts.gate.open:
-            self._tick_raft()
+            self.update_campaigns()
+            core.raft.tick_all()
         parts.proposals.tick(now)
         parts.leadership.tick(now)
         parts.transfers.tick(now)
-        self._messaging.send_status(now)
+        self._messaging.tick(now)
         if parts.durability.stamp_due(now):
             parts.durability.stamp()
         if parts.gate.open:
             self._tick_parts(now)
 
     def update_campaigns(self) -> None:
-        """Allow elections only where this node can stamp its vote and write new entries."""
-        able = self._core.hsm and self._core.room is not SpaceLevel.FULL
-        for group in self._core.groups.values():
-            allowed = able and group.stamped == group.durable
-            self._parts.timeouts.allow_campaign(group.shard, allowed=allowed)
+        """Set the election timeouts that may have changed.
+
+        Elections are allowed only where this node can stamp its vote and write new entries.
+        """
+        core, timeouts = self._core, self._parts.timeouts
+        condition = (core.hsm, core.room, core.reluctant, core.config.revision)
+        if condition != self._condition:
+            self._condition = condition
+            core.stale_timeouts.update(core.groups)
+        for shard in sorted(core.stale_timeouts):
+            group = core.groups[shard]
+            able = core.hsm and group.stamped == group.durable
+            timeouts.allow_campaign(group.shard, allowed=able and core.room is not SpaceLevel.FULL)
+            reluctant = not able or core.reluctant or core.outdated(group)
+            timeouts.update(group.shard, group.term, reluctant=reluctant)
+        core.stale_timeouts.clear()
 
     def reconcile_soon(self) -> None:
         """Compare the members with a new cluster file in the next tick."""
         self._next_reconcile = 0
-
-    def _tick_raft(self) -> None:
-        core = self._core
-        self.update_campaigns()
-        core.raft.tick_all()
-        for group in core.groups.values():
-            unable = not core.hsm or group.stamped != group.durable
-            reluctant = unable or core.reluctant or core.outdated(group)
-            self._parts.timeouts.update(group.shard, group.term, reluctant=reluctant)
 
     def _tick_parts(self, now: int) -> None:
         parts = self._parts
@@ -104,9 +109,11 @@ class HostTimers:
     def _wait_for_proofs(self) -> None:
         """Count time only while this node follows the log: it could not see a proof otherwise."""
         core = self._core
-        if core.room is SpaceLevel.FULL or core.now() < core.slow_disk_until:
+        waiting = core.overlay.outbox.waiting()
+        if not waiting or core.room is SpaceLevel.FULL or core.slow_disk:
             return
-        for group in core.groups.values():
+        for shard in waiting:
+            group = core.groups[shard]
             leader = core.peers.get(group.leader)
             if group.role == LEADER or (leader is not None and leader.connected):
                 core.overlay.outbox.tick(group.shard)
@@ -122,6 +129,8 @@ class HostTimers:
         self._last_grace = now
         self._next_grace = now + GRACE_PERIOD_NS
         parts, core = self._parts, self._core
+        if not any(parts.machine.full.values()):
+            return
         for group in core.groups.values():
             if group.role != LEADER or not parts.machine.full[group.shard]:
                 continue

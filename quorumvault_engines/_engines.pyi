@@ -6,7 +6,7 @@ identity element), and release the GIL if they are slow. After a Rust panic, Raf
 process with a message on stderr, because the Raft state could be inconsistent.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TypeAlias
 
@@ -104,6 +104,12 @@ class CommitQueue:
 
 def enc(label: str, fields: Sequence[bytes]) -> bytes:
     """Encode (crypto.md, Encoding); the label is given without its prefix."""
+
+def enc_sha256(label: str, fields: Sequence[bytes]) -> bytes:
+    """SHA-256 of `enc`. For short input, most of hashlib's time goes into setting up OpenSSL."""
+
+def hmac_sha256(key: bytes, message: bytes) -> bytes:
+    """HMAC-SHA-256; unlike `hmac.digest`, it keeps the interpreter lock."""
 
 def ed25519_public_key(seed: bytes) -> bytes:
     """32-byte seed -> 32-byte public key (RFC 8032)."""
@@ -320,6 +326,19 @@ class MultiRaft:
         Ends the process if a message shows that this node's log was longer before: an accepted
         index or commit index above the last one. Check with `peek` first for a better message.
         """
+    def step_routine(
+        self,
+        from_node: int,
+        messages: list[tuple[int, bytes]],
+        start: int,
+        check_entry: Callable[[int, bytes], None],
+    ) -> int:
+        """Process the routine messages from position `start` on; return where they end.
+
+        Routine are valid heartbeats, appends and their responses that acknowledge no index beyond
+        this log, contradict none of its entries, and change no members. `check_entry(shard, data)`
+        is called for each entry before its message is processed, and refuses it by raising.
+        """
     def peek(self, message: bytes) -> tuple[int, int, int, int, int, int, int]:
         """(kind, from, to, term, index, log_term, commit) of a message, for checks before a step.
 
@@ -368,6 +387,14 @@ class MultiRaft:
     def report_snapshot(self, shard: int, node: int, ok: bool) -> None: ...
     def has_ready(self) -> list[int]:
         """Return the shards that have a Ready to take, ascending."""
+    def take_heartbeats(self) -> dict[int, tuple[list[tuple[int, bytes]], bool]]:
+        """Take the heartbeats and responses of the groups whose Ready would have nothing else.
+
+        Returns by receiver: (shard, message) pairs, and whether a heartbeat is among them. They
+        have the term of the group's last Ready, which must be durable before they are sent.
+        """
+    def take_ready(self) -> list[tuple[int, Ready]]:
+        """Call `ready` and `advance_append_async` for each shard of `has_ready`."""
     def ready(self, shard: int) -> Ready:
         """Take the next Ready; its changes are then in the group's log in memory."""
     def advance_append_async(self, shard: int) -> None:
@@ -404,7 +431,7 @@ class MultiRaft:
     def election_timeout(self, shard: int) -> tuple[int, int]:
         """Return the election timeout and the time since the last contact, in ticks."""
     def set_election_timeout(self, shard: int, ticks: int) -> None:
-        """Set the timeout until raft-rs chooses the next one.
+        """Set the timeout of all later ticks, in place of the random ones of raft-rs.
 
         Raises ValueError outside min_election_tick … max_election_tick - 1.
         """

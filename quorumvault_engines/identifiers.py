@@ -6,10 +6,9 @@ have 32 bytes; `cluster_id` is a UUID and is used as its 16 bytes.
 
 from __future__ import annotations
 
-import hashlib
-import hmac
 from typing import TYPE_CHECKING, Final
 
+from quorumvault_engines._engines import enc_sha256, hmac_sha256
 from quorumvault_engines.encoding import enc, u64
 
 if TYPE_CHECKING:
@@ -28,17 +27,17 @@ MAX_WRAPPED_KEY_BYTES: Final = 1024
 def record_id(record_key: bytes, cluster_id: UUID, iss: str, sub: str) -> bytes:
     """HMAC-SHA-256(K_record, …), so that the id does not tell the account's name."""
     message = enc("record-id", cluster_id.bytes, iss.encode(), sub.encode())
-    return hmac.digest(record_key, message, "sha256")
+    return hmac_sha256(record_key, message)
 
 
 def account_key(record_key: bytes, cluster_id: UUID, tenant: str) -> bytes:
     """Return the key of a tenant's account hashes; the tenant may know it."""
-    return hmac.digest(record_key, enc("account-key", cluster_id.bytes, tenant.encode()), "sha256")
+    return hmac_sha256(record_key, enc("account-key", cluster_id.bytes, tenant.encode()))
 
 
 def account_hash(key: bytes, sub: str) -> bytes:
     """Return the 16 bytes that stand for an account in events."""
-    return hmac.digest(key, sub.encode(), "sha256")[:16]
+    return hmac_sha256(key, sub.encode())[:16]
 
 
 def shard_of(record: bytes, shards: int) -> int:
@@ -48,17 +47,17 @@ def shard_of(record: bytes, shards: int) -> int:
 
 def registration_id(record: bytes, era: int, request: bytes, proof_key: bytes) -> bytes:
     """Identify a registration by its record, birth era, blinded request and proof key."""
-    return hashlib.sha256(enc("registration-id", record, u64(era), request, proof_key)).digest()
+    return enc_sha256("registration-id", (record, u64(era), request, proof_key))
 
 
 def attempt_id(record: bytes, ke1: bytes) -> bytes:
     """Identify a guess by its record and KE1, the client's first OPAQUE message (96 bytes)."""
-    return hashlib.sha256(enc("attempt-id", record, ke1)).digest()
+    return enc_sha256("attempt-id", (record, ke1))
 
 
 def content(registration: bytes, record: bytes, proof_box: bytes, wrapped_key: bytes) -> bytes:
     """The hash of a registration that a client compares at three data centers."""
-    return hashlib.sha256(enc("content", registration, record, proof_box, wrapped_key)).digest()
+    return enc_sha256("content", (registration, record, proof_box, wrapped_key))
 
 
 def activation_message(cluster_id: UUID, registration: bytes) -> bytes:

@@ -83,7 +83,7 @@ class Durability:
 
     def write_or_defer(self, now: int) -> None:
         """Write the batch, or keep it for a later turn if nothing in it is urgent."""
-        something = bool(self.dirty or len(self.batch) or self._core.overlay.ledger_changed)
+        something = bool(self.dirty or self.batch.ops or self._core.overlay.ledger_changed)
         if self._deferred_since is None and (something or self._memory.dirty):
             self._deferred_since = now
         overdue = False
@@ -123,14 +123,21 @@ class Durability:
     def _durable(self) -> None:
         check(self._in_flight is not None, "disk: a batch was reported durable that was not given")
         in_flight, self._in_flight = self._in_flight or [], None
+        marks: dict[int, ShardMark] = {}
         for group, term_vote, applied, mark, ledger in in_flight:
             group.durable = term_vote
             group.durable_applied = applied
             group.durable_ledger = ledger
-            group.mark = mark
+            if group.stamped != term_vote:
+                self._core.unstamped.add(group.shard)
+                self._core.stale_timeouts.add(group.shard)
+            if group.mark != mark:
+                group.mark = marks[group.shard] = mark
         self._complete()
         self._on_durable(self._core.overlay.mark_durable())
-        self._queue_marks()
+        for peer in self._core.peers.values():
+            if peer.connected:
+                peer.unsent_marks |= marks
         self._core.ports.wake()
 
     def _complete(self) -> None:
@@ -147,7 +154,7 @@ class Durability:
             if group.awaiting_disk:
                 group.awaiting_stamp.extend(group.awaiting_disk)
                 group.awaiting_disk = []
-            self._release(group)
+                self._release(group)
 
     def _release(self, group: Group) -> None:
         """Send the messages that waited, if the HSM stamp has the durable term and vote."""
@@ -155,20 +162,12 @@ class Durability:
             self._core.send(group.shard, group.awaiting_stamp)
             group.awaiting_stamp.clear()
 
-    def _queue_marks(self) -> None:
-        changed = [group for group in self._core.groups.values() if group.mark != group.sent_mark]
-        for group in changed:
-            group.sent_mark = group.mark
-            for peer in self._core.peers.values():
-                if peer.connected:
-                    peer.unsent_marks[group.shard] = group.mark
-
     # ---- the stamp (rule b)
 
     def stamp(self) -> None:
         """Write a stamp if the last one lacks the durable term or vote of a shard."""
         core = self._core
-        if self._stamping or all(group.stamped == group.durable for group in core.groups.values()):
+        if self._stamping or not core.unstamped:
             return
         stamped = [(group, group.durable) for group in core.groups.values()]
         self.write_stamp(lambda ok: self._stamped(ok, stamped))
@@ -207,6 +206,9 @@ class Durability:
             if group.stamped != term_vote:
                 group.stamped = term_vote
                 self._drop_old_terms(group)
+                self._core.stale_timeouts.add(group.shard)
+            if group.stamped == group.durable:
+                self._core.unstamped.discard(group.shard)
             self._release(group)
         self.stamp()
 

@@ -1,9 +1,8 @@
 """Election timeouts, and which node should lead a shard.
 
 Each seat has its own timeout slot, shifted by shard and term, so that after the loss of a leader
-one node campaigns well before all others. raft-rs draws a random timeout whenever it resets a
-group; the slot is then set again. That also keeps a simulation repeatable from its seed. Safety
-never depends on timeouts (I10).
+one node campaigns well before all others. The slot replaces the random timeouts of raft-rs. That
+also keeps a simulation repeatable from its seed. Safety never depends on timeouts (I10).
 """
 
 from __future__ import annotations
@@ -46,8 +45,8 @@ class ElectionTimeouts:
         self._raft = raft
         self._seat = seat
         self._random = random
-        self._set = dict.fromkeys(shards, ((NO_TERM, False), 0))
-        """By shard: ((term, reluctant), ticks) as last set."""
+        self._set = dict.fromkeys(shards, (NO_TERM, False))
+        """By shard: (term, reluctant) as last set."""
         self._may_campaign = dict.fromkeys(shards, True)
 
     def allow_campaign(self, shard: ShardId, *, allowed: bool) -> None:
@@ -61,21 +60,11 @@ class ElectionTimeouts:
             self._raft.set_reluctant(shard, not allowed)
 
     def update(self, shard: ShardId, term: int, *, reluctant: bool) -> None:
-        """Set the slot if the term has changed or raft-rs has drawn a timeout.
-
-        The random part is drawn once for each term and reluctance. If it were drawn after each draw
-        of raft-rs, a draw that equals the present timeout would go unnoticed, and runs of one seed
-        would differ.
-        """
-        key = (term, reluctant)
-        known, ticks = self._set[shard]
-        if known != key:
+        """Set the slot if the term or the reluctance has changed."""
+        if self._set[shard] != (term, reluctant):
+            self._set[shard] = (term, reluctant)
             slot = slot_ticks(self._seat, shard, term, reluctant=reluctant)
-            ticks = slot + self._random.randrange(2)
-            self._set[shard] = (key, ticks)
-        elif self._raft.election_timeout(shard)[0] == ticks:
-            return
-        self._raft.set_election_timeout(shard, ticks)
+            self._raft.set_election_timeout(shard, slot + self._random.randrange(2))
 
 
 def preferred_node(shard: ShardId, seats: Mapping[NodeId, Seat]) -> NodeId:

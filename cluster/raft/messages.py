@@ -154,6 +154,7 @@ class Pong(Struct, frozen=True, array_like=True, tag=10, forbid_unknown_fields=T
     """The answer to a status heartbeat, for the round-trip time."""
 
     sent_ns: U64
+    """That of the heartbeat, plus the time for which the answer waited for a frame."""
 
 
 class SnapshotProgress(Struct, frozen=True, array_like=True, tag=11, forbid_unknown_fields=True):
@@ -234,18 +235,20 @@ def decode_frame(payload: bytes) -> HostFrame:
         frame = _decoder.decode(payload)
     except msgspec.DecodeError as error:
         raise FrameError(f"frame not understood: {error}") from error
-    for greeting in (Hello, Welcome):
-        if sum(1 for item in frame.items if isinstance(item, greeting)) > 1:
-            raise FrameError("it greets more than once in one frame")
+    kinds = list(map(type, frame.items))
+    if kinds.count(Hello) > 1 or kinds.count(Welcome) > 1:
+        raise FrameError("it greets more than once in one frame")
     return frame
 
 
 class Outbox:
     """Collects what is sent to one peer at the end of the turn, in frames of about FRAME_BYTES."""
 
-    __slots__ = ("_bytes", "_closed", "_greetings", "_items", "_messages")
+    __slots__ = ("_bytes", "_closed", "_greetings", "_items", "_messages", "urgent")
 
     def __init__(self) -> None:
+        self.urgent = False
+        """Something in it must not wait for a later turn."""
         self._items: list[Item] = []
         self._messages: list[tuple[int, bytes]] = []
         self._bytes = 0
@@ -267,14 +270,18 @@ class Outbox:
         """Add an item of about `size` bytes."""
         self._seal_messages()
         self._items.append(item)
-        self._count(size)
+        self.urgent = True
+        self._bytes += size
+        if self._bytes >= FRAME_BYTES or len(self._items) >= MAX_FRAME_ITEMS // 2:
+            self._close()
 
-    def add_message(self, shard: int, message: bytes) -> None:
+    def add_message(self, shard: int, message: bytes, *, urgent: bool = True) -> None:
         """Add a Raft message; successive ones share one item."""
+        self.urgent |= urgent
         self._messages.append((shard, message))
-        if len(self._messages) >= MAX_ITEM_MESSAGES:
-            self._seal_messages()
-        self._count(len(message) + 8)
+        self._bytes += len(message) + 8
+        if self._bytes >= FRAME_BYTES or len(self._messages) >= MAX_ITEM_MESSAGES:
+            self._close()
 
     def __bool__(self) -> bool:
         """Whether there is anything to send."""
@@ -282,17 +289,11 @@ class Outbox:
 
     def take(self, incarnation: int) -> list[bytes]:
         """Empty the outbox into frames."""
-        if not self:
-            return []
+        self.urgent = False
         self._close()
         frames = [encode_frame(HostFrame(incarnation, items)) for items in self._closed]
         self._closed = []
         return frames
-
-    def _count(self, size: int) -> None:
-        self._bytes += size
-        if self._bytes >= FRAME_BYTES or len(self._items) >= MAX_FRAME_ITEMS // 2:
-            self._close()
 
     def _seal_messages(self) -> None:
         if self._messages:

@@ -94,13 +94,15 @@ class PeerMemory:
         """Add the changes since the last batch."""
         for peer in sorted(self._dirty):
             known = self._known[peer]
-            marks = tuple(known.marks[shard] for shard in sorted(known.marks))
+            marks = tuple(map(known.marks.__getitem__, sorted(known.marks)))
             row = MarkRow(known.incarnation, known.nonce, marks)
             batch.put("marks", marks_key(peer), encode_row(row))
         self._dirty.clear()
 
 
 def _later(old: ShardMark, new: ShardMark) -> ShardMark:
+    if new.term == old.term and new.last_index >= old.last_index and new.commit >= old.commit:
+        return new
     if new.term > old.term:
         term, last = new.term, new.last_index
     elif new.term == old.term:

@@ -46,6 +46,17 @@ class Shares:
         self._hashes = hashes
         self._gate = gate
 
+    def served(self) -> list[int]:
+        """All shards that this node `serves`."""
+        core, own = self._core, self._core.config.node_id
+        if core.stopped or self._obstacle():
+            return []
+        return [
+            each.shard
+            for each in core.groups.values()
+            if each.durable_ledger and own in each.voters
+        ]
+
     @property
     def in_doubt(self) -> bool:
         """A peer contradicts a state hash or a committed entry of this worker."""

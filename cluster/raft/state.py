@@ -19,7 +19,7 @@ from cluster.raft.proposals import NO_NODE
 from cluster.state_machine.log_entry import last_erasure
 from cluster.storage.disk_space import SpaceLevel
 from cluster.storage.schema import GroupRow, ShardMark
-from cluster.types import NodeId, Seat, ShardId, check
+from cluster.types import InvariantError, NodeId, Seat, ShardId
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from cluster.membership.config import ClusterConfig
     from cluster.ports import Ports
     from cluster.raft.boot import GroupState
+    from cluster.raft.messages import StatusHeartbeat
     from cluster.state_machine.overlay import Overlay
     from quorumvault_engines._engines import MultiRaft
 
@@ -69,7 +70,6 @@ class Group:
         self.durable_ledger = row.ledger
         self.mark = self.next_mark()
         """What the peers store about this node's disk (rule c)."""
-        self.sent_mark = self.mark
         # ---- as the HSM has it
         self.stamped: TermVote = (row.term, row.vote)
         # ---- messages that may not be sent yet
@@ -91,11 +91,11 @@ class Group:
 
     def row(self, slot: int, records: int, state_hash: bytes) -> GroupRow:
         """The row for the next batch."""
-        check(
-            self.truncated_index <= self.applied <= self.commit <= self.last_index,
-            f"shard {self.shard}: cut {self.truncated_index} <= applied {self.applied} <= commit"
-            f" {self.commit} <= last {self.last_index} does not hold",
-        )
+        if not self.truncated_index <= self.applied <= self.commit <= self.last_index:
+            raise InvariantError(
+                f"shard {self.shard}: cut {self.truncated_index} <= applied {self.applied}"
+                f" <= commit {self.commit} <= last {self.last_index} does not hold",
+            )
         return GroupRow(
             self.term,
             self.vote,
@@ -123,6 +123,11 @@ class Peer:
         self.outbox = Outbox()
         self.unsent_marks: dict[int, ShardMark] = {}
         """This node's marks, by shard, for the next frame to the peer."""
+        self.unsent_status: StatusHeartbeat | None = None
+        self.pong_offset: int | None = None
+        """While its status heartbeat is unanswered: the time in it minus that of its arrival."""
+        self.quiet_ticks = 0
+        """Ticks since the last frame to the peer."""
         self.inbox: deque[bytes] = deque()
         self.inbox_bytes = 0
         self.connected = False
@@ -185,6 +190,10 @@ class HostState:
     index at that time (rule e)."""
     sibling_in_doubt: bool = False
     """The state of another worker of this node is contradicted."""
+    unstamped: set[int] = field(default_factory=set)
+    """Shards whose durable term or vote the HSM has not stamped."""
+    stale_timeouts: set[int] = field(default_factory=set)
+    """Shards whose term, members or stamp changed since their election timeout was set."""
     slow_disk_until: int = 0
     alarms: deque[str] = field(default_factory=lambda: deque(maxlen=MAX_ALARMS))
     received_level: int = FIRST_LEVEL
@@ -229,12 +238,14 @@ class HostState:
         """Monotonic nanoseconds."""
         return self.ports.clock.monotonic_ns()
 
-    def send(self, shard: ShardId, messages: Iterable[tuple[int, bytes]]) -> None:
+    def send(
+        self, shard: ShardId, messages: Iterable[tuple[int, bytes]], *, urgent: bool = True
+    ) -> None:
         """Send Raft messages (receiver, message) with the next frames."""
         for to, message in messages:
             peer = self.peers.get(NodeId(to))
             if peer is not None:  # it may have been replaced
-                peer.outbox.add_message(shard, message)
+                peer.outbox.add_message(shard, message, urgent=urgent)
 
     def ledger_refused(self, shard: ShardId, why: str) -> None:
         """Raise an alarm that the ledger refused a committed change; it names no record.

@@ -10,7 +10,7 @@ stored as a wrong guess and held back, and a proof that comes in time withdraws 
 
 from __future__ import annotations
 
-from itertools import islice
+from itertools import compress, islice
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 from msgspec import Struct
@@ -154,6 +154,10 @@ class Outbox:
         if held is not None:
             self._changed[held[0]] = None
         return held is not None
+
+    def waiting(self) -> list[int]:
+        """The shards in which a charge is held back."""
+        return list(compress(self._held, self._held.values()))
 
     def tick(self, shard: int) -> None:
         """Count a tick in which this node could have received a proof."""

@@ -4,11 +4,13 @@
 
 use std::panic::{catch_unwind, AssertUnwindSafe};
 
+use hmac::{Hmac, Mac};
 use pyo3::create_exception;
 use pyo3::exceptions::{PyException, PyOverflowError, PyRuntimeError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 use pyo3::types::PyBytes;
+use sha2::{Digest, Sha256};
 
 use crate::dleq::{self, Binding};
 use crate::group::{self, Malformed};
@@ -87,6 +89,23 @@ fn borrowed_prfs(prfs: &SubsetPrfs) -> Vec<(&[u8], &[u8])> {
 fn enc<'py>(py: Python<'py>, label: &str, fields: Vec<PyBackedBytes>) -> PyResult<Bytes<'py>> {
     let fields: Vec<&[u8]> = fields.iter().map(|field| &**field).collect();
     Ok(PyBytes::new(py, &encoding::enc(label, &fields)?))
+}
+
+#[pyfunction]
+fn enc_sha256<'py>(
+    py: Python<'py>,
+    label: &str,
+    fields: Vec<PyBackedBytes>,
+) -> PyResult<Bytes<'py>> {
+    let fields: Vec<&[u8]> = fields.iter().map(|field| &**field).collect();
+    let digest = Sha256::digest(encoding::enc(label, &fields)?);
+    Ok(PyBytes::new(py, &digest))
+}
+
+#[pyfunction]
+fn hmac_sha256<'py>(py: Python<'py>, key: &[u8], message: &[u8]) -> Bytes<'py> {
+    let mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
+    PyBytes::new(py, &mac.chain_update(message).finalize().into_bytes())
 }
 
 #[pyfunction]
@@ -319,6 +338,8 @@ pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add("__version__", env!("CARGO_PKG_VERSION"))?;
     module.add("OpaqueOpenError", module.py().get_type::<OpaqueOpenError>())?;
     module.add_function(wrap_pyfunction!(enc, module)?)?;
+    module.add_function(wrap_pyfunction!(enc_sha256, module)?)?;
+    module.add_function(wrap_pyfunction!(hmac_sha256, module)?)?;
     module.add_function(wrap_pyfunction!(ed25519_public_key, module)?)?;
     module.add_function(wrap_pyfunction!(ed25519_sign, module)?)?;
     module.add_function(wrap_pyfunction!(ed25519_verify, module)?)?;

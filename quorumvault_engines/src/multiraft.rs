@@ -20,16 +20,19 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::thread::{self, ThreadId};
 
+use prost::Message as _;
 use pyo3::create_exception;
 use pyo3::exceptions::{PyException, PyRuntimeError, PyValueError};
 use pyo3::prelude::*;
-use pyo3::types::PyBytes;
+use pyo3::types::{PyBytes, PyList};
 use raft::eraftpb::MessageType;
 use raft::Config;
 
 use group::{Group, Refusal};
 use storage::Stored;
-use values::{entry_from, ready_to_python, status, GroupStatus, PyEntry, PyReady, PyStaged};
+use values::{
+    entry_from, ready_to_python, status, GroupStatus, PyEntry, PyMessages, PyReady, PyStaged,
+};
 use wire::Inbound;
 
 create_exception!(
@@ -190,7 +193,7 @@ impl MultiRaft {
         &self,
         py: Python<'py>,
         from_node: u64,
-        messages: Vec<(u64, Bound<'py, PyBytes>)>,
+        messages: PyMessages<'py>,
     ) -> PyResult<Vec<PyStaged<'py>>> {
         let staged = self.enter("step_frame", |core| {
             let to = core.config.id;
@@ -215,6 +218,34 @@ impl MultiRaft {
             .into_iter()
             .map(|(shard, manifest, message)| (shard, PyBytes::new(py, &manifest), message));
         Ok(with_manifest.collect())
+    }
+
+    fn step_routine(
+        &self,
+        from_node: u64,
+        messages: &Bound<'_, PyList>,
+        start: usize,
+        check_entry: &Bound<'_, PyAny>,
+    ) -> PyResult<usize> {
+        for position in start..messages.len() {
+            let (shard, bytes): (u64, Bound<'_, PyBytes>) =
+                messages.get_item(position)?.extract()?;
+            let routine = self.enter("step_routine", |core| {
+                let admitted = wire::admit(bytes.as_bytes(), from_node, core.config.id);
+                Ok(match (core.groups.get(&shard), admitted) {
+                    (Some(group), Ok(Inbound::Step(m))) if group.is_routine(&m) => Some(m),
+                    _ => None,
+                })
+            })?;
+            let Some(message) = routine else {
+                return Ok(position);
+            };
+            for entry in &message.entries {
+                check_entry.call1((shard, PyBytes::new(messages.py(), &entry.data)))?;
+            }
+            self.enter("step_routine", |core| core.group(shard)?.step(message))?;
+        }
+        Ok(messages.len())
     }
 
     fn peek(&self, message: &[u8]) -> PyResult<(i32, u64, u64, u64, u64, u64, u64)> {
@@ -320,6 +351,39 @@ impl MultiRaft {
 
     fn has_ready(&self) -> PyResult<Vec<u64>> {
         self.enter("has_ready", |core| Ok(core.with_ready()))
+    }
+
+    fn take_heartbeats<'py>(
+        &self,
+        py: Python<'py>,
+    ) -> PyResult<BTreeMap<u64, (PyMessages<'py>, bool)>> {
+        self.enter("take_heartbeats", |core| {
+            let mut by_node = BTreeMap::<u64, (PyMessages<'py>, bool)>::new();
+            for (shard, group) in &mut core.groups {
+                for message in group.take_heartbeats() {
+                    let (messages, leads) = by_node.entry(message.to).or_default();
+                    messages.push((*shard, PyBytes::new(py, &message.encode_to_vec())));
+                    *leads |= message.get_msg_type() == MessageType::MsgHeartbeat;
+                }
+            }
+            Ok(by_node)
+        })
+    }
+
+    fn take_ready(&self, py: Python<'_>) -> PyResult<Vec<(u64, PyReady)>> {
+        let all = self.enter("take_ready", |core| {
+            let mut all = Vec::new();
+            for (shard, group) in &mut core.groups {
+                if group.has_ready() {
+                    all.push((*shard, group.ready()?));
+                    group.advance_append_async()?;
+                }
+            }
+            Ok(all)
+        })?;
+        all.into_iter()
+            .map(|(shard, taken)| Ok((shard, ready_to_python(py, taken)?)))
+            .collect()
     }
 
     fn ready(&self, py: Python<'_>, shard: u64) -> PyResult<PyReady> {

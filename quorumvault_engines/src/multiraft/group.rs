@@ -47,6 +47,8 @@ pub struct Group {
     handed_out: u64,
     /// The group must not start an election.
     reluctant: bool,
+    /// The election timeout that the host chose, in ticks.
+    timeout: Option<usize>,
 }
 
 pub fn role_number(role: StateRole) -> u8 {
@@ -76,6 +78,7 @@ impl Group {
             advanced: 0,
             handed_out: applied,
             reluctant: false,
+            timeout: None,
         })
     }
 
@@ -122,6 +125,24 @@ impl Group {
             raft.become_follower(term, raft::INVALID_ID);
         }
         Ok(())
+    }
+
+    /// Whether the message is ordinary replication that agrees with this log: it names no index
+    /// beyond its end, contradicts no entry, and changes no members.
+    pub fn is_routine(&self, message: &Message) -> bool {
+        match message.get_msg_type() {
+            MessageType::MsgHeartbeat
+            | MessageType::MsgHeartbeatResponse
+            | MessageType::MsgAppendResponse => {
+                message.index.max(message.commit) <= self.raw.store().last()
+            }
+            MessageType::MsgAppend => {
+                let normal = |entry: &Entry| entry.get_entry_type() == EntryType::EntryNormal;
+                self.term_at(message.index) == Some(message.log_term)
+                    && message.entries.iter().all(normal)
+            }
+            _ => false,
+        }
     }
 
     pub fn step(&mut self, message: Message) -> Result<(), Refusal> {
@@ -178,6 +199,10 @@ impl Group {
     /// One tick. Heartbeats are sent only at a `beat`, so that those of all groups share a frame.
     /// That delays the first heartbeat of a new leader by at most one period.
     pub fn tick(&mut self, beat: bool) -> Result<(), Refusal> {
+        if let Some(ticks) = self.timeout {
+            // raft-rs draws a random timeout whenever it resets the group.
+            self.free()?.raft.set_randomized_election_timeout(ticks);
+        }
         let leader = self.raw.raft.state == StateRole::Leader;
         let due = self.raw.raft.heartbeat_elapsed() + 1 >= self.raw.raft.heartbeat_timeout();
         let may_tick = if leader {
@@ -313,6 +338,26 @@ impl Group {
 
     pub fn has_ready(&self) -> bool {
         self.held.is_none() && self.raw.has_ready()
+    }
+
+    /// Takes the heartbeats and their responses, if the next Ready would contain nothing else.
+    pub fn take_heartbeats(&mut self) -> Vec<Message> {
+        let waiting = &mut self.raw.raft.msgs;
+        let is_heartbeat = |message: &Message| {
+            matches!(
+                message.get_msg_type(),
+                MessageType::MsgHeartbeat | MessageType::MsgHeartbeatResponse
+            )
+        };
+        if self.held.is_some() || waiting.is_empty() || !waiting.iter().all(is_heartbeat) {
+            return Vec::new();
+        }
+        let messages = std::mem::take(waiting);
+        if self.raw.has_ready() {
+            self.raw.raft.msgs = messages;
+            return Vec::new();
+        }
+        messages
     }
 
     pub fn ready(&mut self) -> Result<Taken, Refusal> {
@@ -473,6 +518,7 @@ impl Group {
 
     /// The caller has checked the range.
     pub fn set_election_timeout(&mut self, ticks: usize) {
+        self.timeout = Some(ticks);
         self.raw.raft.set_randomized_election_timeout(ticks);
     }
 

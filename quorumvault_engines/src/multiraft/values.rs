@@ -11,6 +11,8 @@ use super::group::{self, Group, PeerProgress, Taken};
 pub type PyEntry<'py> = (u64, u64, i32, Bound<'py, PyBytes>);
 /// (shard, manifest, message)
 pub type PyStaged<'py> = (u64, Bound<'py, PyBytes>, Bound<'py, PyBytes>);
+/// (shard, message) pairs, as in a frame.
+pub type PyMessages<'py> = Vec<(u64, Bound<'py, PyBytes>)>;
 
 #[pyclass(
     frozen,
