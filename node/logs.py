@@ -7,7 +7,6 @@ line at level info.
 
 from __future__ import annotations
 
-import contextlib
 import logging
 import os
 import time
@@ -28,6 +27,7 @@ LEVELS: Final = {
 }
 OWN_LOGGERS: Final = "quorumvault."
 """Prefix of the cluster package's loggers; their arguments hold only node ids and reasons."""
+_BINARY: Final = (bytes, bytearray, memoryview)
 _encoder = msgspec.json.Encoder(enc_hook=str)
 
 
@@ -35,7 +35,7 @@ def _without_bytes(
     _logger: object, _method: str, event: MutableMapping[str, Any]
 ) -> MutableMapping[str, Any]:
     for key, value in event.items():
-        if isinstance(value, bytes | bytearray | memoryview):
+        if isinstance(value, _BINARY):
             event[key] = "(bytes)"
     return event
 
@@ -87,7 +87,7 @@ def configure(level: str, stream: BinaryIO, node: int) -> structlog.typing.Filte
         logger_factory=structlog.BytesLoggerFactory(cast("BinaryIO", _Lossy(stream))),
         cache_logger_on_first_use=True,
     )
-    logger: structlog.typing.FilteringBoundLogger = structlog.get_logger(node=node)
+    logger: structlog.typing.FilteringBoundLogger = structlog.get_logger().bind(node=node)
     root = logging.getLogger()
     root.handlers = [_Bridge(logger)]
     root.setLevel(logging.WARNING)
@@ -114,14 +114,15 @@ class _Lossy:
         self._stream = stream
 
     def write(self, data: bytes) -> None:
-        """Like the method of the stream, but ignores an OSError."""
-        with contextlib.suppress(OSError):
+        """Write and flush a line."""
+        try:
             self._stream.write(data)
+            self._stream.flush()
+        except OSError:
+            pass
 
     def flush(self) -> None:
-        """Like the method of the stream, but ignores an OSError."""
-        with contextlib.suppress(OSError):
-            self._stream.flush()
+        """Do nothing: `write` has flushed."""
 
 
 class Throttle:

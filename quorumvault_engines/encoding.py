@@ -6,10 +6,12 @@ is ASCII and has the prefix ``quorumvault/v1/``.
 
 from __future__ import annotations
 
-import base64
 import binascii
 
 from quorumvault_engines import _engines
+
+_TO_URL = bytes.maketrans(b"+/", b"-_")
+_FROM_URL = bytes.maketrans(b"-_", b"+/")
 
 
 def enc(label: str, *fields: bytes) -> bytes:
@@ -44,7 +46,7 @@ def u64(value: int) -> bytes:
 
 def b64u_encode(data: bytes) -> str:
     """Encode as base64url without padding (RFC 4648 section 5)."""
-    return base64.urlsafe_b64encode(data).rstrip(b"=").decode("ascii")
+    return binascii.b2a_base64(data).translate(_TO_URL, b"=\n").decode("ascii")
 
 
 def b64u_decode(text: str, length: int | None = None) -> bytes:
@@ -62,7 +64,8 @@ def b64u_decode(text: str, length: int | None = None) -> bytes:
         raise ValueError(f"must be {length} bytes as base64url without padding")
     try:
         raw = text.encode("ascii")
-        data = base64.b64decode(raw + b"=" * (-len(raw) % 4), altchars=b"-_", validate=True)
+        padded = raw.translate(_FROM_URL) + b"=" * (-len(raw) % 4)
+        data = binascii.a2b_base64(padded, strict_mode=True)
     except (UnicodeEncodeError, binascii.Error) as error:
         raise ValueError("must be base64url without padding") from error
     if b64u_encode(data) != text:

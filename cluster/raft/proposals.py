@@ -173,7 +173,7 @@ class Proposals:
     def applied(self, shard: ShardId, index: int, seq: int, data: bytes, outcome: Outcome) -> None:
         """This node applied a command; compared by content too, as a leader may lie about `seq`."""
         command = self._open.get(seq)
-        if command is not None and command.data == data:
+        if command is not None and command.data == data and command.shard == shard:
             self._finish(
                 command, Applied(outcome, shard, Index(index), command.sends, command.jumped)
             )

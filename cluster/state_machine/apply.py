@@ -101,9 +101,10 @@ class StateMachine:
         after, outcome = record.apply(self._rules, before, command)
         if after is not before and after is not None:
             self._overlay.put_record(shard, record_id, before, after)
-            self.endings[shard].note(index, record_id, before, after)
-            self._update_full(shard, record_id, after)
-            self._count(shard, before, after)
+            if not (self._has_guesses(before) and self._has_guesses(after)):
+                self.endings[shard].note(index, record_id, before, after)
+                self._update_full(shard, record_id, after)
+                self._count(shard, before, after)
             if before is not None:
                 self._overlay.outbox.note((shard, index, number), command, before, outcome)
         row = self._overlay.row(record_id)
@@ -114,6 +115,11 @@ class StateMachine:
             self._refused(shard, alarm.text)
         self.touched.append(record_id)
         return outcome
+
+    def _has_guesses(self, each: Record | None) -> bool:
+        return (
+            each is not None and each.active is not None and len(each.attempts) < self._rules.limit
+        )
 
     def _count(self, shard: ShardId, before: Record | None, after: Record) -> None:
         states, limit = self.states[shard], self._rules.limit

@@ -126,13 +126,11 @@ def unwrapped(command: RecordCommand) -> Register | Attributable:
 
 def erases_data(command: Command) -> bool:
     """Whether the command may erase a registration, which must then leave the log as well."""
-    match command:
-        case Attributed():
-            return erases_data(command.command)
+    match command.command if isinstance(command, Attributed) else command:
+        case Charge() | Prove() | Register() | Barrier():
+            return False
         case Activate() | Expire() | Delete():
             return True
-        case Register() | Charge() | Prove() | Barrier():
-            return False
         case _ as unreachable:
             assert_never(unreachable)
 

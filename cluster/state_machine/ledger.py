@@ -202,6 +202,17 @@ def _apply_outcome(
 ) -> Updated:
     done = outcome.status is OutcomeStatus.DONE
     match outcome:
+        case ChargeOutcome():
+            grant = outcome.grant
+            if grant is None or not (done or outcome.status is OutcomeStatus.REPLAYED):
+                return row, None
+            return on_charge(rules, row, grant.registration_id, grant.era, outcome.attempt_id)
+        case ProveOutcome():
+            grant = outcome.grant
+            if grant is None or not done:
+                return row, None
+            proof = Proved(grant.era, outcome.attempt_id, outcome.signature)
+            return on_prove(rules, row, grant.registration_id, proof)
         case RegisterOutcome():
             return row, None
         case ActivateOutcome(_, registration, _, _, birth_era, request, proof_key):
@@ -209,15 +220,6 @@ def _apply_outcome(
                 return row, None
             activated = Current(registration, birth_era, request, proof_key)
             return on_activate(rules, record_id, row, activated)
-        case ChargeOutcome(status, attempt_id, grant=grant):
-            if grant is None or not (done or status is OutcomeStatus.REPLAYED):
-                return row, None
-            return on_charge(rules, row, grant.registration_id, grant.era, attempt_id)
-        case ProveOutcome(_, attempt_id, signature=signature, grant=grant):
-            if grant is None or not done:
-                return row, None
-            proof = Proved(grant.era, attempt_id, signature)
-            return on_prove(rules, row, grant.registration_id, proof)
         case ExpireOutcome():
             return (_without_current(row) if done else row), None
         case DeleteOutcome(_, era):

@@ -88,6 +88,8 @@ class Outbox:
         self._store = store
         self._changed: dict[bytes, AccountEvent | Gap | None] = {}
         """Rows that are not durable yet; None deletes a row."""
+        self._read_to_end: dict[int, Position] = {}
+        """Per shard: a position after which the store has no rows."""
         self._ticks = dict.fromkeys(shards, 0)
         self._held: dict[int, dict[bytes, tuple[bytes, int]]] = {shard: {} for shard in shards}
         """Per shard and record, oldest first: key and deadline of a charge without a proof."""
@@ -176,6 +178,9 @@ class Outbox:
 
     def mark_durable(self) -> None:
         """The batch is durable."""
+        for event in self._changed.values():
+            if event is not None:
+                self._read_to_end.pop(event.shard, None)
         self._changed.clear()
 
     def pending(
@@ -184,10 +189,15 @@ class Outbox:
         """At most `limit` events of each shard; `applied` are the durably applied indices."""
         found = Pending([], dict(applied))
         for shard, held in self._held.items():
+            position = after.get(shard, (0, 0))
+            if self._read_to_end.get(shard) == position:
+                continue
+            self._read_to_end[shard] = position
             first_held, _ = next(iter(held.values()), (None, 0))
-            start = _key_after(shard, after.get(shard, (0, 0)))
+            start = _key_after(shard, position)
             rows = islice(self._store.items("meta", start, outbox_key(shard + 1)), limit + 1)
             for count, (key, value) in enumerate(rows):
+                self._read_to_end.pop(shard, None)
                 if count == limit or key == first_held or key in self._changed:
                     found.through[shard] = min(applied[shard], outbox_index(key) - 1)
                     break

@@ -8,7 +8,7 @@ record and row (I8).
 
 from __future__ import annotations
 
-from itertools import islice
+from collections import OrderedDict
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from cluster.state_machine import ledger
@@ -65,8 +65,9 @@ class Overlay:
         self._rows = rows
         self._rows_hash = rows_hash
         self.ledger_changed: dict[RecordId, LedgerRow] = {}
-        self._cached_records: dict[RecordId, Record] = {}
-        self._cached_rows: dict[RecordId, LedgerRow] = {}
+        self._cached_records: OrderedDict[RecordId, Record] = OrderedDict()
+        self._cached_rows: OrderedDict[RecordId, LedgerRow] = OrderedDict()
+        """Only durable rows."""
 
     # ---- reads
 
@@ -77,7 +78,11 @@ class Overlay:
         if known is not None:
             return known
         stored = self._store.get("records", records.prefix + record_id)
-        return None if stored is None else decode_record(stored)
+        if stored is None:
+            return None
+        record = decode_record(stored)
+        _cache(self._cached_records, {record_id: record})
+        return record
 
     def row(self, record_id: RecordId) -> LedgerRow | None:
         """The ledger row as applied."""
@@ -86,6 +91,9 @@ class Overlay:
 
     def durable_row(self, record_id: RecordId) -> LedgerRow | None:
         """The ledger row that would survive a power failure now."""
+        known = self._cached_rows.get(record_id)
+        if known is not None:
+            return known
         stored = self._store.get("ledger", record_id)
         return None if stored is None else ledger.decode_row(stored)
 
@@ -141,9 +149,9 @@ class Overlay:
         self._cached_records.clear()
 
 
-def _cache(cache: dict[RecordId, T], changed: dict[RecordId, T]) -> None:
+def _cache(cache: OrderedDict[RecordId, T], changed: dict[RecordId, T]) -> None:
     for record_id, value in changed.items():
-        cache.pop(record_id, None)
         cache[record_id] = value
-    for record_id in list(islice(cache, max(0, len(cache) - CACHED))):
-        del cache[record_id]
+        cache.move_to_end(record_id)
+    while len(cache) > CACHED:
+        cache.popitem(last=False)

@@ -49,7 +49,7 @@ from cluster.state_machine.commands import (
 )
 from cluster.state_machine.sign_ins import SignIns, admit
 from cluster.state_machine.signatures import verified
-from cluster.types import EPOCH_SPAN, MAX_COUNTER, check
+from cluster.types import EPOCH_SPAN, MAX_COUNTER, InvariantError, check
 from quorumvault_engines._engines import ed25519_is_usable
 from quorumvault_engines.api import RecordState
 from quorumvault_engines.identifiers import activation_message, prove_message
@@ -286,7 +286,10 @@ def apply(
         blocked_through = 0 if after.active is None else before.sign_ins.blocked_through
         after = _extended(after, SignIns(blocked_through), None)
     error = _record_error(after)
-    check(error is None, f"record {command.record_id.hex()} after {type(command).__name__} {error}")
+    if error is not None:
+        raise InvariantError(
+            f"record {command.record_id.hex()} after {type(command).__name__} {error}"
+        )
     return after, outcome
 
 
@@ -388,7 +391,7 @@ def _charge(
     def answer(
         status: OutcomeStatus, after: Record = record, grant: Grant | None = None
     ) -> ChargeOutcome:
-        remaining = state_of(after, rules.limit).guesses_remaining or 0
+        remaining = _remaining(rules, after)
         return ChargeOutcome(status, command.attempt_id, after.era, after.version, remaining, grant)
 
     if active is not None and command.attempt_id in record.attempts:
@@ -426,7 +429,7 @@ def _prove(rules: Rules, record: Record, command: Prove) -> tuple[Record, ProveO
             attempt_id=command.attempt_id,
             era=after.era,
             version=after.version,
-            guesses_remaining=state_of(after, rules.limit).guesses_remaining or 0,
+            guesses_remaining=_remaining(rules, after),
             signature=command.signature,
             grant=grant,
         )
@@ -489,6 +492,10 @@ def _delete(record: Record, command: Delete) -> tuple[Record, DeleteOutcome]:
 
 
 # ------------------------------------------------------------------ helpers
+def _remaining(rules: Rules, record: Record) -> int:
+    return 0 if record.active is None else max(0, rules.limit - len(record.attempts))
+
+
 def _next_version(record: Record) -> int:
     check(record.version + 1 < MAX_COUNTER, "the version of a record would reach 2^53")
     return record.version + 1
@@ -507,11 +514,11 @@ def _id_matches(record_id: bytes, registration: Registration) -> bool:
 
 
 def _check_id(record_id: bytes, registration: Registration) -> None:
-    check(
-        _id_matches(record_id, registration),
-        f"record {record_id.hex()}: the id of registration {registration.registration_id.hex()}"
-        " does not match its fields; the stored state is not the one that was applied",
-    )
+    if not _id_matches(record_id, registration):
+        raise InvariantError(
+            f"record {record_id.hex()}: the id of registration {registration.registration_id.hex()}"
+            " does not match its fields; the stored state is not the one that was applied",
+        )
 
 
 def _grant(record_id: bytes, active: Registration, era: int) -> Grant:

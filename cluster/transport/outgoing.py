@@ -33,7 +33,7 @@ from cluster.transport.framing import (
 )
 from cluster.transport.http_get import failure_reason, get_with_certificate, https_url
 from cluster.transport.server_name import server_name
-from cluster.types import check
+from cluster.types import InvariantError, check
 
 if TYPE_CHECKING:
     import ssl
@@ -166,8 +166,10 @@ class OutgoingLink:
 
     def send(self, channel: int, payload: bytes) -> bool:
         """Queue one frame; return False if it was dropped: the link is down or its buffer full."""
-        check(channel in CHANNELS, f"links: channel {channel} does not exist")
-        check(len(payload) <= MAX_FRAME_BYTES, f"links: a frame of {len(payload)} bytes to send")
+        if channel not in CHANNELS:
+            raise InvariantError(f"links: channel {channel} does not exist")
+        if len(payload) > MAX_FRAME_BYTES:
+            raise InvariantError(f"links: a frame of {len(payload)} bytes to send")
         size = len(payload) + HEAD_BYTES
         if not self._connected:
             return False

@@ -69,6 +69,10 @@ def _not_a_number(_text: str) -> NoReturn:
     raise ValueError("NaN and Infinity are not JSON")
 
 
+# msgspec cannot do this: it accepts duplicate keys and keeps the last.
+_decoder = json.JSONDecoder(object_pairs_hook=_unique, parse_constant=_not_a_number)
+
+
 def _echo(name: str) -> str:
     clean = "".join(each if each.isprintable() and each.isascii() else "?" for each in name)
     return clean[:MAX_ECHOED_NAME] or "(empty name)"
@@ -76,10 +80,7 @@ def _echo(name: str) -> str:
 
 def _document(raw: bytes) -> dict[str, object]:
     try:
-        # msgspec cannot do this: it accepts duplicate keys and keeps the last.
-        document = json.loads(
-            raw.decode("utf-8"), object_pairs_hook=_unique, parse_constant=_not_a_number
-        )
+        document = _decoder.decode(raw.decode("utf-8"))
     except _DuplicateKeyError as error:
         raise malformed(_echo(str(error)), "occurs twice; send each field once") from None
     except (ValueError, RecursionError):

@@ -7,7 +7,6 @@ not accepted, and `kid` only selects among the tenant's keys. Errors name the cl
 
 from __future__ import annotations
 
-import hashlib
 import time
 from collections import OrderedDict
 from dataclasses import dataclass, field
@@ -18,11 +17,10 @@ import jwt
 
 from node.api.problems import Code, Problem
 from node.config.tenants import KeySetUrl, SignInLimits
+from quorumvault_engines._engines import enc_sha256
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
-
-    from jwt.types import Options
 
     from node.api.key_sets import KeySet
     from node.config.public_keys import TokenKey
@@ -127,7 +125,7 @@ class Tokens:
         return caller
 
     def _identified(self, token: str) -> tuple[Caller, Tenant]:
-        digest = hashlib.sha256(token.encode("utf-8", "surrogateescape")).digest()
+        digest = enc_sha256("token", (token.encode("utf-8", "surrogateescape"),))
         if digest in self._cache:
             caller, tenant, key = self._cache[digest]
             if caller.expires > self._clock() and key in self._keys(tenant):
@@ -166,13 +164,14 @@ class Tokens:
     def _verified(self, token: str) -> tuple[Mapping[str, object], Tenant, TokenKey]:
         """The verified payload, and who signed it."""
         try:
-            header = jwt.get_unverified_header(token)
-            unverified = jwt.decode(token, options={"verify_signature": False})
+            # PyJWT only parses. This module checks the claims, so that each has its own error.
+            parsed = jwt.decode_complete(token, options={"verify_signature": False})
         except (jwt.InvalidTokenError, ValueError, RecursionError):
             raise _refused("token", "is not a signed JWT") from None
+        header, claims = parsed["header"], parsed["payload"]
         if "crit" in header:
             raise _refused("crit", "critical headers are not supported")
-        iss, kid = unverified.get("iss"), header.get("kid")
+        iss, kid = claims.get("iss"), header.get("kid")
         tenants = self._tenants.get(iss, []) if isinstance(iss, str) else []
         if not tenants:
             raise _refused("iss", "is not a tenant of this vault")
@@ -183,12 +182,10 @@ class Tokens:
             if kid is None or key.kid in (None, kid)
         ]
         fitting = [(tenant, key) for tenant, key in keys if key.alg == header.get("alg")]
+        signed = token.rpartition(".")[0].encode()
         for tenant, key in fitting:
-            try:
-                claims = jwt.decode(token, key.key, algorithms=[key.alg], options=_SIGNATURE_ONLY)
-            except (jwt.InvalidTokenError, ValueError, RecursionError):
-                continue
-            return claims, tenant, key
+            if key.verifies(signed, parsed["signature"]):
+                return claims, tenant, key
         if kid is None or all(key.kid != kid for _, key in keys):
             self._look_for_new_keys(tenants)
         if not keys:
@@ -228,21 +225,6 @@ class Tokens:
         if "nbf" in claims and _time("nbf", claims["nbf"]) > now + IAT_LEEWAY_S:
             raise _refused("nbf", "the token is not valid yet")
         return expires
-
-
-_SIGNATURE_ONLY: Final[Options] = {
-    "verify_signature": True,
-    "verify_exp": False,
-    "verify_nbf": False,
-    "verify_iat": False,
-    "verify_aud": False,
-    "verify_iss": False,
-    "verify_sub": False,
-    "verify_jti": False,
-}
-"""PyJWT verifies the signature only. This module checks the claims, so that each has its own
-error.
-"""
 
 
 def _bearer(authorization: str | None) -> str:

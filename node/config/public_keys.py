@@ -15,6 +15,7 @@ from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey
 from msgspec import Struct
 
 from node.config.files import ConfigError, read_file
+from quorumvault_engines._engines import ed25519_verify
 from quorumvault_engines.inputs.files import read_text
 from quorumvault_engines.inputs.keys import read_public_key
 
@@ -41,6 +42,12 @@ class TokenKey:
     kid: str | None
     alg: Algorithm
     key: PublicKey
+
+    def verifies(self, signed: bytes, signature: bytes) -> bool:
+        """Whether this is a valid JWS signature of the key."""
+        if isinstance(self.key, Ed25519PublicKey):  # the crate needs a third of OpenSSL's time
+            return ed25519_verify(self.key.public_bytes_raw(), signed, signature)
+        return jwt.get_algorithm_by_name(self.alg).verify(signed, self.key, signature)
 
 
 class _KeySet(Struct):

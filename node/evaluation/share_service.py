@@ -121,20 +121,29 @@ class ShareService:
         verdict = self._host.share_verdict(record_id, era, attempt)
         if not isinstance(verdict, Wait):
             return verdict
-        changed = asyncio.Event()
-        unwatch = self._host.watch(record_id, changed.set)
+        loop = asyncio.get_running_loop()
+        decided: asyncio.Future[ShareVerdict] = loop.create_future()
+
+        def look() -> None:
+            if not decided.done():
+                verdict = self._host.share_verdict(record_id, era, attempt)
+                if not isinstance(verdict, Wait):
+                    decided.set_result(verdict)
+
+        def give_up() -> None:
+            look()
+            if not decided.done():
+                decided.set_result(Wait())
+
+        # The host writes a watched row at once. One that changed before needs the request.
+        unwatch = self._host.watch(record_id, look)
+        timer = loop.call_later(self._max_wait_s, give_up)
         try:
-            async with asyncio.timeout(self._max_wait_s):
-                while isinstance(verdict, Wait):
-                    self._host.sync_ledger_row(record_id)
-                    await changed.wait()
-                    changed.clear()
-                    verdict = self._host.share_verdict(record_id, era, attempt)
-        except TimeoutError:
-            return self._host.share_verdict(record_id, era, attempt)
+            self._host.sync_ledger_row(record_id)
+            return await decided
         finally:
+            timer.cancel()
             unwatch()
-        return verdict
 
     async def _give_attempt(
         self, ask: AttemptAsk, attempt: bytes, element: bytes, verdict: Give
