@@ -120,7 +120,7 @@ class PeerMessaging:
             core.hsm,
             core.reluctant,
             shard_bits(self._parts.shares.served(), total),
-            shard_bits((shard for shard in shards if core.groups[shard].durable_ledger), total),
+            shard_bits([shard for shard in shards if core.groups[shard].durable_ledger], total),
             core.config.revision,
         )
         for peer in core.peers.values():

@@ -26,6 +26,9 @@ if TYPE_CHECKING:
     from cluster.raft.state import Group
     from quorumvault_engines._engines import Ready
 
+HEARTBEAT_BYTES = 32
+"""About the size of a heartbeat in a frame."""
+
 
 class ReadyHandler:
     """Hands the contents of each Ready to the parts of the host."""
@@ -42,8 +45,9 @@ class ReadyHandler:
         if not core.unstamped:
             for to, (messages, leads) in core.raft.take_heartbeats().items():
                 if (peer := core.peers.get(NodeId(to))) is not None:
-                    for shard, message in messages:
-                        peer.outbox.add_message(shard, message, urgent=leads)
+                    peer.outbox.add_messages(
+                        messages, HEARTBEAT_BYTES * len(messages), urgent=leads
+                    )
         taken = core.raft.take_ready()
         for shard, ready in taken:
             self._take(core.groups[shard], ready, now)

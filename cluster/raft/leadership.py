@@ -158,7 +158,11 @@ class Leadership:
         elif self._core.reluctant:
             self._hand_over(self._led())
         else:
-            self._hand_over([group for group in self._led() if self._core.outdated(group)])
+            revision = self._core.config.revision
+            if outdated := [
+                each for each in self._core.groups.values() if each.revision > revision
+            ]:
+                self._hand_over([group for group in outdated if group.role == LEADER])
             if now >= self._next_spread:
                 self._next_spread = now + SPREAD_PERIOD_NS
                 self._spread(now)

@@ -283,6 +283,16 @@ class Outbox:
         if self._bytes >= FRAME_BYTES or len(self._messages) >= MAX_ITEM_MESSAGES:
             self._close()
 
+    def add_messages(self, messages: list[tuple[int, bytes]], size: int, *, urgent: bool) -> None:
+        """Add (shard, message) pairs of about `size` bytes together."""
+        if len(self._messages) + len(messages) < MAX_ITEM_MESSAGES:
+            self.urgent |= urgent
+            self._messages += messages
+            self._bytes += size
+        else:
+            for shard, message in messages:
+                self.add_message(shard, message, urgent=urgent)
+
     def __bool__(self) -> bool:
         """Whether there is anything to send."""
         return bool(self._bytes or self._closed)

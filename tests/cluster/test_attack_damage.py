@@ -360,3 +360,16 @@ def test_an_owned_node_that_leads_and_does_nothing_is_not_noticed_by_raft(scene)
             not in scene.attacker.record(node, scene.account.record_id).attempts
         )
     assert scene.serves()  # the attacker has stopped sending
+
+
+def test_the_leader_of_one_shard_cannot_complete_a_read_of_another():
+    world = World().start()
+    forger = Forger(world, 5)
+    world.partition([1], [2, 3, 4, 5])
+    host = world.nodes[1].host
+    results = world.propose(1, Barrier(), shard=1)
+    copy = (1, host.status().incarnation, host._parts.proposals._seq, encode_command(Barrier()))
+    before = forger.group(1).applied
+    forger.log(1, encode_entry([copy]))
+    assert forger.group(1).applied > before
+    assert results == []

@@ -242,6 +242,7 @@ def test_a_ledger_with_too_many_rows_is_not_offered(world, account, monkeypatch)
     monkeypatch.setattr("cluster.snapshots.ledger_file.MAX_LEDGER_ROWS", 4)
     for number in range(4):
         world.nodes[1].store.tables["ledger"][bytes([number]) * 32] = encode_row(NO_ROW)
+    world.nodes[5].host.set_drained(drained=True)  # so node 1 is among the three that are asked
     offers = offers_of(world, 1)
     new = join(world, 4)
     finish(world, seconds=150)

@@ -1,11 +1,14 @@
 """Data directories that were rolled back, emptied or used twice are refused (I8, I9)."""
 
 import pytest
+from raft_world import wire_message
 
 from chaos.sim import CLUSTER, Account, SimStore, World
 from cluster.api import NotAShareServer
+from cluster.inbound import APPEND_RESPONSE, HEARTBEAT, HEARTBEAT_RESPONSE
 from cluster.raft.boot import BootRefused
 from cluster.raft.hsm_stamp import encode_stamp, enrolment
+from cluster.raft.messages import HostFrame, RaftMessages, encode_frame
 
 
 def used(world, node=1):
@@ -180,17 +183,26 @@ def test_a_directory_that_lost_a_row_is_refused(damage, words):
         node.start()
 
 
-def test_a_leader_that_lacks_acknowledged_entries_stops():
+def tell(world, sender, node, kind, field):
+    """Send the node a message whose `field` is one more than its last index."""
+    group = node.host.status().groups[0]
+    beyond = {field: group.last_index + 1}
+    message = wire_message(kind, sender=sender.id, to=node.id, term=group.term, **beyond)
+    frame = HostFrame(sender.host.status().incarnation, [RaftMessages([(0, message)])])
+    node.host.on_frame(sender.id, encode_frame(frame))
+    world.run(0.1)
+
+
+@pytest.mark.parametrize(
+    ("kind", "field"),
+    [(APPEND_RESPONSE, "index"), (APPEND_RESPONSE, "commit"), (HEARTBEAT_RESPONSE, "commit")],
+)
+def test_a_leader_that_lacks_acknowledged_entries_stops(kind, field):
     """Rule (d), checked before step."""
     world = World().start()
-    world.run(1)
+    used(world)
     leader = world.nodes[world.leader()]
-    group = leader.host._core.groups[0]
-    last = group.last_index
-    world.propose(leader.id, Account("user").register())
-    world.until(lambda: group.last_index > last)
-    group.last_index = last  # as if the entry had disappeared
-    world.until(lambda: leader.stopped is not None, seconds=1)
+    tell(world, next(node for node in world.alive if node is not leader), leader, kind, field)
     assert "rolled back" in leader.stopped
 
 
@@ -199,8 +211,7 @@ def test_a_follower_that_lacks_committed_entries_stops():
     world = World().start()
     used(world)
     follower = next(node for node in world.alive if node.id != world.leader())
-    follower.host._core.groups[0].last_index -= 2
-    world.until(lambda: follower.stopped is not None, seconds=1)
+    tell(world, world.nodes[world.leader()], follower, HEARTBEAT, "commit")
     assert "rolled back" in follower.stopped
 
 
