@@ -46,8 +46,8 @@ T = TypeVar("T")
 
 TICK_S: Final = TICK_MS / 1000
 SWITCH_INTERVAL_S: Final = 0.0005
-"""How long a thread waits for Python's interpreter lock before it asks for it. The disk thread
-takes it some five times a batch; at Python's 5 ms a busy loop tripled the time of a commit."""
+"""How long a thread waits for Python's interpreter lock before it asks for it. A login waits
+for the HSM thread twice, and that for a busy loop; Python's default is 5 ms."""
 DISK_WATCHDOG_S: Final = 30.0
 """A disk that needs longer for one batch has failed; the node must restart on a good one."""
 

@@ -6,6 +6,7 @@ Label values that are known in advance start at 0, so that Prometheus sees their
 
 from __future__ import annotations
 
+from functools import cache
 from itertools import product
 from typing import TYPE_CHECKING, Final
 
@@ -64,6 +65,8 @@ class Metrics:
 
     def __init__(self, *, version: str, seats: Iterable[int], commit: str = "") -> None:
         disable_created_metrics()  # type: ignore[no-untyped-call]  # a second series per counter
+        self._series = cache(lambda metric, *labels: metric.labels(*labels))
+        """`labels` costs more than the counting."""
         self.registry = CollectorRegistry()
         ProcessCollector(registry=self.registry)
         PlatformCollector(registry=self.registry)
@@ -177,24 +180,24 @@ class Metrics:
 
     def request(self, route: str, code: str, seconds: float) -> None:
         """Count a finished request."""
-        self._requests.labels(route, code).inc()
-        self._seconds.labels(route).observe(seconds)
+        self._series(self._requests, route, code).inc()
+        self._series(self._seconds, route).observe(seconds)
 
     def share(self, kind: str, result: str) -> None:
         """Count a share given or refused: a kind of KINDS, a result of SHARE_RESULTS."""
-        self._shares.labels(kind, result).inc()
+        self._series(self._shares, kind, result).inc()
 
     def charge(self, outcome: OutcomeStatus) -> None:
         """Count the outcome of a charge that this node proposed."""
-        self._charges.labels(str(outcome)).inc()
+        self._series(self._charges, str(outcome)).inc()
 
     def evaluation(self, kind: str, *, verified: bool) -> None:
         """Count an evaluation combined here; verified: four or more shares agreed."""
-        self._evaluations.labels(kind, str(verified).lower()).inc()
+        self._series(self._evaluations, kind, str(verified).lower()).inc()
 
     def proposal(self, result: ProposalResult) -> None:
         """Count the result of a command that this node proposed."""
-        self._proposals.labels(PROPOSAL_RESULTS[type(result)]).inc()
+        self._series(self._proposals, PROPOSAL_RESULTS[type(result)]).inc()
 
     def commit(self, seconds: float, writes: int) -> None:
         """Count a durable batch."""
