@@ -38,7 +38,7 @@ LISTENER_EVERY_S: Final = 15.0
 """A failure, a reload and a new address cause a handshake at the next tick."""
 HANDSHAKE_S: Final = 3.0
 WRONG_CLOCK_EVERY_S: Final = 5.0
-CLOCKS_EVERY_S: Final = 30.0
+CLOCKS_EVERY_S: Final = 120.0
 """For a drift. A step of this node's clock and a new link cause a measurement at once."""
 CLOCK_STEP_S: Final = 2.0
 

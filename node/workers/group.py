@@ -125,7 +125,7 @@ class WorkerGroup:
         if index == self.index:
             self._bind(*message)()
         elif not self._closed:
-            data = dumps((WorkerGroup._run_or_end.__qualname__, message, {}))
+            data = dumps((WorkerGroup._run_or_end.__qualname__, (message[0], dumps(message)), {}))
             if not self._channels[index].tell(data):
                 end_process(f"worker {index} takes no messages; start the node again")
 
@@ -147,9 +147,10 @@ class WorkerGroup:
         kind, method = name.split(".")
         return partial(getattr(self._objects[kind], method), *args, **kwargs)
 
-    def _run_or_end(self, name: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
+    def _run_or_end(self, name: str, data: bytes) -> None:
         try:
-            self._bind(name, args, kwargs)()
+            # Unpickling can fail too: it loads the certificates of a reload.
+            self._bind(*pickle.loads(data))()  # noqa: S301 - see the top of this file
         except HostStopped:
             pass  # the node is stopping
         except Exception as error:  # noqa: BLE001 - the workers would differ from now on
