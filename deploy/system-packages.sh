@@ -17,7 +17,7 @@ need() { missing="$missing $1"; }
 
 for_the_build() {
     has cargo || {
-        say "cargo is missing: install Rust 1.85 or newer (https://rustup.rs), then run this again"
+        say "cargo is missing: install Rust 1.89 or newer (https://rustup.rs), then run this again"
         exit 1
     }
     "${PYTHON:-python3}" -c 'import sys; sys.exit(sys.version_info < (3, 11))' || {

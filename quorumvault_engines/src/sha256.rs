@@ -3,6 +3,9 @@
 //! A processor with AVX2 but without SHA instructions hashes eight messages side by side, one in
 //! each lane of its vectors. Every other processor uses the `sha2` crate for one after the other.
 
+#[cfg(target_arch = "x86_64")]
+mod x86;
+
 use generic_array::GenericArray;
 
 pub type Digest = [u8; 32];
@@ -14,10 +17,10 @@ const MIN_BUSY_LANES: usize = 2;
 type State = [u32; 8];
 /// One word of every lane.
 type Words = [u32; LANES];
-type CompressLanes = fn(&mut [Words; 8], &mut [Words; 64]);
+type Blocks = [[u8; BLOCK_BYTES]; LANES];
+type CompressLanes = fn(&mut [Words; 8], &Blocks);
 
 const INITIAL: State = fractions_of_roots(2);
-const ROUND_CONSTANTS: [u32; 64] = fractions_of_roots(3);
 
 /// The first 32 bits of the fractional parts of a root of the first primes (sections 4.2.2, 5.3.3).
 const fn fractions_of_roots<const N: usize>(degree: u32) -> [u32; N] {
@@ -111,7 +114,7 @@ impl Prefix {
         digests: &mut Vec<Digest>,
     ) {
         let mut lanes: [Lane; LANES] = Default::default();
-        let (mut states, mut schedule) = ([[0; LANES]; 8], [[0; LANES]; 64]);
+        let (mut states, mut blocks) = ([[0; LANES]; 8], [[0; BLOCK_BYTES]; LANES]);
         let state_of = |states: &[Words; 8], at: usize| std::array::from_fn(|i| states[i][at]);
         loop {
             let mut busy = 0;
@@ -129,16 +132,13 @@ impl Prefix {
                         words[at] = *word;
                     }
                 }
-                let block = &lane.blocks[lane.hashed..][..BLOCK_BYTES];
-                for (words, word) in schedule.iter_mut().zip(block.chunks_exact(4)) {
-                    words[at] = u32::from_le_bytes([word[0], word[1], word[2], word[3]]);
-                }
+                blocks[at].copy_from_slice(&lane.blocks[lane.hashed..][..BLOCK_BYTES]);
                 busy += 1;
             }
             if busy < MIN_BUSY_LANES {
                 break;
             }
-            compress_lanes(&mut states, &mut schedule);
+            compress_lanes(&mut states, &blocks);
             lanes.iter_mut().for_each(|lane| lane.hashed += BLOCK_BYTES);
         }
         for (at, lane) in lanes.iter().enumerate() {
@@ -178,64 +178,10 @@ fn digest(state: State) -> Digest {
 
 fn fastest_lanes() -> Option<CompressLanes> {
     #[cfg(target_arch = "x86_64")]
-    if is_x86_feature_detected!("avx2") && !is_x86_feature_detected!("sha") {
-        #[target_feature(enable = "avx2")]
-        unsafe fn with_avx2(states: &mut [Words; 8], schedule: &mut [Words; 64]) {
-            compress_lanes(states, schedule);
-        }
-        // SAFETY: this processor has AVX2, and the function requires nothing else.
-        return Some(|states, schedule| unsafe { with_avx2(states, schedule) });
+    if !is_x86_feature_detected!("sha") {
+        return x86::available().next();
     }
     None
-}
-
-/// Section 6.2.2 for one block in each lane, given as the first 16 words of `w`, little-endian.
-/// The compiler turns each loop over the lanes into vector instructions.
-#[inline(always)]
-#[cfg(any(test, target_arch = "x86_64"))]
-#[allow(clippy::needless_range_loop, reason = "a lane is a column")]
-fn compress_lanes(states: &mut [Words; 8], w: &mut [Words; 64]) {
-    for word in w[..16].as_flattened_mut() {
-        *word = word.swap_bytes();
-    }
-    for t in 16..64 {
-        for lane in 0..LANES {
-            let (x, y) = (w[t - 15][lane], w[t - 2][lane]);
-            w[t][lane] = (x.rotate_right(7) ^ x.rotate_right(18) ^ (x >> 3))
-                .wrapping_add(y.rotate_right(17) ^ y.rotate_right(19) ^ (y >> 10))
-                .wrapping_add(w[t - 7][lane])
-                .wrapping_add(w[t - 16][lane]);
-        }
-    }
-    let mut v = *states;
-    for (w, k) in w.chunks_exact(4).zip(ROUND_CONSTANTS.chunks_exact(4)) {
-        for lane in 0..LANES {
-            let mut state = [0; 8];
-            for i in 0..8 {
-                state[i] = v[i][lane];
-            }
-            for t in 0..4 {
-                state = round(state, w[t][lane].wrapping_add(k[t]));
-            }
-            for i in 0..8 {
-                v[i][lane] = state[i];
-            }
-        }
-    }
-    for (word, last) in states.as_flattened_mut().iter_mut().zip(v.as_flattened()) {
-        *word = word.wrapping_add(*last);
-    }
-}
-
-#[inline(always)]
-#[cfg(any(test, target_arch = "x86_64"))]
-fn round([a, b, c, d, e, f, g, h]: State, input: u32) -> State {
-    let t1 = (e.rotate_right(6) ^ e.rotate_right(11) ^ e.rotate_right(25))
-        .wrapping_add(g ^ (e & (f ^ g)))
-        .wrapping_add(h.wrapping_add(input));
-    let t2 = (a.rotate_right(2) ^ a.rotate_right(13) ^ a.rotate_right(22))
-        .wrapping_add(b ^ ((a ^ b) & (b ^ c)));
-    [t1.wrapping_add(t2), a, b, c, d.wrapping_add(t1), e, f, g]
 }
 
 #[cfg(test)]
@@ -253,15 +199,17 @@ mod tests {
             let halves = messages.iter().map(|m| m.split_at(m.len() / 2).into());
             assert_eq!(many::<2>(halves), wanted);
 
-            // The lanes, also if this processor does not use them.
-            let (mut rest, mut found) = (messages.iter(), Vec::new());
-            let mut next = |blocks: &mut Vec<u8>| {
-                blocks.clone_from(rest.next()?);
-                Prefix::EMPTY.pad(blocks);
-                Some(())
-            };
-            Prefix::EMPTY.side_by_side(compress_lanes, &mut next, &mut found);
-            assert_eq!(found, wanted);
+            #[cfg(target_arch = "x86_64")]
+            for compress_lanes in x86::available() {
+                let (mut rest, mut found) = (messages.iter(), Vec::new());
+                let mut next = |blocks: &mut Vec<u8>| {
+                    blocks.clone_from(rest.next()?);
+                    Prefix::EMPTY.pad(blocks);
+                    Some(())
+                };
+                Prefix::EMPTY.side_by_side(compress_lanes, &mut next, &mut found);
+                assert_eq!(found, wanted);
+            }
         }
     }
 }
