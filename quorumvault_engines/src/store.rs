@@ -1,5 +1,5 @@
-//! The work of a node's store that is done for every row (I4, I9). `cluster/storage/` is
-//! its only user, and `_engines.pyi` documents the interface.
+//! The work of a node's store that is done for every row (I4, I9).
+//! `_engines.pyi` documents the interface.
 //!
 //! - `format`: MACs and sums;
 //! - `tables`: writes and reads through LMDB;

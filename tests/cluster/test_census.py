@@ -204,6 +204,7 @@ def test_an_invalid_row_refuses_the_start_though_all_sums_fit(tmp_path, rows, me
         ("records", SLOT + OWN[:-1], RECORDS[1], "no record id"),
         ("ledger", OWN + b"\0", ROWS[1], "no record id"),
     ],
+    ids=["record", "ledger row", "short key", "long key"],
 )
 def test_a_row_outside_the_state_hash_refuses_the_start(
     tmp_path, table, key, value, message, after_opening

@@ -152,6 +152,22 @@ def test_random_batches_leave_what_they_leave_in_the_simulator(store, tmp_path: 
             assert b"".join(again.packed(*part)) == b"".join(model.packed(*part))
 
 
+def test_a_long_value_that_shrinks_within_a_batch_is_no_damage(store, tmp_path: Path) -> None:
+    store.commit(batch(("put", "log", b"1", bytes(20_000)), ("put", "log", b"1", bytes(5000))))
+    store.close()
+    with closing(LmdbStore.open(tmp_path / "store", KEY)) as again:
+        assert again.get("log", b"1") == bytes(5000)
+
+
+def test_a_read_notices_a_meta_page_that_leads_to_the_batch_before(store, tmp_path: Path) -> None:
+    store.commit(batch(("put", "ledger", b"1", b"charged")))
+    assert store.get("ledger", b"1") == b"charged"
+    with (tmp_path / "store" / DATA_FILE).open("r+b") as file:
+        file.write(file.read(4096))
+    with pytest.raises(StoreDamagedError, match="transaction 3 was written by transaction 2"):
+        store.get("ledger", b"1")
+
+
 def test_incomplete_packed_rows_fail_the_whole_batch(store: LmdbStore) -> None:
     with pytest.raises(CommitFailedError, match="incomplete"):
         store.commit(batch(("put", "log", b"1", b""), ("put_packed", "ledger", b"", bytes(71))))

@@ -16,17 +16,23 @@ import statistics
 import time
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-import lmdb
 import msgspec
 from msgspec.structs import replace
 
 from cluster.next_step import for_node
-from cluster.ports import TABLES
 from cluster.raft.boot import BootRefused
 from cluster.raft.hsm_stamp import Stamp, StampError, decode_stamp
-from cluster.storage.format import DATA_FILE, Macs, StoreError
+from cluster.storage.format import (
+    DATA_FILE,
+    FORMAT_KEY,
+    STORE_TABLE,
+    Macs,
+    StoreError,
+    check_format,
+)
 from cluster.storage.layout import store_paths
-from cluster.storage.schema import META_IDENTITY, decode_identity
+from cluster.storage.schema import META_IDENTITY, decode_identity, group_key
+from cluster.types import ShardId
 from cluster.workers import WorkerSlot
 from hsm import errors
 from hsm.errors import HsmError
@@ -38,6 +44,7 @@ from hsm.token import open_token
 from node.config.hsm_settings import hsm_settings
 from node.stores import check_layout, check_shards, read_stamps
 from quorumvault.cli.doctor.facts import HsmFacts
+from quorumvault_engines._engines import StoreDamage, StoreFile
 
 if TYPE_CHECKING:
     from multiprocessing.connection import Connection
@@ -173,7 +180,7 @@ def _on_thread(
         return _compare(facts, stamped, stores, keys.state_key)
     except BootRefused as error:
         return replace(facts, refusal=for_node(str(error), stamped[0].node_id))
-    except (lmdb.Error, StoreError, msgspec.DecodeError, OSError) as error:
+    except (StoreDamage, StoreError, msgspec.DecodeError, OSError) as error:
         wrong = f"the store cannot be read with this token's key ({str(error)[:200]})"
         return replace(facts, stored_error=wrong)
 
@@ -183,7 +190,7 @@ def _compare(facts: HsmFacts, stamped: list[Stamp], stores: _Stores, state_key: 
     workers = len(stamped)
     check_layout(stores.data_dir, workers, stores.shards)
     for index, path in enumerate(store_paths(stores.data_dir, workers)):
-        stored, groups = _stored(path, state_key)
+        stored, groups = _stored(path, state_key, stores.shards)
         if workers == 1:
             return replace(facts, stored=stored)
         name, own = path.relative_to(stores.data_dir), stamped[index].incarnation
@@ -217,20 +224,15 @@ def _stamps(token: OpenToken) -> list[bytes]:
     return read_stamps(token)
 
 
-def _stored(store: Path, state_key: bytes) -> tuple[int | None, list[bytes]]:
+def _stored(store: Path, state_key: bytes, shards: int) -> tuple[int | None, list[bytes]]:
     """The incarnation in a store that is not open, and the keys of its shards."""
     if not (store / DATA_FILE).exists():
         return None, []
-    with (
-        lmdb.open(
-            str(store), readonly=True, lock=False, create=False, max_dbs=len(TABLES) + 1
-        ) as environment,
-        environment.begin() as transaction,
-    ):
-        meta = environment.open_db(b"meta", transaction, create=False)
-        found = transaction.get(META_IDENTITY, db=meta)
-        group = environment.open_db(b"group", transaction, create=False)
-        keys = [key for key, _ in transaction.cursor(group).iternext(keys=True, values=True)]
+    file = StoreFile(store / DATA_FILE)
+    check_format(Macs(state_key), file.look_up(STORE_TABLE, FORMAT_KEY), str(store))
+    found = file.look_up("meta", META_IDENTITY)
+    possible = (group_key(ShardId(shard)) for shard in range(shards))
+    keys = [key for key in possible if file.look_up("group", key)]
     if found is None:
         return None, keys
     return decode_identity(Macs(state_key).open("meta", META_IDENTITY, found)).incarnation, keys
