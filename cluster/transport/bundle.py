@@ -8,7 +8,8 @@ agree on it, so a frame never reaches a process that lacks its shard.
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING
+from collections import deque
+from typing import TYPE_CHECKING, Final
 
 from cluster.raft.worker_frames import split_frame
 from cluster.transport.framing import HOST_CHANNEL
@@ -21,6 +22,9 @@ if TYPE_CHECKING:
     from cluster.transport.outgoing import OutgoingLink
     from cluster.types import ShardId
     from cluster.workers import WorkerSlot
+
+MAX_LOGGED_REASONS: Final = 8
+"""Reasons that are remembered while a peer is down, to log each only once."""
 
 
 class LinkBundle:
@@ -41,6 +45,7 @@ class LinkBundle:
         self._workers = 1
         self._closing: set[asyncio.Task[None]] = set()
         self.connected = False
+        self.logged: deque[str] = deque(maxlen=MAX_LOGGED_REASONS)
         self.first = dial(self, own.shards[0])
         self.links = {0: self.first}
         """By the index of the peer's worker."""
@@ -52,7 +57,7 @@ class LinkBundle:
         if worker.count == self._workers:
             return
         if link is not self.first:
-            raise LinkLostError(f"it has {worker.count} workers now, not {self._workers}")
+            raise LinkLostError(f"its number of workers is now {worker.count}")
         for old in self.links.values():
             if old is not link:
                 old.retire()

@@ -204,6 +204,7 @@ class PeerLinks:
             authorizer=self._authorizer,
             on_worker=bundle.meet,
             on_change=bundle.update,
+            logged=bundle.logged,
             on_replaced=self._on_replaced,
             certificate_problem=self.certificate_problem,
         )

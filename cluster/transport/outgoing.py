@@ -54,8 +54,6 @@ SLOW_WRITE_S: Final = 0.25
 """A write that had to wait this long and then succeeded shows that a slow connection is alive."""
 MAX_REASON_BYTES: Final = 512
 """A peer's reason for refusing this node is cut to this length for the log."""
-MAX_LOGGED_REASONS: Final = 8
-"""Reasons that a link remembers while it is down, to log each only once."""
 BAD_REQUEST: Final = 400
 FORBIDDEN: Final = 403
 GONE: Final = 410
@@ -85,15 +83,17 @@ class OutgoingLink:
         on_worker: Callable[[OutgoingLink, WorkerSlot], None],
         on_change: Callable[[], None],
         on_replaced: Callable[[NodeId, str], None],
+        logged: deque[str],
         certificate_problem: Callable[[], str] = str,
     ) -> None:
         """Prepare the link.
 
         `on_worker` learns who has answered, and may raise LinkLostError. `on_change`: the link came
         up or went down. `on_replaced(peer, reason)`: the peer says that this node was replaced.
+        `logged` has the failures that any link to this peer has logged already.
         """
         self._certificate_problem = certificate_problem
-        self._logged: deque[str] = deque(maxlen=MAX_LOGGED_REASONS)
+        self._logged = logged
         self._peer = peer
         self.shard = shard
         self._peer_greeting: Mapping[str, str] = {}

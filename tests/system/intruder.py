@@ -152,8 +152,9 @@ class Intruder:
             number = next(self._numbers)
             future: asyncio.Future[Answer] = self._loop.create_future()
             self._answers[node, number] = future
-            frame = messages.encode_frame([make(number)])
-            assert self.links.send(node, SERVICE_CHANNEL, frame)
+            ask = make(number)
+            shard = self.links.route(node, ask.record_id)
+            assert self.links.send(node, SERVICE_CHANNEL, messages.encode_frame([ask]), shard)
             waiting.append(future)
         async with asyncio.timeout(ANSWER_S):
             return list(await asyncio.gather(*waiting))

@@ -144,7 +144,8 @@ class LyingGiver(Intruder):
                 if isinstance(message, AttemptAsk | RegistrationAsk):
                     self.asked += 1
                     answer = messages.encode_frame([self.lie(message)])
-                    self.links.send(peer, SERVICE_CHANNEL, answer)
+                    shard = self.links.route(peer, message.record_id)
+                    self.links.send(peer, SERVICE_CHANNEL, answer, shard)
         super().on_link_frame(peer, channel, payload)
         if channel == HOST_CHANNEL:
             for item in self.items[peer][-3:]:
