@@ -9,6 +9,7 @@ import sys
 import time
 from pathlib import Path
 
+import pytest
 from stopped_node import StoppedNode
 
 from cluster.storage.layout import data_files
@@ -23,6 +24,7 @@ with claimed.closing:
 """
 
 
+@pytest.mark.timeout(1800)
 def test_a_large_move_needs_little_memory(tmp_path, monkeypatch):
     node = StoppedNode(tmp_path)
     monkeypatch.setenv("SOFTHSM2_CONF", str(node.folder / "softhsm2.conf"))

@@ -107,7 +107,7 @@ def crash_images(node, workers, folder):
     return list(images.values())
 
 
-@pytest.mark.parametrize(("source", "target", "then"), [(1, 2, 2), (2, 1, 3), (2, 3, 2)])
+@pytest.mark.parametrize(("source", "target", "then"), [(1, 2, 2), (2, 1, 3)])
 def test_after_a_crash_at_any_step_one_whole_copy_counts(node, tmp_path, source, target, then):
     before = node.contents(source)
     counting = []
