@@ -49,7 +49,7 @@ class Scope(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Caller:
-    """A verified token. The account's name never leaves the process."""
+    """A verified token. The account's name never leaves the node."""
 
     tenant: str
     sub: str = field(repr=False)
