@@ -51,7 +51,7 @@ class HostComponents:
         state: BootState,
         ports: Ports,
         call_soon: Callable[[Callable[[], None]], None],
-        on_durable: Callable[[list[RecordId]], None],
+        on_durable: Callable[[list[RecordId] | None], None],
         nonce: bytes | None,
     ) -> None:
         """Make the parts.

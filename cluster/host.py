@@ -126,7 +126,7 @@ class Host:
         durability.require_sync()
         durability.write_or_defer(core.now())
 
-    def _on_durable(self, rows: list[RecordId]) -> None:
+    def _on_durable(self, rows: list[RecordId] | None) -> None:
         """A batch is durable. After the first one, the HSM can get the stamp of this start."""
         if not self._stamped:
             self._stamp_start()

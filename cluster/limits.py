@@ -113,6 +113,9 @@ MAX_SNAPSHOT_BYTES: Final = 1024 * MIB
 shard has room for some 400,000 records of the largest size; a cluster that needs more is made with
 more shards.
 """
+SNAPSHOT_MEMORY_BYTES: Final = 448 * MIB
+"""Snapshots that a receiver has in memory at once; a larger one is alone. With 400,000 usual
+records each, one can be checked while another is written."""
 MAX_STAGED_COUNTER: Final = EPOCH_SPAN
 """Highest version in a snapshot, counted from the first era. At one change each millisecond a
 record reaches it in 35 years; a forged one near 2^53 would stop every node at the next change."""
@@ -156,11 +159,10 @@ MAX_LEDGER_BYTES: Final = 384 * MIB
 """Rows of one shard from one seat, which the new node has in memory. With a limit of ten attempts a
 row has at most 852 bytes: room for 400,000, as in a snapshot."""
 MAX_LEDGER_ROWS: Final = 2_000_000
-"""The smallest row, of a deleted account, has 42 bytes in a file and 181 in memory (measured), so a
-file of the largest size could have nine million of them. With this bound no file takes more memory
-than the largest rows do (610 bytes in a file, 1,524 in memory): 1 GiB. A ledger has one row for
-each record, and a snapshot has room for some two million small ones; more accounts, deleted ones
-included, need more shards."""
+"""The smallest row, of a deleted account, has 42 bytes in a file, so a file of the largest size
+could have nine million. Each one that differs from the new node's own is decoded, and then takes
+181 to 1,524 bytes (measured). A ledger has one row for each record, and a snapshot has room for
+some two million small ones; more accounts, deleted ones included, need more shards."""
 LEDGER_ANSWER_NS: Final = 60 * SECOND
 """A peer must deliver its rows within this time; then another one is asked."""
 LEDGER_RETRY_NS: Final = 5 * SECOND
@@ -170,8 +172,8 @@ LEDGER_AGAIN_NS: Final = 60 * SECOND
 LEDGER_LACKING_NS: Final = 20 * SECOND
 """An alarm is raised when there is no peer to ask for this long."""
 LEDGER_KEEP_NS: Final = 120 * SECOND
-"""How long a file of rows is kept. Reading a large ledger takes half a minute for each shard; a
-file that was built too late must still be there when the new node asks again."""
+"""How long a file of rows is kept. One that was built too late must still be there when the new
+node asks again."""
 MAX_ALARMS: Final = 32
 
 check(ELECTION_TICKS > HEARTBEAT_TICKS, "limits: a follower must outwait several heartbeats")
@@ -184,6 +186,7 @@ check(
 check(MAX_ENTRY_BYTES < MAX_UNCOMMITTED_BYTES, "limits: one entry must fit into the window")
 check(LOG_KEEP_ENTRIES < LOG_CUT_ENTRIES, "limits: a cut must remove something")
 check(FRAME_BYTES * 2 < MAX_FRAME_BYTES, "limits: own frames must pass the peer's check")
+check(MAX_STAGED_COUNTER >= EPOCH_SPAN, "limits: the crate accepts every version of the epoch")
 check(MAX_LEDGER_BYTES <= MAX_SNAPSHOT_BYTES, "limits: rows travel as a snapshot does")
 check(LEDGER_KEEP_NS > LEDGER_AGAIN_NS, "limits: a late file must still be there when asked again")
 check(LEDGER_LACKING_NS < LEDGER_AGAIN_NS, "limits: the alarm must come before the next request")

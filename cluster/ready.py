@@ -81,9 +81,9 @@ class ReadyHandler:
         parts.reconciler.members_changed(group)
         self._core.stale_timeouts.add(shard)
         parts.ledger_receiver.snapshot_installed(shard)
-        parts.machine.full[shard] = parsed.full
-        parts.machine.states[shard] = parsed.states
-        parts.machine.endings[shard].load(group.applied, parsed.ended)
+        parts.machine.full[shard] = parsed.census.full
+        parts.machine.states[shard] = parsed.census.states
+        parts.machine.endings[shard].load(group.applied, parsed.census.ended)
         parts.proposals.snapshot_installed(shard)
         self._durability.require_sync()
 

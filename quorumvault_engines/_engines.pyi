@@ -456,3 +456,37 @@ def decode_conf_change(kind: int, data: bytes) -> tuple[int, int, bytes] | None:
 
     None if it is not exactly one change; apply_conf_change then has no effect.
     """
+
+class Pairs:
+    """Values by record id, in one byte string of `id[32] ‖ u32 length ‖ value`; immutable."""
+
+    def __init__(self, packed: bytes, most: int | None = None) -> None:
+        """Raises ValueError: a pair is cut, the ids do not ascend, or there are over `most`."""
+
+    def __len__(self) -> int: ...
+    def get(self, record_id: bytes) -> bytes | None:
+        """The value of one id."""
+
+    def ids(self) -> list[bytes]:
+        """All ids, ascending."""
+
+    def packed(self, start: int = 0, end: int | None = None) -> bytes:
+        """The bytes of a slice of the pairs; those of all pairs are not copied."""
+
+    def all_in_shard(self, shard: int, shards: int) -> bool:
+        """Whether every id belongs to the shard."""
+
+    def differences(self, other: Pairs) -> list[bytes]:
+        """The ids whose values differ, or that only one side has; ascending."""
+
+    def updated(self, changes: dict[bytes, bytes | None]) -> Pairs:
+        """A copy with these values; None removes a pair."""
+
+def usual_rows(
+    records: Pairs, own: Pairs, cluster_id: bytes, limit: int, eras: tuple[int, int], complete: bool
+) -> tuple[Pairs, list[bytes]]:
+    """Apply `ledger.on_snapshot` to the usual records; `eras` are start and end of the epoch.
+
+    Returns the rows to add to the ledger `own`, and the ids that the caller must judge itself.
+    Every other record is valid, needs no level above the first, and leaves its row as it is.
+    """

@@ -38,7 +38,7 @@ class Durability:
         core: HostState,
         memory: PeerMemory,
         incarnation: int,
-        on_durable: Callable[[list[RecordId]], None],
+        on_durable: Callable[[list[RecordId] | None], None],
     ) -> None:
         self._core = core
         self._memory = memory

@@ -1,4 +1,4 @@
-"""Files of ledger rows: those of one node and shard, for a new node.
+"""Files of ledger rows: those of one node and shard, and their merge on a new node.
 
 The file has one row after the other (record id, length, canonical bytes), in ascending order. Rows
 and applied index are read in one transaction. Nothing in the file is secret.
@@ -6,7 +6,7 @@ and applied index are read in one transaction. Nothing in the file is secret.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
@@ -14,32 +14,36 @@ from cluster.limits import MAX_LEDGER_BYTES, MAX_LEDGER_ROWS
 from cluster.raft.messages import LedgerOffer
 from cluster.snapshots.snapshot_file import SnapshotDamagedError, group_row, read_pairs, write_pairs
 from cluster.state_machine import ledger, ledger_merge
-from cluster.storage.schema import WHOLE_TABLE
 from cluster.types import RecordId
-from quorumvault_engines.identifiers import shard_of
+from quorumvault_engines._engines import Pairs
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Mapping
 
     from cluster.ports import ReadView, SnapshotFiles, Store
     from cluster.state_machine.ledger import LedgerRow
     from cluster.state_machine.record import Rules
-    from cluster.types import ShardId
+    from cluster.types import Seat, ShardId
 
 
-class Rows(dict[RecordId, "LedgerRow"]):
-    """The checked rows of one seat, by record."""
+class Merged(NamedTuple):
+    """The result of a merge."""
+
+    rows: list[tuple[RecordId, LedgerRow]]
+    """The rows of this node that change; none if a seat is refused."""
+    refused: dict[Seat, str]
+    """The seats that sent a row which no honest node has, with the reason."""
 
 
-class RowsRefusedError(Exception):
-    """A peer sent rows that no honest node has; they must not be merged."""
+def own_rows(view: ReadView, shard: ShardId, shards: int) -> Pairs:
+    """The stored rows of one shard."""
+    return Pairs(b"".join(view.packed("ledger", b"", shard, shards)))
 
 
-def rows_of(view: ReadView, shard: ShardId, shards: int) -> Iterator[tuple[RecordId, bytes]]:
-    """Yield (record id, stored row) for one shard, in ascending order."""
-    for key, value in view.items("ledger", *WHOLE_TABLE):
-        if shard_of(key, shards) == shard:
-            yield RecordId(bytes(key)), value
+def row_in(rows: Pairs, record_id: bytes) -> LedgerRow | None:
+    """The row of one record; raises msgspec.DecodeError."""
+    value = rows.get(record_id)
+    return None if value is None else ledger.decode_row(value)
 
 
 def build(
@@ -55,8 +59,8 @@ def build(
         row = group_row(view, shard)
         if not row.ledger:
             raise SnapshotDamagedError(f"shard {shard}: this node's own ledger is not complete")
-        pairs = rows_of(view, shard, shards)
-        size, sha256, count = write_pairs(files, name, pairs, MAX_LEDGER_BYTES)
+        chunks = view.packed("ledger", b"", shard, shards)
+        size, sha256, count = write_pairs(files, name, chunks, MAX_LEDGER_BYTES)
     if size > MAX_LEDGER_BYTES or count > MAX_LEDGER_ROWS:
         most = f"{MAX_LEDGER_ROWS} rows" if count > MAX_LEDGER_ROWS else f"{MAX_LEDGER_BYTES} bytes"
         raise SnapshotDamagedError(
@@ -66,35 +70,46 @@ def build(
     return LedgerOffer(shard, name, row.applied, size, sha256)
 
 
-def read(files: SnapshotFiles, name: str, offer: LedgerOffer, rules: Rules, shards: int) -> Rows:
-    """Read and check a fetched file; runs on the worker thread.
+def read(files: SnapshotFiles, name: str, offer: LedgerOffer, shards: int) -> Pairs:
+    """Read a fetched file, on the worker thread; `merge` checks the values.
 
     Raises:
-        SnapshotDamagedError: the file is not the one that was offered.
-        RowsRefusedError: it is, and has a row that no honest node has.
+        SnapshotDamagedError: the file is not the one that was offered, or no list of this shard.
 
     """
-    pairs = read_pairs(
-        files,
-        name,
-        size=offer.size,
-        sha256=offer.sha256,
-        longest=ledger.MAX_ROW_BYTES,
-        most=MAX_LEDGER_ROWS,
-    )
-    rows = Rows()
-    previous = b""
-    for key, value in pairs:
-        record_id = RecordId(key)
-        if key <= previous or shard_of(key, shards) != offer.shard:
-            raise RowsRefusedError("rows out of order, repeated or of another shard")
-        previous = key
-        try:
-            row = ledger.decode_row(value)
-        except msgspec.DecodeError as error:
-            raise RowsRefusedError(f"the row of record {key.hex()}: {error}") from error
-        why = ledger_merge.row_error(rules, key, row)
-        if why is not None:
-            raise RowsRefusedError(f"the row of record {key.hex()}: {why}")
-        rows[record_id] = row
+    rows = read_pairs(files, name, size=offer.size, sha256=offer.sha256, most=MAX_LEDGER_ROWS)
+    if not rows.all_in_shard(offer.shard, shards):
+        raise SnapshotDamagedError("a row of another shard")
     return rows
+
+
+def merge(rules: Rules, own: Pairs, seats: Mapping[Seat, Pairs]) -> Merged:
+    """Check the rows of other seats and merge them with this node's; runs on the worker thread.
+
+    Nearly all have the same bytes as this node's own. Those are valid, since the ledger checked id
+    and proof when it wrote its row, and a row that all agree on does not change.
+    """
+    differing: set[bytes] = set()
+    refused: dict[Seat, str] = {}
+    for seat, rows in seats.items():
+        for key in own.differences(rows):
+            if (why := _row_error(rules, rows, key)) is not None:
+                refused[seat] = f"the row of record {key.hex()}: {why}"
+                break
+            differing.add(key)
+    if refused:
+        return Merged([], refused)
+    changed: list[tuple[RecordId, LedgerRow]] = []
+    for key in sorted(differing):
+        mine = row_in(own, key) or ledger.NO_ROW
+        row = ledger_merge.merge(rules, mine, [row_in(rows, key) for rows in seats.values()])
+        if row != mine:
+            changed.append((RecordId(key), row))
+    return Merged(changed, {})
+
+
+def _row_error(rules: Rules, rows: Pairs, record_id: bytes) -> str | None:
+    try:
+        return ledger_merge.row_error(rules, record_id, row_in(rows, record_id) or ledger.NO_ROW)
+    except msgspec.DecodeError as error:
+        return str(error)

@@ -23,10 +23,10 @@ from cluster.limits import (
 )
 from cluster.raft.messages import LedgerRequest
 from cluster.raft.proposals import NO_NODE
-from cluster.snapshots.ledger_file import Rows, RowsRefusedError, read, rows_of
+from cluster.snapshots.ledger_file import Merged, merge, own_rows, read, row_in
 from cluster.snapshots.snapshot_file import SnapshotDamagedError, group_row
 from cluster.state_machine import ledger_merge
-from cluster.state_machine.ledger import NO_ROW, decode_row
+from cluster.state_machine.ledger import NO_ROW
 from cluster.storage.disk_space import SpaceLevel
 from cluster.types import RecordId, Seat, ShardId
 from quorumvault_engines.identifiers import shard_of
@@ -42,6 +42,7 @@ if TYPE_CHECKING:
     from cluster.state_machine.ledger import LedgerRow
     from cluster.state_machine.record import Rules
     from cluster.types import NodeId
+    from quorumvault_engines._engines import Pairs
 
 
 @dataclass(slots=True)
@@ -55,11 +56,12 @@ class _Request:
 
 @dataclass(slots=True)
 class _SeatLedger:
-    """One seat's rows, checked."""
+    """One seat's rows; the merge checks them."""
 
+    node: NodeId
     index: int
     """The seat's durable applied index when it read them."""
-    rows: Rows
+    rows: Pairs
     received_at: int
 
 
@@ -71,13 +73,12 @@ class _Shard:
     fetching: dict[Seat, str] = field(default_factory=dict)
     """The copies of files that are still wanted, even after the request timed out."""
     ledgers: dict[Seat, _SeatLedger] = field(default_factory=dict)
+    """At most `threshold`; they do not change while `merging`."""
     not_before: dict[Seat, int] = field(default_factory=dict)
     """When a seat may be asked again."""
     merge_number: int = 0
     """Counts the merges, so that the result of an outdated one can be dropped."""
     merging: bool = False
-    inputs: list[_SeatLedger] = field(default_factory=list)
-    """The ledgers of the last merge."""
     merged: list[tuple[RecordId, LedgerRow]] | None = None
     """The rows of this node that the last merge changes."""
     touched: set[RecordId] = field(default_factory=set)
@@ -206,32 +207,36 @@ class LedgerReceiver:
     def _fetched(
         self, state: _Shard, peer: Peer, offer: LedgerOffer, file: str, *, ok: bool
     ) -> None:
-        files, rules, shards = self._core.ports.files, self._rules, self._core.config.shards
+        files, shards = self._core.ports.files, self._core.config.shards
         if ok and state.fetching.get(peer.seat) == file and self._needs_more(state):
             self._core.ports.worker.run(
-                lambda: read(files, file, offer, rules, shards),
+                lambda: read(files, file, offer, shards),
                 lambda result: self._checked(state, peer, offer, file, result),
             )
         elif self._finish_file(state, peer.seat, file) and not ok:
             self._pause(state, peer.seat, LEDGER_RETRY_NS)
 
     def _checked(
-        self, state: _Shard, peer: Peer, offer: LedgerOffer, file: str, result: Rows | Exception
+        self, state: _Shard, peer: Peer, offer: LedgerOffer, file: str, result: Pairs | Exception
     ) -> None:
         core = self._core
         wanted = self._finish_file(state, peer.seat, file)
-        if isinstance(result, Rows):
+        if not isinstance(result, Exception):
             if wanted and self._needs_more(state):
-                state.ledgers[peer.seat] = _SeatLedger(offer.index, result, core.now())
-        elif not isinstance(result, (RowsRefusedError, SnapshotDamagedError, OSError)):
+                state.ledgers[peer.seat] = _SeatLedger(
+                    peer.node_id, offer.index, result, core.now()
+                )
+        elif not isinstance(result, (SnapshotDamagedError, OSError)):
             raise result
         elif wanted:
-            core.alarm(
-                f"shard {offer.shard}: refused the ledger rows of node {peer.node_id}: {result};"
-                " another seat is asked"
-            )
-            self._pause(state, peer.seat, LEDGER_AGAIN_NS)
+            self._refuse(offer.shard, state, peer.seat, peer.node_id, str(result))
         core.ports.wake()
+
+    def _refuse(self, shard: int, state: _Shard, seat: Seat, node: NodeId, why: str) -> None:
+        self._core.alarm(
+            f"shard {shard}: refused the ledger rows of node {node}: {why}; another seat is asked"
+        )
+        self._pause(state, seat, LEDGER_AGAIN_NS)
 
     def _needs_more(self, state: _Shard) -> bool:
         return len(state.ledgers) < self._core.config.threshold
@@ -262,9 +267,11 @@ class LedgerReceiver:
 
     def _begin_merge(self, shard: ShardId, state: _Shard, now: int) -> None:
         core = self._core
+        if shard in core.overlay.snapshot_rows:  # the merge reads the store, which lacks them
+            return
         applied = core.groups[shard].durable_applied
-        inputs = state.inputs = list(state.ledgers.values())
-        if applied < max(each.index for each in inputs):
+        inputs = dict(state.ledgers)
+        if applied < max(each.index for each in inputs.values()):
             self._drop_unreachable(shard, state, applied, now)
             return
         state.merge_number += 1
@@ -274,13 +281,19 @@ class LedgerReceiver:
         state.touched = set(core.overlay.ledger_changed)
         store, rules, shards = core.ports.store, self._rules, core.config.shards
 
-        def merged(result: list[tuple[RecordId, LedgerRow]] | Exception | None) -> None:
+        def merged(result: Merged | Exception | None) -> None:
             if isinstance(result, Exception):
                 raise result
             if state.merge_number != number or not state.merging:
                 return  # a snapshot was installed meanwhile
-            state.merging = result is not None
-            state.merged = result
+            if result is None:
+                state.merging = False
+            elif result.refused:
+                state.merging = False
+                for seat, why in result.refused.items():
+                    self._refuse(shard, state, seat, state.ledgers.pop(seat).node, why)
+            else:
+                state.merged = result.rows
             core.ports.wake()
 
         core.ports.worker.run(lambda: _merge(store, rules, shard, shards, inputs), merged)
@@ -340,7 +353,7 @@ class LedgerReceiver:
             if shard_of(record_id, self._core.config.shards) != shard:
                 continue
             own = overlay.row(record_id)
-            others = [each.rows.get(record_id) for each in state.inputs]
+            others = [row_in(each.rows, record_id) for each in state.ledgers.values()]
             row = ledger_merge.merge(self._rules, own, others)
             if row != (own or NO_ROW):
                 overlay.put_row(record_id, own, row)
@@ -359,20 +372,11 @@ def _alarm_prefix(shard: ShardId) -> str:
 
 
 def _merge(
-    store: Store, rules: Rules, shard: ShardId, shards: int, inputs: list[_SeatLedger]
-) -> list[tuple[RecordId, LedgerRow]] | None:
-    """The rows of this node that change; None if it has durably applied less than an input.
-
-    Runs on the worker thread.
-    """
+    store: Store, rules: Rules, shard: ShardId, shards: int, inputs: dict[Seat, _SeatLedger]
+) -> Merged | None:
+    """Runs on the worker thread; None if this node has durably applied less than an input."""
     with store.reading() as view:
-        if group_row(view, shard).applied < max(each.index for each in inputs):
+        if group_row(view, shard).applied < max(each.index for each in inputs.values()):
             return None
-        own = {record_id: decode_row(value) for record_id, value in rows_of(view, shard, shards)}
-    changed: list[tuple[RecordId, LedgerRow]] = []
-    for record_id in sorted(own.keys() | {key for each in inputs for key in each.rows}):
-        mine = own.get(record_id, NO_ROW)
-        row = ledger_merge.merge(rules, mine, [each.rows.get(record_id) for each in inputs])
-        if row != mine:
-            changed.append((record_id, row))
-    return changed
+        own = own_rows(view, shard, shards)
+    return merge(rules, own, {seat: each.rows for seat, each in inputs.items()})

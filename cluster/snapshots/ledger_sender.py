@@ -1,6 +1,6 @@
 """Sends ledger rows to a new node, from a node whose own ledger is complete.
 
-There is one file for each shard, fetched like a snapshot. Building one reads the whole ledger, so
+There is one file for each shard, fetched like a snapshot. Building one walks all ledger keys, so
 they are built one after the other. A node in an attacked data center must neither fill the other
 nodes' disks nor keep them busy. Hence:
 

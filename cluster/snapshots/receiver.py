@@ -12,12 +12,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-import msgspec
-
-from cluster.backup.endings import entry_of
-from cluster.levels import ATTRIBUTION_LEVEL, FIRST_LEVEL
 from cluster.limits import (
-    MAX_STAGED_COUNTER,
+    SNAPSHOT_MEMORY_BYTES,
     SNAPSHOT_PROGRESS_NS,
     SNAPSHOT_SPACE,
     STAGE_RECORDS_PER_BATCH,
@@ -25,57 +21,20 @@ from cluster.limits import (
 from cluster.membership.changes import snapshot_members_error
 from cluster.raft.messages import FrameError, SnapshotProgress
 from cluster.raft.proposals import NO_NODE
-from cluster.snapshots.snapshot_file import (
-    SnapshotDamagedError,
-    SnapshotManifest,
-    decode_manifest,
-    group_row,
-    read,
-)
+from cluster.snapshots.contents import Parsed, parse
+from cluster.snapshots.snapshot_file import SnapshotDamagedError, SnapshotManifest, decode_manifest
 from cluster.state_machine import ledger
-from cluster.state_machine.record import (
-    ExtendedRecord,
-    Record,
-    Rules,
-    decode_record,
-    ids_match,
-    no_records,
-    state_of,
-)
-from cluster.storage.schema import WHOLE_TABLE, log_key, record_prefix, slot_range
+from cluster.state_machine.record import Rules, decode_record
+from cluster.storage.schema import log_key, record_prefix, slot_range
 from cluster.storage.state_hash import decode_hash
 from cluster.types import InvariantError, NodeId, RecordId, ShardId
 from quorumvault_engines.identifiers import shard_of
 
 if TYPE_CHECKING:
-    from cluster.ports import SnapshotFiles, Store
     from cluster.raft.durability import Durability
     from cluster.raft.messages import TransferState
     from cluster.raft.state import Group, HostState
     from cluster.snapshots.file_transfers import IncomingFiles
-    from cluster.state_machine.ledger import LedgerRow
-    from quorumvault_engines.api import RecordState
-
-LedgerChange = tuple[RecordId, "LedgerRow", str | None]
-"""(record, its new ledger row, alarm)."""
-
-
-@dataclass(frozen=True, slots=True)
-class Parsed:
-    """The contents of a checked file, and what they mean for this node."""
-
-    records: list[tuple[bytes, bytes]]
-    ledger: list[LedgerChange]
-    complete: bool
-    """The ledger was complete when its changes were worked out."""
-    full: dict[RecordId, int]
-    """Records with a full list of attempts, and their era."""
-    states: dict[RecordState, int]
-    """Number of records in each state."""
-    ended: bytes
-    """The entries of the locked and deleted records."""
-    level: int
-    """The lowest level whose programs can read the records."""
 
 
 @dataclass(slots=True)
@@ -86,6 +45,9 @@ class _Stage:
     """The manifest as raft-rs carries it."""
     message: bytes
     file: str
+    fetched: bool = False
+    loaded: bool = False
+    """The worker thread has got the file: from then on it takes memory."""
     parsed: Parsed | None = None
     written: int = -1
     """Records written to the slot; -1: the slot was not cleared yet."""
@@ -200,17 +162,33 @@ class SnapshotReceiver:
         self._core.raft.step_snapshot(shard, message)
 
     def _fetched(self, shard: ShardId, file: str, *, ok: bool) -> None:
-        core = self._core
         stage = self._stages.get(shard)
         if stage is None or stage.file != file:  # dropped meanwhile
             self._incoming.remove(file)
-            return
-        if not ok:
+        elif ok:
+            stage.fetched = True
+            self._load_next()
+        else:
             self._drop(shard, stage, "it could not be fetched")
-            return
+
+    def _load_next(self) -> None:
+        """Check the fetched files that fit into memory, in the order in which ledgers come."""
+        used = sum(stage.manifest.size for stage in self._stages.values() if stage.loaded)
+        for shard, stage in sorted(self._stages.items()):
+            # The check reads the store, which must have the rows of the shard's last snapshot.
+            if not stage.fetched or stage.loaded or shard in self._core.overlay.snapshot_rows:
+                continue
+            if used and used + stage.manifest.size > SNAPSHOT_MEMORY_BYTES:
+                return
+            used += stage.manifest.size
+            self._load(shard, stage)
+
+    def _load(self, shard: ShardId, stage: _Stage) -> None:
+        core = self._core
+        stage.loaded = True
 
         def parsed(result: Parsed | Exception) -> None:
-            if isinstance(result, (SnapshotDamagedError, msgspec.DecodeError, OSError)):
+            if isinstance(result, (SnapshotDamagedError, OSError)):
                 self._drop(shard, stage, str(result))
             elif isinstance(result, Exception):
                 raise result
@@ -220,7 +198,7 @@ class SnapshotReceiver:
 
         store, files, shards = core.ports.store, core.ports.files, core.config.shards
         core.ports.worker.run(
-            lambda: _parse(store, files, self._rules, shards, file, stage.manifest), parsed
+            lambda: parse(store, files, self._rules, shards, stage.file, stage.manifest), parsed
         )
 
     def _drop(self, shard: ShardId, stage: _Stage, why: str) -> None:
@@ -251,8 +229,11 @@ class SnapshotReceiver:
             peer.outbox.add(SnapshotProgress(shard, manifest.name, state), 96)
 
     def tick(self, now: int) -> None:
-        """Report progress to the leaders."""
-        if self._stages and now >= self._next_progress:
+        """Check waiting files, and report progress to the leaders."""
+        if not self._stages:
+            return
+        self._load_next()
+        if now >= self._next_progress:
             self._next_progress = now + SNAPSHOT_PROGRESS_NS
             for shard, stage in self._stages.items():
                 self._report(shard, stage.peer, stage.manifest, "going")
@@ -261,6 +242,8 @@ class SnapshotReceiver:
 
     def ledger_changed(self, records: list[RecordId]) -> None:
         """Ledger rows of these records may have changed."""
+        if not self._stages:
+            return
         for record_id in records:
             stage = self._stages.get(ShardId(shard_of(record_id, self._core.config.shards)))
             if stage is not None:
@@ -287,11 +270,10 @@ class SnapshotReceiver:
             batch.delete_range("records", *slot_range(shard, slot))
             stage.written = 0
         self._core.received_level = max(self._core.level, parsed.level)
-        prefix = record_prefix(shard, slot)
-        end = stage.written + STAGE_RECORDS_PER_BATCH
-        for record_id, value in parsed.records[stage.written : end]:
-            batch.put("records", prefix + record_id, value)
-        stage.written = min(end, len(parsed.records))
+        start = stage.written
+        stage.written = min(start + STAGE_RECORDS_PER_BATCH, len(parsed.records))
+        packed = parsed.records.packed(start, stage.written)
+        batch.put_packed("records", record_prefix(shard, slot), packed)
         self._durability.require_sync()
 
     # ---- installing
@@ -326,19 +308,18 @@ class SnapshotReceiver:
 
     def _install_ledger(self, shard: ShardId, touched: set[RecordId], parsed: Parsed) -> None:
         overlay, complete = self._core.overlay, self._core.groups[shard].ledger
+        changes = parsed.ledger
         if complete != parsed.complete:  # merged meanwhile: the stricter rule holds for every row
-            touched = touched | {record_id for record_id, _, _ in parsed.ledger}
-        for record_id, row, alarm in parsed.ledger:
-            if record_id not in touched:
-                overlay.put_row(record_id, overlay.row(record_id), row)
-                self._alarm(shard, alarm)
-        if not touched:
-            return
-        values = dict(parsed.records)
+            touched = touched | set(map(RecordId, changes.rows.ids())) | changes.alarms.keys()
+        changes.leave_out(touched)
+        added = len(changes.rows) - len(changes.replaced)
+        overlay.put_rows(shard, changes.rows, added, changes.hash_change)
+        for alarm in changes.alarms.values():
+            self._alarm(shard, alarm)
         for record_id in sorted(touched):
             if shard_of(record_id, self._core.config.shards) != shard:
                 continue
-            value = values.get(record_id)
+            value = parsed.records.get(record_id)
             record = None if value is None else decode_record(value)
             before = overlay.row(record_id)
             after, why = ledger.on_snapshot(
@@ -351,64 +332,3 @@ class SnapshotReceiver:
     def _alarm(self, shard: ShardId, alarm: str | None) -> None:
         if alarm is not None:
             self._core.ledger_refused(shard, f"{alarm} (from a snapshot)")
-
-
-def _parse(
-    store: Store,
-    files: SnapshotFiles,
-    rules: Rules,
-    shards: int,
-    file: str,
-    manifest: SnapshotManifest,
-) -> Parsed:
-    """Check the file and work out the ledger's changes; runs on the worker thread."""
-    shard = manifest.shard
-    pairs = read(files, file, manifest)
-    changes: list[LedgerChange] = []
-    full: dict[RecordId, int] = {}
-    states, ended, level = no_records(), bytearray(), FIRST_LEVEL
-    with store.reading() as view:
-        complete = group_row(view, ShardId(shard)).ledger
-        own = {
-            RecordId(key): value
-            for key, value in view.items("ledger", *WHOLE_TABLE)
-            if shard_of(key, shards) == shard
-        }
-        for raw_id, value in pairs:
-            record_id = RecordId(raw_id)
-            record = decode_record(value)
-            if shard_of(record_id, shards) != shard or not ids_match(record_id, record):
-                raise SnapshotDamagedError(
-                    "a record of another shard, or one whose ids do not match"
-                )
-            if record.version - rules.first_era > MAX_STAGED_COUNTER:
-                raise SnapshotDamagedError("a record with an impossibly high version or era")
-            if record.era < rules.first_era:
-                raise SnapshotDamagedError("a record from before the restore")
-            if record.active is not None and len(record.attempts) >= rules.limit:
-                full[record_id] = record.era
-            if isinstance(record, ExtendedRecord):
-                level = ATTRIBUTION_LEVEL
-            states[state_of(record, rules.limit).state] += 1
-            ended += entry_of(record_id, record)
-            _change_ledger(
-                rules, changes, record_id, own.pop(record_id, None), record, complete=complete
-            )
-        for record_id, value in own.items():
-            _change_ledger(rules, changes, record_id, value, None, complete=complete)
-    return Parsed(pairs, changes, complete, full, states, bytes(ended), level)
-
-
-def _change_ledger(
-    rules: Rules,
-    changes: list[LedgerChange],
-    record_id: RecordId,
-    stored: bytes | None,
-    record: Record | None,
-    *,
-    complete: bool,
-) -> None:
-    before = None if stored is None else ledger.decode_row(stored)
-    after, alarm = ledger.on_snapshot(rules, record_id, before, record, complete=complete)
-    if after is not None and (after is not before or alarm is not None):
-        changes.append((record_id, after, None if alarm is None else alarm.text))

@@ -1,8 +1,8 @@
 """Snapshot files: one shard's records, and the manifest that raft-rs carries instead of them.
 
-The file has one record after the other (id, length, canonical bytes). Records, index, term, members
-and state hash are read in one transaction. The manifest has size and SHA-256 of the file. MACs and
-ledger are not in it: every node has its own.
+The file has one record after the other (id, length, canonical bytes), in ascending order. Records,
+index, term, members and state hash are read in one transaction. The manifest has size and SHA-256
+of the file. MACs and ledger are not in it: every node has its own.
 """
 
 # ruff: noqa: TC001, TC003 - msgspec reads the annotations at run time
@@ -11,35 +11,26 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable
+from contextlib import closing
 from typing import TYPE_CHECKING, Annotated, Final
 
 import msgspec
 from msgspec import Meta, Struct
 
 from cluster.decoding import Decoder
-from cluster.limits import MAX_SNAPSHOT_BYTES, MIB, SNAPSHOT_SPACE
+from cluster.limits import MAX_SNAPSHOT_BYTES, SNAPSHOT_SPACE
 from cluster.raft.messages import Name
 from cluster.state_machine.commands import Id32
-from cluster.state_machine.record import MAX_RECORD_BYTES
-from cluster.storage import state_hash
-from cluster.storage.schema import (
-    RECORD_KEY_PREFIX_BYTES,
-    U64,
-    GroupRow,
-    decode_group,
-    group_key,
-    slot_range,
-)
-from cluster.storage.state_hash import EMPTY_HASH
-from quorumvault_engines.encoding import u32
+from cluster.storage import census, state_hash
+from cluster.storage.schema import U64, GroupRow, decode_group, group_key, record_prefix
+from cluster.types import ShardId
+from quorumvault_engines._engines import Pairs
 
 if TYPE_CHECKING:
     from cluster.ports import ReadView, SnapshotFiles, Store
-    from cluster.types import ShardId
 
 ID_BYTES: Final = 32
 LENGTH_BYTES: Final = 4
-READ_BYTES: Final = MIB
 
 
 class SnapshotManifest(Struct, frozen=True, array_like=True, tag=1, forbid_unknown_fields=True):
@@ -95,9 +86,8 @@ def build(
     """Copy one shard into file `name`; runs on the worker thread."""
     with store.reading() as view:
         row = group_row(view, shard)
-        stored = view.items("records", *slot_range(shard, row.slot))
-        pairs = ((key[RECORD_KEY_PREFIX_BYTES:], value) for key, value in stored)
-        size, sha256, records = write_pairs(files, name, pairs, MAX_SNAPSHOT_BYTES)
+        chunks = view.packed("records", record_prefix(shard, row.slot))
+        size, sha256, records = write_pairs(files, name, chunks, MAX_SNAPSHOT_BYTES)
     if size > MAX_SNAPSHOT_BYTES:
         raise SnapshotDamagedError(
             f"shard {shard} holds more than the {MAX_SNAPSHOT_BYTES} bytes that a snapshot may"
@@ -111,27 +101,26 @@ def build(
     return manifest, row
 
 
-def read(files: SnapshotFiles, name: str, manifest: SnapshotManifest) -> list[tuple[bytes, bytes]]:
-    """The (record id, value) pairs of a fetched file.
+def read(
+    files: SnapshotFiles, name: str, manifest: SnapshotManifest, shards: int, limit: int
+) -> tuple[Pairs, census.Census]:
+    """The records of a fetched file, and their census.
 
     Raises:
-        SnapshotDamagedError: the file does not match the manifest.
+        SnapshotDamagedError: the file does not match the manifest, or has a malformed record or
+            one of another shard.
 
     """
     records = read_pairs(
-        files,
-        name,
-        size=manifest.size,
-        sha256=manifest.sha256,
-        longest=MAX_RECORD_BYTES,
-        most=manifest.records,
+        files, name, size=manifest.size, sha256=manifest.sha256, most=manifest.records
     )
-    state = EMPTY_HASH
-    for record_id, value in records:
-        state = state_hash.add(state, record_id, value)
-    if (len(records), state_hash.encode_hash(state)) != (manifest.records, manifest.hash):
+    try:
+        found = census.of_records([records.packed()], ShardId(manifest.shard), shards, limit)
+    except msgspec.DecodeError as error:
+        raise SnapshotDamagedError(str(error)) from error
+    if (found.count, state_hash.encode_hash(found.hash)) != (manifest.records, manifest.hash):
         raise SnapshotDamagedError(f"snapshot {manifest.name} is not what its manifest says")
-    return records
+    return records, found
 
 
 def group_row(view: ReadView, shard: ShardId) -> GroupRow:
@@ -148,11 +137,11 @@ def group_row(view: ReadView, shard: ShardId) -> GroupRow:
 
 
 def write_pairs(
-    files: SnapshotFiles, name: str, pairs: Iterable[tuple[bytes, bytes]], limit: int
+    files: SnapshotFiles, name: str, chunks: Iterable[bytes], limit: int
 ) -> tuple[int, bytes, int]:
-    """Write a file of (id, value) pairs; returns its size, SHA-256 and number of pairs.
+    """Write a file of packed pairs; returns its size, SHA-256 and number of pairs.
 
-    Stops after the pair that makes the file longer than `limit` bytes; the caller refuses that.
+    Stops at the chunk that makes the file longer than `limit` bytes; the caller refuses that.
 
     Raises:
         NoRoomError: the file would need more space than the disk has.
@@ -162,55 +151,35 @@ def write_pairs(
     digest, size, count = hashlib.sha256(), 0, 0
     writer = files.create(name)
     try:
-        for key, value in pairs:
-            chunk = key + u32(len(value)) + value
-            digest.update(chunk)
-            writer.write(chunk)
+        for chunk in chunks:
             size += len(chunk)
-            count += 1
             if size > limit:
                 break
             if size > room:
                 raise NoRoomError(size)
+            digest.update(chunk)
+            writer.write(chunk)
+            count += len(Pairs(chunk))
     finally:
         writer.close()
     return size, digest.digest(), count
 
 
-def read_pairs(
-    files: SnapshotFiles, name: str, *, size: int, sha256: bytes, longest: int, most: int
-) -> list[tuple[bytes, bytes]]:
-    """Read a file of (id, value) pairs.
+def read_pairs(files: SnapshotFiles, name: str, *, size: int, sha256: bytes, most: int) -> Pairs:
+    """Read a file of packed pairs.
 
     Raises:
-        SnapshotDamagedError: size or SHA-256 differ, or the file has more than `most` pairs or a
-            value of more than `longest` bytes.
+        SnapshotDamagedError: size or SHA-256 differ, or the file has more than `most` pairs, or one
+            that is cut or out of order.
 
     """
-    head = ID_BYTES + LENGTH_BYTES
-    pairs: list[tuple[bytes, bytes]] = []
-    digest, total, buffer = hashlib.sha256(), 0, b""
-    reader = files.open(name)
-    try:
-        while total <= size and (chunk := reader.read(READ_BYTES)):
-            total += len(chunk)
-            digest.update(chunk)
-            buffer += chunk
-            at = 0
-            while len(buffer) - at >= head:
-                length = int.from_bytes(buffer[at + ID_BYTES : at + head], "big")
-                end = at + head + length
-                if length > longest or len(pairs) >= most:
-                    raise SnapshotDamagedError(
-                        f"snapshot file {name} has too many or too long records"
-                    )
-                if end > len(buffer):
-                    break
-                pairs.append((buffer[at : at + ID_BYTES], buffer[at + head : end]))
-                at = end
-            buffer = buffer[at:]
-    finally:
-        reader.close()
-    if buffer or (total, digest.digest()) != (size, sha256):
+    data = b""
+    with closing(files.open(name)) as reader:
+        while more := reader.read(size + 1 - len(data)):
+            data += more
+    if (len(data), hashlib.sha256(data).digest()) != (size, sha256):
         raise SnapshotDamagedError(f"snapshot file {name} is not the one that was offered")
-    return pairs
+    try:
+        return Pairs(data, most)
+    except ValueError as error:
+        raise SnapshotDamagedError(f"snapshot file {name}: {error}") from error

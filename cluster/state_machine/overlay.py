@@ -16,12 +16,14 @@ from cluster.state_machine.outbox import Outbox
 from cluster.state_machine.record import Record, decode_record, encode_record
 from cluster.storage import state_hash
 from cluster.storage.schema import META_LEDGER, LedgerTotals, encode_row, record_prefix
+from cluster.types import check
 
 if TYPE_CHECKING:
     from cluster.ports import Batch, Store
     from cluster.state_machine.ledger import LedgerRow
     from cluster.storage.state_hash import StateHash
     from cluster.types import RecordId, ShardId
+    from quorumvault_engines._engines import Pairs
 
 
 T = TypeVar("T")
@@ -68,6 +70,8 @@ class Overlay:
         self._cached_records: OrderedDict[RecordId, Record] = OrderedDict()
         self._cached_rows: OrderedDict[RecordId, LedgerRow] = OrderedDict()
         """Only durable rows."""
+        self.snapshot_rows: dict[ShardId, Pairs] = {}
+        """The ledger rows that snapshots changed; those in `ledger_changed` are newer."""
 
     # ---- reads
 
@@ -87,7 +91,12 @@ class Overlay:
     def row(self, record_id: RecordId) -> LedgerRow | None:
         """The ledger row as applied."""
         known = self.ledger_changed.get(record_id) or self._cached_rows.get(record_id)
-        return self.durable_row(record_id) if known is None else known
+        if known is not None:
+            return known
+        for rows in self.snapshot_rows.values():
+            if (value := rows.get(record_id)) is not None:
+                return ledger.decode_row(value)
+        return self.durable_row(record_id)
 
     def durable_row(self, record_id: RecordId) -> LedgerRow | None:
         """The ledger row that would survive a power failure now."""
@@ -116,6 +125,15 @@ class Overlay:
         self._rows += before is None
         self.ledger_changed[record_id] = after
 
+    def put_rows(self, shard: ShardId, rows: Pairs, added: int, hash_change: StateHash) -> None:
+        """Store the rows that a snapshot changes, of which `added` are new, without decoding."""
+        current = shard not in self.snapshot_rows and not any(map(rows.get, self.ledger_changed))
+        check(current, f"shard {shard}: a snapshot was compared with outdated ledger rows")
+        self._rows_hash = state_hash.combine(self._rows_hash, hash_change)
+        self._rows += added
+        self.snapshot_rows[shard] = rows
+        self._cached_rows.clear()
+
     # ---- durability
 
     def write(self, batch: Batch) -> None:
@@ -124,14 +142,19 @@ class Overlay:
         for records in self.shards.values():
             for record_id, record in records.changed.items():
                 batch.put("records", records.prefix + record_id, encode_record(record))
+        for rows in self.snapshot_rows.values():
+            batch.put_packed("ledger", b"", rows.packed())
         for record_id, row in self.ledger_changed.items():
             batch.put("ledger", record_id, ledger.encode_row(row))
-        if self.ledger_changed:
+        if self.ledger_changed or self.snapshot_rows:
             totals = LedgerTotals(self._rows, state_hash.encode_hash(self._rows_hash))
             batch.put("meta", META_LEDGER, encode_row(totals))
 
-    def mark_durable(self) -> list[RecordId]:
-        """The batch is durable; returns the records whose ledger rows it contained."""
+    def mark_durable(self) -> list[RecordId] | None:
+        """The batch is durable; returns the records whose ledger rows it contained.
+
+        None stands for any record, after a snapshot.
+        """
         self.outbox.mark_durable()
         for records in self.shards.values():
             if records.changed:
@@ -141,6 +164,9 @@ class Overlay:
         if durable:
             _cache(self._cached_rows, self.ledger_changed)
             self.ledger_changed = {}
+        if self.snapshot_rows:
+            self.snapshot_rows = {}
+            return None
         return durable
 
     def switch_slot(self, shard: ShardId, count: int, state: StateHash) -> None:

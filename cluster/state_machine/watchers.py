@@ -30,10 +30,10 @@ class Watchers:
 
         return unwatch
 
-    def notify(self, records: Iterable[RecordId]) -> None:
-        """Run the callbacks of these records."""
+    def notify(self, records: Iterable[RecordId] | None) -> None:
+        """Run the callbacks of these records; None runs all."""
         if self._callbacks:
-            for record_id in dict.fromkeys(records):
+            for record_id in self._callbacks if records is None else dict.fromkeys(records):
                 for callback in self._callbacks.get(record_id, ()):
                     self._run_later(callback)
 

@@ -32,6 +32,11 @@ def replace(state: StateHash, record_id: bytes, old: bytes | None, new: bytes | 
     return StateHash((state + change) % _MODULUS)
 
 
+def combine(state: StateHash, change: StateHash) -> StateHash:
+    """Apply the additions and replacements that led from EMPTY_HASH to `change`."""
+    return StateHash((state + change) % _MODULUS)
+
+
 def encode_hash(state: StateHash) -> bytes:
     """32 bytes, big-endian."""
     return state.to_bytes(STATE_HASH_BYTES, "big")

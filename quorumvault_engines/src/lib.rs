@@ -1,6 +1,7 @@
 //! Raft (`multiraft`) and OPAQUE with a threshold OPRF (`group`, `threshold`, `dleq`,
 //! `opaque_server`, `opaque_client`), with their encoding and signatures (`enc`, `sign`).
 //! A node's store (`store`), and work on many rows at once (`packed`, `rows`, `census`, `sha256`).
+//! The files that a node catches up from (`pairs`, `usual_rows`).
 //! `boundary` exposes the modules to Python; `_engines.pyi` documents that interface.
 
 pub mod dleq;
@@ -21,7 +22,11 @@ mod census;
 #[cfg(feature = "python")]
 mod multiraft;
 #[cfg(feature = "node")]
+mod pairs;
+#[cfg(feature = "node")]
 mod store;
+#[cfg(feature = "node")]
+mod usual_rows;
 
 #[cfg(feature = "python")]
 #[pyo3::pymodule]
@@ -32,5 +37,7 @@ fn _engines(module: &pyo3::Bound<'_, pyo3::types::PyModule>) -> pyo3::PyResult<(
     store::register(module)?;
     #[cfg(feature = "node")]
     census::register(module)?;
+    #[cfg(feature = "node")]
+    usual_rows::register(module)?;
     Ok(())
 }

@@ -71,6 +71,10 @@ impl<'a> Record<'a> {
         Ok(record)
     }
 
+    pub fn is_extended(&self) -> bool {
+        self.extension.is_some()
+    }
+
     fn check(&self) -> Result<(), &'static str> {
         require(self.version > self.era, "has no more versions than eras")?;
         require(

@@ -12,12 +12,12 @@ from cluster.api import Give, LedgerFull
 from cluster.limits import LEDGER_ANSWER_NS, MAX_LEDGER_BYTES
 from cluster.raft.messages import HostFrame, LedgerOffer, LedgerRequest, decode_frame, encode_frame
 from cluster.raft.proposals import NO_NODE
-from cluster.snapshots.ledger_file import Rows, read
+from cluster.snapshots.ledger_file import read
 from cluster.snapshots.ledger_receiver import _SeatLedger
 from cluster.snapshots.snapshot_file import SnapshotDamagedError
 from cluster.state_machine.ledger import NO_ROW, Current, LedgerRow, decode_row, encode_row
-from cluster.state_machine.record import Rules
 from cluster.storage.disk_space import SHORT_BYTES
+from quorumvault_engines._engines import Pairs
 from quorumvault_engines.encoding import u32
 
 pytestmark = pytest.mark.slow
@@ -233,9 +233,8 @@ def test_reading_stops_at_the_first_row_beyond_the_limit(world, account, monkeyp
     node = world.nodes[1]
     node.files["in"] = data
     offer = LedgerOffer(0, "out", 1, len(data), hashlib.sha256(data).digest())
-    rules = Rules(world.config(1).cluster_id, world.limit)
     with pytest.raises(SnapshotDamagedError, match="too many"):
-        read(SimFiles(node.files, node.space), "in", offer, rules, 1)
+        read(SimFiles(node.files, node.space), "in", offer, 1)
 
 
 def test_a_ledger_with_too_many_rows_is_not_offered(world, account, monkeypatch):
@@ -464,10 +463,10 @@ def test_time_without_a_leader_does_not_count_against_seats_that_are_ahead(world
     host = world.nodes[new].host
     join_, now = host._parts.ledger_receiver, host._core.now()
     joining, applied = join_._shards[0], host._core.groups[0].durable_applied
-    rows = Rows()
+    rows = Pairs(b"")
     joining.ledgers = {
-        1: _SeatLedger(applied, rows, now - LEDGER_ANSWER_NS),
-        2: _SeatLedger(applied + 10, rows, now - LEDGER_ANSWER_NS),
+        1: _SeatLedger(1, applied, rows, now - LEDGER_ANSWER_NS),
+        2: _SeatLedger(2, applied + 10, rows, now - LEDGER_ANSWER_NS),
     }
     join_.snapshot_installed(0)
     join_._drop_unreachable(0, joining, applied, now)

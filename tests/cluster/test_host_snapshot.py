@@ -4,6 +4,7 @@ import pytest
 
 from chaos.sim import MS, Account, World
 from cluster import limits
+from cluster.api import Give, Wait
 from cluster.state_machine.commands import Attributed, SignIn
 from cluster.state_machine.ledger import LedgerRow, decode_row
 
@@ -211,6 +212,28 @@ def test_a_receiver_killed_while_staging_starts_over(monkeypatch):
     world.run(1)
     assert {key[2] for key in away.store.tables["records"] if key[:2] == b"\0\0"} == {1}
     assert away.files == {}
+
+
+@pytest.mark.usefixtures("short_logs")
+def test_the_rows_of_a_snapshot_are_read_at_once_and_give_shares_only_when_durable():
+    world = World(limit=100).start()
+    account = Account("user").enrol(world, 1)
+    away = next(node for node in world.alive if node.id != world.leader())
+    world.run(1)  # the old row is durable, and cached
+    world.partition([away.id], [n for n in world.node_ids if n != away.id])
+    busy(world, account, range(10, 50))
+    world.run(3)
+    away.disk_ms, verdicts = 500, []
+
+    def ask():
+        verdicts.append(type(away.host.share_verdict(account.record_id, 1, account.attempt(10))))
+
+    away.host.watch(account.record_id, ask)
+    world.heal()
+    world.until(lambda: away.host.status().counters.snapshots_installed == 1)
+    ask()
+    world.run(1)
+    assert verdicts == [Wait, Give]
 
 
 @pytest.mark.usefixtures("short_logs")

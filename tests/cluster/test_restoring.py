@@ -13,7 +13,7 @@ from chaos.sim.restore import load_founders
 from cluster.api import ShareRefused
 from cluster.raft.boot import BootRefused, boot
 from cluster.raft.hsm_stamp import decode_stamp, encode_stamp, enrolment
-from cluster.snapshots import compaction, receiver, restoring
+from cluster.snapshots import compaction, contents, restoring
 from cluster.snapshots.restoring import RestoreSource, contradiction, load_store
 from cluster.snapshots.snapshot_file import SnapshotDamagedError
 from cluster.state_machine.record import Rules, decode_record, encode_record
@@ -178,7 +178,7 @@ def test_a_ledger_merged_during_staging_refuses_a_key_that_the_restore_left_behi
     new = join(world, 4)
     host = world.nodes[new].host
     merger = host._parts.ledger_receiver
-    apply_merges, read = merger.apply_merges, receiver.read
+    apply_merges, read = merger.apply_merges, contents.read
     merger.apply_merges = list
     world.until(lambda: merger._shards[0].merged is not None)
     record_id, value = pair(Account("left behind", shards=1))
@@ -187,13 +187,14 @@ def test_a_ledger_merged_during_staging_refuses_a_key_that_the_restore_left_behi
     def forge_and_let_the_merge_finish(*arguments):
         assert not groups(world, new)[0].ledger_complete
         merger.apply_merges = apply_merges
-        return sorted([*read(*arguments), (record_id, encode_record(forged))])
+        records, census = read(*arguments)
+        return records.updated({record_id: encode_record(forged)}), census
 
     world.partition([1, 2, 3])
     world.run(3)
     busy(world, 1, 5)
     world.run(3)
-    monkeypatch.setattr(receiver, "read", forge_and_let_the_merge_finish)
+    monkeypatch.setattr(contents, "read", forge_and_let_the_merge_finish)
     world.heal()
     world.until(lambda: host.view(record_id)[0])
     world.run(0.2)  # until the store has the ledger

@@ -285,9 +285,9 @@ def described(data: bytes, pairs: list[tuple[bytes, bytes]], **lies: Any) -> Sna
     return msgspec.structs.replace(said, **lies)
 
 
-PAIRS = st.lists(
-    st.tuples(st.binary(min_size=32, max_size=32), st.sampled_from(RECORDS)), max_size=4
-)
+PAIRS = st.dictionaries(
+    st.binary(min_size=32, max_size=32), st.sampled_from(RECORDS), max_size=4
+).map(lambda records: sorted(records.items()))
 
 
 @fuzz(60)
@@ -295,19 +295,19 @@ PAIRS = st.lists(
 def test_a_snapshot_file_is_what_its_manifest_says_or_refused(pairs, data):
     file = snapshot(pairs)
     said = described(file, pairs)
-    assert snapshot_file.read(OneFile(file), "in", said) == pairs
+    assert snapshot_file.read(OneFile(file), "in", said, 1, 10)[0].packed() == file
     foreign = data.draw(spoiled(st.just(file)))
     if foreign == file:
         return
     with pytest.raises(SnapshotDamagedError):
-        snapshot_file.read(OneFile(foreign), "in", said)
+        snapshot_file.read(OneFile(foreign), "in", said, 1, 10)
     # The manifest may be forged as well. Then reading must fail, or return pairs that have the same
     # bytes.
     for lies in ({}, {"size": 0}, {"records": 0}, {"hash": bytes(32)}, {"sha256": bytes(32)}):
         forged = described(foreign, pairs, **lies)
-        found = decoded(lambda _f, m=forged: snapshot_file.read(OneFile(foreign), "in", m),
+        found = decoded(lambda _f, m=forged: snapshot_file.read(OneFile(foreign), "in", m, 1, 10),
                         SnapshotDamagedError, foreign)  # fmt: skip
-        assert found is None or (snapshot(found) == foreign and not lies)
+        assert found is None or (found[0].packed() == foreign and not lies)
 
 
 MACS = Macs(bytes(32))

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 use heed::types::Bytes;
-use heed::{Database, Env, EnvOpenOptions, RoTxn, RwTxn, WithoutTls};
+use heed::{Database, Env, EnvOpenOptions, MdbError, PutFlags, RoTxn, RwTxn, WithoutTls};
 
 use super::format::{self, Macs, Row, Sum, Sums, Table, STORE, TABLES, TXN_KEY};
 use super::Error;
@@ -98,11 +98,20 @@ impl Tables {
             );
             match op {
                 Op::Put { .. } | Op::PutPacked { .. } => {
+                    // Rows that are appended to a table fill its pages completely.
+                    let mut at_end = matches!(op, Op::PutPacked { .. });
                     while let Some((put, mac)) = puts.next_if(|(put, _)| put.op == position) {
                         stored.clear();
                         stored.extend_from_slice(&mac);
                         stored.extend_from_slice(put.value);
                         sum.add(Sum::of(&stored));
+                        if at_end {
+                            match db.put_with_flags(txn, PutFlags::APPEND, &put.key, &stored) {
+                                Ok(()) => continue,
+                                Err(heed::Error::Mdb(MdbError::KeyExist)) => at_end = false,
+                                Err(error) => return Err(error.into()),
+                            }
+                        }
                         if let Some(old) = db.get_or_put(txn, &put.key, &stored)? {
                             sum.remove(Sum::of(old));
                             if old != stored {
