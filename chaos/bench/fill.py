@@ -7,9 +7,11 @@ a start and of a snapshot, but their sealed bytes do not open.
 
 from __future__ import annotations
 
+import hashlib
 import multiprocessing
 import os
-from concurrent.futures import ProcessPoolExecutor
+import struct
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -24,7 +26,7 @@ from cluster.raft.hsm_stamp import decode_stamp
 from cluster.state_machine.ledger import encode_row
 from cluster.state_machine.record import Record, Registration, encode_record
 from cluster.state_machine.restore import derived_row
-from cluster.storage import schema, state_hash
+from cluster.storage import census, schema, state_hash
 from cluster.storage.data_dir import DataDir
 from cluster.storage.store import LmdbStore
 from cluster.types import ShardId
@@ -38,13 +40,19 @@ from node.config.hsm_settings import hsm_settings
 from quorumvault import _sealing
 from quorumvault.cli.hsm import seat_of
 from quorumvault_engines import _engines, identifiers
+from quorumvault_engines.encoding import enc, u32, u64
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
+    from concurrent.futures import Future
 
     from chaos.process.cluster import ProcessCluster, ProcessNode
 
-WRITES_PER_BATCH: Final = 40_000
+ID_RANGES: Final = 256
+"""The ids are made in order of their first byte."""
+RECORDS_PER_BATCH: Final = 20_000
+IDS: Final = struct.Struct("32s32s")
+"""Record id and registration id."""
 
 
 class Registrar:
@@ -103,10 +111,11 @@ def fill(cluster: ProcessCluster, accounts: Accounts, records: int) -> None:
     for node in nodes:
         if node.data_dir.exists():
             raise BenchError(f"{node.data_dir} exists: fill only a new vault")
-    state_keys = []
-    for node in nodes:
-        with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as process:
-            state_keys.append(process.submit(_state_key, node).result())
+    with ExitStack() as stack:
+        spawn = multiprocessing.get_context("spawn")
+        pools = [stack.enter_context(ProcessPoolExecutor(1, spawn)) for _ in nodes]
+        asked = [pool.submit(_state_key, node) for pool, node in zip(pools, nodes, strict=True)]
+        state_keys = [each.result() for each in asked]
     file = cluster_file.load(nodes[0].cluster_file)
     config, registrar = ClusterConfig.from_file(file, nodes[0].entry.id), Registrar(cluster, file)
     real = dict(registrar.register(f"{accounts.prefix}{n}") for n in range(accounts.count))
@@ -116,20 +125,29 @@ def fill(cluster: ProcessCluster, accounts: Accounts, records: int) -> None:
             directory = DataDir.claim(node.data_dir, file.cluster_id, node.id)
             stack.callback(directory.release)
             stores[node.id] = stack.enter_context(closing(LmdbStore.open(directory.store, key)))
-        for batch in _batches(config, _padded(real, records)):
-            for store in stores.values():
-                store.commit(batch)
+        threads = {node_id: stack.enter_context(ThreadPoolExecutor(1)) for node_id in stores}
+        writing: dict[int, Future[None]] = {}
+
+        def write(node_id: int, batch: Batch) -> None:
+            if node_id in writing:
+                writing[node_id].result()
+            writing[node_id] = threads[node_id].submit(stores[node_id].commit, batch)
+
+        for batch in batches(config, real, records):
+            for node_id in stores:
+                write(node_id, batch)
         # Last, because a node refuses a store without identity.
-        for node_id, store in stores.items():
+        for node_id in stores:
             owner = schema.StoreIdentity(
                 config.life_id.bytes, node_id, config.shards, config.limit, incarnation=0
             )
             batch = Batch()
             batch.put("meta", schema.META_IDENTITY, schema.encode_row(owner))
-            store.commit(batch)
+            write(node_id, batch)
+            writing[node_id].result()
 
 
-def first_rows(registration: Registration) -> tuple[bytes, bytes]:
+def _first_rows(registration: Registration) -> tuple[bytes, bytes]:
     """Return the record and the ledger row after an account's first Register and Activate."""
     record = Record(
         version=2,
@@ -153,34 +171,76 @@ def _state_key(node: ProcessNode) -> bytes:
     return with_token(token, partial(probe.open_keys, seat=seat)).state_key
 
 
-def _padded(real: dict[bytes, Registration], records: int) -> Iterator[tuple[bytes, Registration]]:
+def _ids(real: dict[bytes, Registration], records: int) -> Iterator[list[tuple[bytes, bytes]]]:
+    """Yield all record ids in ascending order, with the registration id that padding has there."""
+    model_id, model = next(iter(real.items()))
+    fields = model_id, u64(0), model.request, model.proof_key
+    head, tail = enc("registration-id", *fields).split(model_id)
+    rest = struct.Struct(f"{identifiers.ID_BYTES - 1}s")
+    for first in range(ID_RANGES):
+        padding = len(range(first, records - len(real), ID_RANGES))
+        start = bytes([first])
+        keys = [start + each for (each,) in rest.iter_unpack(os.urandom(padding * rest.size))]
+        keys += [key for key in real if key[0] == first]
+        yield [(key, hashlib.sha256(head + key + tail).digest()) for key in sorted(keys)]
+
+
+class _Packer:
+    """Packs the values of one table. Padding is the first account's value with another id."""
+
+    def __init__(self, real: dict[bytes, bytes], model: Registration) -> None:
+        self._real = {key: u32(len(value)) + value for key, value in real.items()}
+        self._head, self._tail = next(iter(self._real.values())).split(model.registration_id)
+
+    def pack(self, ids: Iterable[tuple[bytes, ...]]) -> bytes:
+        real, head, tail = self._real, self._head, self._tail
+        parts: list[bytes] = []
+        for key, registration_id in ids:
+            parts += (key, real[key]) if key in real else (key, head, registration_id, tail)
+        return b"".join(parts)
+
+
+def batches(
+    config: ClusterConfig, real: dict[bytes, Registration], records: int
+) -> Iterator[Batch]:
+    """Yield the writes of the ledger, and then of each shard, in the order of their keys."""
     model = next(iter(real.values()))
-    padding = (os.urandom(identifiers.ID_BYTES) for _ in range(records - len(real)))
-    for record_id in sorted([*real, *padding]):
-        new_id = identifiers.registration_id(record_id, 0, model.request, model.proof_key)
-        yield record_id, real.get(record_id) or replace(model, registration_id=new_id)
-
-
-def _batches(config: ClusterConfig, pairs: Iterable[tuple[bytes, Registration]]) -> Iterator[Batch]:
-    # A node that joins begins at FIRST_INDEX, and must not follow the log without a snapshot.
-    first = schema.founding_group(config.founders, index=schema.FIRST_INDEX + 1)
-    counts, hashes = [0] * config.shards, [state_hash.EMPTY_HASH] * config.shards
-    batch, ledger_hash = Batch(), state_hash.EMPTY_HASH
-    for record_id, registration in pairs:
-        shard = ShardId(identifiers.shard_of(record_id, config.shards))
-        value, row = first_rows(registration)
-        batch.put("records", schema.record_prefix(shard, first.slot) + record_id, value)
-        batch.put("ledger", record_id, row)
-        counts[shard] += 1
-        hashes[shard] = state_hash.add(hashes[shard], record_id, value)
-        ledger_hash = state_hash.add(ledger_hash, record_id, row)
-        if len(batch) >= WRITES_PER_BATCH:
+    values = {key: _first_rows(registration) for key, registration in real.items()}
+    record_packer = _Packer({key: record for key, (record, _) in values.items()}, model)
+    row_packer = _Packer({key: row for key, (_, row) in values.items()}, model)
+    by_shard = [bytearray() for _ in range(config.shards)]
+    batch, state, waiting = Batch(), state_hash.EMPTY_HASH, 0
+    for ids in _ids(real, records):
+        for key, registration_id in ids:
+            by_shard[identifiers.shard_of(key, config.shards)] += key + registration_id
+        packed = row_packer.pack(ids)
+        batch.put_packed("ledger", b"", packed)
+        state = state_hash.combine(state, census.of_ledger([packed])[1])
+        waiting += len(ids)
+        if waiting >= RECORDS_PER_BATCH:
             yield batch
-            batch = Batch()
-    for shard in map(ShardId, range(config.shards)):
-        group = replace(first, records=counts[shard], hash=state_hash.encode_hash(hashes[shard]))
-        batch.put("group", schema.group_key(shard), schema.encode_row(group))
-    totals = schema.LedgerTotals(sum(counts), state_hash.encode_hash(ledger_hash))
+            batch, waiting = Batch(), 0
+    totals = schema.LedgerTotals(records, state_hash.encode_hash(state))
     batch.put("meta", schema.META_LEDGER, schema.encode_row(totals))
     batch.level = config.level
+    yield batch
+    for shard, shard_ids in enumerate(by_shard):
+        yield from _shard_batches(config, ShardId(shard), shard_ids, record_packer)
+
+
+def _shard_batches(
+    config: ClusterConfig, shard: ShardId, ids: bytearray, packer: _Packer
+) -> Iterator[Batch]:
+    # A node that joins begins at FIRST_INDEX, and must not follow the log without a snapshot.
+    group = schema.founding_group(config.founders, index=schema.FIRST_INDEX + 1)
+    state, step = state_hash.EMPTY_HASH, RECORDS_PER_BATCH * IDS.size
+    for start in range(0, len(ids), step):
+        batch, packed = Batch(), packer.pack(IDS.iter_unpack(ids[start : start + step]))
+        batch.put_packed("records", schema.record_prefix(shard, group.slot), packed)
+        yield batch
+        found = census.of_records([packed], shard, config.shards, config.limit)
+        state = state_hash.combine(state, found.hash)
+    group = replace(group, records=len(ids) // IDS.size, hash=state_hash.encode_hash(state))
+    batch = Batch()
+    batch.put("group", schema.group_key(shard), schema.encode_row(group))
     yield batch

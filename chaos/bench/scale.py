@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import itertools
 import os
 import shutil
+import signal
 import statistics
 import sys
 import tempfile
@@ -17,9 +17,11 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from chaos.bench.cpu import CpuMeter, CpuUse
 from chaos.bench.fill import fill
-from chaos.bench.load import Accounts, BenchError, Load, Phones, repeat
+from chaos.bench.load import Accounts, BenchError, Load, Phones, Tally
 from chaos.bench.measure import measure_logins
+from chaos.plain_session import RequestFailedError
 from chaos.process import replacement
 from chaos.process.cluster import SEATS, ClusterError, ProcessCluster
 from chaos.process.reopening import reopen
@@ -27,12 +29,11 @@ from cluster.membership import cluster_file
 from cluster.storage.format import DATA_FILE
 
 BASELINE: Final = 10_000
-MAX_ACCOUNTS: Final = 30_000
-"""More than the runs use."""
-DISK_BYTES_PER_RECORD: Final = 2_400
-"""On each node, with room for snapshots."""
-WAIT_S: Final = 3_600
-CATCH_UP_CLIENTS: Final = 4
+DISK_BYTES_PER_RECORD: Final = 7_000
+"""For five stores, and for the snapshots on both sides."""
+WAIT_S: Final = 1_800
+CATCH_UP_LOGINS_PER_S: Final = 10
+PROGRESS_S: Final = 20
 
 say = partial(print, flush=True)
 
@@ -46,9 +47,9 @@ class Vault:
     accounts: Accounts
 
 
-async def start(stack: AsyncExitStack, folder: Path, records: int) -> Vault:
+async def start(stack: AsyncExitStack, folder: Path, records: int, real: int) -> Vault:
     """Start the vault of this size in the folder; fill it first if it is new."""
-    root, accounts = folder / str(records), Accounts(min(records, MAX_ACCOUNTS), "scale-")
+    root, accounts = folder / f"{records}-{real}", Accounts(real, "scale-")
     if (root / "filled").exists():
         file = cluster_file.load(root / "cluster" / "cluster.json")
         cluster = await reopen(root, file, wan=None, witness=False, say=say)
@@ -56,27 +57,42 @@ async def start(stack: AsyncExitStack, folder: Path, records: int) -> Vault:
     else:
         if root.exists():
             raise BenchError(f"{root} is no completely filled vault: use another folder")
-        needed = records * SEATS * DISK_BYTES_PER_RECORD
+        needed = records * DISK_BYTES_PER_RECORD
         if shutil.disk_usage(folder).free < needed:
             raise BenchError(f"{folder} needs {needed / 1e9:.1f} GB free: use fewer records")
         say(f"filling {records:,} records; {accounts.count:,} of them can log in")
         cluster = await ProcessCluster.create(root, wan="none")
         stack.push_async_callback(cluster.stop)
-        began = time.process_time()
+        began = time.monotonic()
         fill(cluster, accounts, records)
         (root / "filled").touch()
-        say(f"fill: {time.process_time() - began:.1f} CPU-seconds")
-    files = cluster.nodes[1].data_dir.rglob(DATA_FILE)
-    say(f"disk: {sum(each.stat().st_size for each in files) / records:,.0f} bytes a record")
+        say(f"  filled in {time.monotonic() - began:.1f} s")
+    say(f"disk: {store_bytes(cluster, 1) / records:,.0f} bytes a record")
+    began = time.monotonic()
     for number in cluster.nodes:
         await cluster.spawn(number)
     await cluster.until_ready(cluster.nodes, WAIT_S)
+    say(f"  five nodes started in {time.monotonic() - began:.1f} s")
     return Vault(cluster, records, accounts)
 
 
-def memory_mib(vault: Vault) -> float:
-    """The memory of node 1, without the cached pages of its store."""
-    status = Path(f"/proc/{vault.cluster.connection()['nodes'][0]['pid']}/status").read_text()
+def store_bytes(cluster: ProcessCluster, node: int) -> int:
+    """The size of a node's store."""
+    return sum(each.stat().st_size for each in cluster.nodes[node].data_dir.rglob(DATA_FILE))
+
+
+def pid_of(cluster: ProcessCluster, number: int) -> int:
+    """The process id of a node; raises BenchError if it has ended."""
+    node = cluster.nodes[number]
+    if node.process is None or not node.running:
+        last = node.log.read_text(errors="replace").strip().rpartition("\n")[2]
+        raise BenchError(f"node {number} has ended: {last}")
+    return node.process.pid
+
+
+def memory_mib(vault: Vault, node: int = 1) -> float:
+    """The memory of a node, without the cached pages of its store."""
+    status = Path(f"/proc/{pid_of(vault.cluster, node)}/status").read_text()
     return int(status.partition("RssAnon:")[2].split()[0]) / 1024
 
 
@@ -93,50 +109,94 @@ async def compare(small: Vault, large: Vault, load: Load, runs: int) -> None:
             f"  {vault.records:,} records: {run.logins_per_second:g} logins/s, "
             f"{run.node_cpu_ms_per_login} ms of node CPU each, {sum(run.failures.values())} failed"
         )
+        for reason in run.invalid_because:
+            say(f"    invalid: {reason}")
     before, after = map(statistics.median, rates.values())
     change = f"{after / before - 1:+.1%}" if before else "no baseline"
     say(f"logins/s: {after:g} against {before:g}, {change} (goal: -5% at most)")
 
 
 async def restart(cluster: ProcessCluster) -> None:
-    """Restart one node."""
-    await cluster.terminate(1)
+    """Restart the node that is replaced next; another would take its shards back meanwhile."""
+    node = max(cluster.nodes)
+    await cluster.terminate(node)
     began = time.monotonic()
-    await cluster.spawn(1)
-    await cluster.until_ready([1], WAIT_S)
+    await cluster.spawn(node)
+    await cluster.until_ready([node], WAIT_S)
     say(f"restart to ready: {time.monotonic() - began:.1f} s (goal: under 10 s)")
 
 
+async def log_in_until(vault: Vault, end: asyncio.Future[float]) -> Tally:
+    """Begin logins at the first four seats at a steady rate, however long they take."""
+    phones, tally = Phones(vault.cluster.connection_file), Tally()
+
+    async def log_in(turn: int) -> None:
+        phone, began = phones.new(vault.accounts.of_client(0, 1, turn)), time.monotonic()
+        try:
+            await phone.log_in(phones.url(turn % (SEATS - 1)))
+        except RequestFailedError as error:
+            tally.failures[str(error)] += 1
+        else:
+            tally.latencies_s.append(time.monotonic() - began)
+
+    async with phones.session, asyncio.TaskGroup() as logins:
+        while not end.done():
+            vault.accounts.turn += 1
+            logins.create_task(log_in(vault.accounts.turn))
+            await asyncio.wait([end], timeout=1 / CATCH_UP_LOGINS_PER_S)
+    return tally
+
+
+async def watch_until(vault: Vault, node: int, end: asyncio.Future[float]) -> float:
+    """Show the progress of a new node; returns its highest memory use in MiB."""
+    peak, seconds = 0.0, 0
+    while not end.done():
+        peak, seconds = max(peak, memory_mib(vault, node)), seconds + 1
+        await asyncio.wait([end], timeout=1)
+        if seconds % PROGRESS_S == 0:
+            size = store_bytes(vault.cluster, node)
+            say(f"  after {seconds} s the new store has {size / 1e6:,.0f} MB")
+    return peak
+
+
+def cpu_by_thread(cpu: CpuUse, records: int) -> str:
+    """Microseconds a record."""
+    threads = cpu.threads_s.items()
+    return ", ".join(f"{kind} {sum(each) * 1e6 / records:.1f}" for kind, each in threads)
+
+
 async def catch_up(vault: Vault) -> None:
-    """Replace the node of the last seat while clients log in at the others."""
-    cluster, turns = vault.cluster, itertools.count()
+    """Replace the node of the last seat; measure from its start until it votes and is ready."""
+    cluster, records = vault.cluster, vault.records
     if not cluster.words:
         say("catch-up: needs a new folder, because the custodians' words are not stored")
         return
-    phones = Phones(cluster.connection_file)
     new = await replacement.replace(cluster, SEATS, wait_s=None)
-    began, logins, failed = time.monotonic(), 0, 0
+    began = time.monotonic()
+    receiver = CpuMeter([pid_of(cluster, new)])
+    senders = CpuMeter([pid_of(cluster, node) for node in cluster.nodes if node != new])
 
     async def join() -> float:
         await replacement.until_voter(cluster, SEATS, WAIT_S)
         await cluster.until_ready([new], WAIT_S)
         return time.monotonic() - began
 
-    async def log_in() -> None:
-        turn = next(turns)
-        phone = phones.new(vault.accounts.of_client(0, 1, turn))
-        await phone.log_in(phones.url(turn % (SEATS - 1)))
-
-    joining = asyncio.create_task(join())
-    async with phones.session:
-        while not joining.done():
-            tally = await repeat([log_in] * CATCH_UP_CLIENTS, 1)
-            logins, failed = logins + tally.completed, failed + tally.failures.total()
-    seconds = await joining
-    say(
-        f"catch-up: {vault.records / seconds:,.0f} records/s (goal: at least 50,000); "
-        f"{seconds:.1f} s, with {logins:,} logins and {failed:,} failures"
+    joined = asyncio.create_task(join())
+    seconds, tally, peak_mib = await asyncio.gather(
+        joined, log_in_until(vault, joined), watch_until(vault, new, joined)
     )
+    say(f"catch-up: {records / seconds:,.0f} records/s in {seconds:.1f} s (goal: at least 50,000)")
+    times = tally.latencies_s or [0.0]
+    say(
+        f"  meanwhile {len(tally.latencies_s):,} logins, {tally.failures.total():,} failed; "
+        f"median {statistics.median(times):.3f} s, longest {max(times):.3f} s"
+    )
+    for reason, count in tally.failures.most_common():
+        say(f"    {count:,} times: {reason}")
+    size = store_bytes(cluster, new) / records
+    say(f"  new node: up to {peak_mib:.0f} MiB of memory, {size:,.0f} bytes of disk a record")
+    say(f"  CPU µs a record, its threads: {cpu_by_thread(receiver.read(), records)}")
+    say(f"  CPU µs a record, other nodes: {cpu_by_thread(senders.read(), records)}")
 
 
 async def measure(options: argparse.Namespace) -> None:
@@ -144,10 +204,10 @@ async def measure(options: argparse.Namespace) -> None:
     async with AsyncExitStack() as stack:
         folder = Path(options.keep or stack.enter_context(tempfile.TemporaryDirectory()))
         await asyncio.to_thread(folder.mkdir, parents=True, exist_ok=True)
-        large = await start(stack, folder, options.records)
+        large = await start(stack, folder, options.records, options.baseline)
         if options.runs:
             async with AsyncExitStack() as baseline:
-                small = await start(baseline, folder, options.baseline)
+                small = await start(baseline, folder, options.baseline, options.baseline)
                 await compare(small, large, Load(seconds=options.seconds), options.runs)
         await restart(large.cluster)
         await catch_up(large)
@@ -157,7 +217,12 @@ def main() -> None:
     """Run the command."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--records", type=int, required=True, help="size of the large vault")
-    parser.add_argument("--baseline", type=int, default=BASELINE, help="size of the small vault")
+    parser.add_argument(
+        "--baseline",
+        type=int,
+        default=BASELINE,
+        help="size of the small vault, and accounts in use",
+    )
     parser.add_argument("--runs", type=int, default=3, help="on each vault; 0 skips the comparison")
     parser.add_argument("--seconds", type=float, default=Load.seconds, help="length of a run")
     parser.add_argument("--keep", type=os.path.abspath, help="folder to keep and reuse vaults in")
@@ -175,4 +240,6 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    for ending in (signal.SIGTERM, signal.SIGHUP):  # clean up, as after Ctrl-C
+        signal.signal(ending, signal.default_int_handler)
     main()

@@ -1,9 +1,10 @@
 """The bulk fill of `make bench-scale`."""
 
 import os
-from uuid import uuid4
 
-from chaos.bench.fill import first_rows
+from chaos.bench.fill import batches
+from chaos.sim import World
+from chaos.sim.disk import SimStore
 from cluster.state_machine import ledger, record
 from cluster.state_machine.commands import Activate, Register
 from hsm.sealing import MIN_SEALED_BYTES
@@ -12,7 +13,8 @@ from quorumvault_engines.identifiers import activation_message, registration_id
 
 
 def test_the_fill_writes_the_rows_that_register_and_activate_write() -> None:
-    rules = record.Rules(uuid4(), 10, 0)
+    config = World(shards=3).config(1)
+    rules = config.rules
     record_id, request, seed = (os.urandom(32) for _ in range(3))
     key, sealed = ed25519_public_key(seed), os.urandom(MIN_SEALED_BYTES)
     new_id = registration_id(record_id, 0, request, key)
@@ -24,5 +26,15 @@ def test_the_fill_writes_the_rows_that_register_and_activate_write() -> None:
     ):
         stored, outcome = record.apply(rules, stored, command)
         row, _ = ledger.apply_outcome(rules, record_id, row, outcome)
-    filled = first_rows(record.Registration(new_id, 0, request, key, sealed))
-    assert filled == (record.encode_record(stored), ledger.encode_row(row))
+    store, real = SimStore(), {record_id: record.Registration(new_id, 0, request, key, sealed)}
+    for batch in batches(config, real, 300):
+        store.apply(batch)
+    records = {name[-32:]: value for name, value in store.tables["records"].items()}
+    rows = store.tables["ledger"]
+    assert records[record_id] == record.encode_record(stored)
+    assert rows[record_id] == ledger.encode_row(row)
+    assert len(records) == len(rows) == 300
+    for padding, value in records.items():
+        assert len(value) == len(records[record_id])
+        derived = ledger.on_snapshot(rules, padding, None, record.decode_record(value))
+        assert derived == (ledger.decode_row(rows[padding]), None)
