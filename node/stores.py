@@ -6,7 +6,6 @@ a stamp of its own.
 
 from __future__ import annotations
 
-from contextlib import closing
 from typing import TYPE_CHECKING
 
 from cluster.next_step import replace_node
@@ -104,7 +103,8 @@ def open_store(
     slot = config.worker
     path = layout.store_paths(node.data_dir, slot.count)[slot.index]
     name = path.relative_to(node.data_dir)
-    store = undo.enter_context(closing(LmdbStore.open(path, state_key, map_bytes=node.map_bytes)))
+    store = LmdbStore.open(path, state_key, map_bytes=node.map_bytes, workers=slot.count)
+    undo.callback(store.close)
     check_shards(slot, (key for key, _ in store.items("group", *WHOLE_TABLE)), name)
     try:
         return store, boot(store, stamp, config, incarnation)

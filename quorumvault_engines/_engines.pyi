@@ -50,9 +50,9 @@ class StoreFile:
     def check_branches(self) -> None:
         """Check all pages but the leaves of the tables; this needs no key."""
     def check(
-        self, state_key: bytes, rules: tuple[int, int] | None
+        self, state_key: bytes, rules: tuple[int, int] | None, workers: int
     ) -> dict[tuple[str, bytes], Tally | None]:
-        """Check all pages, MACs and sums, on all cores and without the GIL.
+        """Check all pages, MACs and sums, on one worker's share of the cores, without the GIL.
 
         With `rules`, it returns a tally of the ledger and of each slot that has records, by table
         and prefix of the keys; None where a row is not valid.

@@ -34,8 +34,10 @@ class Scanned(NamedTuple):
     tallies: dict[tuple[str, bytes], Tally | None]
 
 
-def scan(path: Path, state_key: bytes) -> Scanned:
+def scan(path: Path, state_key: bytes, workers: int = 1) -> Scanned:
     """Check the store in directory `path`, which no process may write to.
+
+    The `workers` of a node scan at the same time, and share its cores and its limit on threads.
 
     Raises:
         StoreForeignError, StoreWrongKeyError: see `check_format`.
@@ -49,7 +51,7 @@ def scan(path: Path, state_key: bytes) -> Scanned:
         if stored is None:
             file.check_branches()  # if damage hides the row, do not call the store foreign
         level = check_format(macs, stored, str(path))
-        return Scanned(level, file.check(state_key, _shards_and_limit(file, macs)))
+        return Scanned(level, file.check(state_key, _shards_and_limit(file, macs), workers))
     except StoreDamage as error:
         raise damaged(path, error) from error
     except OSError as error:

@@ -109,7 +109,9 @@ class LmdbStore:
         """Of the latest batch."""
 
     @classmethod
-    def open(cls, path: Path, state_key: bytes, *, map_bytes: int = DEFAULT_MAP_BYTES) -> LmdbStore:
+    def open(
+        cls, path: Path, state_key: bytes, *, map_bytes: int = DEFAULT_MAP_BYTES, workers: int = 1
+    ) -> LmdbStore:
         """Check the whole store in directory `path` and open it, or create an empty one there.
 
         Raises:
@@ -128,7 +130,7 @@ class LmdbStore:
             undo.callback(os.close, lock)
             if _is_absent(path):
                 _create(path, state_key, map_bytes)
-            scanned = scan(path, state_key)
+            scanned = scan(path, state_key, workers)
             env = _environment(path, state_key, map_bytes)
             undo.pop_all()
         return cls(path, env, lock, scanned)

@@ -6,6 +6,7 @@
 //! 3. What was found is compared with the stored counts and sums.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::sync::Mutex;
 use std::thread;
@@ -96,7 +97,7 @@ struct Pass<'a> {
 }
 
 impl Pass<'_> {
-    fn on_all_cores(&self) -> PyResult<Found> {
+    fn on_all_cores(&self, workers: NonZeroUsize) -> PyResult<Found> {
         let mut leaves = Vec::new();
         for (table, (_, outline)) in (0..).zip(&self.tables) {
             let pages = (0..).zip(&outline.leaves);
@@ -109,7 +110,7 @@ impl Pass<'_> {
         let runs = leaves.chunk_by(|a, b| a.page / RUN_PAGES == b.page / RUN_PAGES);
         let runs: Vec<&[Leaf]> = runs.rev().collect();
         let cores = thread::available_parallelism().map_or(1, usize::from);
-        let threads = cores.min(runs.len()).min(MAX_THREADS);
+        let threads = (cores.min(MAX_THREADS).div_ceil(workers.get())).min(runs.len());
         let runs = Mutex::new(runs);
         thread::scope(|scope| {
             let help = || self.work(&runs, || Ok(()));
@@ -240,6 +241,7 @@ impl StoreFile {
         py: Python<'_>,
         state_key: [u8; 32],
         rules: Option<Rules>,
+        workers: NonZeroUsize,
     ) -> PyResult<Tallies> {
         py.detach(|| {
             let trees = Trees::new(&self.file, &self.newest)?;
@@ -252,7 +254,7 @@ impl StoreFile {
                 macs: &Macs::new(&state_key),
                 rules,
             };
-            let found = pass.on_all_cores()?;
+            let found = pass.on_all_cores(workers)?;
             self.compare(&pass, &found.sums)?;
             Ok(found.tallies)
         })
