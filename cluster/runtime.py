@@ -12,7 +12,6 @@ import asyncio
 import logging
 import random
 import sys
-import time
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar, TypeVarTuple
@@ -54,13 +53,16 @@ DISK_WATCHDOG_S: Final = 30.0
 _log = logging.getLogger("quorumvault.runtime")
 
 
-class SystemClock:
-    """`cluster.ports.Clock`. The event loop's own clock counts only milliseconds."""
+class LoopClock:
+    """`cluster.ports.Clock` on the loop's own monotonic clock."""
 
-    monotonic_ns = staticmethod(time.monotonic_ns)
-
-    def __init__(self, wall_clock: Callable[[], float]) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, wall_clock: Callable[[], float]) -> None:
+        self._loop = loop
         self._wall_clock = wall_clock
+
+    def monotonic_ns(self) -> int:
+        """See `Clock`."""
+        return int(self._loop.time() * 1e9)
 
     def unix_s(self) -> float:
         """See `Clock`."""
@@ -180,7 +182,7 @@ class Runtime:
         self._worker = WorkerThread(self._loop, self._call_host)
         self._stamper = HsmStamper(write_stamp, stamp_away, self._call_host)
         ports = Ports(
-            clock=SystemClock(wall_clock),
+            clock=LoopClock(self._loop, wall_clock),
             disk=self._disk,
             store=store,
             worker=self._worker,

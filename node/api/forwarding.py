@@ -89,9 +89,9 @@ class Forwarder:
         except NotSentError:
             detail = f"worker {worker} of this node takes no requests; ask another node"
             raise Problem(Code.BUSY, detail) from None
-        except (ChannelError, TimeoutError):
+        except (ChannelError, TimeoutError):  # the worker has ended or hangs, which ends the node
             detail = f"worker {worker} of this node did not answer; ask another node"
-            raise Problem(Code.INTERNAL, detail, charged=charged_if_lost(operation)) from None
+            raise Problem(Code.DRAINING, detail, charged=charged_if_lost(operation)) from None
         if isinstance(result, _Refusal):
             raise Problem(**asdict(result))
         return result

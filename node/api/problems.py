@@ -14,6 +14,7 @@ Applied: replayed, sent again or jumped     unknown     the first copy may be th
 Applied: any refusal, no jump               no          the first copy in the log was refused
 Applied: any refusal, after a jump          unknown     a copy inside the snapshot may have counted
 Unknown (deadline, lost)                    unknown     it may still be applied later
+sent to another worker, no answer           unknown     that worker may have proposed it
 client gone                                 (none)      there is no answer
 ==========================================  ==========  =========================================
 

@@ -118,7 +118,7 @@ async def test_a_silent_owner_may_have_charged(two, monkeypatch):
     monkeypatch.setattr(forwarding, "ANSWER_S", 0.05)
     two.owner.host.held = True
     body = await two.edge.problem(*two.attempt)
-    assert (body["code"], body["charged"]) == ("internal", "unknown")
+    assert (body["code"], body["charged"]) == ("draining", "unknown")
 
 
 async def test_a_client_that_hangs_up_frees_its_slot_and_is_counted(two):
