@@ -113,9 +113,10 @@ MAX_SNAPSHOT_BYTES: Final = 1024 * MIB
 shard has room for some 400,000 records of the largest size; a cluster that needs more is made with
 more shards.
 """
+SNAPSHOTS_IN_MEMORY: Final = 2
+"""A worker checks one while it writes another."""
 SNAPSHOT_MEMORY_BYTES: Final = 448 * MIB
-"""Snapshots that a receiver has in memory at once; a larger one is alone. With 400,000 usual
-records each, one can be checked while another is written."""
+"""Their size together, divided among the workers of a node; each may always have one snapshot."""
 MAX_STAGED_COUNTER: Final = EPOCH_SPAN
 """Highest version in a snapshot, counted from the first era. At one change each millisecond a
 record reaches it in 35 years; a forged one near 2^53 would stop every node at the next change."""
@@ -154,7 +155,8 @@ LEARNER_STEADY_NS: Final = 2 * SECOND
 
 # ---- ledgers for a new node
 LEDGER_SHARDS_AT_ONCE: Final = 4
-"""Limits memory: a new node holds three copies of a shard's ledger until they are merged."""
+"""Limits memory: a new node holds three copies of a shard's ledger until they are merged. Its
+workers divide this number, with at least one shard for each."""
 MAX_LEDGER_BYTES: Final = 384 * MIB
 """Rows of one shard from one seat, which the new node has in memory. With a limit of ten attempts a
 row has at most 852 bytes: room for 400,000, as in a snapshot."""

@@ -94,7 +94,7 @@ def merge(rules: Rules, own: Pairs, seats: Mapping[Seat, Pairs]) -> Merged:
     for seat, rows in seats.items():
         for key in own.differences(rows):
             if (why := _row_error(rules, rows, key)) is not None:
-                refused[seat] = f"the row of record {key.hex()}: {why}"
+                refused[seat] = f"a row is invalid: {why}"
                 break
             differing.add(key)
     if refused:

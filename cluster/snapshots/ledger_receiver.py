@@ -111,7 +111,8 @@ class LedgerReceiver:
         led = [s for s in sorted(self._shards) if self._core.groups[s].leader != NO_NODE]
         for shard in self._shards.keys() - led:
             self._shards[shard].behind_at = now
-        for shard in led[:LEDGER_SHARDS_AT_ONCE]:
+        at_once = max(1, LEDGER_SHARDS_AT_ONCE // self._core.config.worker.count)
+        for shard in led[:at_once]:
             state = self._shards[shard]
             for seat in [seat for seat, each in state.requests.items() if each.until <= now]:
                 # The file may still arrive, but the next request needs its reserved space.

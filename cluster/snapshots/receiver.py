@@ -16,6 +16,7 @@ from cluster.limits import (
     SNAPSHOT_MEMORY_BYTES,
     SNAPSHOT_PROGRESS_NS,
     SNAPSHOT_SPACE,
+    SNAPSHOTS_IN_MEMORY,
     STAGE_RECORDS_PER_BATCH,
 )
 from cluster.membership.changes import snapshot_members_error
@@ -172,15 +173,16 @@ class SnapshotReceiver:
             self._drop(shard, stage, "it could not be fetched")
 
     def _load_next(self) -> None:
-        """Check the fetched files that fit into memory, in the order in which ledgers come."""
-        used = sum(stage.manifest.size for stage in self._stages.values() if stage.loaded)
-        for shard, stage in sorted(self._stages.items()):
+        """Check the fetched files that fit into memory, in the order of their offers."""
+        room = SNAPSHOT_MEMORY_BYTES // self._core.config.worker.count
+        sizes = [stage.manifest.size for stage in self._stages.values() if stage.loaded]
+        for shard, stage in self._stages.items():
             # The check reads the store, which must have the rows of the shard's last snapshot.
             if not stage.fetched or stage.loaded or shard in self._core.overlay.snapshot_rows:
                 continue
-            if used and used + stage.manifest.size > SNAPSHOT_MEMORY_BYTES:
+            sizes.append(stage.manifest.size)
+            if len(sizes) > (SNAPSHOTS_IN_MEMORY if sum(sizes) <= room else 1):
                 return
-            used += stage.manifest.size
             self._load(shard, stage)
 
     def _load(self, shard: ShardId, stage: _Stage) -> None:
@@ -304,6 +306,7 @@ class SnapshotReceiver:
         self._core.counters.snapshots_installed += 1
         self._incoming.remove(stage.file)
         self._report(shard, stage.peer, manifest, "done")
+        self._load_next()
         return parsed
 
     def _install_ledger(self, shard: ShardId, touched: set[RecordId], parsed: Parsed) -> None:

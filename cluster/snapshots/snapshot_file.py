@@ -31,6 +31,8 @@ if TYPE_CHECKING:
 
 ID_BYTES: Final = 32
 LENGTH_BYTES: Final = 4
+CENSUS_RECORDS: Final = 2_000
+"""Records in one call of the census, which takes memory for each before it checks the first."""
 
 
 class SnapshotManifest(Struct, frozen=True, array_like=True, tag=1, forbid_unknown_fields=True):
@@ -114,8 +116,10 @@ def read(
     records = read_pairs(
         files, name, size=manifest.size, sha256=manifest.sha256, most=manifest.records
     )
+    starts = range(0, len(records), CENSUS_RECORDS)
+    chunks = (records.packed(start, start + CENSUS_RECORDS) for start in starts)
     try:
-        found = census.of_records([records.packed()], ShardId(manifest.shard), shards, limit)
+        found = census.of_records(chunks, ShardId(manifest.shard), shards, limit)
     except msgspec.DecodeError as error:
         raise SnapshotDamagedError(str(error)) from error
     if (found.count, state_hash.encode_hash(found.hash)) != (manifest.records, manifest.hash):

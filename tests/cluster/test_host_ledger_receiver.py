@@ -68,8 +68,8 @@ def unbound(row):
     ("lie", "words"),
     [
         (unbound, "does not match"),
-        (lambda row: encode_row(row)[:-1], "the row of record"),
-        (lambda row: b"", "the row of record"),
+        (lambda row: encode_row(row)[:-1], "a row is invalid"),
+        (lambda row: b"", "a row is invalid"),
     ],
     ids=["unbound registration", "truncated row", "empty row"],
 )
@@ -208,6 +208,29 @@ def test_a_snapshot_that_was_read_before_the_merge_does_not_undo_it(world, accou
     new_node.disk_ms = 4
     finish(world)
     assert set(row_of(world, new, account).ids) == {account.attempt(1), account.attempt(2), lost}
+
+
+def test_no_merge_begins_while_the_rows_of_a_snapshot_are_being_written(world, account, short_logs):
+    """It would read the rows from before the snapshot, and overwrite the newer ones."""
+    new = join(world, 4)
+    node = world.nodes[new]
+    merger = node.host._parts.ledger_receiver
+    apply_merges, merger.apply_merges = merger.apply_merges, list
+    world.until(lambda: merger._shards[0].merged is not None, seconds=20)
+    lost, honest = account.attempt(77), row_of(world, 1, account)
+    more = encode_row(msgspec.structs.replace(honest, ids=(*honest.ids, lost)))
+    for each in merger._shards[0].ledgers.values():
+        each.rows = each.rows.updated({account.record_id: more})
+    world.partition((1, 2, 3, 5), (node.id,))
+    world.applied(1, account.charge(2))
+    busy(world, 1)
+    world.run(3)
+    node.disk_ms = 500
+    world.heal()
+    world.until(lambda: node.host._core.overlay.snapshot_rows, seconds=20)
+    merger.apply_merges = apply_merges
+    finish(world)
+    assert set(row_of(world, node.id, account).ids) == {*honest.ids, account.attempt(2), lost}
 
 
 def held_fetches(world, node, sender):

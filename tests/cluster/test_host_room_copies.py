@@ -86,15 +86,19 @@ def test_snapshots_that_fit_one_by_one_but_not_together_come_one_after_the_other
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("short_logs")
-def test_large_snapshots_are_in_memory_one_after_the_other(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cluster.snapshots.receiver.SNAPSHOT_MEMORY_BYTES", 1)
+@pytest.mark.parametrize(("room", "most"), [(1, 1), (10**6, 2)])
+def test_few_snapshots_are_in_memory_at_once(
+    room: int, most: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("cluster.snapshots.receiver.SNAPSHOT_MEMORY_BYTES", room)
+    monkeypatch.setattr("cluster.snapshots.snapshot_file.CENSUS_RECORDS", 3)
     world = World(shards=3).start()
     away = left_behind(world, 3).start()
     away.disk_ms = 500
     stages, loaded = away.running._parts.receiver._stages.values(), set()
     world.moments.append(lambda *_: loaded.add(sum(each.parsed is not None for each in stages)))
     world.until(lambda: away.running.status().counters.snapshots_installed == 3, seconds=70)
-    assert loaded == {0, 1}
+    assert max(loaded) == most
 
 
 def test_a_new_node_that_becomes_full_drops_ledger_rows_and_asks_again_later() -> None:

@@ -1,5 +1,7 @@
 """A node that needs entries cut from the log gets a snapshot but keeps its ledger (I1, I3, I8)."""
 
+import dataclasses
+
 import pytest
 
 from chaos.sim import MS, Account, World
@@ -234,6 +236,19 @@ def test_the_rows_of_a_snapshot_are_read_at_once_and_give_shares_only_when_durab
     ask()
     world.run(1)
     assert verdicts == [Wait, Give]
+
+
+@pytest.mark.usefixtures("short_logs")
+def test_a_snapshot_is_not_checked_while_the_rows_of_the_last_one_are_being_written():
+    world = World(limit=100).start()
+    away = left_behind(world, Account("user").enrol(world, 1)).start()
+    away.disk_ms, receiver = 500, away.host._parts.receiver
+    world.until(lambda: receiver.active(0))
+    second = dataclasses.replace(receiver._stages[0], fetched=True, loaded=False)
+    world.until(lambda: not receiver.active(0))
+    receiver._stages[0] = second
+    world.until(lambda: second.loaded)
+    assert away.host._core.groups[0].durable_applied >= second.manifest.index
 
 
 @pytest.mark.usefixtures("short_logs")
