@@ -92,6 +92,7 @@ def test_few_snapshots_are_in_memory_at_once(
 ) -> None:
     monkeypatch.setattr("cluster.snapshots.receiver.SNAPSHOT_MEMORY_BYTES", room)
     monkeypatch.setattr("cluster.snapshots.snapshot_file.CENSUS_RECORDS", 3)
+    monkeypatch.setattr("cluster.snapshots.receiver.STAGE_RECORDS_PER_BATCH", 1)
     world = World(shards=3).start()
     away = left_behind(world, 3).start()
     away.disk_ms = 500
