@@ -349,7 +349,10 @@ class MultiRaft:
     def members_of(self, message: bytes) -> tuple[list[int], list[int]]:
         """(voters, learners) in a MsgSnapshot, for checks before a step."""
     def step_snapshot(self, shard: int, message: bytes) -> bool:
-        """Process a MsgSnapshot whose file was received and checked; False if raft declined it."""
+        """Process a MsgSnapshot whose file was received and checked; False if raft declined it.
+
+        On a follower, one of an earlier term counts as sent by the present leader.
+        """
     def tick_all(self) -> list[int]:
         """Advance the clock of every group by one tick; return `has_ready`.
 

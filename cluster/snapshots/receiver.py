@@ -46,6 +46,8 @@ class _Stage:
     """The manifest as raft-rs carries it."""
     message: bytes
     file: str
+    offer: tuple[NodeId, SnapshotManifest]
+    """The latest offer, whose sender gets the reports; it may be for a newer file."""
     fetched: bool = False
     loaded: bool = False
     """The worker thread has got the file: from then on it takes memory."""
@@ -103,6 +105,10 @@ class SnapshotReceiver:
         if old is not None and old.data == data:
             old.message = message  # the same offer again, perhaps in a later term
             return
+        if old is not None and old.fetched:
+            # Starting again after each election might never end. The log can bring the rest.
+            old.offer = peer, manifest
+            return
         if old is not None:
             self._drop(shard, old, "a newer one was offered")
         if not self._incoming.has_room(manifest.size):
@@ -120,7 +126,7 @@ class SnapshotReceiver:
             manifest.size,
             lambda copy, ok: self._fetched(shard, copy, ok=ok),
         )
-        stage = self._stages[shard] = _Stage(peer, manifest, data, message, file)
+        stage = self._stages[shard] = _Stage(peer, manifest, data, message, file, (peer, manifest))
         # The file is parsed against the durable ledger, which lacks these changes.
         stage.touched.update(self._core.overlay.ledger_changed)
 
@@ -215,7 +221,7 @@ class SnapshotReceiver:
             slot = core.overlay.shards[shard].slot ^ 1
             self._durability.batch.delete_range("records", *slot_range(shard, slot))
         self._incoming.remove(stage.file)
-        self._report(shard, stage.peer, stage.manifest, "failed")
+        self._report(shard, *stage.offer, "failed")
 
     def cancel(self) -> None:
         """The disk is nearly full: drop every snapshot that was not passed to raft-rs yet."""
@@ -238,7 +244,7 @@ class SnapshotReceiver:
         if now >= self._next_progress:
             self._next_progress = now + SNAPSHOT_PROGRESS_NS
             for shard, stage in self._stages.items():
-                self._report(shard, stage.peer, stage.manifest, "going")
+                self._report(shard, *stage.offer, "going")
 
     # ---- staging
 
@@ -260,10 +266,17 @@ class SnapshotReceiver:
                 self._write(shard, stage, stage.parsed)
             elif stage.manifest.index <= self._core.raft.status(shard).commit:
                 self._drop(shard, stage, "the log has caught up")
+            elif self._awaits_leader(shard, stage):
+                continue
             elif self._core.raft.step_snapshot(shard, stage.message):
                 stage.stepped = True
             else:
                 self._drop(shard, stage, "raft refused it")
+
+    def _awaits_leader(self, shard: ShardId, stage: _Stage) -> bool:
+        """Whether the term of the offer is over, and the next leader is not known yet."""
+        status = self._core.raft.status(shard)
+        return status.leader == NO_NODE and self._core.raft.peek(stage.message)[3] < status.term
 
     def _write(self, shard: ShardId, stage: _Stage, parsed: Parsed) -> None:
         slot = self._core.overlay.shards[shard].slot ^ 1
@@ -305,7 +318,7 @@ class SnapshotReceiver:
         self._durability.dirty.add(shard)
         self._core.counters.snapshots_installed += 1
         self._incoming.remove(stage.file)
-        self._report(shard, stage.peer, manifest, "done")
+        self._report(shard, *stage.offer, "done")
         self._load_next()
         return parsed
 

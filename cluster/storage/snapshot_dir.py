@@ -1,11 +1,12 @@
 """The directory of snapshot files in transit.
 
-The files are only copies, so they are not synced, and losing one does no harm. Their names cannot
-contain a path. Peers can fetch those that begin with `out-`.
+The files are only copies, so losing one does no harm. Their names cannot contain a path.
+Peers can fetch those that begin with `out-`.
 """
 
 from __future__ import annotations
 
+import io
 import os
 import re
 import stat
@@ -16,9 +17,12 @@ if TYPE_CHECKING:
     from pathlib import Path
     from typing import BinaryIO
 
+    from typing_extensions import Buffer
+
 OUT_PREFIX: Final = "out-"
 STAT_BLOCK_BYTES: Final = 512
 """The unit of st_blocks in POSIX, whatever the block size of the file system is."""
+SYNC_BYTES: Final = 4 << 20
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,127}")
 
 
@@ -45,6 +49,24 @@ def snapshot_bytes(path: Path) -> int:
     return freed
 
 
+class _PacedFile(io.BufferedWriter):
+    """Goes to disk in small steps.
+
+    The kernel would write hundreds of megabytes at once. The store's fsync would wait behind them
+    for seconds, and the node would lose the shards that it leads.
+    """
+
+    _unsynced = 0
+
+    def write(self, data: Buffer, /) -> int:
+        written = super().write(data)
+        self._unsynced += written
+        if self._unsynced >= SYNC_BYTES:
+            self._unsynced = 0
+            os.fdatasync(self.fileno())
+        return written
+
+
 class SnapshotDirectory:
     """`cluster.ports.SnapshotFiles` in an existing directory."""
 
@@ -60,7 +82,7 @@ class SnapshotDirectory:
         """Create or replace a file (mode 0600)."""
         path = self._path_of(name)
         handle = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, 0o600)
-        return os.fdopen(handle, "wb")
+        return _PacedFile(io.FileIO(handle, "wb"))
 
     def open(self, name: str) -> BinaryIO:
         """Open a file; raises FileNotFoundError."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+from collections import defaultdict
 from typing import TYPE_CHECKING, Final
 
 import aiohttp
@@ -28,6 +29,10 @@ if TYPE_CHECKING:
     from cluster.types import NodeId
 
 CHUNK_BYTES: Final = 256 * 1024
+WRITE_BYTES: Final = 1024 * 1024
+"""TLS delivers far smaller pieces, and each write costs a hand-over to a thread."""
+FETCHES_PER_PEER: Final = 2
+"""Other files wait: an election discards a partly fetched snapshot, but not a whole one."""
 STALL_S: Final = 60.0
 MAX_STREAMS_PER_WORKER: Final = 4
 MAX_STREAMS_PER_PEER: Final = 16
@@ -104,6 +109,9 @@ class SnapshotFetcher:
     ) -> None:
         self._authorizer = authorizer
         self.context = context
+        self._slots: dict[NodeId, asyncio.Semaphore] = defaultdict(
+            lambda: asyncio.Semaphore(FETCHES_PER_PEER)
+        )
         self._files = files
 
     async def fetch(
@@ -119,7 +127,12 @@ class SnapshotFetcher:
             return False
         complete = False
         try:
-            complete = await self._receive(peer, address, name, into, size, shard=shard)
+            with self._files.create(into) as file:
+                async with self._slots[peer]:
+                    if _is_removed(file):
+                        return False
+                    received = await self._receive(peer, address, name, file, size, shard=shard)
+            complete = received  # only now, because closing the file may fail
         except (aiohttp.ClientError, OSError, TimeoutError, CertificateError, ValueError) as error:
             _log.warning("snapshot %s from node %d: %s", name, peer, error or type(error).__name__)
         finally:
@@ -128,30 +141,35 @@ class SnapshotFetcher:
         return complete
 
     async def _receive(
-        self, peer: NodeId, address: str, name: str, into: str, size: int, *, shard: int
+        self, peer: NodeId, address: str, name: str, file: BinaryIO, size: int, *, shard: int
     ) -> bool:
-        loop = asyncio.get_running_loop()
         url = https_url(address, f"{SNAPSHOT_PATH}/{name}")
-        with self._files.create(into) as file:
-            async with get_with_certificate(
-                self.context, url, headers=self._authorizer.greeting, stall_s=STALL_S, shard=shard
-            ) as (certificate, response):
-                self._authorizer.check_server(certificate, peer, url)
-                if response.status != web.HTTPOk.status_code or response.content_length != size:
-                    _log.warning(
-                        "snapshot %s from node %d: status %d, %s bytes where %d were announced",
-                        name,
-                        peer,
-                        response.status,
-                        response.content_length,
-                        size,
-                    )
+        async with get_with_certificate(
+            self.context, url, headers=self._authorizer.greeting, stall_s=STALL_S, shard=shard
+        ) as (certificate, response):
+            self._authorizer.check_server(certificate, peer, url)
+            if response.status != web.HTTPOk.status_code or response.content_length != size:
+                _log.warning(
+                    "snapshot %s from node %d: status %d, %s bytes where %d were announced",
+                    name,
+                    peer,
+                    response.status,
+                    response.content_length,
+                    size,
+                )
+                return False
+            self._authorizer.check_life(peer, response.headers)
+            received, unwritten = 0, bytearray()
+            async for chunk in response.content.iter_chunked(WRITE_BYTES):
+                if _is_removed(file):
                     return False
-                self._authorizer.check_life(peer, response.headers)
-                received = 0
-                async for chunk in response.content.iter_chunked(CHUNK_BYTES):
-                    if os.fstat(file.fileno()).st_nlink == 0:
-                        return False
-                    received += len(chunk)
-                    await loop.run_in_executor(None, file.write, chunk)
-                return received == size
+                received += len(chunk)
+                unwritten += chunk
+                if len(unwritten) >= WRITE_BYTES or received == size:
+                    await asyncio.to_thread(file.write, unwritten)
+                    unwritten = bytearray()
+            return received == size
+
+
+def _is_removed(file: BinaryIO) -> bool:
+    return os.fstat(file.fileno()).st_nlink == 0

@@ -182,7 +182,14 @@ impl Group {
         );
     }
 
-    pub fn step_snapshot(&mut self, message: Message) -> Result<bool, Refusal> {
+    /// A snapshot is committed state, which every later leader has. So one that was offered in an
+    /// earlier term counts as sent by the present leader.
+    pub fn step_snapshot(&mut self, mut message: Message) -> Result<bool, Refusal> {
+        let raft = &self.raw.raft;
+        let follows = raft.state == StateRole::Follower && raft.leader_id != raft::INVALID_ID;
+        if follows && message.term < raft.term {
+            (message.term, message.from) = (raft.term, raft.leader_id);
+        }
         let index = message.get_snapshot().get_metadata().index;
         let before = self.pending_snapshot();
         self.free()?;
