@@ -421,3 +421,29 @@ def test_an_entry_or_snapshot_of_level_3_raises_the_store_before_the_file_comes(
     world.until(world.settled)
     assert (away.members.level, away.store.level, away.host.level()) == (1, 3, 3)
     assert len(world.state_hashes()) == 1
+
+
+@pytest.mark.usefixtures("short_logs")
+@pytest.mark.parametrize("next_leader", ["unknown", "known", "offering"])
+def test_a_fetched_snapshot_is_installed_although_its_leader_is_gone(monkeypatch, next_leader):
+    world = World(limit=100).start()
+    account = Account("user").enrol(world, 1)
+    away = left_behind(world, account)
+    away.start()
+    receiver, raft = away.host._parts.receiver, away.host._core.raft
+    with monkeypatch.context() as slow:
+        slow.setattr(receiver, "stage_next", lambda: None)
+        world.until(lambda: receiver.active(0) and receiver._stages[0].parsed is not None)
+        receiver._write(0, receiver._stages[0], receiver._stages[0].parsed)
+        term = raft.status(0).term
+        world.nodes[world.leader()].crash()
+        world.until(lambda: raft.status(0).term > term)
+        if next_leader != "unknown":
+            world.until(lambda: raft.status(0).leader)
+        if next_leader == "offering":
+            world.until(lambda: world.nodes[world.leader()].host._parts.sender._transfers)
+            world.run(0.5)
+    world.until(world.settled, seconds=5)
+    counters = away.host.status().counters
+    assert (counters.snapshots_installed, counters.snapshots_failed) == (1, 0)
+    assert len(world.state_hashes()) == 1
