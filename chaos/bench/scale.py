@@ -34,6 +34,7 @@ DISK_BYTES_PER_RECORD: Final = 7_000
 WAIT_S: Final = 1_800
 CATCH_UP_LOGINS_PER_S: Final = 10
 PROGRESS_S: Final = 20
+SECTOR_BYTES: Final = 512
 
 say = partial(print, flush=True)
 
@@ -96,6 +97,17 @@ def memory_mib(vault: Vault, node: int = 1) -> float:
     return int(status.partition("RssAnon:")[2].split()[0]) / 1024
 
 
+def disk_use(cluster: ProcessCluster) -> tuple[int, int]:
+    """The bytes read from the disk of the vault so far, and written to it; 0 if unknown."""
+    device = cluster.connection_file.stat().st_dev
+    try:
+        counts = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat").read_text()
+    except OSError:  # not a block device
+        return 0, 0
+    sectors = counts.split()
+    return int(sectors[2]) * SECTOR_BYTES, int(sectors[6]) * SECTOR_BYTES
+
+
 async def compare(small: Vault, large: Vault, load: Load, runs: int) -> None:
     """Load the vaults in turn, while the other one is idle."""
     more = (memory_mib(large) - memory_mib(small)) * 1e6 / (large.records - small.records)
@@ -103,12 +115,15 @@ async def compare(small: Vault, large: Vault, load: Load, runs: int) -> None:
     rates: dict[int, list[float]] = {small.records: [], large.records: []}
     for vault in (small, large) * runs:
         file = vault.cluster.connection_file
+        disk_before = disk_use(vault.cluster)
         run = await asyncio.to_thread(measure_logins, file, load, vault.accounts)
         rates[vault.records].append(run.logins_per_second)
         say(
             f"  {vault.records:,} records: {run.logins_per_second:g} logins/s, "
             f"{run.node_cpu_ms_per_login} ms of node CPU each, {sum(run.failures.values())} failed"
         )
+        read, written = (b - a for a, b in zip(disk_before, disk_use(vault.cluster), strict=True))
+        say(f"    disk, with warm-up: {read / 1e6:,.0f} MB read, {written / 1e6:,.0f} written")
         for reason in run.invalid_because:
             say(f"    invalid: {reason}")
     before, after = map(statistics.median, rates.values())

@@ -106,9 +106,9 @@ class LedgerReceiver:
 
     def tick(self, now: int) -> None:
         """Send the requests and begin the merges that are due."""
-        if self._core.room is SpaceLevel.FULL:
+        if not self._shards or self._core.room is SpaceLevel.FULL:
             return
-        led = [s for s in sorted(self._shards) if self._core.groups[s].leader != NO_NODE]
+        led = [s for s in sorted(self._shards) if self._follows(s)]
         for shard in self._shards.keys() - led:
             self._shards[shard].behind_at = now
         at_once = max(1, LEDGER_SHARDS_AT_ONCE // self._core.config.worker.count)
@@ -123,6 +123,14 @@ class LedgerReceiver:
                 self._ask(shard, state, now)
             elif not state.merging and now >= state.try_at:
                 self._begin_merge(shard, state, now)
+
+    def _follows(self, shard: ShardId) -> bool:
+        """The shard has a leader, and this node has caught up to its own admission.
+
+        Rows that came before the snapshot could not be merged, and would keep other shards waiting.
+        """
+        group, own = self._core.groups[shard], self._core.config.node_id
+        return group.leader != NO_NODE and own in group.learners + group.voters
 
     def _ask(self, shard: ShardId, state: _Shard, now: int) -> None:
         missing = self._core.config.threshold - len(state.ledgers) - len(state.requests)

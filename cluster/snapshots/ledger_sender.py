@@ -19,6 +19,7 @@ from cluster.limits import LEDGER_KEEP_NS, LEDGER_SHARDS_AT_ONCE
 from cluster.snapshots.file_transfers import FileBuilder
 from cluster.snapshots.ledger_file import build
 from cluster.storage.disk_space import SpaceLevel
+from cluster.storage.snapshot_dir import LEDGER_PREFIX
 
 if TYPE_CHECKING:
     from cluster.raft.messages import LedgerOffer
@@ -44,7 +45,7 @@ class LedgerSender:
 
     def __init__(self, core: HostState) -> None:
         self._core = core
-        self._builder = FileBuilder(core, "out-ledger", "file of ledger rows")
+        self._builder = FileBuilder(core, LEDGER_PREFIX, "file of ledger rows")
         self._files: dict[ShardId, _File] = {}
         self._requests: dict[ShardId, set[NodeId]] = {}
         """The nodes that wait for each shard's file; shards are in order of their first request."""

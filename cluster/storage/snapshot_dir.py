@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from typing_extensions import Buffer
 
 OUT_PREFIX: Final = "out-"
+LEDGER_PREFIX: Final = "out-ledger"
 STAT_BLOCK_BYTES: Final = 512
 """The unit of st_blocks in POSIX, whatever the block size of the file system is."""
 SYNC_BYTES: Final = 4 << 20

@@ -10,12 +10,13 @@ import asyncio
 import logging
 import os
 from collections import defaultdict
+from contextlib import nullcontext
 from typing import TYPE_CHECKING, Final
 
 import aiohttp
 from aiohttp import web
 
-from cluster.storage.snapshot_dir import OUT_PREFIX, SnapshotDirectory, is_plain
+from cluster.storage.snapshot_dir import LEDGER_PREFIX, OUT_PREFIX, SnapshotDirectory, is_plain
 from cluster.transport.abort import abort_transport
 from cluster.transport.certificates import CertificateError
 from cluster.transport.framing import SNAPSHOT_PATH
@@ -31,8 +32,9 @@ if TYPE_CHECKING:
 CHUNK_BYTES: Final = 256 * 1024
 WRITE_BYTES: Final = 1024 * 1024
 """TLS delivers far smaller pieces, and each write costs a hand-over to a thread."""
-FETCHES_PER_PEER: Final = 2
-"""Other files wait: an election discards a partly fetched snapshot, but not a whole one."""
+LARGE_BYTES: Final = 16 * 1024 * 1024
+"""Larger snapshots of one peer are fetched one after the other, because an election discards a
+partly fetched one. So are its ledger files, which must not wait behind the snapshots."""
 STALL_S: Final = 60.0
 MAX_STREAMS_PER_WORKER: Final = 4
 MAX_STREAMS_PER_PEER: Final = 16
@@ -109,9 +111,7 @@ class SnapshotFetcher:
     ) -> None:
         self._authorizer = authorizer
         self.context = context
-        self._slots: dict[NodeId, asyncio.Semaphore] = defaultdict(
-            lambda: asyncio.Semaphore(FETCHES_PER_PEER)
-        )
+        self._queues: dict[tuple[NodeId, bool], asyncio.Lock] = defaultdict(asyncio.Lock)
         self._files = files
 
     async def fetch(
@@ -126,9 +126,10 @@ class SnapshotFetcher:
             _log.warning("node %d offered %r, which is no valid name of a snapshot", peer, name)
             return False
         complete = False
+        queue = self._queues[peer, name.startswith(LEDGER_PREFIX)]
         try:
             with self._files.create(into) as file:
-                async with self._slots[peer]:
+                async with queue if size > LARGE_BYTES else nullcontext():
                     if _is_removed(file):
                         return False
                     received = await self._receive(peer, address, name, file, size, shard=shard)

@@ -283,7 +283,8 @@ def test_rows_that_come_while_three_others_are_merged_are_not_merged_with_them(w
     world.until(lambda: groups(world, new)[0].applied == groups(world, 1)[0].applied, seconds=20)
     new_node = world.nodes[new]
     joining = new_node.host._parts.ledger_receiver._shards[0]
-    late = next(iter(joining.requests.values())).node if joining.requests else 1
+    late = 1
+    world.nodes[5].host.set_drained(drained=True)  # so node 1 is among the three that are asked
     more = LedgerRow(honest.floor, honest.current, None, honest.ids + invented)
     forge(world, late, account, encode_row(more))
     world.run(130)  # files that were built before are no longer offered

@@ -503,6 +503,21 @@ async def test_a_snapshot_streams_beside_the_link(pair: tuple[LinkNode, LinkNode
     assert (one.directory / "in-2").read_bytes() == b""
 
 
+async def test_large_snapshots_wait_for_each_other_but_a_ledger_does_not(pair, monkeypatch):
+    monkeypatch.setattr("cluster.transport.snapshot_stream.LARGE_BYTES", 0)
+    one, two = pair
+    names, order = [*(f"out-{n}" for n in range(6)), "out-ledger-0"], []
+
+    async def fetch(name):
+        (two.directory / name).write_bytes(bytes(MIB))
+        assert await fetched(one, name, MIB, f"in-{name}")
+        order.append(name)
+
+    await asyncio.gather(*map(fetch, names))
+    assert order[-1] == "out-5"
+    assert [name for name in order if "ledger" not in name] == names[:-1]
+
+
 @pytest.mark.parametrize(
     ("name", "size"), [("out-9", 10), ("out-1", 9), ("out-1", 11), ("private", 10)]
 )
