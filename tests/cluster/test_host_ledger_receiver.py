@@ -284,13 +284,13 @@ def test_rows_that_come_while_three_others_are_merged_are_not_merged_with_them(w
     new_node = world.nodes[new]
     joining = new_node.host._parts.ledger_receiver._shards[0]
     late = 1
-    world.nodes[5].host.set_drained(drained=True)  # so node 1 is among the three that are asked
     more = LedgerRow(honest.floor, honest.current, None, honest.ids + invented)
     forge(world, late, account, encode_row(more))
     world.run(130)  # files that were built before are no longer offered
     held = held_fetches(world, new, late)
-    refuse_rows(world, none=True)
+    world.refuse_file = lambda node, _name: node != late  # or three others might be enough first
     world.until(lambda: held, seconds=200)
+    refuse_rows(world, none=True)
     new_node.worker_ms = 1_000
     world.until(lambda: joining.merging, seconds=200)
     new_node.worker_ms = 5
