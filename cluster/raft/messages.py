@@ -44,7 +44,7 @@ TransferState = Literal["going", "failed", "done"]
 """State of a snapshot transfer at its receiver."""
 
 
-class Hello(Struct, frozen=True, array_like=True, tag=1, forbid_unknown_fields=True):
+class Hello(Struct, frozen=True, array_like=True, tag=1, forbid_unknown_fields=True, gc=False):
     """The first item on a link, repeated until the peer answers with Welcome."""
 
     cluster_id: Annotated[bytes, Meta(min_length=16, max_length=16)]
