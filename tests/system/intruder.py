@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import socket
 import threading
 from collections import defaultdict
+from contextlib import AsyncExitStack
 from typing import TYPE_CHECKING, Any, Self
 
-from aiohttp import web
 from harness import wait_until
 
 from cluster.membership import cluster_file
@@ -31,6 +32,7 @@ from cluster.transport.framing import HOST_CHANNEL, SERVICE_CHANNEL
 from cluster.transport.links import PeerLinks
 from node.evaluation import messages
 from node.evaluation.messages import AttemptAsk, RegistrationAsk
+from node.listeners import Listeners
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -78,18 +80,20 @@ class Intruder:
 
     async def _start(self) -> None:
         self.links = PeerLinks(self.cluster, self.node_id, self.tls, self.files)
-        app = web.Application()
-        app.add_routes(self.links.routes())
-        self._runner = web.AppRunner(app, handle_signals=False, shutdown_timeout=0.2)
-        await self._runner.setup()
-        host, port = cluster_file.split_address(self.cluster.node(self.node_id).peer)
-        site = web.TCPSite(self._runner, host, port, ssl_context=self.links.server_context)
-        await site.start()
+        address = cluster_file.split_address(self.cluster.node(self.node_id).peer)
+        # Unlike aiohttp's own site, this listener ends unfinished handshakes when it stops.
+        listeners = Listeners({"peer": socket.create_server(address)}, clients=1)
+        self._closing = AsyncExitStack()
+        await listeners.listen_to_peers(
+            self._closing, self.links.routes(), self.links.server_context
+        )
         self.links.start(self)
 
     async def _stop(self) -> None:
         await self.links.stop()
-        await self._runner.cleanup()
+        await self._closing.aclose()
+        if ending := asyncio.all_tasks() - {asyncio.current_task()}:
+            await asyncio.wait(ending)
 
     def close(self) -> None:
         """Close the port; a second call does nothing."""
