@@ -73,6 +73,8 @@ class Endpoints:
     session: aiohttp.ClientSession
     token_age_s: int = 0
     """Seconds since a token was issued; it remains valid for as long again."""
+    down_at: float = 0.0
+    """When too few nodes for a quorum were last seen running, in monotonic seconds."""
 
     @classmethod
     async def connect(
@@ -108,6 +110,10 @@ class Endpoints:
 
     async def __aexit__(self, *_: object) -> None:
         await self.session.close()
+
+    def overdue(self, began: float, limit_s: float = PATIENCE_S) -> bool:
+        """Whether an operation has had its time, which starts again while most nodes are down."""
+        return time.monotonic() - max(began, self.down_at) > limit_s
 
     def token(self, account: str) -> str:
         """A token as the app's server would issue it."""
@@ -211,20 +217,20 @@ class Client:
             RefusedError: it was refused permanently.
             OutOfPatienceError: no node accepted it in time.
         """
-        deadline = time.monotonic() + PATIENCE_S
+        began = time.monotonic()
         while True:
             reply = await self.send(self.any_node(), op, method, path, body, **facts)
             if reply.ok:
                 return reply
-            await self._may_go_on(op, reply, deadline)
+            await self._may_go_on(op, reply, began)
 
-    async def _may_go_on(self, op: Op, reply: Reply, deadline: float) -> None:
+    async def _may_go_on(self, op: Op, reply: Reply, began: float) -> None:
         """Wait before the next try; raise an error if there must be none."""
         if not reply.retryable:
             what = f"{op} at node {reply.node}: {reply.status} {dict(reply.body)}"
             self.expect.refused(what)
             raise RefusedError(what)
-        if time.monotonic() > deadline:
+        if self.vault.overdue(began):
             raise OutOfPatienceError(f"{op} of {self.account}: {reply.status} {dict(reply.body)}")
         await asyncio.sleep(BACKOFF_S)
 
@@ -291,12 +297,12 @@ class Client:
 
     async def answered(self, guess: Guess) -> Mapping[str, Any]:
         """Send an attempt to any node until it is answered."""
-        deadline = time.monotonic() + PATIENCE_S
+        began = time.monotonic()
         while True:
             reply = await self.attempt(self.any_node(), guess)
             if reply.ok:
                 return reply.body
-            await self._may_go_on("attempt", reply, deadline)
+            await self._may_go_on("attempt", reply, began)
 
     async def login(self) -> None:
         """Recover the key with the right password and compare it."""

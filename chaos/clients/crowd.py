@@ -2,6 +2,9 @@
 
 Each phone does one operation after the other (`chaos.clients.phone`). A probe reads the same record
 at the same node again and again, which shows when a shard has no service.
+
+A phone that gives up is a violation only if a quorum could have served it. So its time starts again
+while the probes find most nodes down. The run limits how long they may take to come back.
 """
 
 from __future__ import annotations
@@ -14,6 +17,7 @@ from typing import TYPE_CHECKING, Final, Self
 from chaos.clients.client import Client, Endpoints, OutOfPatienceError, RefusedError
 from chaos.clients.phone import TOKEN_AGE_S, Phone
 from chaos.history import History
+from chaos.plan import MAX_AWAY
 from quorumvault_engines.identifiers import shard_of
 
 if TYPE_CHECKING:
@@ -62,6 +66,8 @@ class Crowd:
         self._phone_tasks: list[asyncio.Task[None]] = []
         self._probe_tasks: dict[tuple[int, int], asyncio.Task[None]] = {}
         self._probed: dict[int, Client] = {}
+        self._down: set[int] = set()
+        """The nodes to which the last probe could not connect."""
         self._stopping = False
 
     async def __aenter__(self) -> Self:
@@ -142,7 +148,12 @@ class Crowd:
 
     async def _probe(self, probe: Client, node: int) -> None:
         while not self._stopping and node in probe.vault.urls:
-            await probe.send(node, "observe", "GET", "/v1/record")
+            if (await probe.send(node, "observe", "GET", "/v1/record")).sent:
+                self._down.discard(node)
+            else:
+                self._down.add(node)
+            if len(self._down & probe.vault.urls.keys()) > MAX_AWAY:
+                self._vault.down_at = time.monotonic()
             await asyncio.sleep(PROBE_EVERY_S)
 
     async def _go_on(self, phone: Phone) -> None:

@@ -12,7 +12,7 @@ import time
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
-from chaos.clients.client import PATIENCE_S, Client, Guess, OutOfPatienceError, RefusedError
+from chaos.clients.client import Client, Guess, OutOfPatienceError, RefusedError
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -64,10 +64,10 @@ class Phone(Client):
             self._shunned[node] = time.monotonic() + SHUN_S
         return reply
 
-    async def _may_go_on(self, op: Op, reply: Reply, deadline: float) -> None:
-        if reply.status == 401 and time.monotonic() < deadline:
+    async def _may_go_on(self, op: Op, reply: Reply, began: float) -> None:
+        if reply.status == 401 and not self.vault.overdue(began):
             return  # The token is valid, so the node's clock is wrong.
-        await super()._may_go_on(op, reply, deadline)
+        await super()._may_go_on(op, reply, began)
 
     async def one(self) -> None:
         """Do one random operation."""
@@ -157,14 +157,14 @@ class Phone(Client):
     async def _refused(self) -> str | None:
         """Send a wrong guess until the answer is final; returns the code of a refusal, or None."""
         guess = self.guess(b"wrong %d" % self.random.getrandbits(64))
-        deadline = time.monotonic() + PATIENCE_S
+        began = time.monotonic()
         while True:
             reply = await self.attempt(self.any_node(), guess)
             if reply.ok:
                 return None
             if reply.code in SHUT:
                 return reply.code
-            await self._may_go_on("attempt", reply, deadline)
+            await self._may_go_on("attempt", reply, began)
 
     async def _proved_in_time(self, guess: Guess, answer: Mapping[str, Any]) -> bool:
         """Prove a guess when none are left; in the grace period this must release the key."""
@@ -172,7 +172,7 @@ class Phone(Client):
         if export_key is None:
             raise RefusedError("the right password does not open the vault's answer")
         path, proof, facts = self.proof(guess, answer, export_key)
-        deadline = time.monotonic() + PATIENCE_S
+        began = time.monotonic()
         while True:
             reply = await self.send(self.any_node(), "prove", "POST", path, proof, **facts)
             if reply.ok:
@@ -180,12 +180,12 @@ class Phone(Client):
                 return True
             if reply.code in TOO_LATE:
                 return False
-            await self._may_go_on("prove", reply, deadline)
+            await self._may_go_on("prove", reply, began)
 
     async def _until_locked(self) -> None:
-        deadline = time.monotonic() + LOCK_PATIENCE_S
+        began = time.monotonic()
         while (await self.observe())["state"] != "locked":
-            if time.monotonic() > deadline:
+            if self.vault.overdue(began, LOCK_PATIENCE_S):
                 raise OutOfPatienceError(
                     f"{self.account} is not locked {LOCK_PATIENCE_S:g} s after its last guess"
                 )
