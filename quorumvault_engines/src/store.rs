@@ -2,7 +2,7 @@
 //! `_engines.pyi` documents the interface.
 //!
 //! - `format`: MACs and sums;
-//! - `tables`: writes and reads through LMDB;
+//! - `tables`, with `read_ahead`: writes and reads through LMDB;
 //! - `queue`: the way of a batch to the disk thread;
 //! - `scan`, with `pages` and `trees`: the check of the whole file at a start.
 //!
@@ -11,6 +11,7 @@
 mod format;
 mod pages;
 mod queue;
+mod read_ahead;
 mod scan;
 mod tables;
 mod trees;

@@ -198,7 +198,7 @@ def test_space_names_map_and_disk(store: LmdbStore) -> None:
 
 
 def test_sync_cannot_be_switched_off(store: LmdbStore) -> None:
-    assert store._env.flags() == 0x200000  # MDB_NOTLS alone
+    assert store._env.flags() == 0x200000 | 0x800000  # only MDB_NOTLS and MDB_NORDAHEAD
 
 
 @pytest.mark.usefixtures("store")

@@ -1,15 +1,17 @@
 //! The open LMDB environment: batches that keep MACs and sums, and reads that check MACs (I4, I9).
 
 use std::borrow::Cow;
+use std::cell::RefCell;
 use std::ops::Bound;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 use heed::types::Bytes;
-use heed::{Database, Env, EnvOpenOptions, MdbError, PutFlags, RoTxn, RwTxn, WithoutTls};
+use heed::{Database, Env, EnvFlags, EnvOpenOptions, MdbError, PutFlags, RoTxn, RwTxn, WithoutTls};
 
 use super::format::{self, Macs, Row, Sum, Sums, Table, STORE, TABLES, TXN_KEY};
+use super::read_ahead::ReadAhead;
 use super::Error;
 use crate::packed::{self, Id};
 
@@ -46,7 +48,7 @@ impl Tables {
         options.max_dbs(TABLES.len() as u32);
         // SAFETY: only LMDB may change a mapped file. The caller holds the lock of the directory,
         // and no flag turns off LMDB's own locks or its fsync.
-        let env = unsafe { options.open(path) }?;
+        let env = unsafe { options.flags(EnvFlags::NO_READ_AHEAD).open(path) }?;
         let mut txn = env.write_txn()?;
         let dbs = TABLES
             .iter()
@@ -128,8 +130,11 @@ impl Tables {
                 }
                 Op::DeleteRange { lo, hi } => {
                     let range = (lower_bound(lo), Bound::Excluded(&hi[..]));
+                    let mut read_ahead = ReadAhead::default();
                     for row in db.range(txn, &range)? {
-                        sum.remove(Sum::of(row?.1));
+                        let (_, old) = row?;
+                        read_ahead.reached(*table, old);
+                        sum.remove(Sum::of(old));
                     }
                     db.delete_range(txn, &range)?;
                 }
@@ -149,7 +154,11 @@ impl Tables {
             format::check_txn(&self.macs, stored, number)?;
             self.checked_txn.store(number, Relaxed);
         }
-        Ok(View { txn, tables: self })
+        Ok(View {
+            txn,
+            tables: self,
+            read_ahead: RefCell::default(),
+        })
     }
 
     /// The bytes of the pages with data, and of the whole map.
@@ -196,6 +205,7 @@ fn puts_of(batch: &Batch) -> Result<Vec<Put<'_>>, Error> {
 pub struct View {
     txn: RoTxn<'static, WithoutTls>,
     tables: Arc<Tables>,
+    read_ahead: RefCell<ReadAhead>,
 }
 
 /// A part of a range, and the key with which the rest begins, if there is one.
@@ -254,8 +264,10 @@ impl View {
     ) -> Result<Chunk<Vec<Row<'_>>>, Error> {
         let (mut rows, mut bytes, mut next) = (Vec::new(), 0, None);
         let all = self.tables.dbs[table].range(&self.txn, &(lower_bound(lo), Bound::Unbounded));
+        let mut read_ahead = self.read_ahead.borrow_mut();
         for row in all.map_err(unreadable(table))? {
             let (key, stored) = row.map_err(unreadable(table))?;
+            read_ahead.reached(table, stored);
             match select(key) {
                 None => break,
                 Some(false) => {}
