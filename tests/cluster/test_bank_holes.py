@@ -1,10 +1,14 @@
 """Bugs of the bug bank that no other test finds."""
 
+import pytest
+
 from chaos.sim import SECOND, Account, World
 from chaos.sim.disk import SimFiles, SimSpace
+from cluster.api import NotAppended
 from cluster.limits import MAX_ELECTION_TICKS
 from cluster.ports import Batch
 from cluster.raft.messages import RaftMessages, decode_frame
+from cluster.raft.proposals import Proposals
 from cluster.snapshots.snapshot_file import build
 from cluster.state_machine.grace import Grace
 from cluster.storage.schema import GroupRow, decode_group, encode_row, group_key, log_key
@@ -22,6 +26,20 @@ def test_grace_that_passed_in_an_earlier_era_does_not_count_for_a_list_full_agai
     machine.full = ({b"record": 2},)
     assert [grace.pass_time(0, SECOND) for _ in range(5)] == [[]] * 5
     assert grace.pass_time(0, SECOND) == [(b"record", 2)]
+
+
+@pytest.mark.parametrize(("first", "second"), [(1, 2), (2, 1)])
+def test_a_command_is_refused_only_when_all_its_sends_are(first, second):
+    results = []
+    proposals = Proposals([0], lambda call: call())
+    proposals.add(0, b"command", SECOND, results.append, is_barrier=False)
+    (command,) = proposals.take(0, now=0)
+    for leader in (1, 2):
+        proposals.sent(command, leader, now=0)
+    proposals.nacked(first, "busy", [(command.seq, first)], now=0)
+    assert results == []
+    proposals.nacked(second, "busy", [(command.seq, second)], now=0)
+    assert results == [NotAppended("busy")]
 
 
 def asked_for_votes(world, node):
