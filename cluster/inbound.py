@@ -63,8 +63,7 @@ class InboundRaft:
                 if position == len(messages):
                     return
             shard, message = messages[position]
-            if shard not in core.groups:
-                raise FrameError(f"there is no shard {shard} here")
+            core.check_shard(shard)
             self._step(peer, core.groups[shard].shard, message)
             position += 1
 

@@ -119,7 +119,7 @@ class PeerMessaging:
             0,
             core.hsm,
             core.reluctant,
-            shard_bits(self._parts.shares.served(), total),
+            shard_bits(self._parts.shares.served(core.groups.values()), total),
             shard_bits([shard for shard in shards if core.groups[shard].durable_ledger], total),
             core.config.revision,
         )
@@ -263,17 +263,17 @@ class PeerMessaging:
             peer.welcomed = True
 
     def _on_item(self, peer: Peer, item: Item, now: int) -> None:  # noqa: C901 - one case for each
-        parts = self._parts
+        parts, core = self._parts, self._core
         match item:
             case RaftMessages():
                 self._on_raft_messages(peer, item)
             case Marks():
                 parts.memory.merge(peer.node_id, item.marks)
             case Forward():
-                self._check_shard(item.shard)
+                core.check_shard(item.shard)
                 parts.router.on_forward(peer, item)
             case Nack() | Accepted():
-                self._check_shard(item.shard)  # each worker has sequence numbers of its own
+                core.check_shard(item.shard)  # each worker has sequence numbers of its own
                 parts.router.on_answer(peer, item)
             case HashReport():
                 self._on_hashes(peer, item, now)
@@ -286,26 +286,22 @@ class PeerMessaging:
             case Pong():
                 peer.rtt_ns = max(0, now - item.sent_ns)
             case SnapshotProgress():
-                self._check_shard(item.shard)
+                core.check_shard(item.shard)
                 parts.sender.on_progress(peer.node_id, item, now)
             case LedgerRequest():
-                self._check_shard(item.shard)
+                core.check_shard(item.shard)
                 parts.ledger_sender.on_request(peer, ShardId(item.shard), now)
             case LedgerOffer():
-                self._check_shard(item.shard)
+                core.check_shard(item.shard)
                 parts.ledger_receiver.on_offer(peer, item)
             case Hello() | Welcome():
                 raise FrameError("greetings are handled before")
             case _ as never:
                 assert_never(never)
 
-    def _check_shard(self, shard: int) -> None:
-        if shard not in self._core.groups:
-            raise FrameError(f"there is no shard {shard} here")
-
     def _on_hashes(self, peer: Peer, item: HashReport, now: int) -> None:
         for point in item.points:
-            self._check_shard(point.shard)
+            self._core.check_shard(point.shard)
             group = self._core.groups[point.shard]
             applied, leads = group.applied, peer.node_id == group.leader
             if leads and point.index == applied:

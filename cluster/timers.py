@@ -71,11 +71,14 @@ class HostTimers:
         if condition != self._condition:
             self._condition = condition
             core.stale_timeouts.update(core.groups)
+        if not core.stale_timeouts:
+            return
+        outdated = core.outdated()
         for shard in sorted(core.stale_timeouts):
             group = core.groups[shard]
             able = core.hsm and group.stamped == group.durable
             timeouts.allow_campaign(group.shard, allowed=able and core.room is not SpaceLevel.FULL)
-            reluctant = not able or core.reluctant or core.outdated(group)
+            reluctant = not able or core.reluctant or group in outdated
             timeouts.update(group.shard, group.term, reluctant=reluctant)
         core.stale_timeouts.clear()
 

@@ -127,12 +127,6 @@ class OpenedNode(ClaimedNode):
     """Only worker 0 has it."""
 
 
-def open_node(path: Path, report: Callable[[str], None] = lambda _: None) -> OpenedNode:
-    """All three steps, for a node with one worker; raises StartRefused."""
-    claimed = claim_node(path, report)
-    return open_worker(claimed, 0, prepare_node(claimed, report))
-
-
 def claim_node(path: Path, report: Callable[[str], None] = lambda _: None) -> ClaimedNode:
     """Check the settings, bind the ports and lock the directory; waits while the disk is full.
 

@@ -353,8 +353,8 @@ class MultiRaft:
 
         On a follower, one of an earlier term counts as sent by the present leader.
         """
-    def tick_all(self) -> list[int]:
-        """Advance the clock of every group by one tick; return `has_ready`.
+    def tick_all(self) -> None:
+        """Advance the clock of every group by one tick.
 
         A group whose snapshot is not yet applied (advance_apply_to) does not tick, because raft-rs
         would panic if it campaigned.

@@ -158,10 +158,7 @@ class Leadership:
         elif self._core.reluctant:
             self._hand_over(self._led())
         else:
-            revision = self._core.config.revision
-            if outdated := [
-                each for each in self._core.groups.values() if each.revision > revision
-            ]:
+            if outdated := self._core.outdated():
                 self._hand_over([group for group in outdated if group.role == LEADER])
             if now >= self._next_spread:
                 self._next_spread = now + SPREAD_PERIOD_NS

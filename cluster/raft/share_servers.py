@@ -26,9 +26,11 @@ from cluster.storage.disk_space import SpaceLevel
 from cluster.types import AttemptId, Era, RecordId, RegistrationId, ShardId
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+
     from cluster.raft.hash_check import HashCheck
     from cluster.raft.rollback_check import StartGate
-    from cluster.raft.state import HostState, Peer
+    from cluster.raft.state import Group, HostState, Peer
     from cluster.state_machine.record import Record, Rules
 
 
@@ -46,16 +48,12 @@ class Shares:
         self._hashes = hashes
         self._gate = gate
 
-    def served(self) -> list[int]:
-        """All shards that this node `serves`."""
-        core, own = self._core, self._core.config.node_id
-        if core.stopped or self._obstacle():
+    def served(self, groups: Iterable[Group]) -> list[int]:
+        """Those of the shards of which this node is a share server."""
+        if self._core.stopped or self._obstacle():
             return []
-        return [
-            each.shard
-            for each in core.groups.values()
-            if each.durable_ledger and own in each.voters
-        ]
+        own = self._core.config.node_id
+        return [each.shard for each in groups if each.durable_ledger and own in each.voters]
 
     @property
     def in_doubt(self) -> bool:
@@ -64,9 +62,7 @@ class Shares:
 
     def serves(self, shard: ShardId) -> bool:
         """This node is a share server of the shard."""
-        core, group = self._core, self._core.groups[shard]
-        voter = core.config.node_id in group.voters and group.durable_ledger
-        return voter and not core.stopped and not self._obstacle()
+        return bool(self.served([self._core.groups[shard]]))
 
     def _obstacle(self) -> str:
         """Why this node gives no shares of any shard; empty if it does."""

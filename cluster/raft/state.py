@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from cluster.levels import FIRST_LEVEL
 from cluster.limits import HEARD_NS, MAX_ALARMS, MAX_HELD_MESSAGES
-from cluster.raft.messages import Outbox, has_shard
+from cluster.raft.messages import FrameError, Outbox, has_shard
 from cluster.raft.proposals import NO_NODE
 from cluster.state_machine.log_entry import last_erasure
 from cluster.storage.disk_space import SpaceLevel
@@ -226,13 +226,19 @@ class HostState:
             self.draining or self.drained or short or self.slow_disk or not self.certificate_valid
         )
 
-    def outdated(self, group: Group) -> bool:
-        """The shard's members come from a newer cluster file than this node's.
+    def outdated(self) -> list[Group]:
+        """The shards whose members come from a newer cluster file than this node's.
 
         As leader, this node would leave members out. Judged for each shard: a leader in an attacked
         data center may invent the revision, and that must not affect other shards.
         """
-        return group.revision > self.config.revision
+        revision = self.config.revision
+        return [group for group in self.groups.values() if group.revision > revision]
+
+    def check_shard(self, shard: int) -> None:
+        """Raise FrameError unless this worker has the shard that a peer named."""
+        if shard not in self.groups:
+            raise FrameError(f"there is no shard {shard} here")
 
     def now(self) -> int:
         """Monotonic nanoseconds."""

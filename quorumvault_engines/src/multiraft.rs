@@ -293,7 +293,7 @@ impl MultiRaft {
         })
     }
 
-    fn tick_all(&self) -> PyResult<Vec<u64>> {
+    fn tick_all(&self) -> PyResult<()> {
         self.enter("tick_all", |core| {
             for (shard, group) in &mut core.groups {
                 group.check_free().map_err(|refusal| at(*shard, refusal))?;
@@ -302,7 +302,7 @@ impl MultiRaft {
             for group in core.groups.values_mut() {
                 group.tick(core.since_beat == 0)?;
             }
-            Ok(core.with_ready())
+            Ok(())
         })
     }
 

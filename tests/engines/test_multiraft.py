@@ -777,13 +777,15 @@ def test_the_election_timeout_is_set_only_within_its_range():
     assert raft.election_timeout(SHARD) == (MIN_TICKS, 1)
 
 
-def test_tick_all_names_the_shards_that_have_something_to_do():
+def test_a_shard_has_a_ready_once_its_own_timeout_has_passed():
     world = World(shards=(1, 2))
     raft = world[1].raft
     raft.set_election_timeout(1, MIN_TICKS)
     raft.set_election_timeout(2, MAX_TICKS - 1)
-    ready = [raft.tick_all() for _ in range(MIN_TICKS)]
-    assert ready == [[]] * (MIN_TICKS - 1) + [[1]]
+    for _ in range(MIN_TICKS):
+        assert raft.has_ready() == []
+        raft.tick_all()
+    assert raft.has_ready() == [1]
 
 
 def test_the_same_schedule_gives_the_same_bytes():

@@ -18,7 +18,14 @@ from node_toml import node_toml
 from cluster.membership.cluster_file import NodeEntry, replaced, save
 from cluster.storage.data_dir import DataDir
 from node import creation
-from node.start import EXIT_CONFIGURATION, EXIT_CONFLICT, StartRefused, open_node
+from node.start import (
+    EXIT_CONFIGURATION,
+    EXIT_CONFLICT,
+    StartRefused,
+    claim_node,
+    open_worker,
+    prepare_node,
+)
 
 
 class Ground:
@@ -77,6 +84,11 @@ def ground(_made):
     # Left by a test whose node started further.
     shutil.rmtree(_made.root / "data", ignore_errors=True)
     return _made
+
+
+def open_node(config):
+    claimed = claim_node(config)
+    return open_worker(claimed, 0, prepare_node(claimed))
 
 
 def refused(ground: Ground) -> tuple[str, int]:

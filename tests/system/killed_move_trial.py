@@ -29,7 +29,9 @@ def test_keys_and_counts_survive_killed_moves_of_a_majority(tmp_path):
             vault.kill(number)
             node.set_workers(killed)
             vault.spawn(number)
+            deadline = time.monotonic() + 60
             while killed not in layouts(node.data_dir):
+                assert time.monotonic() < deadline, f"node {number} did not begin its move"
                 time.sleep(0.001)
             vault.kill(number)
             assert unfinished_move(node.data_dir)

@@ -18,11 +18,12 @@ from pathlib import Path
 from cluster.state_machine.record import decode_record
 from cluster.storage.schema import WHOLE_TABLE
 from hsm.errors import SealBroken
-from node.start import open_node
+from node.start import claim_node, open_worker, prepare_node
 
 
 def main(config: Path, registrations: list[bytes]) -> None:
-    opened = open_node(config)
+    claimed = claim_node(config)
+    opened = open_worker(claimed, 0, prepare_node(claimed))
     with opened.closing:
         hsm = opened.hsm
 
