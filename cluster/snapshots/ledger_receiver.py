@@ -147,7 +147,7 @@ class LedgerReceiver:
             self._core.alarm(
                 f"{_alarm_prefix(shard)} {self._core.config.threshold} other seats; it has those of"
                 f" {', '.join(str(seat) for seat in sorted(state.ledgers)) or 'none'}, and no other"
-                " node with a complete ledger is up: start another node"
+                " node has delivered one: start another node, or check the links if all are up"
             )
 
     def _repeat_requests(self, shard: ShardId, state: _Shard, now: int) -> None:
