@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 import time
 from collections import defaultdict
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
@@ -19,6 +21,7 @@ CORES: Final = os.cpu_count() or 1
 PROC: Final = Path("/proc")
 PF_KTHREAD: Final = 0x00200000
 NAMED_THREADS: Final = ("disk", "hsm")
+PROBE_S: Final = 0.5
 
 
 class _Task(NamedTuple):
@@ -116,3 +119,17 @@ class CpuMeter:
             elif os.getpid() in (process.id, process.parent):
                 sample["client", process.id] = _exact_cpu_s(process)
         return sample
+
+
+def stolen_without_io_percent() -> float:
+    """The share of all cores that the host withholds from a load that only computes."""
+    meter, until, data = CpuMeter(()), time.monotonic() + PROBE_S, bytes(1 << 20)
+
+    def compute() -> None:
+        while time.monotonic() < until:
+            hashlib.sha256(data)  # releases the GIL
+
+    with ThreadPoolExecutor(CORES) as pool:
+        for _ in range(CORES):
+            pool.submit(compute)
+    return meter.read().stolen_percent

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct, structs
 
-from chaos.bench.cpu import CORES, growth
+from chaos.bench.cpu import CORES, growth, stolen_without_io_percent
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -122,12 +122,16 @@ class BenchReport(Run, frozen=True):
 
 
 def objections(tally: Tally, cpu: CpuUse) -> list[str]:
-    """Why the figures of a run must not be used."""
+    """Why the figures of the run that just ended must not be used."""
+    stolen = cpu.stolen_percent
+    if stolen > MAX_OTHER_CPU_PERCENT:
+        # A host may count its work for the servers' disks as stolen time. That is part of the load.
+        stolen = stolen_without_io_percent()
     reasons = [
         f"{who} took {percent:g} % of the CPU"
         for who, percent in (
             ("other programs", cpu.other_percent),
-            ("the host of this virtual machine", cpu.stolen_percent),
+            ("the host of this virtual machine", stolen),
         )
         if percent > MAX_OTHER_CPU_PERCENT
     ]

@@ -126,9 +126,13 @@ async def compare(small: Vault, large: Vault, load: Load, runs: int) -> None:
         say(f"    disk, with warm-up: {read / 1e6:,.0f} MB read, {written / 1e6:,.0f} written")
         for reason in run.invalid_because:
             say(f"    invalid: {reason}")
-    before, after = map(statistics.median, rates.values())
-    change = f"{after / before - 1:+.1%}" if before else "no baseline"
-    say(f"logins/s: {after:g} against {before:g}, {change} (goal: -5% at most)")
+    changes = [after / before - 1 for before, after in zip(*rates.values(), strict=True) if before]
+    if not changes:
+        raise BenchError("no login succeeded in the small vault: see the lines above")
+    say(
+        f"logins/s: {statistics.median(changes):+.1%} in the median round, "
+        f"{min(changes):+.1%} to {max(changes):+.1%} (goal: -5% at most)"
+    )
 
 
 async def restart(cluster: ProcessCluster) -> None:
@@ -238,7 +242,7 @@ def main() -> None:
         default=BASELINE,
         help="size of the small vault, and accounts in use",
     )
-    parser.add_argument("--runs", type=int, default=3, help="on each vault; 0 skips the comparison")
+    parser.add_argument("--runs", type=int, default=7, help="on each vault; 0 skips the comparison")
     parser.add_argument("--seconds", type=float, default=Load.seconds, help="length of a run")
     parser.add_argument("--keep", type=os.path.abspath, help="folder to keep and reuse vaults in")
     options = parser.parse_args()

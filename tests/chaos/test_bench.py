@@ -40,10 +40,17 @@ def test_the_report_has_the_median_run_and_the_range():
 @pytest.mark.parametrize(
     "flaw", [{"other": 5.1}, {"stolen": 5.1}, {"failures": ["busy"]}, {"logins": 0}]
 )
-def test_one_flawed_run_makes_the_result_invalid(flaw):
+def test_one_flawed_run_makes_the_result_invalid(flaw, monkeypatch):
+    monkeypatch.setattr("chaos.bench.report.stolen_without_io_percent", lambda: 5.1)
     runs = [run(4000), run(4000), run(**flaw)]
     assert not report_of(runs, 64, None, pgo=None).valid
     assert "| ≥ 300 | invalid |" in table({"logins": runs})
+
+
+def test_time_that_the_host_takes_only_for_disk_work_is_reported_and_valid(monkeypatch):
+    monkeypatch.setattr("chaos.bench.report.stolen_without_io_percent", lambda: 1.0)
+    found = run(stolen=9)
+    assert (found.invalid_because, found.stolen_cpu_percent) == ([], 9)
 
 
 def test_the_table_compares_within_each_round():
