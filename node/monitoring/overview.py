@@ -14,7 +14,7 @@ from node.monitoring.health import Health, HealthCheck
 from node.monitoring.verdict import ranges
 from node.worker import Activity, Worker
 from node.workers import merge
-from node.workers.poll import ANSWER_S, Poll
+from node.workers.poll import Poll
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -30,8 +30,8 @@ if TYPE_CHECKING:
 SILENT_S: Final = 2.0
 """A node is not ready while a worker owes an answer for this long; its shards elect others."""
 HUNG_ROUNDS: Final = 30
-"""The node ends when a worker misses this many rounds of `watch` in a row. Rounds are counted, not
-seconds, so that a pause of the whole machine ends no node."""
+"""The node ends when a worker owes one answer for this many rounds of `watch`. Rounds are counted,
+not seconds, so that a pause of the whole machine ends no node."""
 
 
 class Overview:
@@ -45,7 +45,6 @@ class Overview:
         self._states = Poll(group, Worker.check, own)
         self._activity = Poll(group, Worker.activity, own)
         self._metrics = Poll(group, Worker.metrics, own)
-        self._missed: dict[int, int] = {}
         self.health = Health(self._read)
         self.links: tuple[LinkReport, ...] = ()
         """Read together with the health checks; so are the listeners."""
@@ -60,8 +59,7 @@ class Overview:
     async def watch(self) -> None:
         """Refresh the inputs of `health`, and end the node if a worker hangs; once a second."""
         await self._states.refresh()
-        self._missed = {i: self._missed.get(i, 0) + 1 for i in self._states.overdue(ANSWER_S)}
-        for index, rounds in self._missed.items():
+        for index, rounds in self._states.count_round().items():
             if rounds >= HUNG_ROUNDS:
                 end_process(f"worker {index} has not answered for {rounds} s; start the node again")
 

@@ -30,6 +30,8 @@ class Poll(Generic[T]):
         self._asking: dict[int, asyncio.Task[None]] = {}
         self._asked_at: dict[int, float] = {}
         """For each worker that owes an answer: since when."""
+        self._missed: dict[int, int] = {}
+        """For each worker whose answer is late: the rounds that this question has been open."""
 
     async def start(self) -> None:
         """Wait for the first answers, however long they take."""
@@ -50,6 +52,11 @@ class Poll(Generic[T]):
         now = time.monotonic()
         return sorted(index for index, at in self._asked_at.items() if now - at >= seconds)
 
+    def count_round(self) -> dict[int, int]:
+        """Count a round for each late answer; returns the rounds since these workers answered."""
+        self._missed = {index: self._missed.get(index, 0) + 1 for index in self.overdue(ANSWER_S)}
+        return dict(self._missed)
+
     async def refresh(self) -> None:
         """Ask again; a worker has at most one open question."""
         for index in self._answers:
@@ -62,3 +69,4 @@ class Poll(Generic[T]):
     async def _ask(self, index: int) -> None:
         self._answers[index] = await self._group.call(index, self._method)
         self._asked_at.pop(index, None)
+        self._missed.pop(index, None)

@@ -99,6 +99,27 @@ async def test_the_node_ends_when_a_worker_misses_many_rounds(groups, monkeypatc
     assert lines == [f"worker 2 has not answered for {HUNG_ROUNDS} s; start the node again"]
 
 
+async def test_a_worker_that_answers_late_in_every_round_does_not_end_the_node(monkeypatch):
+    lines, answers = [], asyncio.Queue()
+    monkeypatch.setattr("node.monitoring.overview.end_process", lines.append)
+    monkeypatch.setattr("node.workers.poll.ANSWER_S", 0)
+
+    async def call(_index, _method):
+        await answers.get()
+        answers.task_done()
+
+    overview = Overview(SimpleNamespace(count=2, call=call), None, tuple)
+    async with AsyncExitStack() as closing:
+        for _ in range(3):
+            answers.put_nowait(None)
+        await overview.start(closing)
+        for _ in range(HUNG_ROUNDS):
+            await overview.watch()
+            answers.put_nowait(None)
+            await answers.join()
+    assert not lines
+
+
 @pytest.mark.parametrize(
     ("check", "inputs", "status"),
     [
