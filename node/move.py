@@ -12,6 +12,7 @@ A start that finds the marker checks the stores that count, and does step 6.
 
 from __future__ import annotations
 
+import os
 import time
 from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass
@@ -25,7 +26,7 @@ from cluster.raft.boot import BootRefused, own_stamp
 from cluster.raft.hsm_stamp import encode_workers, next_incarnation
 from cluster.storage import layout
 from cluster.storage.data_dir import DataDirError
-from cluster.storage.disk_space import bytes_to_start
+from cluster.storage.disk_space import Space, bytes_to_start
 from cluster.storage.durable_file import sync_directory
 from cluster.storage.format import REPLACE_NODE, StoreError
 from cluster.storage.regroup import regroup, regrouped_stamps, same_contents
@@ -51,6 +52,38 @@ SPACE_FACTOR: Final = 1.25
 PROGRESS_EVERY_S: Final = 5.0
 STEP_TIMEOUT_S: Final = 1800
 """For systemd: enough to check 100 GB on a slow disk."""
+
+
+def check_room(node: NodeConfig, shards: int, source: int, used: int) -> None:
+    """Refuse a move of `used` bytes from `source` workers, if a disk or the map is too small.
+
+    Raises:
+        DataDirError, OSError.
+
+    """
+    size, target, stay = int(SPACE_FACTOR * used), node.workers, f"or set workers = {source}"
+    parts = [size * len(WorkerSlot(i, target, shards).shards) // shards for i in range(target)]
+    # The folder of a copy may exist already, as a link to another disk or as a mount point.
+    places = [
+        next(each for each in (path, *path.parents) if each.exists())
+        for path in layout.store_paths(node.data_dir, target)
+    ]
+    devices = [place.stat().st_dev for place in places]
+    for place, device in zip(places, devices, strict=True):
+        disk = os.statvfs(place)
+        free, total = disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize
+        needed = sum(part for part, on in zip(parts, devices, strict=True) if on == device)
+        needed += bytes_to_start(Space(0, node.map_bytes, free, total))
+        if free < needed:
+            raise DataDirError(
+                f"workers = {target}: the move needs {needed} bytes free in {place}, which has"
+                f" {free}: free space, {stay}"
+            )
+    if max(parts) > node.map_bytes:
+        raise DataDirError(
+            f"workers = {target}: a store would need {max(parts)} bytes, and store.map_bytes is"
+            f" {node.map_bytes}: raise it, {stay}"
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +124,8 @@ class Mover:
         self._progress(f"from workers = {source} to {target}")
         with ExitStack() as undo:
             sources = self._open(undo, stamped)
-            self._check_space(sources)
+            used = sum(store.space().map_used for store, _ in sources)
+            check_room(self.node, self.config.shards, source, used)
             try:
                 layout.marker(self.directory.path, source, target).touch(0o600)
                 sync_directory(self.directory.path)
@@ -120,23 +154,6 @@ class Mover:
             config, key = self.config.for_worker(slot), self.hsm.state_key
             opened.append(open_store(undo, self.node, config, key, stamped[index], incarnation))
         return opened
-
-    def _check_space(self, sources: _Stores) -> None:
-        spaces = [store.space() for store, _ in sources]
-        size = int(SPACE_FACTOR * sum(space.map_used for space in spaces))
-        needed, free = size + bytes_to_start(spaces[0]), spaces[0].disk_free
-        target, stay = self.node.workers, f"or set workers = {len(sources)}"
-        if free < needed:
-            raise DataDirError(
-                f"workers = {target}: the move needs {needed} bytes free in {self.directory.path},"
-                f" which has {free}: free space, {stay}"
-            )
-        largest = size * len(WorkerSlot(0, target, self.config.shards).shards) // self.config.shards
-        if largest > self.node.map_bytes:
-            raise DataDirError(
-                f"workers = {target}: a store would need {largest} bytes, and store.map_bytes is"
-                f" {self.node.map_bytes}: raise it, {stay}"
-            )
 
     def _copy(self, sources: _Stores) -> None:
         root, workers = self.directory.path, self.node.workers

@@ -6,6 +6,7 @@ import json
 import os
 import shutil
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
@@ -151,18 +152,36 @@ def test_an_unknown_row_is_not_dropped(node):
     assert "cannot move" in refusal(node, 2, EXIT_UNEXPECTED)
 
 
-@pytest.mark.parametrize(
-    ("space", "step"),
-    [
-        ({"disk_free": 100_000}, "free space"),
-        ({"map_used": 1 << 37, "disk_free": 1 << 40}, "raise it"),
-    ],
-)
-def test_a_move_without_room_does_not_begin(node, monkeypatch, space, step):
+def give_disk(monkeypatch, folder, free):
+    """`folder` is on a disk of 1 TiB with `free` bytes; what is in it stays on the real disk."""
+    real = os.statvfs
+    disk = SimpleNamespace(f_frsize=1, f_bavail=free, f_blocks=1 << 40, f_flag=0)
+    monkeypatch.setattr(os, "statvfs", lambda path: disk if path == folder else real(path))
+
+
+def give_data(monkeypatch, used):
     real = store.LmdbStore.space
-    monkeypatch.setattr(store.LmdbStore, "space", lambda self: replace(real(self), **space))
+    monkeypatch.setattr(store.LmdbStore, "space", lambda self: replace(real(self), map_used=used))
+
+
+@pytest.mark.parametrize(("free", "step"), [(1 << 30, "free space"), (1 << 40, "raise it")])
+def test_a_move_without_room_does_not_begin(node, monkeypatch, free, step):
+    give_data(monkeypatch, 1 << 37)
+    give_disk(monkeypatch, node.data, free)
     assert refusal(node, 2, EXIT_CONFIGURATION).endswith(f"{step}, or set workers = 1")
     assert_one_copy(node, 1)
+
+
+@pytest.mark.parametrize(
+    ("source", "target", "folder"), [(1, 2, "."), (2, 1, "store"), (1, 2, "store-2/1")]
+)
+def test_a_move_measures_the_disk_that_gets_the_copies(node, monkeypatch, source, target, folder):
+    node.start(source)
+    place = node.data / folder
+    place.mkdir(parents=True, exist_ok=True)
+    give_disk(monkeypatch, place, 1 << 30)
+    give_data(monkeypatch, 1 << 30)
+    assert f"free in {place}, which has {1 << 30}:" in refusal(node, target, EXIT_CONFIGURATION)
 
 
 def test_the_latest_audit_head_and_peer_start_of_any_worker_count(node):
