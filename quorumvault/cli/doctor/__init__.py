@@ -145,7 +145,7 @@ def _examine_member(config: NodeConfig, cluster: ClusterFile) -> Sequence[Findin
     wanted = f"node {entry.id} of cluster {cluster.cluster_id}"
     data = gather.directory(config.data_dir)
     findings = [judge.directory(data, wanted)]
-    findings += _examine_disk(config)
+    findings += _examine_disk(config, cluster.shards)
     clock = gather.clock(config)
     try:
         pair = tls_files.read(TlsFiles(config.tls_ca, config.tls_cert, config.tls_key))
@@ -167,16 +167,19 @@ def _examine_member(config: NodeConfig, cluster: ClusterFile) -> Sequence[Findin
     return findings + judge.hsm(trip, enrolled, data, cluster.epoch, founder=founder)
 
 
-def _examine_disk(config: NodeConfig) -> Sequence[Finding]:
+def _examine_disk(config: NodeConfig, shards: int) -> Sequence[Finding]:
     from cluster.storage.disk_space import SpaceLevel, space_level
     from quorumvault.cli.doctor import gather, judge
 
     try:
         disk = gather.disk(config.data_dir, config.map_bytes)
+        move = gather.move(config, shards)
     except OSError as error:
         step = "mount the disk of data_dir"
         return [judge.fail("disk space", f"{config.data_dir}: {error.strerror}", step)]
     findings = judge.disk(disk)
+    if move is not None:
+        findings.append(judge.move(move))
     if disk.read_only or space_level(SpaceLevel.ENOUGH, disk.space) is SpaceLevel.FULL:
         return findings  # skip the fsync test: it would use the space that a running node needs
     return [*findings, judge.sync(gather.sync(gather.existing(config.data_dir)))]

@@ -74,6 +74,15 @@ class DiskFacts(Struct, frozen=True):
     space: Space
 
 
+class MoveFacts(Struct, frozen=True):
+    """The move that the next start makes, from `source` to `target` workers."""
+
+    source: int
+    target: int
+    refusal: str = ""
+    """Why it would not begin, with the next step."""
+
+
 class SyncFacts(Struct, frozen=True):
     """The times of `count` fsyncs, in milliseconds; `error` says why there are none."""
 

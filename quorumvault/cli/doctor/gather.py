@@ -22,10 +22,11 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from cluster.storage.data_dir import IDENTITY_NAME, LOCK_NAME, DirectoryIdentity
+from cluster.storage.data_dir import IDENTITY_NAME, LOCK_NAME, DataDirError, DirectoryIdentity
 from cluster.storage.disk_space import Space
-from cluster.storage.layout import data_files
+from cluster.storage.layout import data_files, layouts
 from node.hardening import open_files
+from node.move import check_room
 from quorumvault._constants import VERSION
 from quorumvault.cli.doctor.facts import (
     ClockFacts,
@@ -33,6 +34,7 @@ from quorumvault.cli.doctor.facts import (
     DiskFacts,
     FileFacts,
     MachineFacts,
+    MoveFacts,
     PortFacts,
     SyncFacts,
     UserFacts,
@@ -146,6 +148,30 @@ def disk(path: Path, map_bytes: int) -> DiskFacts:
     space = Space(used, map_bytes, found.f_bavail * found.f_frsize, found.f_blocks * found.f_frsize)
     kind = _file_system(place)
     return DiskFacts(str(place), kind, bool(found.f_flag & os.ST_RDONLY), space)
+
+
+def move(config: NodeConfig, shards: int) -> MoveFacts | None:
+    """The pending move, if the directory has the stores of one other number of workers.
+
+    The sizes of the files stand for the pages in use, which only an open store knows.
+
+    Raises:
+        OSError: the properties of a disk cannot be read.
+
+    """
+    try:
+        found = layouts(config.data_dir)
+        used = sum(file.stat().st_size for stores in found.values() for file in stores)
+    except OSError:  # `directory` reports it
+        return None
+    if len(found) != 1 or config.workers in found:
+        return None
+    (source,) = found
+    try:
+        check_room(config, shards, source, used)
+    except DataDirError as error:
+        return MoveFacts(source, config.workers, str(error))
+    return MoveFacts(source, config.workers)
 
 
 def existing(path: Path) -> Path:

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
         FileFacts,
         HsmFacts,
         MachineFacts,
+        MoveFacts,
         PortFacts,
         SyncFacts,
         UserFacts,
@@ -178,6 +179,14 @@ def disk(facts: DiskFacts) -> list[Finding]:
     else:
         findings.append(ok("file system", f"{kind} at {facts.place}"))
     return findings
+
+
+def move(facts: MoveFacts) -> Finding:
+    """Check that the next start has room to move the shards."""
+    if facts.refusal:
+        found, _, step = facts.refusal.rpartition(": ")
+        return fail("move", f"{found} (estimated from the sizes of the stores' files)", step)
+    return ok("move", f"the next start moves from workers = {facts.source} to {facts.target}")
 
 
 def sync(facts: SyncFacts) -> Finding:
