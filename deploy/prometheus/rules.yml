@@ -418,15 +418,18 @@ groups:
             reached its limit, and has closed or refused connections for five minutes.
           runbook_url: docs/runbooks/ListenerFull.md
       - alert: EventLoopSlow
-        expr: instance:quorumvault_loop_late_seconds:p99_rate5m > 0.25
+        # The histogram is the sum of all workers, in which one slow worker has too few ticks.
+        expr: |-
+          instance:quorumvault_loop_late_seconds:p99_rate5m > 0.25
+          or quantile_over_time(0.5, quorumvault_loop_late_max_seconds[5m]) > 0.25
         for: 10m
         labels:
           severity: ticket
         annotations:
           summary: "The event loop of node {{ $labels.node }} ({{ $labels.dc }}) is late"
           description: >-
-            For ten minutes, one in a hundred ticks of node {{ $labels.node }} ({{ $labels.dc }})
-            has been over a quarter of a second late. It has too little CPU.
+            For ten minutes, a worker of node {{ $labels.node }} ({{ $labels.dc }}) has often
+            been over a quarter of a second late. It has too little CPU.
           runbook_url: docs/runbooks/EventLoopSlow.md
       - alert: ErrorsHigh
         expr: instance:quorumvault_requests_failed:ratio_rate5m > 0.05

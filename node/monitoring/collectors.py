@@ -63,6 +63,12 @@ _gauge = partial(_metric, GaugeMetricFamily)
 _counter = partial(_metric, CounterMetricFamily)
 
 
+def loop_metric(lag_ms: float) -> Metric:
+    """The histogram of all workers hides a slow one, which has fewer ticks than the others."""
+    text = "Longest delay of a tick in the last 10 s, in the slowest worker."
+    return _gauge("loop_late_max_seconds", text, lag_ms / 1000)
+
+
 def health_metrics(inputs: HealthInputs, checks: Sequence[HealthCheck]) -> Iterator[Metric]:
     """The health checks and their inputs."""
     status, space = inputs.status, inputs.space

@@ -79,7 +79,7 @@ class Overview:
 
     async def render_metrics(self) -> bytes:
         """All metrics now, in Prometheus' text format."""
-        await asyncio.gather(self._states.refresh(), self._metrics.refresh())
+        await asyncio.gather(self.refresh(), self._metrics.refresh())
         return generate_latest(collectors.ScrapeCollector(self._collect))
 
     def _collect(self) -> Iterator[Metric]:
@@ -87,6 +87,7 @@ class Overview:
         yield from merge.metrics(self._metrics.latest())
         yield from collectors.health_metrics(inputs, checks)
         yield from collectors.host_metrics(inputs.status)
+        yield collectors.loop_metric(self.activity().loop_lag_ms)
         yield from collectors.link_metrics(self.links)
         yield from collectors.listener_metrics(self.listeners)
 

@@ -18,7 +18,7 @@ from cluster.types import HostStopped
 from node.backup.calls import BackupRefused
 from node.monitoring.health import checks
 from node.monitoring.overview import HUNG_ROUNDS, Overview
-from node.worker import Worker
+from node.worker import Activity, Worker, WorkerState
 from node.workers import merge
 from node.workers.doubt import SharedDoubt
 from node.workers.group import MANAGER, WorkerGroup
@@ -136,6 +136,22 @@ async def test_a_fault_of_one_worker_fails_the_check_of_the_node(world, check, i
     bad = replace(good, status=msgspec.structs.replace(good.status, **status), **inputs)
     merged = merge.health_inputs([good, bad, good])
     assert [each.name for each in checks(merged) if not each.ok] == [check]
+
+
+async def test_the_metrics_have_the_present_lag_of_the_slowest_worker(world, monkeypatch):
+    state, lags = WorkerState(world.nodes[1].assembly.check(), (), ()), [1.0, 2.0, 3.0]
+    monkeypatch.setattr(Worker, "check", lambda _: state)
+    monkeypatch.setattr(Worker, "activity", lambda i: Activity(msgspec.Struct(), None, lags[i]))
+    monkeypatch.setattr(Worker, "metrics", lambda _: [])
+
+    async def call(index, method):
+        return method(index)
+
+    overview = Overview(SimpleNamespace(count=3, call=call), MANAGER, tuple)
+    async with AsyncExitStack() as closing:
+        await overview.start(closing)
+        lags[1] = 1500.0
+        assert b"\nquorumvault_loop_late_max_seconds 1.5\n" in await overview.render_metrics()
 
 
 def test_the_stores_of_a_node_are_as_full_as_the_fullest():

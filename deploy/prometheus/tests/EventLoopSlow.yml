@@ -24,7 +24,7 @@ tests:
             exp_annotations:
               summary: "The event loop of node 1 (frankfurt) is late"
               description: >-
-                For ten minutes, one in a hundred ticks of node 1 (frankfurt) has been over a
+                For ten minutes, a worker of node 1 (frankfurt) has often been over a
                 quarter of a second late. It has too little CPU.
               runbook_url: docs/runbooks/EventLoopSlow.md
   - name: "near miss"
@@ -62,9 +62,46 @@ tests:
             exp_annotations:
               summary: "The event loop of node 1 (frankfurt) is late"
               description: >-
-                For ten minutes, one in a hundred ticks of node 1 (frankfurt) has been over a
+                For ten minutes, a worker of node 1 (frankfurt) has often been over a
                 quarter of a second late. It has too little CPU.
               runbook_url: docs/runbooks/EventLoopSlow.md
       - eval_time: 60m
+        alertname: EventLoopSlow
+        exp_alerts: []
+  - name: "one slow worker of eight"
+    interval: 1m
+    input_series:
+      - series: 'quorumvault_loop_late_seconds_bucket{job="quorumvault",instance="node-1:9090",node="1",dc="frankfurt",le="0.01"}'
+        values: "0+8400x90"
+      - series: 'quorumvault_loop_late_seconds_bucket{job="quorumvault",instance="node-1:9090",node="1",dc="frankfurt",le="+Inf"}'
+        values: "0+8460x90"
+      - series: 'quorumvault_loop_late_max_seconds{job="quorumvault",instance="node-1:9090",node="1",dc="frankfurt"}'
+        values: "1x23 0.1 1x5 0.01x60"
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: EventLoopSlow
+        exp_alerts:
+          - exp_labels:
+              job: "quorumvault"
+              instance: "node-1:9090"
+              node: "1"
+              dc: "frankfurt"
+              severity: "ticket"
+            exp_annotations:
+              summary: "The event loop of node 1 (frankfurt) is late"
+              description: >-
+                For ten minutes, a worker of node 1 (frankfurt) has often been over a
+                quarter of a second late. It has too little CPU.
+              runbook_url: docs/runbooks/EventLoopSlow.md
+      - eval_time: 40m
+        alertname: EventLoopSlow
+        exp_alerts: []
+  - name: "a late tick now and then"
+    interval: 1m
+    input_series:
+      - series: 'quorumvault_loop_late_max_seconds{job="quorumvault",instance="node-1:9090",node="1",dc="frankfurt"}'
+        values: "0.2x14 1 0.2x3 1 0.2x3 1 0.2x3 1 0.2x3"
+    alert_rule_test:
+      - eval_time: 30m
         alertname: EventLoopSlow
         exp_alerts: []
