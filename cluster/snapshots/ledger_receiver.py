@@ -89,6 +89,11 @@ class _Shard:
     lacking_since: int | None = None
     """Since when there has been no seat to ask."""
 
+    @property
+    def begun(self) -> bool:
+        """Files were requested or have arrived."""
+        return bool(self.requests or self.fetching or self.ledgers)
+
 
 class LedgerReceiver:
     """The shards whose ledger is not complete here; none on a founding node."""
@@ -111,6 +116,8 @@ class LedgerReceiver:
         led = [s for s in sorted(self._shards) if self._follows(s)]
         for shard in self._shards.keys() - led:
             self._shards[shard].behind_at = now
+        # Begun shards go first: a seat keeps only a few files, and theirs would block all others.
+        led.sort(key=lambda shard: not self._shards[shard].begun)
         at_once = max(1, LEDGER_SHARDS_AT_ONCE // self._core.config.worker.count)
         for shard in led[:at_once]:
             state = self._shards[shard]

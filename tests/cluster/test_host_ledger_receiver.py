@@ -9,11 +9,11 @@ from replace_kit import busy, finish, groups, join, refuse_rows
 from chaos.sim import Account, World
 from chaos.sim.disk import TOTAL, SimFiles
 from cluster.api import Give, LedgerFull
-from cluster.limits import LEDGER_ANSWER_NS, MAX_LEDGER_BYTES
+from cluster.limits import LEDGER_ANSWER_NS, LEDGER_SHARDS_AT_ONCE, MAX_LEDGER_BYTES
 from cluster.raft.messages import HostFrame, LedgerOffer, LedgerRequest, decode_frame, encode_frame
 from cluster.raft.proposals import NO_NODE
 from cluster.snapshots.ledger_file import read
-from cluster.snapshots.ledger_receiver import _SeatLedger
+from cluster.snapshots.ledger_receiver import LedgerReceiver, _SeatLedger
 from cluster.snapshots.snapshot_file import SnapshotDamagedError
 from cluster.state_machine.ledger import NO_ROW, Current, LedgerRow, decode_row, encode_row
 from cluster.storage.disk_space import SHORT_BYTES
@@ -502,3 +502,16 @@ def test_time_without_a_leader_does_not_count_against_seats_that_are_ahead(world
     host._core.groups[0].leader, joining.behind_at = NO_NODE, 0
     join_.tick(later)
     assert joining.behind_at == later
+
+
+def test_shards_that_catch_up_later_do_not_displace_those_that_have_files(monkeypatch):
+    """A seat keeps only four files for a node, so the displaced ones would block all others."""
+    late, follows = set(range(LEDGER_SHARDS_AT_ONCE)), LedgerReceiver._follows
+    monkeypatch.setattr(LedgerReceiver, "_follows", lambda r, s: s not in late and follows(r, s))
+    world = World(shards=2 * LEDGER_SHARDS_AT_ONCE).start()
+    world.fetch_ms = 2_000
+    new = join(world, 4)
+    states = world.nodes[new].host._parts.ledger_receiver._shards
+    world.until(lambda: all(states[s].fetching for s in states.keys() - late), seconds=20)
+    late.clear()
+    world.until(lambda: not states, seconds=20)
