@@ -122,6 +122,8 @@ async def compare(small: Vault, large: Vault, load: Load, runs: int) -> None:
             f"  {vault.records:,} records: {run.logins_per_second:g} logins/s, "
             f"{run.node_cpu_ms_per_login} ms of node CPU each, {sum(run.failures.values())} failed"
         )
+        threads = (run.thread_cpu_ms_per_login or {}).items()
+        say(f"    by thread: {', '.join(f'{kind} {ms}' for kind, ms in threads)}")
         read, written = (b - a for a, b in zip(disk_before, disk_use(vault.cluster), strict=True))
         say(f"    disk, with warm-up: {read / 1e6:,.0f} MB read, {written / 1e6:,.0f} written")
         for reason in run.invalid_because:
