@@ -79,6 +79,20 @@ def test_a_replaced_node_is_never_named_again():
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS.values(), ids=SCENARIOS)
+def test_no_scenario_starts_a_node_that_an_image_of_the_same_start_has_ruined(scenario):
+    copied, ruined = set(), set()
+    for planned in scenario.schedule:
+        match planned.fault:
+            case f.DiskCopied(node):
+                copied.add(node)
+            case f.DiskRestored(node) if node in copied:
+                ruined.add(node)
+            case f.Start(node) | f.RestartLoop(node):
+                assert node not in ruined
+                copied.discard(node)
+
+
+@pytest.mark.parametrize("scenario", SCENARIOS.values(), ids=SCENARIOS)
 def test_a_scenario_is_in_order_survives_json_and_ends_healed(scenario):
     schedule = scenario.schedule
     assert from_json(to_json(schedule)) == schedule
