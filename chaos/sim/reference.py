@@ -127,13 +127,13 @@ class Reference:
             for value in {store.tables["log"].get(key) for store in stores}:
                 if value is not None:
                     held[value] += 1
-        best = held.most_common(1)
-        if best and best[0][1] > len(voters) // 2:
-            return best[0][0]
-        where = [count for _, count in best] or [0]
+        durable = [value for value, count in held.items() if count > len(voters) // 2]
+        if durable:
+            # Former disks count too, so an entry that was never committed can also have a majority.
+            return max(durable, key=lambda value: split_log_value(value)[0])
         self._broken(
             f"commit-not-durable: node {node} treats entry {index} of shard {shard} as committed;"
-            f" it is on the disks of {where[0]} of {len(voters)} voters"
+            f" it is on the disks of {max(held.values(), default=0)} of {len(voters)} voters"
         )
         return None
 
