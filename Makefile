@@ -18,7 +18,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 PYTEST := $(BIN)/python -m pytest --dist loadscope --no-loadscope-reorder
 
-.PHONY: demo up can-up roll reload replace renew finalize backup backups restore rotate-authority down stop status test test-all test-crate fuzz lint format lock soak soak-sdk client-wheel package clean bug-bank bench-backup bench-scale docs
+.PHONY: demo up can-up roll reload replace renew finalize backup backups restore rotate-authority down stop status test test-all test-release test-trials test-crate fuzz lint format lock soak soak-sdk client-wheel package clean bug-bank bench-backup bench-scale docs
 .DEFAULT_GOAL := demo
 
 demo: setup
@@ -43,7 +43,15 @@ test: lint
 
 test-all:
 	@$(MAKE) $(PARALLEL) TEST_SYSTEM=--test-all lint test-crate
-	$(PYTEST) -n 3 $(ARGS)
+	$(PYTEST) -n 3 -m "not release" --durations 10 $(ARGS)
+
+# The long trials that guard a release (CONTRIBUTING.md). One that fails does not stop the others.
+test-release:
+	@$(MAKE) $(PARALLEL) TEST_SYSTEM=--test-all setup-test
+	@$(MAKE) --no-print-directory --keep-going --jobs 1 test-trials bug-bank soak fuzz
+
+test-trials: setup-test
+	$(BIN)/python -m pytest -m release --durations 10 $(ARGS)
 
 # The image's wheel comes first: cargo's tests replace the compiled library by one without Python.
 test-crate: setup-test

@@ -64,7 +64,8 @@ def pytest_collection():
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     items.sort(key=lambda item: real_vault(item.nodeid) is None)
     for item in items:
-        if real_vault(item.nodeid) is None and item.get_closest_marker("slow") is None:
+        takes_long = item.get_closest_marker("slow") or item.get_closest_marker("release")
+        if real_vault(item.nodeid) is None and not takes_long:
             item.add_marker("fast")
 
 
