@@ -2,9 +2,10 @@
 # everything. Each target installs what it needs: system packages, the environment in .venv, the Rust
 # crate.
 
-# The system's Python 3.11, if it can make an environment: the image runs on it, and it is built with
-# optimisations that pyenv leaves out.
-PYTHON ?= $(shell /usr/bin/python3.11 -c 'import ensurepip, sys; print(sys.executable)' 2>/dev/null || echo python3)
+# The system's Python, if it is new enough and can make an environment: the Debian package runs on it,
+# and it is built with optimisations that pyenv leaves out.
+PYTHON ?= $(shell for each in /usr/bin/python3 /usr/bin/python3.??; do \
+	$$each -c 'import ensurepip, tomllib' 2>/dev/null && echo $$each && exit; done; echo python3)
 VENV := .venv
 BIN := $(VENV)/bin
 PIP := $(BIN)/python -m pip --quiet --disable-pip-version-check
@@ -118,20 +119,23 @@ package: setup
 	@$(IN_VENV) deploy/debian/build.sh
 
 # Builds dist/quorumvault_client-*.whl: the SDK without node, HSM and command line.
-client-wheel: setup
+client-wheel: $(VENV)/.tools
 	staged=$$(mktemp -d) && trap 'rm -rf "$$staged"' EXIT && \
 	cp -R deploy/client/pyproject.toml quorumvault quorumvault_engines "$$staged" && \
 	rm -f "$$staged"/quorumvault_engines/*.so && \
 	CARGO_TARGET_DIR="$(CURDIR)/target" $(IN_VENV) $(PIP) wheel --no-deps --no-build-isolation --wheel-dir dist "$$staged"
 
 # The set-up. Its steps run in parallel, except that no two of them use apt, pip or cargo at once.
-.PHONY: setup setup-test system
-setup:
+.PHONY: setup setup-test linux system
+setup: linux
 	@$(MAKE) $(PARALLEL) system $(VENV)/.ready
 
 TEST_SYSTEM := --test
-setup-test:
+setup-test: linux
 	@$(MAKE) $(PARALLEL) SYSTEM=$(TEST_SYSTEM) system $(VENV)/.packages-dev $(VENV)/.ready
+
+linux:
+	@deploy/system-packages.sh --linux
 
 system: | $(BIN)/pip
 	@deploy/system-packages.sh $(SYSTEM)

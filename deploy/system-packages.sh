@@ -1,6 +1,7 @@
 #!/bin/sh
 # Install system packages with apt-get, or name them where that is not allowed.
-#   --build      a C compiler. Python and cargo must be there
+#   --linux      nothing; fails on another system
+#   --build      a C compiler and Python's venv module. Python and Rust must be there
 #   (no option)  SoftHSM's PKCS#11 module
 #   --test       also libsodium, for the tests' independent client, and NSS and PKCS#11 headers
 #   --test-all   also Prometheus and Alertmanager (for the alerts), Chromium and fonts (for the
@@ -14,22 +15,28 @@ missing=""
 say() { printf '%s\n' "$*" >&2; }
 has() { command -v "$1" >/dev/null 2>&1; }
 need() { missing="$missing $1"; }
+fail() { say "$*" && exit 1; }
+
+for_linux() {
+    [ "$(uname -s)" = Linux ] ||
+        fail "nodes need Linux; on this system, run them in containers: cd deploy && docker compose up -d"
+}
 
 for_the_build() {
-    has cargo || {
-        say "cargo is missing: install Rust 1.89 or newer (https://rustup.rs), then run this again"
-        exit 1
-    }
-    "${PYTHON:-python3}" -c 'import sys; sys.exit(sys.version_info < (3, 11))' || {
-        say "Python 3.11 or newer is needed: install it, or name it with PYTHON=/path/to/python3.11"
-        exit 1
-    }
+    python=${PYTHON:-python3}
+    "$python" -c 'import sys; sys.exit(sys.version_info < (3, 11))' ||
+        fail "Python 3.11 or newer is needed: install it, or name it with PYTHON=/path/to/python3"
+    wanted=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' "$(dirname "$0")/../quorumvault_engines/Cargo.toml")
+    found=$(cargo --version 2>/dev/null | cut -d' ' -f2)
+    printf '%s\n' "$wanted" "${found:-0}" | sort -c -t. -k1,1n -k2,2n 2>/dev/null ||
+        fail "Rust $wanted or newer is needed, and this system has ${found:-none}: install it with rustup" \
+            "(https://rustup.rs, or 'rustup update'), then run this again"
+    "$python" -c 'import ensurepip' 2>/dev/null || need python3-venv
     has cc || need "gcc libc6-dev"
 }
 
 for_the_vault() {
-    for module in /usr/lib/softhsm/libsofthsm2.so /usr/lib/*/softhsm/libsofthsm2.so \
-        /opt/homebrew/lib/softhsm/libsofthsm2.so; do
+    for module in /usr/lib/softhsm/libsofthsm2.so /usr/lib/*/softhsm/libsofthsm2.so; do
         [ -e "$module" ] && return
     done
     need softhsm2
@@ -74,13 +81,14 @@ for_all_tests() {
 }
 
 case $what in
+--linux) for_linux ;;
 --build) for_the_build ;;
 "") for_the_vault ;;
 --test) for_the_vault && for_the_tests ;;
 --test-all) for_the_vault && for_the_tests && for_all_tests ;;
 --bench) has etcd || need etcd-server ;;
 --base) for_the_base ;;
-*) say "unknown option $what: use --build, --test, --test-all, --bench, --base, or none" && exit 2 ;;
+*) say "unknown option $what: use --linux, --build, --test, --test-all, --bench, --base, or none" && exit 2 ;;
 esac
 missing=${missing# }
 [ -n "$missing" ] || exit 0
@@ -94,16 +102,23 @@ else
     exit 1
 fi
 say "installing $missing with apt-get"
-export DEBIAN_FRONTEND=noninteractive
 log=$(mktemp)
+trap 'rm -f "$log"' EXIT
+# apt-get's own option for waiting does not cover the lock of `update`.
+apt_get() {
+    waited=0
+    until $run env LC_ALL=C DEBIAN_FRONTEND=noninteractive apt-get -q "$@" >"$log" 2>&1; do
+        if ! grep -q 'Could not get lock' "$log" || [ $waited -ge 600 ]; then
+            fail "apt-get could not install $missing: $(tail -n 20 "$log")"
+        fi
+        [ $waited -gt 0 ] || say "another program holds apt's lock: waiting up to ten minutes for it"
+        sleep 1
+        waited=$((waited + 1))
+    done
+}
+apt_get update
 # shellcheck disable=SC2086 # a list of package names
-if ! { $run apt-get update -q && $run apt-get install -q -y --no-install-recommends $missing; } >"$log" 2>&1; then
-    say "apt-get could not install $missing:"
-    tail -n 20 "$log" >&2
-    rm -f "$log"
-    exit 1
-fi
-rm -f "$log"
+apt_get install -y --no-install-recommends $missing
 # Only the programs are needed; these packages also start services.
 for package in $missing; do
     case $package in prometheus* | etcd-server)

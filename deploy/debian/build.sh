@@ -1,10 +1,24 @@
 #!/bin/sh
 # Build dist/wheelhouse and dist/quorumvault_VERSION_ARCHITECTURE.deb (docs/install.md).
 set -eu
-# shellcheck source=deploy/image/common.sh
-. "$(dirname "$0")/../image/common.sh"
-cd "$root"
-command -v dpkg-deb >/dev/null || fail "dpkg-deb is missing: build the package on Debian 12"
+here=$(cd "$(dirname "$0")" && pwd)
+cd "$here/../.."
+umask 022
+
+say() { printf '%s\n' "$*" >&2; }
+fail() { say "$*" && exit 1; }
+pip() {
+    PIP_ROOT_USER_ACTION=ignore "$python" -m pip --quiet --disable-pip-version-check "$@" ||
+        fail "the package was not built: read the lines above; 'make clean' deletes what was built"
+}
+
+command -v dpkg-deb >/dev/null || fail "dpkg-deb is missing: build the package on Debian or Ubuntu"
+# Compiled dependencies fit one version of Python, and the machines have that of the distribution.
+python=${PYTHON:-python3}
+interpreter=$("$python" -c 'import sys; print("python%d.%d" % sys.version_info[:2])')
+[ -x "/usr/bin/$interpreter" ] ||
+    fail "the package runs on the distribution's Python, but .venv has $interpreter:" \
+        "run 'make clean', then 'make package PYTHON=/usr/bin/python3'"
 
 # Later commits sort later, for dpkg and for pip.
 commit=$(git rev-parse HEAD) || fail "the package's version names the commit: build it in a clone"
@@ -25,26 +39,27 @@ unpack() {
 }
 
 lock=deploy/image/requirements.lock
-cache=dist/package-cache
+cache=dist/package-cache/$interpreter
 if ! cmp -s $lock $cache/lock || [ ! -d dist/wheelhouse ]; then
     say "  the Python packages of $lock"
-    rm -rf $cache dist/wheelhouse
+    rm -rf dist/package-cache dist/wheelhouse
     pip wheel --require-hashes --no-deps --wheel-dir dist/wheelhouse -r $lock
     unpack $cache/dependencies dist/wheelhouse/*.whl
     cp $lock $cache/lock
 fi
-deploy/image/wheel.sh
+rm -rf $cache/wheel
+pip wheel --no-deps --no-build-isolation --wheel-dir $cache/wheel .
 rm -f dist/wheelhouse/quorumvault-*.whl
-"$python" "$here/stamp_wheel.py" dist/wheel/*.whl dist/wheelhouse "$version" "$commit"
+"$python" "$here/stamp_wheel.py" $cache/wheel/*.whl dist/wheelhouse "$version" "$commit"
 
 files=$cache/root
 program=$files/opt/quorumvault/packaged
 rm -rf $files
-"$here/layout.sh" $files
-unpack $program/lib/python3.11/site-packages dist/wheelhouse/quorumvault-*.whl
-cp -al $cache/dependencies/. $program/lib/python3.11/site-packages
+"$here/layout.sh" $files $interpreter
+unpack $program/lib/$interpreter/site-packages dist/wheelhouse/quorumvault-*.whl
+cp -al $cache/dependencies/. $program/lib/$interpreter/site-packages
 sed -i "s/@VERSION@/$version/; s/@ARCHITECTURE@/$architecture/; s/@SIZE@/$(du -sk $files | cut -f1)/
-    s/@LIBC@/$(getconf GNU_LIBC_VERSION | cut -d' ' -f2)/" $files/DEBIAN/*
+    s/@PYTHON@/$interpreter/; s/@LIBC@/$(getconf GNU_LIBC_VERSION | cut -d' ' -f2)/" $files/DEBIAN/*
 dpkg-deb --root-owner-group -Zzstd -z3 --build $files $cache/new.deb >/dev/null
 mv $cache/new.deb "$package"
 ln -sf "${package#dist/}" dist/quorumvault.deb

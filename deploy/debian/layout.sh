@@ -1,5 +1,6 @@
 #!/bin/sh
-# Write the package's files, except for the Python packages, into a new folder: layout.sh FOLDER
+# Write the package's files, except for the Python packages, into a new folder.
+# Usage: layout.sh FOLDER PYTHON, where PYTHON is the name of a program in /usr/bin, such as python3.13.
 set -eu
 deploy=$(dirname "$0")/..
 units=$1/lib/systemd/system
@@ -15,7 +16,8 @@ install -D -m 0644 -t "$1/usr/share/doc/quorumvault/runbooks" "$deploy"/../docs/
 install -m 0644 "$deploy/../LICENSE" "$1/usr/share/doc/quorumvault/copyright"
 
 # A virtual environment that works in any folder.
-install -D -m 0644 "$deploy/image/quorumvault" "$program/bin/quorumvault"
-ln -s /usr/bin/python3.11 "$program/bin/python"
+mkdir -p "$program/bin"
+printf 'from quorumvault.cli import main\n\nif __name__ == "__main__":\n    main()\n' >"$program/bin/quorumvault"
+ln -s "/usr/bin/$2" "$program/bin/python"
 printf 'home = /usr/bin\ninclude-system-site-packages = false\n' >"$program/pyvenv.cfg"
 chmod -R u=rwX,go=rX "$1"

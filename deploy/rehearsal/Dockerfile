@@ -1,8 +1,9 @@
-# A Debian machine with systemd and sshd, and what the package depends on.
-FROM debian:bookworm-slim
+# A machine with systemd and sshd, and what the package depends on.
+ARG BASE
+FROM $BASE
 # The masked units would configure the kernel, devices or terminals, which belong to the host.
 RUN apt-get update -q \
- && apt-get install -q -y --no-install-recommends systemd dbus openssh-server sudo python3.11 softhsm2 logrotate ca-certificates \
+ && apt-get install -q -y --no-install-recommends systemd dbus openssh-server sudo python3 softhsm2 logrotate ca-certificates \
  && apt-get clean && rm -rf /var/lib/apt/lists/* /etc/ssh/ssh_host_* /var/lib/dbus/machine-id /usr/sbin/policy-rc.d \
  && : >/etc/machine-id \
  && systemctl mask systemd-udevd.service systemd-sysctl.service systemd-modules-load.service modprobe@.service \

@@ -6,9 +6,12 @@ usage="usage: machines.sh COMMAND
   up [N...]    start machines (default: 1 to 5), and write ./ssh/config. Machine N has 172.27.0.1N
   move N M     reboot machine N as machine M: the same disk at another address
   down [N...]  delete machines (default: all, and their network)
-REHEARSAL_NET=172.27.0 sets the network."
+REHEARSAL_NET=172.27.0 sets the network. REHEARSAL_BASE=debian:trixie-slim sets the image;
+the default is this machine's distribution, for which 'make package' builds."
 net=${REHEARSAL_NET:-172.27.0}
 name=quorumvault-machine
+# shellcheck source=/dev/null
+base=${REHEARSAL_BASE:-$(. /etc/os-release && [ "$ID" = ubuntu ] && echo "ubuntu:$VERSION_ID" || echo "debian:$VERSION_CODENAME-slim")}
 
 fail() {
     printf '%s\n' "$*" >&2
@@ -16,8 +19,8 @@ fail() {
 }
 
 prepare() {
-    "$here/../image/base.sh"
-    output=$(DOCKER_BUILDKIT=0 docker build --network host --tag $name:local "$here" 2>&1) || fail "$output"
+    "$here/../image/base.sh" "$base"
+    output=$(DOCKER_BUILDKIT=0 docker build --network host --build-arg "BASE=$base" --tag $name:local "$here" 2>&1) || fail "$output"
     docker network inspect $name &>/dev/null || docker network create --internal --subnet "$net.0/24" $name >/dev/null
     mkdir -p ssh
     [ -e ssh/key ] || ssh-keygen -q -t ed25519 -N '' -C rehearsal -f ssh/key

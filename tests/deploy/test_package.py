@@ -30,7 +30,7 @@ def run(*words):
 @pytest.fixture(scope="module")
 def root(tmp_path_factory):
     folder = tmp_path_factory.mktemp("package") / "root"
-    run(DEPLOY / "debian/layout.sh", folder)
+    run(DEPLOY / "debian/layout.sh", folder, "python3")
     return folder
 
 
