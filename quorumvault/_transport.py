@@ -38,6 +38,7 @@ from quorumvault._session import log
 from quorumvault._wire import MAX_ANSWER_BYTES
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.keys import read_certificates_pem
+from quorumvault_engines.tls import trusting
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -134,7 +135,7 @@ class PinnedNode:
 
 def tls_context(authority_pem: str, identity: PinnedNode) -> ssl.SSLContext:
     """TLS 1.3 to one node; only this authority is trusted."""
-    context = ssl.create_default_context(cadata=authority_pem)
+    context = trusting(authority_pem)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
 
     class NodeConnection(ssl.SSLObject):

@@ -46,7 +46,6 @@ SOFTHSM_MODULES: Final = (
     Path("/usr/lib/softhsm/libsofthsm2.so"),
     Path("/usr/lib/x86_64-linux-gnu/softhsm/libsofthsm2.so"),
     Path("/usr/lib/aarch64-linux-gnu/softhsm/libsofthsm2.so"),
-    Path("/opt/homebrew/lib/softhsm/libsofthsm2.so"),
 )
 SEATS: Final = 5
 PORT_BLOCK: Final = 32
@@ -71,7 +70,7 @@ def softhsm_module() -> Path:
     for path in SOFTHSM_MODULES:
         if path.exists():
             return path
-    raise ClusterError("SoftHSM is not installed: on Debian, apt-get install softhsm2")
+    raise ClusterError("nodes need Linux with SoftHSM: on Debian, apt-get install softhsm2")
 
 
 @dataclass

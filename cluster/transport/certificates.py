@@ -12,6 +12,7 @@ The subject of a node has `OU=seat <n>`, which clients pin, and in a restored va
 from __future__ import annotations
 
 import contextlib
+import ctypes
 import datetime as dt
 import hashlib
 import ipaddress
@@ -36,6 +37,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
     from uuid import UUID
 
+MFD_CLOEXEC: Final = 1
+"""From linux/memfd.h."""
 AUTHORITY_DAYS: Final = 3650
 MAX_LEAF_DAYS: Final = 3650
 CLOCK_SKEW: Final = dt.timedelta(minutes=10)
@@ -358,7 +361,10 @@ def files_in_memory(ca_pem: bytes, cert_pem: bytes, key_pem: bytes) -> Iterator[
 @contextlib.contextmanager
 def _in_memory(data: bytes) -> Iterator[Path]:
     """Provide `data` as a file in memory, because the `ssl` module only accepts paths."""
-    descriptor = os.memfd_create("pair")
+    # conda's Python is built for an old C library, and has no os.memfd_create.
+    descriptor = ctypes.CDLL(None, use_errno=True).memfd_create(b"pair", MFD_CLOEXEC)
+    if descriptor < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
     try:
         with os.fdopen(descriptor, "wb", closefd=False) as file:
             file.write(data)

@@ -57,6 +57,8 @@ MAX_REASON_BYTES: Final = 512
 BAD_REQUEST: Final = 400
 FORBIDDEN: Final = 403
 GONE: Final = 410
+TCP_NOTSENT_LOWAT: Final = 25
+"""From linux/tcp.h; the `socket` module of conda's Python lacks it."""
 UNSENT_BYTES: Final = 128 * 1024
 """TCP_NOTSENT_LOWAT: limits the data that the kernel queues ahead of a ping."""
 
@@ -350,7 +352,7 @@ class OutgoingLink:
             raise LinkLostError(str(error)) from error
         connection = websocket.get_extra_info("socket")
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES)
+        connection.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, UNSENT_BYTES)
         self._heard = asyncio.get_running_loop().time()
         self.connects += 1
         self._connected = True

@@ -13,7 +13,6 @@ import asyncio
 import hashlib
 import hmac
 import math
-import ssl
 import struct
 import time
 from contextlib import suppress
@@ -31,6 +30,7 @@ from node.config.public_keys import MAX_SET_BYTES, NO_USABLE_KEY, parse_key_set
 from node.config.tenants import KeySetUrl
 from node.monitoring.status_report import TenantLine
 from node.monitoring.untrusted import cut
+from quorumvault_engines.tls import trusting
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -60,7 +60,7 @@ async def download(source: KeySetUrl) -> bytes:
     """
     body = bytearray()
     try:
-        context = await asyncio.to_thread(ssl.create_default_context, cadata=source.authorities)
+        context = await asyncio.to_thread(trusting, source.authorities)
         async with (
             asyncio.timeout(FETCH_S),
             get_with_certificate(context, source.url) as (_, answer),

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import functools
 import re
-import ssl
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Final
 from urllib.parse import urlsplit
@@ -16,8 +15,10 @@ from cluster.transport.certificates import files_in_memory
 from cluster.transport.http_get import failure_reason
 from node.delivery.loop import DeliveryError
 from node.monitoring.untrusted import cut
+from quorumvault_engines.tls import trusting
 
 if TYPE_CHECKING:
+    import ssl
     from collections.abc import Container, Mapping
 
     from node.config.delivery import Http, Tls
@@ -30,7 +31,7 @@ MAX_CONNECTIONS: Final = 16
 @functools.lru_cache(maxsize=32)
 def tls_context(tls: Tls) -> ssl.SSLContext:
     """A context that verifies the server's name; blocks while it reads the system's authorities."""
-    context = ssl.create_default_context(cadata=tls.authorities)
+    context = trusting(tls.authorities)
     if tls.cert:
         with files_in_memory(b"", tls.cert, tls.key) as files:
             context.load_cert_chain(files.cert, files.key)

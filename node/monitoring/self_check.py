@@ -22,6 +22,7 @@ from cluster.transport.certificates import to_pem
 from cluster.transport.http_get import failure_reason
 from node.monitoring import client_checks
 from node.monitoring.health import HealthCheck
+from quorumvault_engines.tls import trusting
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -45,7 +46,7 @@ CLOCK_STEP_S: Final = 2.0
 
 async def listener_problem(address: str, name: str, pair: TlsPair) -> str:
     """Why a client that dials `address` and expects the host `name` does not reach this node."""
-    context = ssl.create_default_context(cadata=to_pem(pair.authorities).decode("ascii"))
+    context = trusting(to_pem(pair.authorities).decode("ascii"))
     host, port = split_address(address)
     try:
         async with asyncio.timeout(HANDSHAKE_S):

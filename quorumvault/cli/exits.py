@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import platform
 from contextlib import contextmanager
 from enum import IntEnum
 from typing import TYPE_CHECKING
@@ -38,6 +39,16 @@ class Failure(Exception):  # noqa: N818 - an outcome of a command, not a program
         """`message` says in one line what is wrong and what to do next."""
         super().__init__(message)
         self.exit_code = exit_code
+
+
+def require_linux() -> None:
+    """End a command that would start a node on another system."""
+    if platform.system() != "Linux":
+        raise Failure(
+            "nodes need Linux; on this system, run them in containers: "
+            "cd deploy && docker compose up -d",
+            Exit.USAGE,
+        )
 
 
 class CallFailed(Failure):

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from quorumvault.cli import vault_restore
-from quorumvault.cli.exits import CallFailed, Exit, Failure
+from quorumvault.cli.exits import CallFailed, Exit, Failure, require_linux
 from quorumvault.cli.options import AdminConnection, Format, NodeConfig, NodeId, Output
 from quorumvault.cli.output import print_json
 
@@ -25,6 +25,7 @@ EXPIRED_WAIT_S: Final = 10.0
 @app.command("run")
 def run(config: NodeConfig) -> None:
     """Run one node until SIGTERM, which drains it first."""
+    require_linux()
     from node.main import run as run_node
 
     raise typer.Exit(run_node(config))

@@ -35,6 +35,7 @@ def back_up(order: dict[str, str]) -> None:
 
 def one(order: dict) -> dict[str, object]:
     begun = time.monotonic()
+    ended, held_by_child = os.pipe()
     child = os.fork()
     if child == 0:
         try:
@@ -43,7 +44,7 @@ def one(order: dict) -> dict[str, object]:
             os.write(2, f"{error!r}\n".encode())
             os._exit(1)
         os._exit(0)
-    ended = os.pidfd_open(child)
+    os.close(held_by_child)
     over, _, _ = select.select([ended], [], [], order["after_s"])
     if not over:
         os.kill(child, signal.SIGKILL)

@@ -27,6 +27,7 @@ from quorumvault_engines.inputs.keys import (
     read_certificates_pem,
     read_private_key,
 )
+from quorumvault_engines.tls import trusting
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -282,7 +283,7 @@ def operator_context(authority: Path, certificate: Path, key: Path, hint: str) -
         raise Failure(f"{error}; or {hint}", Exit.USAGE) from error
     file = authority
     try:
-        context = ssl.create_default_context(cadata=trusted)
+        context = trusting(trusted)
         context.minimum_version = ssl.TLSVersion.TLSv1_3
         file = certificate
         context.load_cert_chain(certificate, key)

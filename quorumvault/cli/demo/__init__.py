@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from quorumvault.cli.cluster_directory import exclusive
-from quorumvault.cli.exits import Exit, Failure
+from quorumvault.cli.exits import Exit, Failure, require_linux
 
 if TYPE_CHECKING:
     from chaos.process.cluster import ProcessCluster
@@ -81,6 +81,7 @@ def demo(
     Exit code 8 when --root has other files, its vault or ports are in use, or an option contradicts
     its vault.
     """
+    require_linux()
     from quorumvault.cli.demo.folder import Wishes
 
     if stay and command is not None:
