@@ -10,14 +10,20 @@ KSF, shows that nothing else differs. A client for the real vault has to use the
 
 from __future__ import annotations
 
+import sys
+
 import opaque_snake
-import opaquepy.lib as opaquepy
 import pytest
 import sodium_client
 from table_vault import TableVault
 
 from quorumvault_engines import _engines
 from quorumvault_engines.encoding import b64u_decode, b64u_encode
+
+HAS_OPAQUEPY = sys.version_info < (3, 14)
+if HAS_OPAQUEPY:
+    import opaquepy.lib as opaquepy
+needs_opaquepy = pytest.mark.skipif(not HAS_OPAQUEPY, reason="opaquepy ends at Python 3.13")
 
 VAULT = TableVault()
 PASSWORD = "correct horse battery stäple"
@@ -89,6 +95,7 @@ def test_opaque_snake_registers_and_logs_in() -> None:
         snake_login(record, "wrong")
 
 
+@needs_opaquepy
 def test_opaquepy_registers_and_logs_in() -> None:
     record = opaquepy_register()
     opaquepy_login(record)
@@ -117,6 +124,7 @@ def test_the_independent_client_opens_what_ours_registered() -> None:
     assert sodium_login(record, sodium_client.PROFILE_KSF).export_key == export_key
 
 
+@needs_opaquepy
 def test_the_outside_libraries_differ_from_the_profile_in_the_ksf_alone() -> None:
     record, export_key = snake_register()
     assert sodium_login(record, LIBRARY_KSF).export_key == export_key
@@ -127,6 +135,7 @@ def test_the_outside_libraries_differ_from_the_profile_in_the_ksf_alone() -> Non
     opaquepy_login(made.record)
 
 
+@needs_opaquepy
 def test_a_record_of_another_ksf_does_not_open_under_the_profile() -> None:
     for record in (snake_register()[0], opaquepy_register()):
         with pytest.raises(_engines.OpaqueOpenError):

@@ -136,10 +136,10 @@ def examine(path: Path) -> list[Finding]:
 
 def _examine_member(config: NodeConfig, cluster: ClusterFile) -> Sequence[Finding]:
     """The checks that need the node's entry in the cluster file."""
-    from cluster.transport.certificates import TlsFiles
+    from cluster.transport.certificates import Issued, TlsFiles
     from node.config import tls_files
     from node.config.node_toml import ConfigError
-    from quorumvault.cli.doctor import clients, gather, hsm, judge
+    from quorumvault.cli.doctor import clients, gather, hsm, judge, key_exchange
 
     entry = cluster.node(config.node_id)
     wanted = f"node {entry.id} of cluster {cluster.cluster_id}"
@@ -155,6 +155,7 @@ def _examine_member(config: NodeConfig, cluster: ClusterFile) -> Sequence[Findin
     else:
         findings += judge.clock(clock, pair) + judge.tls(pair, cluster, entry, clock.now)
         findings += clients.certificate(config, pair.own, clock.now)
+        findings += key_exchange.on_this_machine(Issued(pair.cert_pem, pair.key_pem))
     findings += clients.key_sets(config)
     listen = {name: getattr(config.listen, name) for name in LISTENERS}
     findings += [judge.port(facts, data.holder) for facts in gather.ports(listen)]

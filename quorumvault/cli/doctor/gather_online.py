@@ -1,12 +1,13 @@
 """Facts about a running cluster for `quorumvault doctor --online`.
 
-Every client, admin and ops listener is asked once, all at the same time; `judge_online` interprets
+Every client, admin and ops listener is asked, all at the same time; `judge_online` interprets
 the answers.
 """
 
 from __future__ import annotations
 
 import datetime as dt
+from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Final
 
 from cryptography import x509
@@ -17,6 +18,7 @@ from node.monitoring.untrusted import Unintelligible, decode
 from node.monitoring.verdict import Silent
 from quorumvault.cli.admin import https
 from quorumvault.cli.admin.client import status_of
+from quorumvault.cli.doctor.key_exchange import with_listener
 
 if TYPE_CHECKING:
     from quorumvault.cli.admin.client import AdminClient, ClusterNode
@@ -51,6 +53,8 @@ class NodeFacts(Struct, frozen=True):
     clock_ahead_s: float | None
     """By how much the node's clock is ahead at least; negative if behind."""
     report: StatusReport | None
+    key_exchange: str | None = None
+    """What the client listener chose for this machine."""
 
     @property
     def name(self) -> str:
@@ -70,9 +74,12 @@ def gather(client: AdminClient) -> list[NodeFacts]:
             f"{each.ops or ''}/readyz?verbose",  # fails without an address; the error is ignored
         )
     ]
-    answers = iter(https.get_all(client.context, urls))
+    with ThreadPoolExecutor() as pool:
+        groups = pool.map(with_listener, [each.client for each in nodes])
+        answers = iter(https.get_all(client.context, urls))
     return [
-        _facts(each, client.name, next(answers), next(answers), next(answers)) for each in nodes
+        _facts(each, client.name, next(answers), next(answers), next(answers), next(groups))
+        for each in nodes
     ]
 
 
@@ -82,6 +89,7 @@ def _facts(
     client: HttpResponse | Silent,
     admin: HttpResponse | Silent,
     ops: HttpResponse | Silent,
+    key_exchange: str | None,
 ) -> NodeFacts:
     status = status_of(node.node, admin)
     clocks = [
@@ -99,6 +107,7 @@ def _facts(
         not_after=None if isinstance(client, Silent) else _expiry(client.certificate),
         clock_ahead_s=min(clocks, key=abs, default=None),
         report=None if isinstance(status, Silent) else status,
+        key_exchange=key_exchange,
     )
 
 

@@ -14,6 +14,7 @@ from cluster.raft.elections import preferred_node
 from cluster.types import NodeId, Seat, ShardId
 from node.monitoring.judge import judge as judge_cluster
 from node.monitoring.verdict import NodeLocation, Silent, ranges
+from quorumvault.cli.doctor import key_exchange
 from quorumvault.cli.doctor.judge import CERTIFICATE_WARN_DAYS, fail, ok, warn
 from quorumvault_engines.version import describe
 
@@ -43,6 +44,7 @@ def judge(nodes: Sequence[NodeFacts], now: dt.datetime) -> list[Finding]:
     )
     reports = [(each, each.report) for each in nodes if each.report is not None]
     findings = [cluster(found), *listeners(nodes), *certificates(nodes, now), *clocks(nodes)]
+    findings += key_exchanges(nodes)
     if not reports:
         return findings
     return [
@@ -89,6 +91,18 @@ def listeners(nodes: Sequence[NodeFacts]) -> list[Finding]:
     unknown = any(each.ops is None for each in nodes)
     text = "not all addresses are in the connection file" if unknown else f"all {len(nodes)} answer"
     return [*findings, ok("ops listeners", text)]
+
+
+def key_exchanges(nodes: Sequence[NodeFacts]) -> list[Finding]:
+    """What the client listeners negotiate with this machine."""
+    chosen: dict[str, list[str]] = {}
+    for each in nodes:
+        if each.key_exchange and not each.client:
+            chosen.setdefault(each.key_exchange, []).append(str(each.node))
+    partners = {
+        group: f"node{'s' * (len(ids) > 1)} {', '.join(ids)}" for group, ids in chosen.items()
+    }
+    return [key_exchange.finding(partners)] if partners else []
 
 
 def _next_step(error: str) -> str:
