@@ -225,7 +225,7 @@ class HostStatus(Struct, frozen=True):
     peers: tuple[PeerReport, ...]
     hash_agreement: bool
     alarms: tuple[str, ...]
-    """Newest last, at most 32."""
+    """Those that have not ended; at most 32."""
     counters: Counters
     batch_in_flight_ms: float
     """Age of the batch that is being written; 0.0: none. Not ready at 2,000, exit at 30,000."""

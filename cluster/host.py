@@ -24,7 +24,6 @@ from typing import TYPE_CHECKING
 
 from cluster.components import HostComponents
 from cluster.limits import SECOND
-from cluster.membership.changes import OUTDATED_CLUSTER_FILE
 from cluster.membership.config import is_newer, membership_diff
 from cluster.peers import PeerMessaging
 from cluster.raft.state import Peer
@@ -346,7 +345,6 @@ class Host:
         if config.level > core.config.level:
             parts.durability.require_sync()  # raises the store's format, also in an idle vault
         core.config = config
-        core.clear_alarm(OUTDATED_CLUSTER_FILE)
         parts.memory.adopt(core.peers)
         parts.gate.adopt(core.peers)
         parts.hashes.adopt(core.peers)

@@ -111,7 +111,8 @@ class InboundRaft:
                 f" {change.revision} of cluster.json. This node has revision {config.revision} and"
                 f" refuses that: {why}. If the change is intended, give this node the newest"
                 " cluster.json ('quorumvault member sync'); if not, an attacker controls a data"
-                " center"
+                " center",
+                until=lambda: self._core.config is not config,
             )
         return why is not None
 
@@ -128,11 +129,12 @@ class InboundRaft:
         known = self._core.raft.term_at(shard, index)
         if known is not None and known != header.log_term:
             self._core.contradicted[shard] = group.commit
-            self._core.alarm(
+            self._core.alarm_while(
+                lambda: shard in self._core.unsettled,
                 f"shard {shard}: the log of the leader, node {peer.node_id}, contradicts entry"
                 f" {index}, which is committed here: some node runs with an old data directory."
                 " This node gives no shares until its log goes on; find the nodes that came back"
-                " with an old directory, and replace them"
+                " with an old directory, and replace them",
             )
 
     def _check_rolled_back(self, peer: Peer, shard: ShardId, header: _Header) -> None:

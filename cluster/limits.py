@@ -177,6 +177,8 @@ LEDGER_KEEP_NS: Final = 120 * SECOND
 """How long a file of rows is kept. One that was built too late must still be there when the new
 node asks again."""
 MAX_ALARMS: Final = 32
+ALARM_EVENT_NS: Final = 2 * LEDGER_AGAIN_NS
+"""How long the alarm of an event is shown. A failure that repeats is shown without a gap."""
 
 check(ELECTION_TICKS > HEARTBEAT_TICKS, "limits: a follower must outwait several heartbeats")
 check(MIN_ELECTION_TICKS >= ELECTION_TICKS, "limits: raft-rs demands min >= election_tick")

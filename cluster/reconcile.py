@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING
 
 from cluster.limits import LEARNER_LAG_ENTRIES, LEARNER_STEADY_NS
 from cluster.membership.changes import (
-    OUTDATED_CLUSTER_FILE,
     Blocked,
     MemberChange,
     MembershipView,
@@ -56,6 +55,7 @@ class Reconciler:
             else:
                 self._forget(group.shard)
                 self._set_postponed(group, None)
+            self.compare_revision(group)
 
     def _lead(self, group: Group, alive: frozenset[NodeId], now: int) -> None:
         if not group.learners and self._core.config.seats.keys() == set(group.voters):
@@ -81,13 +81,10 @@ class Reconciler:
 
     def _set_postponed(self, group: Group, why: str | None) -> None:
         """Raise an alarm while a change that is due cannot be made."""
-        before = self._postponed.pop(group.shard, why)
-        # The alarm about an old cluster file stays until `Host.adopt` clears it.
-        if before is not None and before != why and not before.startswith(OUTDATED_CLUSTER_FILE):
-            self._core.clear_alarm(before)
+        self._postponed.pop(group.shard, None)
         if why is not None:
             self._postponed[group.shard] = why
-            self._core.alarm(why)
+            self._core.alarm_while(lambda: why in self._postponed.values(), why)
 
     def _propose(self, group: Group, change: MemberChange) -> None:
         try:
@@ -177,4 +174,5 @@ class Reconciler:
         """Raise an alarm if this node's cluster file is older than the shard's members."""
         config = self._core.config
         if group.revision > config.revision:
-            self._core.alarm(outdated_cluster_file(config, group.shard, group.revision))
+            text = outdated_cluster_file(config, group.shard, group.revision)
+            self._core.alarm_while(lambda: self._core.config is config, text)

@@ -31,7 +31,7 @@ def status(parts: HostComponents, *, waiting_for: str) -> HostStatus:
         groups=tuple(_group_report(parts, group) for group in core.groups.values()),
         peers=tuple(_peer_report(core, peer, now) for peer in core.peers.values()),
         hash_agreement=not parts.hashes.contradicted,
-        alarms=tuple(core.alarms),
+        alarms=core.alarms.current(),
         counters=msgspec.structs.replace(core.counters),
         batch_in_flight_ms=parts.durability.age_ms(now),
         proposals=len(parts.proposals),

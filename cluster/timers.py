@@ -101,7 +101,7 @@ class HostTimers:
         if now >= self._next_second:
             self._next_second = now + SECOND
             for alarm in parts.hashes.tick(now):
-                self._core.alarm(alarm)
+                self._core.alarm_while(lambda: parts.hashes.contradicted, alarm)
             for shard in self._core.unsettled:
                 self._propose(Barrier(), shard)  # only a new entry settles a contradiction
             parts.compaction.tick(now)

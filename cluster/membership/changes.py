@@ -57,15 +57,12 @@ class MemberChange(Struct, frozen=True):
     revision: int
 
 
-OUTDATED_CLUSTER_FILE: Final = "this node's cluster.json is of revision"
-"""The first words of an alarm that ends when the node uses a newer file."""
-
-
 def outdated_cluster_file(config: ClusterConfig, shard: int, revision: int) -> str:
     """The alarm for a cluster file older than `revision`, that of the members of a shard."""
     return (
-        f"{OUTDATED_CLUSTER_FILE} {config.revision}, but shard {shard} has the members of revision"
-        f" {revision}: give this node the newest file ('quorumvault member sync')"
+        f"this node's cluster.json is of revision {config.revision}, but shard {shard} has the"
+        f" members of revision {revision}: give this node the newest file ('quorumvault member"
+        " sync')"
     )
 
 

@@ -57,6 +57,7 @@ class Durability:
         self._deferred_since: int | None = None
         self._must_sync = False
         self._stamping = False
+        self._stamp_failed = False
         self._restamp_at: int | None = None
 
     @property
@@ -198,10 +199,10 @@ class Durability:
         core.ports.stamper.write(data, written)
 
     def _stamped(self, ok: bool, stamped: list[tuple[Group, TermVote]]) -> None:  # noqa: FBT001
+        self._stamp_failed = not ok
         if not ok:
-            self._core.alarm(UNSTAMPED)
+            self._core.alarm_while(lambda: self._stamp_failed, UNSTAMPED)
             return
-        self._core.clear_alarm(UNSTAMPED)
         for group, term_vote in stamped:
             if group.stamped != term_vote:
                 group.stamped = term_vote

@@ -13,7 +13,8 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from cluster.levels import FIRST_LEVEL
-from cluster.limits import HEARD_NS, MAX_ALARMS, MAX_HELD_MESSAGES
+from cluster.limits import ALARM_EVENT_NS, HEARD_NS, MAX_HELD_MESSAGES
+from cluster.raft.alarms import LEDGER_REFUSED, Alarms
 from cluster.raft.messages import FrameError, Outbox, has_shard
 from cluster.raft.proposals import NO_NODE
 from cluster.state_machine.log_entry import last_erasure
@@ -195,7 +196,7 @@ class HostState:
     stale_timeouts: set[int] = field(default_factory=set)
     """Shards whose term, members or stamp changed since their election timeout was set."""
     slow_disk_until: int = 0
-    alarms: deque[str] = field(default_factory=lambda: deque(maxlen=MAX_ALARMS))
+    alarms: Alarms = field(default_factory=Alarms)
     received_level: int = FIRST_LEVEL
     """The highest level of the entries and snapshots that were stored since the start."""
 
@@ -257,17 +258,21 @@ class HostState:
         """Raise an alarm that the ledger refused a committed change; it names no record.
 
         If the ledger is complete, this is also counted: no honest log leads there, and another node
-        may have allowed more guesses than the limit.
+        may have allowed more guesses than the limit. The alarm then lasts as long as the count, and
+        so until an operator restarts the node.
         """
-        self.alarm(f"shard {shard}: the ledger of this node refused what the log allowed: {why}")
-        self.counters.budget_violations += self.groups[shard].ledger
+        text = f"shard {shard}: {LEDGER_REFUSED} what the log allowed: {why}"
+        if self.groups[shard].ledger:
+            self.counters.budget_violations += 1
+            self.alarm_while(lambda: self.counters.budget_violations > 0, text)
+        else:
+            self.alarm(text)
 
-    def alarm(self, text: str) -> None:
-        """Show operators an alarm; a repeated text is kept once."""
-        if text not in self.alarms:
-            self.alarms.append(text)
+    def alarm(self, text: str, *, until: Callable[[], bool] = lambda: False) -> None:
+        """Show operators an event for ALARM_EVENT_NS, or `until` it is put right."""
+        end = self.now() + ALARM_EVENT_NS
+        self.alarms.add(text, lambda: self.now() < end and not until(), is_condition=False)
 
-    def clear_alarm(self, prefix: str) -> None:
-        """Remove the alarms that begin with `prefix`."""
-        for text in [each for each in self.alarms if each.startswith(prefix)]:
-            self.alarms.remove(text)
+    def alarm_while(self, holds: Callable[[], bool], text: str) -> None:
+        """Show operators a condition for as long as it holds."""
+        self.alarms.add(text, holds, is_condition=True)

@@ -151,10 +151,12 @@ class LedgerReceiver:
         elif state.lacking_since is None:
             state.lacking_since = now
         elif now - state.lacking_since >= LEDGER_LACKING_NS:
-            self._core.alarm(
-                f"{_alarm_prefix(shard)} {self._core.config.threshold} other seats; it has those of"
+            self._core.alarm_while(
+                lambda: shard in self._shards,
+                f"shard {shard}: this new node needs the ledgers of"
+                f" {self._core.config.threshold} other seats; it has those of"
                 f" {', '.join(str(seat) for seat in sorted(state.ledgers)) or 'none'}, and no other"
-                " node has delivered one: start another node, or check the links if all are up"
+                " node has delivered one: start another node, or check the links if all are up",
             )
 
     def _repeat_requests(self, shard: ShardId, state: _Shard, now: int) -> None:
@@ -375,16 +377,10 @@ class LedgerReceiver:
                 overlay.put_row(record_id, own, row)
                 changed.append(record_id)
         self._core.groups[shard].ledger = True
-        self._core.clear_alarm(_alarm_prefix(shard))
         self._durability.dirty.add(shard)
         self._durability.require_sync()
         del self._shards[shard]
         return changed
-
-
-def _alarm_prefix(shard: ShardId) -> str:
-    """The beginning of the alarm that ends when the ledger is complete."""
-    return f"shard {shard}: this new node needs the ledgers of"
 
 
 def _merge(

@@ -153,7 +153,8 @@ class SnapshotReceiver:
             self._core.alarm(
                 f"shard {group.shard}: refused a snapshot from node {peer}: its members come from"
                 f" revision {manifest.revision} of cluster.json, and this node's own, revision"
-                f" {config.revision}, rules them out ({why})"
+                f" {config.revision}, rules them out ({why})",
+                until=lambda: self._core.config is not config,
             )
             self._report(group.shard, peer, manifest, "failed")
         return why is not None
@@ -216,7 +217,11 @@ class SnapshotReceiver:
         del self._stages[shard]
         core = self._core
         core.counters.snapshots_failed += 1
-        core.alarm(f"shard {shard}: the snapshot of node {stage.peer} was dropped: {why}")
+        group, needed = core.groups[shard], stage.manifest.index
+        core.alarm(
+            f"shard {shard}: the snapshot of node {stage.peer} was dropped: {why}",
+            until=lambda: group.commit >= needed,
+        )
         if stage.written >= 0:
             slot = core.overlay.shards[shard].slot ^ 1
             self._durability.batch.delete_range("records", *slot_range(shard, slot))

@@ -11,6 +11,7 @@ from itertools import combinations
 from statistics import median_low
 from typing import TYPE_CHECKING, Final
 
+from cluster.raft.alarms import critical_runbook
 from node.monitoring.untrusted import cut
 from node.monitoring.verdict import Alarm, ranges
 from quorumvault_engines.version import describe
@@ -36,15 +37,13 @@ MIN_CLOCKS: Final = 3
 TICKET_DAYS: Final = 30
 PAGE_DAYS: Final = 7
 MAX_HOST_ALARMS: Final = 4
-"""Alarms shown for each node; the others are only counted."""
+"""Warnings shown for each node; the others are only counted."""
 MAX_LINE: Final = 200
 
 WITH_OWN_ALARM: Final = frozenset({"hsm", "serving", "disk", "state-hash"})
 """Checks whose failure has an alarm of its own."""
 NEED_MAJORITY: Final = frozenset({"raft", "quorum", "share-givers"})
 """Checks that fail on every node that does not reach a majority."""
-LEDGER_REFUSED: Final = "the ledger of this node refused"
-"""Part of the alarm that cluster.raft.state raises."""
 
 
 def alarms(
@@ -215,21 +214,19 @@ def _of_node(node: NodeLine, report: StatusReport) -> Iterator[Alarm]:
 
 
 def _of_host(node: NodeLine, report: StatusReport) -> Iterator[Alarm]:
-    """The alarms that the node itself reports."""
-    for text in report.alarms[-MAX_HOST_ALARMS:]:
-        runbook = ""
-        if LEDGER_REFUSED in text:
-            runbook = "BudgetViolation"
-        elif "state hash" in text:
-            runbook = "StateHashMismatch"
-        elif report.failed_reload and text.endswith(report.failed_reload):
-            runbook = "ConfigurationRefused"
-        is_critical = runbook in ("BudgetViolation", "StateHashMismatch")
-        yield Alarm(
-            "critical" if is_critical else "warning", f"{node.name}: alarm: {text}", runbook
-        )
-    if len(report.alarms) > MAX_HOST_ALARMS:
-        yield Alarm("warning", f"{node.name}: {len(report.alarms) - MAX_HOST_ALARMS} more alarms")
+    """The alarms that the node itself reports: all critical ones, and the last few others."""
+    others = []
+    for text in report.alarms:
+        if runbook := critical_runbook(text):
+            yield Alarm("critical", f"{node.name}: alarm: {text}", runbook)
+        else:
+            others.append(text)
+    for text in others[-MAX_HOST_ALARMS:]:
+        is_reload = report.failed_reload and text.endswith(report.failed_reload)
+        runbook = "ConfigurationRefused" if is_reload else ""
+        yield Alarm("warning", f"{node.name}: alarm: {text}", runbook)
+    if len(others) > MAX_HOST_ALARMS:
+        yield Alarm("warning", f"{node.name}: {len(others) - MAX_HOST_ALARMS} more alarms")
 
 
 def _of_performance(

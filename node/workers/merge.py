@@ -13,6 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 from prometheus_client.core import Metric
 
+from cluster.raft.alarms import most_important
 from cluster.storage.disk_space import Space, SpaceLevel
 
 if TYPE_CHECKING:
@@ -28,8 +29,6 @@ if TYPE_CHECKING:
 S = TypeVar("S", bound=Struct)
 T = TypeVar("T")
 
-MAX_ALARMS: Final = 32
-"""As in one host."""
 NOT_SUMMED: Final[dict[str, Callable[[Iterable[float]], float]]] = {
     "quorumvault_build_info": max,
     "python_info": max,
@@ -75,7 +74,7 @@ def host_status(parts: Sequence[HostStatus]) -> HostStatus:
         groups=tuple(group for each in parts for group in each.groups),
         peers=tuple(map(_peer, peers)),
         hash_agreement=all(each.hash_agreement for each in parts),
-        alarms=tuple(dict.fromkeys(text for each in parts for text in each.alarms))[-MAX_ALARMS:],
+        alarms=tuple(most_important(dict.fromkeys(text for each in parts for text in each.alarms))),
         counters=summed([each.counters for each in parts]),
         batch_in_flight_ms=max(each.batch_in_flight_ms for each in parts),
         proposals=sum(each.proposals for each in parts),

@@ -9,9 +9,10 @@ import msgspec
 import pytest
 
 from chaos.sim import World
+from cluster.raft.alarms import LEDGER_REFUSED
 from cluster.types import ShardId
 from node.console.state import Counts, NodeView, cluster_state
-from node.monitoring.alarms import LEDGER_REFUSED, MAX_LINE
+from node.monitoring.alarms import MAX_LINE
 from node.monitoring.judge import judge
 from node.monitoring.status_report import TenantLine
 from node.monitoring.verdict import Silent

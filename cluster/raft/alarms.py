@@ -1,0 +1,52 @@
+"""The alarms of a host. None can be raised without the rule that ends it.
+
+An alarm is either a condition, which is shown while it holds, or an event, which is shown for
+ALARM_EVENT_NS after it last happened. The node's event log keeps both.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from cluster.limits import MAX_ALARMS
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
+LEDGER_REFUSED: Final = "the ledger of this node refused"
+CRITICAL: Final = {LEDGER_REFUSED: "BudgetViolation", "state hash": "StateHashMismatch"}
+"""The words that make an alarm critical, and its runbook. Nodes report alarms as plain text."""
+
+
+def critical_runbook(text: str) -> str:
+    """The runbook of a critical alarm; empty for any other."""
+    return next((runbook for words, runbook in CRITICAL.items() if words in text), "")
+
+
+def most_important(texts: Iterable[str]) -> list[str]:
+    """The last MAX_ALARMS alarms; a critical one is never dropped for one that is not."""
+    return sorted(texts, key=lambda text: bool(critical_runbook(text)))[-MAX_ALARMS:]
+
+
+class _Raised(NamedTuple):
+    lasts: Callable[[], bool]
+    is_condition: bool
+
+
+class Alarms:
+    """At most MAX_ALARMS alarms. A flood of events displaces no condition."""
+
+    def __init__(self) -> None:
+        self._raised: dict[str, _Raised] = {}
+
+    def add(self, text: str, lasts: Callable[[], bool], *, is_condition: bool) -> None:
+        """Show `text` until `lasts` returns False; a repeated text is kept once."""
+        self._raised[text] = _Raised(lasts, is_condition)
+        if len(self._raised) > MAX_ALARMS:
+            events_first = sorted(self.current(), key=lambda each: self._raised[each].is_condition)
+            self._raised = {each: self._raised[each] for each in most_important(events_first)}
+
+    def current(self) -> tuple[str, ...]:
+        """The alarms that have not ended."""
+        self._raised = {text: each for text, each in self._raised.items() if each.lasts()}
+        return tuple(self._raised)
