@@ -293,6 +293,11 @@ class Host:
         """The nodes that give shares of the shard: one for each seat, nearest first."""
         return self._parts.shares.servers(shard)
 
+    def nodes_heard(self) -> int:
+        """The number of nodes that this one hears, itself included."""
+        now = self._core.now()
+        return 1 + sum(peer.heard(now) for peer in self._core.peers.values())
+
     def set_hsm(self, *, working: bool) -> None:
         """Tell the host whether the HSM works, according to the node's health check."""
         self._core.hsm = working

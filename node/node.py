@@ -109,10 +109,15 @@ class Node:
             self._reloader, self._cluster_file, worker.links, self._key_sets.report
         )
         self._overview = Overview(workers, worker, self._self_check.checks)
-        self._reporter = Reporter(
-            self._cluster_file, self._reloader, self._overview, events, self._key_sets.report
-        )
         self._last_stored = LastStored(opened.directory.path, self._metrics)
+        self._reporter = Reporter(
+            self._cluster_file,
+            self._reloader,
+            self._overview,
+            events,
+            self._key_sets.report,
+            self._last_stored,
+        )
         self._audit = Recorder(
             trail, workers, opened.cluster, lambda: self._reloader.running, events, self._metrics
         )

@@ -378,14 +378,18 @@ class Session:
 
     # ------------------------------------------------------------ errors
 
-    def unavailable(self, what: str = "could not answer in time") -> Unavailable:
-        """The error of a call that gives up; its message has the last error of each endpoint."""
+    def unavailable(self, what: str = "") -> Unavailable:
+        """The error of a call that gives up; its message has each last error once."""
         waits = [e.retry_at - self.now for e in self.endpoints if e.retry_at > self.now]
+        names: dict[str, list[str]] = {}
+        for index, each in enumerate(self.endpoints):
+            if each.last_error:
+                names.setdefault(each.last_error, []).append(self.name_of(index))
         errors = "; ".join(
-            f"{self.name_of(index)}: {each.last_error}"
-            for index, each in enumerate(self.endpoints)
-            if each.last_error
+            f"{first}{f' and {len(others)} more' if others else ''}: {error}"
+            for error, (first, *others) in names.items()
         )
+        what = what or ("is down" if self._reason == "no-quorum" else "could not answer in time")
         return Unavailable(
             f"the vault {what} ({self._reason}). {errors or 'No node was asked'}. Try again",
             reason=self._reason,

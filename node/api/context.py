@@ -52,13 +52,19 @@ class CallContext:
         """The nodes that can give shares for a record, one for each seat.
 
         Raises:
-            Problem: 503 hsm-unavailable, charged `no`: there are fewer than the threshold. A guess
-                that cannot be evaluated is not charged.
+            Problem: 503 hsm-unavailable, charged `no`: there are fewer than the threshold;
+                no-quorum if nodes are away. A guess that cannot be evaluated is not charged.
 
         """
         self.require_hsm()
         servers = distinct_seats(self.replica.share_servers(record_id))
         if len(servers) < self.cluster.threshold:
+            if (heard := self.replica.nodes_heard()) < self.cluster.threshold:
+                raise Problem(
+                    Code.NO_QUORUM,
+                    f"only {heard} of the {self.cluster.threshold} nodes needed are reachable; "
+                    "nothing was charged",
+                )
             raise Problem(
                 Code.HSM_UNAVAILABLE,
                 f"{len(servers)} of the {self.cluster.threshold} seats needed can give shares now; "

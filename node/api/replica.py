@@ -99,6 +99,10 @@ class Replica:
         """The nodes that can give shares for the record."""
         return self._host.share_servers(self.shard(record_id))
 
+    def nodes_heard(self) -> int:
+        """The number of nodes that this one hears, itself included."""
+        return self._host.nodes_heard()
+
     async def propose(self, command: Command, shard: ShardId | None = None) -> ProposalResult:
         """Propose a command and wait for its result."""
         result: asyncio.Future[ProposalResult] = asyncio.get_running_loop().create_future()

@@ -1,4 +1,4 @@
-"""When a backup and the lists of ended registrations last reached the storage; for metrics.
+"""When a backup and the lists of ended registrations last reached the storage.
 
 Only the command that uploads knows that, so it tells every node. A file in the data directory keeps
 the times over a restart.
@@ -37,6 +37,7 @@ class LastStored:
     def __init__(self, directory: Path, metrics: Metrics) -> None:
         self._path = directory / FILE_NAME
         self._times = _Times()
+        self._was_stored = self._path.exists()
         with suppress(OSError, ValueError, msgspec.DecodeError):  # the next report replaces it
             self._times = msgspec.json.decode(self._path.read_bytes(), type=_Times)
         metrics.gauge(
@@ -48,9 +49,14 @@ class LastStored:
             "Unix time at which two nodes' lists of ended registrations were stored; 0: never.",
         ).set_function(lambda: self._times.ended)
 
+    @property
+    def backup_at_s(self) -> int | None:
+        """When the newest backup began; 0 if it is gone, None if nothing was ever stored."""
+        return self._times.backup if self._was_stored else None
+
     async def update(self, stored: Stored) -> None:
         """Update and save the times from the backup command's report."""
-        now = int(time.time())
+        now, self._was_stored = int(time.time()), True
         self._times = _Times(
             backup=0 if stored.backup_age_s is None else max(0, now - stored.backup_age_s),
             ended=now if stored.ended else self._times.ended,

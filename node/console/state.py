@@ -24,7 +24,15 @@ from node.api.problems import KINDS, Code
 from node.monitoring.judge import judge
 from node.monitoring.status_report import StatusReport
 from node.monitoring.untrusted import Unintelligible, cut, decode
-from node.monitoring.verdict import Alarm, NodeLine, NodeLocation, ShardLine, Silent, Verdict
+from node.monitoring.verdict import (
+    Alarm,
+    BackupLine,
+    NodeLine,
+    NodeLocation,
+    ShardLine,
+    Silent,
+    Verdict,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -116,6 +124,7 @@ class ClusterState(Struct, frozen=True):
     nodes: list[ConsoleNode]
     shards: list[ConsoleShard]
     alarms: list[Alarm]
+    backup: BackupLine
 
 
 class ClusterSurvey:
@@ -229,4 +238,5 @@ def cluster_state(
         nodes=nodes,
         shards=[ConsoleShard(**vars(line), agree=line.state_hash) for line in found.shards],
         alarms=found.alarms,
+        backup=found.backup,
     )

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from node.monitoring.reachability import Reachability
     from node.monitoring.status_report import StatusReport
-    from node.monitoring.verdict import NodeLine, ShardLine
+    from node.monitoring.verdict import BackupLine, NodeLine, ShardLine
 
 LAG_ENTRIES: Final = 5_000
 RTT_MS: Final = 400
@@ -51,6 +51,7 @@ def alarms(
     reports: Mapping[int, StatusReport],
     shards: Sequence[ShardLine],
     links: Reachability,
+    backup: BackupLine,
 ) -> list[Alarm]:
     """All alarms; each text has at most MAX_LINE characters."""
     answering = [node for node in nodes if node.reachable]
@@ -94,11 +95,30 @@ def alarms(
         found += _of_performance(node, report, shards)
         found += _of_tenants(node, report)
         found += _of_certificates(node, report)
+    # A change reaches one node after the other, and each step of it waits for a healthy cluster.
+    found += [Alarm("critical", text, degrades=False) for text in unequal_settings(reports)]
+    if backup.state in ("old", "missing"):
+        found.append(Alarm("warning", f"backup: {backup.text}", "BackupOld", degrades=False))
     versions = sorted({describe(report.version, report.commit) for report in reports.values()})
     if len(versions) > 1:
         text = f"the nodes run different versions: {', '.join(versions)}"
         found.append(Alarm("warning", text, "VersionsMixed", degrades=False))
     return list(dict.fromkeys(replace(each, text=cut(each.text, MAX_LINE)) for each in found))
+
+
+def unequal_settings(reports: Mapping[int, StatusReport]) -> Iterator[str]:
+    """One line for the settings that divide the nodes in the same way; old versions report none."""
+    nodes: dict[str, dict[str, list[int]]] = {}
+    for node in sorted(reports):
+        for name, digest in reports[node].settings.items():
+            nodes.setdefault(name, {}).setdefault(digest, []).append(node)
+    names: dict[str, list[str]] = {}
+    for name, groups in nodes.items():
+        if len(groups) > 1:
+            sides = " and ".join(f"node {ranges(each)}" for each in groups.values())
+            names.setdefault(sides, []).append(name)
+    for sides, each in names.items():
+        yield f"node.toml must be equal in {', '.join(each)}, but differs between {sides}"
 
 
 def _of_shards(shards: Sequence[ShardLine]) -> Iterator[Alarm]:
@@ -113,7 +133,7 @@ def _of_shards(shards: Sequence[ShardLine]) -> Iterator[Alarm]:
     if odd:
         text = f"state hashes differ in shard {ranges(odd)}"
         yield Alarm("critical", text, "StateHashMismatch")
-    if any(line.served for line in shards) and any(line.tolerated == 0 for line in shards):
+    if any(line.served and line.tolerated == 0 for line in shards):
         text = "the next node that fails stops the vault"
         yield Alarm("critical", text, "QuorumAtRisk", degrades=False)
 

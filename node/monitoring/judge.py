@@ -8,21 +8,25 @@ the shard. A data center that is cut off counts as a failure although its node s
 
 from __future__ import annotations
 
-from statistics import mode
-from typing import TYPE_CHECKING
+from math import inf
+from statistics import median_low, mode
+from typing import TYPE_CHECKING, Final, Literal
 
 from msgspec.structs import replace
 
 from node.monitoring.alarms import alarms
 from node.monitoring.client_checks import CLIENT_CHECKS
 from node.monitoring.reachability import Reachability
-from node.monitoring.verdict import LEADER, NodeLine, Overview, ShardLine, Silent
+from node.monitoring.verdict import LEADER, BackupLine, NodeLine, Overview, ShardLine, Silent
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
     from node.monitoring.status_report import GroupLine, StatusReport
     from node.monitoring.verdict import Agreement, NodeLocation, NodeState, Verdict
+
+BACKUP_OLD_S: Final = 3 * 3600
+"""As in the alert BackupOld."""
 
 
 def judge(places: Sequence[NodeLocation], answers: Mapping[int, StatusReport | Silent]) -> Overview:
@@ -36,7 +40,8 @@ def judge(places: Sequence[NodeLocation], answers: Mapping[int, StatusReport | S
             groups.setdefault(group.shard, {})[node] = replace(group, leader=leader)
     shards = [_shard_line(shard, groups[shard], reports, links) for shard in sorted(groups)]
     nodes = [_node_line(place, answers[place.node], shards, links) for place in places]
-    found = alarms(nodes, reports, shards, links)
+    backup = _backup_line(reports.values())
+    found = alarms(nodes, reports, shards, links, backup)
     why = [alarm.text for alarm in found if alarm.degrades]
     verdict: Verdict = "degraded" if why else "healthy"
     if not any(line.served for line in shards):
@@ -48,7 +53,24 @@ def judge(places: Sequence[NodeLocation], answers: Mapping[int, StatusReport | S
         nodes=nodes,
         shards=shards,
         alarms=sorted(found, key=lambda alarm: alarm.severity != "critical"),
+        backup=backup,
     )
+
+
+def _backup_line(reports: Iterable[StatusReport]) -> BackupLine:
+    """Take the median, because a node that was away has missed the latest news."""
+    ages = [
+        max(0.0, each.clock_s - each.backup_at_s) if each.backup_at_s else inf
+        for each in reports
+        if each.backup_at_s is not None and each.clock_s is not None
+    ]
+    if not ages:
+        return BackupLine("unknown", None, "none was reported to the nodes")
+    if (age_s := median_low(ages)) == inf:
+        return BackupLine("missing", None, "the storage has none of this vault")
+    age = f"{age_s / 60:.0f} min" if age_s < BACKUP_OLD_S else f"{age_s / 3600:.0f} h"
+    state: Literal["recent", "old"] = "recent" if age_s < BACKUP_OLD_S else "old"
+    return BackupLine(state, int(age_s), f"the newest is {age} old")
 
 
 def _shard_line(

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final, Literal
 import msgspec
 
 from cluster.levels import LEVELS
+from node.config import shared_settings
 from node.console.state import NodeView
 from node.monitoring.status_report import (
     CertificateLine,
@@ -30,6 +31,7 @@ if TYPE_CHECKING:
 
     from cryptography import x509
 
+    from node.backup.last_stored import LastStored
     from node.config.cluster_updates import RunningClusterFile
     from node.config.reload import Reloader
     from node.monitoring.events import EventLog
@@ -108,7 +110,9 @@ class Reporter:
         overview: Overview,
         events: EventLog,
         tenants: Callable[[], Sequence[TenantLine]],
+        last_stored: LastStored,
     ) -> None:
+        self._last_stored = last_stored
         self._tenants = tenants
         self._cluster_file = cluster_file
         self._entry = cluster_file.current.node(reloader.running.config.node_id)
@@ -153,6 +157,8 @@ class Reporter:
             draining=inputs.draining or inputs.drained,
             electing=dict(inputs.electing),
             workers=config.workers,
+            backup_at_s=self._last_stored.backup_at_s,
+            settings=shared_settings.digests(config),
             leaving=inputs.draining,
             groups=msgspec.convert(status.groups, list[GroupLine], from_attributes=True),
             peers=[

@@ -153,3 +153,7 @@ class StatusReport(Struct, frozen=True):
     """The former leader of each shard whose election has just begun."""
     workers: int = 1
     """The number of its processes."""
+    backup_at_s: int | None = None
+    """When the newest stored backup began, by `clock_s`. 0: there is none; None: not known."""
+    settings: dict[str, str] = {}
+    """A digest of each setting that must be equal on all nodes."""

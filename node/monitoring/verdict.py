@@ -9,6 +9,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
 LEADER: Final = "leader"
+OUTAGES: Final = ("NoLeader", "ShareGiversShort", "ClientsRefused")
+"""The runbooks of the alarms that mean that clients are not served."""
 
 Verdict = Literal["healthy", "degraded", "no-quorum"]
 NodeState = Literal["ready", "drained", "not ready", "cut off", "no answer"]
@@ -95,6 +97,15 @@ class Alarm:
 
 
 @dataclass(frozen=True)
+class BackupLine:
+    """The newest backup of the vault, as the backup command last told the nodes."""
+
+    state: Literal["recent", "old", "missing", "unknown"]
+    age_s: int | None
+    text: str
+
+
+@dataclass(frozen=True)
 class Overview:
     """The whole cluster."""
 
@@ -106,12 +117,43 @@ class Overview:
     shards: list[ShardLine]
     alarms: list[Alarm]
     """Critical ones first."""
+    backup: BackupLine
+
+    @property
+    def unavailable(self) -> int:
+        """The number of shards whose accounts are not served."""
+        return sum(not line.served for line in self.shards)
 
     @property
     def headline(self) -> str:
-        """The verdict, and how many more nodes may fail."""
+        """Whether clients are served, and if so how many more nodes may fail."""
+        if not any(line.reachable for line in self.nodes):
+            return "no-quorum: the vault is down, or cannot be reached from here"
+        if self.verdict == "no-quorum":
+            return "no-quorum: the vault is down"
+        if self.unavailable:
+            return f"{self.unavailable} of {len(self.shards)} shards unavailable"
+        if any(alarm.runbook == "ClientsRefused" for alarm in self.alarms):
+            return "clients are refused: too few nodes are ready"
         nodes = "node" if self.failures_tolerated == 1 else "nodes"
         return f"{self.verdict}: {self.failures_tolerated} more {nodes} may fail"
+
+    @property
+    def reasons(self) -> list[str]:
+        """What is shown under the headline: `why`, and every other critical alarm."""
+        critical = [alarm.text for alarm in self.alarms if alarm.severity == "critical"]
+        return list(dict.fromkeys([*self.why, *critical]))
+
+    @property
+    def next_step(self) -> str:
+        """What to do while clients are not served; else empty."""
+        if sum(line.reachable for line in self.nodes) <= len(self.nodes) // 2:
+            return (
+                "start the nodes that do not answer, or repair the network or their certificates"
+                " (docs/runbooks/NodeDown.md). Restore a backup only if three are lost for good"
+            )
+        pages = [alarm.runbook for alarm in self.alarms if alarm.runbook in OUTAGES]
+        return f"follow docs/runbooks/{pages[0]}.md" if pages else ""
 
     def to_dict(self) -> dict[str, Any]:
         """For ``-o json``."""

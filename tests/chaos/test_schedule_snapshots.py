@@ -125,7 +125,8 @@ def test_two_snapshots_in_quick_order_leave_the_newer_one(monkeypatch):
     stage.until(lambda: stage.leader() == heir, 5, "the transfer")
     play.life_goes_on()
     play.installed()
-    assert any("a newer one was offered" in alarm for alarm in alarms(play))
+    assert play.machine.running.status().counters.snapshots_failed
+    assert not alarms(play), "the alarm about the dropped one has ended"
     play.verdict()
 
 

@@ -52,7 +52,7 @@ def rules(document: dict[str, Any], factor: int) -> dict[str, Any]:
 def prometheus(
     document: dict[str, Any], nodes: dict[str, str], alertmanager: str, probe: str
 ) -> dict[str, Any]:
-    """prometheus.yml, with its targets at these addresses; `nodes` maps ids to host:port."""
+    """prometheus.yml, with its targets at these addresses; `nodes` maps seats to host:port."""
     quick = copy.deepcopy(document)
     quick["global"] = {
         "scrape_interval": f"{SCRAPE_MS}ms",
@@ -61,8 +61,12 @@ def prometheus(
     }
     quick["alerting"]["alertmanagers"] = [{"static_configs": [{"targets": [alertmanager]}]}]
     vault = next(job for job in quick["scrape_configs"] if job["job_name"] == "quorumvault")
-    for place in vault["static_configs"]:
-        place["targets"] = [nodes[place["labels"]["node"]]]
+    vault["http_sd_configs"] = [{"url": f"http://{probe}/targets", "refresh_interval": "500ms"}]
+    for seat, address in nodes.items():
+        rule = {"source_labels": ["__address__"], "regex": f"node-{seat}:9090"}
+        vault["relabel_configs"].append(
+            rule | {"target_label": "__address__", "replacement": address}
+        )
     probes = next(job for job in quick["scrape_configs"] if job["job_name"] == "quorumvault-probe")
     probes["static_configs"] = [{"targets": [probe]}]
     quick["scrape_configs"] = [vault, probes]

@@ -11,27 +11,21 @@ DEPLOY = Path(__file__).parents[2] / "deploy"
 NODES = yaml.safe_load((DEPLOY / "docker-compose.yml").read_text())
 WATCHERS = yaml.safe_load((DEPLOY / "docker-compose.monitoring.yml").read_text())
 PROMETHEUS = yaml.safe_load((DEPLOY / "prometheus" / "prometheus.yml").read_text())
-SCRAPED = {
-    place["targets"][0]: place["labels"]
-    for job in PROMETHEUS["scrape_configs"]
-    if job["job_name"] == "quorumvault"
-    for place in job["static_configs"]
-}
 
 
-def test_every_node_is_scraped_by_its_name_and_labelled_with_its_data_center():
-    nodes = {name for name in NODES["services"] if name.startswith("node-")}
-    assert {f"{name}:9090" for name in nodes} == SCRAPED.keys()
-    for target, labels in SCRAPED.items():
-        service = NODES["services"][target.partition(":")[0]]
-        assert target == f"node-{labels['node']}:9090"
-        assert labels["dc"] == service["hostname"]
-        assert labels["dc"] in service["networks"]
+def test_every_node_is_scraped_by_the_name_of_its_seat_in_its_data_center():
+    (job,) = (each for each in PROMETHEUS["scrape_configs"] if each["job_name"] == "quorumvault")
+    (address,) = (rule["replacement"] for rule in job["relabel_configs"])
+    for seat in "12345":
+        service = NODES["services"][address.replace("$1", seat).removesuffix(":9090")]
+        assert service["hostname"] in service["networks"]
 
 
 def test_prometheus_is_in_every_data_center_network_and_not_on_the_mesh():
     networks = set(WATCHERS["services"]["prometheus"]["networks"])
-    assert networks == {labels["dc"] for labels in SCRAPED.values()} | {"monitoring"}
+    assert networks == {NODES["services"][f"node-{n}"]["hostname"] for n in "12345"} | {
+        "monitoring"
+    }
     assert networks - {"monitoring"} <= NODES["networks"].keys()
 
 

@@ -247,6 +247,9 @@ class TableHost:
         ]
         return sorted(found, key=lambda g: g.rtt_ms)
 
+    def nodes_heard(self):
+        return len(self.world.log.hosts)
+
     def set_hsm(self, *, working):
         pass
 

@@ -117,6 +117,15 @@ async def test_with_fewer_than_three_share_servers_nothing_is_charged(phone, wor
     assert len(world.log.entries) == before
 
 
+async def test_three_nodes_away_are_no_quorum_and_not_a_fault_of_hsms(phone, world, monkeypatch):
+    await phone.register()
+    for node in (3, 4, 5):
+        world.nodes[node].device.healthy = False
+    monkeypatch.setattr(world.nodes[1].host, "nodes_heard", lambda: 2)
+    problem = await refused(phone.attempt(phone.guess()[1], 1))
+    assert (problem.code, problem.charged) == (Code.NO_QUORUM, Charged.NO)
+
+
 async def test_the_own_hsm_away_spends_nothing(phone, world):
     await phone.register()
     world.nodes[1].device.healthy = False

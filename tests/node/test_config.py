@@ -13,6 +13,7 @@ from table_cluster import FOUNDING
 from cluster.membership.cluster_file import at_level, save
 from node.config.node_toml import ConfigError, load
 from node.config.public_keys import load_public_key
+from node.config.shared_settings import digests
 
 GOOD = node_toml()
 
@@ -220,3 +221,21 @@ def test_a_sign_in_limit_that_would_not_be_enforced_is_refused(folder):
     assert "give both the same max_auth_age_s" in refused(folder, limited + unlimited)
     for key in ("max_auth_age_s", "guesses_per_sign_in"):
         assert f"tenants[0].{key}" in refused(folder, f"{GOOD}{key} = 0\n")
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "names"),
+    [
+        ("[[tenants]]", "[[tenants]]\nmax_auth_age_s = 600", {"sign-in limits"}),
+        ("[[tenants]]", "[[tenants]]\nany_device = true", {"token claims"}),
+        ("[[tenants]]", '[[tenants]]\nkid = "new"', {"token keys"}),
+        ("[[tenants]]", '[[tenants]]\nname = "other"', {"tenants"}),
+        ("[hsm]", "drain_s = 3\n[hsm]", set()),
+    ],
+)
+def test_a_shared_setting_changes_its_own_digest(folder, old, new, names):
+    path, found = folder / "node.toml", []
+    for text in (GOOD, GOOD.replace(old, new)):
+        path.write_text(text)
+        found.append(digests(load(path, {})).items())
+    assert {name for name, _ in found[0] ^ found[1]} == names

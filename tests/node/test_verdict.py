@@ -481,3 +481,66 @@ def test_a_node_that_clients_cannot_use_is_no_reserve(check, nodes, verdict, tol
     found = judge(f.PLACES, told)
     assert (found.verdict, found.failures_tolerated) == (verdict, tolerated)
     assert runbook in {alarm.runbook for alarm in found.alarms}
+
+
+def test_a_critical_alarm_is_shown_however_many_follow_it():
+    told = f.five()
+    told[1] = f.changed(told[1], alarms=[LEDGER_REFUSED, *map(str, range(9))])
+    assert f"node 1 (frankfurt): alarm: {LEDGER_REFUSED}" in judge(f.PLACES, told).why
+
+
+def test_a_critical_alarm_that_does_not_degrade_is_printed_under_the_verdict():
+    told = f.five()
+    told[2] = f.changed(told[2], public_certificate_days_left=0)
+    found = judge(f.PLACES, told)
+    assert (found.verdict, found.why, found.next_step) == ("healthy", [], "")
+    assert "certificate expires within 1 days" in status_table.why(found, 100)[0]
+
+
+def test_shards_without_a_leader_are_called_unavailable():
+    told = f.five()
+    for node, each in told.items():
+        unled = msgspec.structs.replace(each.groups[0], role="follower", leader=0)
+        told[node] = f.changed(each, groups=[unled, *each.groups[1:]])
+    found = judge(f.PLACES, told)
+    assert (found.verdict, found.headline) == ("degraded", "1 of 3 shards unavailable")
+    assert found.reasons == ["no leader for shard 0"]
+    assert found.next_step == "follow docs/runbooks/NoLeader.md"
+
+
+@pytest.mark.parametrize(
+    ("change", "step"), [(dead(1, 2, 3), "NodeDown"), (hsm_away(1, 2, 3), "ShareGiversShort")]
+)
+def test_without_a_quorum_the_vault_is_called_down_with_a_next_step(change, step):
+    change(told := f.five())
+    found = judge(f.PLACES, told)
+    assert found.headline == "no-quorum: the vault is down"
+    assert f"docs/runbooks/{step}.md" in found.next_step
+
+
+def test_unequal_settings_are_shown_without_holding_up_a_rolling_change():
+    told = f.five()
+    for node, digest in {1: "a", 2: "a", 3: "b", 4: "a"}.items():  # node 5 is of an older version
+        told[node] = f.changed(told[node], settings={"tenants": "a", "sign-in limits": digest})
+    found = judge(f.PLACES, told)
+    assert found.verdict == "healthy"
+    assert found.reasons == [
+        "node.toml must be equal in sign-in limits, but differs between node 1-2, 4 and node 3"
+    ]
+
+
+@pytest.mark.parametrize(
+    ("times", "text", "alarms"),
+    [
+        ([None] * 5, "none was reported to the nodes", []),
+        ([99_400, 99_400, 99_400, 1, None], "the newest is 10 min old", []),
+        ([82_000] * 5, "the newest is 5 h old", ["BackupOld"]),
+        ([0, 0, 0, 0, 99_400], "the storage has none of this vault", ["BackupOld"]),
+    ],
+)
+def test_the_backup_is_as_old_as_most_nodes_say(times, text, alarms):
+    told = {n: f.changed(r, clock_s=1e5, backup_at_s=times[n - 1]) for n, r in f.five().items()}
+    found = judge(f.PLACES, told)
+    assert (found.verdict, found.backup.text) == ("healthy", text)
+    assert [alarm.runbook for alarm in found.alarms] == alarms
+    assert ("BackupOld" in str(judge_online.backup(found))) == bool(alarms)

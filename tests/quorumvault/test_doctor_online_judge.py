@@ -63,7 +63,8 @@ def test_five_healthy_nodes_have_one_finding_per_check():
     assert [each.check for each in findings] == [
         *("cluster", "client listeners", "admin listeners", "ops listeners", "certificate dates"),
         *("authority dates", "clocks", "readiness", "versions", "cluster file", "peer links"),
-        *("state hashes", "leaders", "disk room", "HSMs", "configurations", "alarms"),
+        *("state hashes", "leaders", "disk room", "HSMs", "configurations"),
+        *("shared settings", "backup", "alarms"),
     ]
     assert text(findings, "cluster") == "healthy: 2 more nodes may fail; "
 

@@ -86,7 +86,8 @@ def test_it_counts_a_dead_node_and_a_lost_hsm_and_then_shows_the_lost_quorum(
         vault.kill(1, 3)
         shown = status(vault)
         assert shown.returncode == 5
-        assert "no-quorum: 0 more nodes may fail" in shown.stdout
+        assert "no-quorum: the vault is down" in shown.stdout
+        assert "Next: start the nodes that do not answer" in shown.stdout
     finally:
         away.rename(tokens)
         vault.restart(*(n for n in (1, 2, 3) if not vault.cluster.nodes[n].running))

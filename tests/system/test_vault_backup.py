@@ -99,6 +99,24 @@ def test_the_service_waits_for_its_storage_and_ends_cleanly(shared_vault, reposi
     assert repository.age_s(time.time()) is not None
 
 
+def test_the_service_replaces_backups_that_vanish_at_once(shared_vault, repository, tmp_path):
+    folder, log = repository.storage.folder, tmp_path / "log"
+    command = [sys.executable, "-m", "quorumvault.cli", "cluster", "backup", folder, "--service"]
+    command += ["--ended-every", "1", "--connection", shared_vault.connection_file]
+    with log.open("w") as out, subprocess.Popen(command, stdout=out, stderr=out) as service:
+        try:
+            wait_until(lambda: "Stored backup" in log.read_text(), "a backup")
+            folder.rename(tmp_path / "unmounted")
+            wait_until(lambda: log.read_text().count("Stored backup") == 2, "another backup")
+        finally:
+            service.terminate()
+    assert log.read_text().count("had no backup of the current vault") == 2
+    assert all(re.match(r"\d{4}-\S+Z ", line) for line in log.read_text().splitlines())
+    assert repository.age_s(time.time(), epoch=1) is None, "it would not count after a restore"
+    overview, _ = AdminClient.from_connection(shared_vault.connection_file).overview()
+    assert overview.backup.state == "recent"
+
+
 def test_a_restarted_survivor_gives_its_state_without_a_quorum(stormy_vault, repository):
     vault = stormy_vault
     register_and_delete(vault)

@@ -11,7 +11,7 @@ import { Nodes } from "./nodes.js";
 import { Rates } from "./rates.js";
 import { Shards } from "./shards.js";
 import { Traffic } from "./traffic.js";
-import { ago, clock, counted, grouped, moment, named, plural } from "./words.js";
+import { ago, clock, counted, grouped, moment, named, plural, span } from "./words.js";
 
 const POLL_MS = 2000;
 const HIDDEN_POLL_MS = 10_000; // while the page is in the background
@@ -95,6 +95,8 @@ function showTiles(state) {
   setText(byId("tile-ready"), `${ready} of ${state.nodes.length}`);
   setText(byId("tile-led"), `${led} of ${state.shards.length}`);
   setText(byId("tile-lag"), lags.length ? grouped(Math.max(...lags)) : "–");
+  const { age_s: age, state: backup } = state.backup ?? { age_s: null }; // older nodes send none
+  setText(byId("tile-backup"), age !== null ? span(age) : backup === "missing" ? "none" : "–");
 }
 
 /** The node's alarms, and the one that needs this page's counts of the last 15 minutes. */
@@ -119,9 +121,12 @@ function showAlarms(alarms, lockouts) {
 }
 
 /** The sentence under the verdict. */
-function outlook({ verdict, failures_tolerated: more }) {
+function outlook({ verdict, failures_tolerated: more, alarms }, unavailable) {
   if (verdict === "no-quorum")
     return `the vault serves no requests, or this node is cut off: open another node's console. ${SAFE}`;
+  if (unavailable) return `the accounts of these shards are not served. ${SAFE}`;
+  if (alarms.some(({ runbook }) => runbook === "ClientsRefused"))
+    return "clients are refused: too few nodes are ready";
   return more > 0
     ? `${counted(more, "more data center", "more data centers")} may fail`
     : "the next data center that fails stops the vault";
@@ -142,7 +147,10 @@ function showBanner() {
     setBanner("none", `Stale since ${clock(since)} UTC`, `${last.error || "no answer"}; ${before}`, []);
   } else if (state !== null) {
     const isCritical = state.verdict === "degraded" && state.failures_tolerated === 0;
-    setBanner(isCritical ? "bad" : tone, title, outlook(state), state.why);
+    const unavailable = state.shards.filter((shard) => !shard.served).length;
+    const isPartial = state.verdict === "degraded" && unavailable > 0;
+    const word = isPartial ? `${unavailable} of ${state.shards.length} shards unavailable` : title;
+    setBanner(isCritical ? "bad" : tone, word, outlook(state, unavailable), state.why);
   }
   setAttribute(document.body, "data-stale", isStale ? "" : null);
   setText(byId("fresh"), last.at === null ? "no answer yet" : `updated ${ago(now - since)}`);

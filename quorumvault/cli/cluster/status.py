@@ -46,10 +46,10 @@ class Snapshot:
         return CODES[self.overview.verdict]
 
     @property
-    def summary(self) -> tuple[object, ...]:
+    def summary(self) -> tuple[str, ...]:
         """Printed by --watch when it changes."""
         found = self.overview
-        return (found.verdict, found.failures_tolerated, *found.why)
+        return (found.headline, *found.reasons)
 
     def to_dict(self) -> dict[str, Any]:
         """For ``-o json``: the overview, with all details of each node."""
@@ -112,14 +112,16 @@ def _render(seen: Snapshot, width: int, *, shards: bool) -> Group:
     from quorumvault.cli.cluster import status_table
 
     found = seen.overview
-    lines = [Text(found.headline, style=COLOURS[found.verdict])]
+    lines = [Text(found.headline, style=COLOURS["no-quorum" if found.next_step else found.verdict])]
     lines += [Text(line) for line in status_table.why(found, width)]
+    lines += [Text(f"Next: {found.next_step}.")] if found.next_step else []
     head, *rows = status_table.table(seen.rows, width)
     lines += [Text(""), Text(head, style="bold")]
     for row, line in zip(seen.rows, rows, strict=True):
         lines.append(Text(line, style=STATE_COLOURS.get(row.state, "")))
     lines += [Text(""), Text(status_table.level_line(seen.rows))]
     lines += map(Text, status_table.restore_lines(seen.rows))
+    lines.append(Text(f"backup: {found.backup.text}"))
     lines.append(Text(status_table.shards_line(found)))
     if shards:
         lines += [Text(line) for line in status_table.shard_table(found.shards)]
@@ -166,5 +168,5 @@ def _changes(client: AdminClient, every: float, output: Format) -> Iterator[Snap
             if output is Format.JSON:
                 print_json(seen.to_dict())
             else:
-                typer.echo("; ".join([f"{seen.at} {seen.overview.headline}", *seen.overview.why]))
+                typer.echo(f"{seen.at} {'; '.join(seen.summary)}")
         time.sleep(every)

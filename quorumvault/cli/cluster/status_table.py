@@ -142,10 +142,10 @@ def table(rows: Sequence[Row], width: int) -> list[str]:
 
 
 def why(overview: Overview, width: int) -> list[str]:
-    """The reasons why the cluster is not healthy, wrapped."""
+    """The reasons why the cluster is not healthy and the critical alarms, wrapped."""
     return [
         line
-        for reason in overview.why
+        for reason in overview.reasons
         for line in textwrap.wrap(reason, max(width, 40), initial_indent="  - ",
                                   subsequent_indent="    ")
     ]  # fmt: skip

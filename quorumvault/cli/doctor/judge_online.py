@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.raft.elections import preferred_node
 from cluster.types import NodeId, Seat, ShardId
+from node.monitoring.alarms import unequal_settings
 from node.monitoring.judge import judge as judge_cluster
 from node.monitoring.verdict import NodeLocation, Silent, ranges
 from quorumvault.cli.doctor import key_exchange
@@ -58,6 +59,8 @@ def judge(nodes: Sequence[NodeFacts], now: dt.datetime) -> list[Finding]:
         *disks(reports),
         *hsms(reports),
         *configurations(reports),
+        *settings(reports),
+        backup(found),
         *alarms(reports),
     ]
 
@@ -67,7 +70,8 @@ def cluster(found: Overview) -> Finding:
     if found.verdict == "healthy":
         return ok("cluster", found.headline)
     step = "solve the problems below; quorumvault cluster status shows when the cluster is healthy"
-    return (fail if found.verdict == "no-quorum" else warn)("cluster", found.headline, step)
+    kind = fail if found.verdict == "no-quorum" else warn
+    return kind("cluster", found.headline, found.next_step or step)
 
 
 def listeners(nodes: Sequence[NodeFacts]) -> list[Finding]:
@@ -296,6 +300,22 @@ def configurations(reports: Reports) -> list[Finding]:
         for each, report in reports
         if report.failed_reload
     ] or [ok("configurations", "no reload was refused")]
+
+
+def settings(reports: Reports) -> list[Finding]:
+    """Whether the settings that must be equal on all nodes are."""
+    step = "make them equal, then run 'quorumvault node reload' for each node that you changed"
+    compared = {each.node: report for each, report in reports if report.settings}
+    return [warn("shared settings", text, step) for text in unequal_settings(compared)] or [
+        ok("shared settings", f"equal at the {len(compared)} nodes that report them")
+    ]
+
+
+def backup(found: Overview) -> Finding:
+    """The age of the newest backup. A vault that never had one, such as a demo, passes."""
+    if found.backup.state in ("old", "missing"):
+        return warn("backup", found.backup.text, "docs/runbooks/BackupOld.md")
+    return ok("backup", found.backup.text)
 
 
 def alarms(reports: Reports) -> list[Finding]:

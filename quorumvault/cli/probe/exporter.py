@@ -6,6 +6,7 @@ import asyncio
 import datetime as dt
 import time
 from typing import TYPE_CHECKING, Final
+from urllib.parse import urlsplit
 
 import typer
 from aiohttp import web
@@ -27,6 +28,7 @@ from quorumvault.errors import VaultError
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
+    from quorumvault._session import Endpoint
     from quorumvault.cli.probe.rounds import Probe, ProbeResult
     from quorumvault.connection import ConnectionFile
 
@@ -40,6 +42,7 @@ class ProbeMetrics:
         self.registry = registry = CollectorRegistry()
         labels = ("node", "dc")
         self._nodes: set[tuple[int, str]] = set()
+        self.endpoints: Sequence[Endpoint] = ()
         self._success = Gauge(
             "quorumvault_probe_success",
             "1 when the last recovery through this node returned the key.",
@@ -82,9 +85,20 @@ class ProbeMetrics:
         if request.path == "/metrics":
             body = generate_latest(self.registry)
             return web.Response(body=body, headers={"Content-Type": CONTENT_TYPE_LATEST})
+        if request.path == "/targets":
+            return web.json_response([_target(each) for each in self.endpoints])
         if request.path == "/livez":
             return web.Response(text="ok\n")
-        return web.Response(status=404, text="no such page: /metrics, /livez\n")
+        return web.Response(status=404, text="no such page: /metrics, /targets, /livez\n")
+
+
+def _target(endpoint: Endpoint) -> dict[str, object]:
+    """A node for Prometheus' HTTP service discovery, with the labels of the probe's own series."""
+    labels = {"node": endpoint.node, "dc": endpoint.dc, "__meta_quorumvault_seat": endpoint.seat}
+    return {
+        "targets": [urlsplit(endpoint.url).netloc],
+        "labels": {name: str(value) for name, value in labels.items() if value is not None},
+    }
 
 
 async def export(
@@ -92,6 +106,7 @@ async def export(
 ) -> None:
     """Serve the metrics and run rounds until cancelled; print a line when the outcome changes."""
     metrics = ProbeMetrics()
+    metrics.endpoints = probe.connection.endpoints
     runner = web.ServerRunner(web.Server(metrics.serve, access_log=None))
     await runner.setup()
     try:
@@ -106,6 +121,7 @@ async def export(
             began = time.monotonic()
             try:
                 probe.connection = reread()
+                metrics.endpoints = probe.connection.endpoints
                 results = [each async for each in probe.round(keep_key=True)]
             except VaultError as error:  # a file is being replaced; ProbeDown fires if it lasts
                 outcome: object = str(error)

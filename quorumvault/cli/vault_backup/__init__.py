@@ -93,6 +93,7 @@ def backup(
             keep=keep or (KEEP if node is None else None),
             output=output,
             stop=stop,
+            timed=service,
         )
         if service:
             work.serve(job, every or EVERY_S, ended_every or ENDED_EVERY_S)

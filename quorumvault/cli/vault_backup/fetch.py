@@ -65,6 +65,11 @@ class EndedRound:
         """Whether the stored lists let a restore apply every ending from before this round."""
         return sum(each.complete_at == each.time for each in self.stored) >= WITNESSES
 
+    @property
+    def epoch(self) -> int:
+        """The vault's restore epoch; the lowest, so that one node cannot devalue the backups."""
+        return min((each.epoch for each in self.stored), default=0)
+
 
 def all_failed(what: str, failures: Sequence[Failure]) -> Failure:
     """One line for the failures of all nodes that were asked."""
@@ -210,15 +215,19 @@ class BackupFetcher:
 
     # ---- shared by backups and lists
 
-    def report(self, *, ended: bool) -> None:
-        """Tell the nodes what is stored. An unreachable node is updated by the next report."""
+    def report(self, epoch: int, *, ended: bool) -> float | None:
+        """Tell the nodes what is stored, and return the age of the newest backup of this epoch.
+
+        An unreachable node is updated by the next report.
+        """
         if self.only is not None:  # backups made with --node do not count towards the age metric
-            return
-        age_s = self.repository.age_s(time.time())
+            return None
+        age_s = self.repository.age_s(time.time(), epoch)
         body = msgspec.json.encode(calls.Stored(None if age_s is None else int(age_s), ended))
         with ThreadPoolExecutor(len(self._nodes)) as pool:
             for node in self._nodes:
                 pool.submit(self.client.call, node, "POST", calls.Stored.PATH, body)
+        return age_s
 
     def _call(self, node: int, call: calls.Call, limits: StreamLimits) -> Iterator[bytes]:
         self._end_if_stopped()

@@ -110,13 +110,17 @@ class Repository:
         """All backups, newest first; reads no shard file."""
         return [self._judge(*each) for each in self._list("backups", _BACKUP_FILE).items()]
 
-    def age_s(self, now: float) -> float | None:
-        """The age of the newest whole backup that a quorum confirmed; None if there is none."""
+    def age_s(self, now: float, epoch: int = 0) -> float | None:
+        """The age of the newest whole backup that a quorum confirmed; None if there is none.
+
+        Backups from before the restore that began `epoch` do not count.
+        """
         for backup_id, sizes in self._list("backups", _BACKUP_FILE).items():
             age_s = now - time_of(backup_id)
             manifest = self._judge(backup_id, sizes).manifest
             # Ignore a backup dated in the future: it would hide that backups have stopped.
-            if manifest and manifest.summary.barrier and age_s > -CLOCK_SKEW.total_seconds():
+            current = manifest and manifest.summary.barrier and manifest.summary.epoch >= epoch
+            if current and age_s > -CLOCK_SKEW.total_seconds():
                 return max(0.0, age_s)
         return None
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import datetime as dt
 import threading
 import time
 from contextlib import contextmanager
@@ -53,6 +54,8 @@ class Job:
     keep: int | None
     output: Format
     stop: threading.Event
+    timed: bool = False
+    """Each line begins with the time, as in a log."""
 
     def connect(self) -> tuple[AdminClient, UUID]:
         """Read the connection file and its certificates."""
@@ -80,7 +83,19 @@ class Job:
         if self.output is Format.JSON:
             print_json(facts)
         else:
-            typer.echo("\n".join(lines))
+            typer.echo("\n".join(map(self._line, lines)))
+
+    def log(self, text: str) -> None:
+        """Print a message."""
+        say(self._line(text))
+
+    def warn(self, problems: Iterable[str]) -> None:
+        """Print each problem once."""
+        for problem in dict.fromkeys(problems):
+            say(self._line(one_line(f"Warning: {problem}")), style="yellow")
+
+    def _line(self, text: str) -> str:
+        return f"{dt.datetime.now(dt.UTC):%Y-%m-%dT%H:%M:%SZ} {text}" if self.timed else text
 
 
 def back_up(job: Job) -> None:
@@ -90,8 +105,8 @@ def back_up(job: Job) -> None:
         bars.phase("clean", None)
         pruned = prune(fetcher.repository, job.keep)
         ended = fetcher.ended()
-        fetcher.report(ended=ended.complete)
-    _warn(map(str, [*failures, *ended.failures]))
+        fetcher.report(manifest.summary.epoch, ended=ended.complete)
+    job.warn(map(str, [*failures, *ended.failures]))
     lines, facts = _backup_result(manifest.summary, pruned)
     more_lines, more_facts = _ended_result(ended)
     job.show(lines + more_lines, facts | more_facts)
@@ -99,8 +114,8 @@ def back_up(job: Job) -> None:
 
 def store_ended(job: Job) -> None:
     """Store one round of lists."""
-    ended = _ended_round(job)
-    _warn(map(str, ended.failures))
+    ended, _ = _ended_round(job)
+    job.warn(map(str, ended.failures))
     job.show(*_ended_result(ended))
     if job.node is None and not ended.complete:
         raise Failure(
@@ -115,10 +130,16 @@ def serve(job: Job, every_s: float, ended_every_s: float) -> None:
     job.connect()  # mistakes in the options end the service; later failures do not
     saved_settings.check_url(job.url, "URL")
     saved_settings.option_values(saved_settings.storage_options(job.storage_options))
-    say(f"Storing a backup every {every_s:g} s, and ended registrations every {ended_every_s:g} s.")
+    job.log(
+        f"Storing a backup every {every_s:g} s, and ended registrations every {ended_every_s:g} s."
+    )
+    service = _Service()
     threads = [
         threading.Thread(target=_repeat, args=(job, *each), daemon=True)
-        for each in (("backups", _backup_turn, every_s), ("lists", _ended_turn, ended_every_s))
+        for each in (
+            ("backups", service.backup_turn, every_s, service.backup_missing),
+            ("lists", service.ended_turn, ended_every_s, threading.Event()),
+        )
     ]
     for thread in threads:
         thread.start()
@@ -131,11 +152,16 @@ def serve(job: Job, every_s: float, ended_every_s: float) -> None:
 
 
 def _repeat(
-    job: Job, name: str, turn: Callable[[Job, float], tuple[float, list[Failure]]], every_s: float
+    job: Job,
+    name: str,
+    turn: Callable[[Job, float], tuple[float, list[Failure]]],
+    every_s: float,
+    wake: threading.Event,
 ) -> None:
     """Call `turn` until the service stops, and log each problem when it first appears.
 
-    `turn` returns the seconds from its start to the next call, and its failures.
+    `turn` returns the seconds from its start to the next call, and its failures. `wake` ends
+    the pause early.
     """
     known: list[str] = []
     retry_s = RETRY_S
@@ -150,11 +176,15 @@ def _repeat(
             pause_s, failures = min(retry_s, every_s), [failure]
             retry_s = min(2 * retry_s, MAX_RETRY_S)
         problems = [f"{name}: {each}" for each in failures]
-        _warn(each for each in problems if each not in known)
+        job.warn(each for each in problems if each not in known)
         if known and not problems:
-            say(f"The {name} work again.")
+            job.log(f"The {name} work again.")
         known = problems
-        job.stop.wait(pause_s)
+        wake.clear()
+        until = time.monotonic() + pause_s
+        while (left_s := until - time.monotonic()) > 0 and not wake.is_set():
+            if job.stop.wait(min(left_s, 1.0)):
+                return
 
 
 def _backup(job: Job, fetcher: BackupFetcher, progress: Progress) -> tuple[Manifest, list[Failure]]:
@@ -165,38 +195,45 @@ def _backup(job: Job, fetcher: BackupFetcher, progress: Progress) -> tuple[Manif
         removed = prune(fetcher.repository, job.keep).removed
         if not removed:
             raise
-    _warn([f"the storage was full; removed {plural(len(removed), 'backup')} beyond --keep"])
+    job.warn([f"the storage was full; removed {plural(len(removed), 'backup')} beyond --keep"])
     return fetcher.backup(progress)
 
 
-def _backup_turn(job: Job, every_s: float) -> tuple[float, list[Failure]]:
-    with job.fetcher() as fetcher:
-        # Wait until a backup is due, so that frequent restarts do not push out older backups.
-        age_s = fetcher.repository.age_s(time.time())
-        if age_s is not None and age_s < DUE_SHARE * every_s:
-            return every_s - age_s, []
-        manifest, failures = _backup(job, fetcher, SILENT)
-        fetcher.report(ended=False)
-        job.show(*_backup_result(manifest.summary, prune(fetcher.repository, job.keep)))
-    return every_s, failures
+class _Service:
+    """The two jobs. Each round of lists also checks that the storage still has a backup."""
+
+    def __init__(self) -> None:
+        self._epoch = 0
+        self.backup_missing = threading.Event()
+
+    def backup_turn(self, job: Job, every_s: float) -> tuple[float, list[Failure]]:
+        with job.fetcher() as fetcher:
+            # Wait until a backup is due, so that frequent restarts do not push out older backups.
+            age_s = fetcher.repository.age_s(time.time(), self._epoch)
+            if age_s is not None and age_s < DUE_SHARE * every_s:
+                return every_s - age_s, []
+            manifest, failures = _backup(job, fetcher, SILENT)
+            if age_s is None:
+                job.log("The storage had no backup of the current vault, so one was made at once.")
+            fetcher.report(manifest.summary.epoch, ended=False)
+            job.show(*_backup_result(manifest.summary, prune(fetcher.repository, job.keep)))
+        return every_s, failures
+
+    def ended_turn(self, job: Job, every_s: float) -> tuple[float, list[Failure]]:
+        ended, age_s = _ended_round(job)
+        self._epoch = ended.epoch
+        if age_s is None:
+            self.backup_missing.set()
+        return every_s, ended.failures
 
 
-def _ended_turn(job: Job, every_s: float) -> tuple[float, list[Failure]]:
-    return every_s, _ended_round(job).failures
-
-
-def _ended_round(job: Job) -> EndedRound:
+def _ended_round(job: Job) -> tuple[EndedRound, float | None]:
+    """Store a round of lists; also returns the age of the newest backup."""
     with job.fetcher() as fetcher:
         ended = fetcher.ended()
         if not ended.stored:
             raise all_failed("list of ended registrations", ended.failures)
-        fetcher.report(ended=ended.complete)
-    return ended
-
-
-def _warn(problems: Iterable[str]) -> None:
-    for problem in dict.fromkeys(problems):
-        say(one_line(f"Warning: {problem}"), style="yellow")
+        return ended, fetcher.report(ended.epoch, ended=ended.complete)
 
 
 def _backup_result(summary: BackupSummary, pruned: Pruned) -> tuple[list[str], dict[str, object]]:

@@ -1,0 +1,42 @@
+"""The settings of node.toml that must be equal on all nodes, because a client may ask any of them.
+
+Nodes report a digest of each, which shows no value and has no secret among its inputs. Nodes of two
+versions compare digests, so a setting whose encoding changes needs a new name.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from typing import TYPE_CHECKING
+
+import msgspec
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from node.config.node_toml import NodeConfig
+
+
+def digests(config: NodeConfig) -> dict[str, str]:
+    """A digest for each setting. File names, URLs and the order of tables may differ."""
+    issuers = [(each.name, iss, each) for each in config.tenants for iss in each.issuers]
+    settings: dict[str, Iterable[object]] = {
+        "tenants": ((name, iss) for name, iss, _ in issuers),
+        "token claims": ((iss, each.claims) for _, iss, each in issuers),
+        "token keys": (
+            (iss, key.kid, key.key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo))
+            for _, iss, each in issuers
+            if isinstance(each.keys, tuple)
+            for key in each.keys
+        ),
+        "sign-in limits": ((iss, each.limits) for _, iss, each in issuers if each.limits.enabled),
+        "clients.origins": config.origins,
+        "subscriptions": ((each.tenant, bool(each.webhook)) for each in config.subscriptions),
+    }
+    return {name: _digest(values) for name, values in settings.items()}
+
+
+def _digest(values: Iterable[object]) -> str:
+    lines = sorted({msgspec.json.encode(each, order="sorted") for each in values})
+    return hashlib.sha256(b"\n".join(lines)).hexdigest()[:16]
