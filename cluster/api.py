@@ -233,6 +233,8 @@ class HostStatus(Struct, frozen=True):
     """Commands of this node without a result yet."""
     room: SpaceLevel = SpaceLevel.ENOUGH
     """Free disk space."""
+    halted: bool = False
+    """See `Host.halt`."""
     slow_disk: bool = False
     """A batch takes over 2 s, or did in the last 10 s."""
     drained: bool = False

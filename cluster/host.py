@@ -22,6 +22,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from cluster.components import HostComponents
 from cluster.limits import SECOND
 from cluster.membership.config import is_newer, membership_diff
@@ -133,7 +135,7 @@ class Host:
 
     def _stamp_start(self) -> None:
         def written(ok: bool) -> None:  # noqa: FBT001 - the port's callback
-            if ok and not self._stamped:
+            if ok and not (self._stamped or self._core.halted):
                 self._stamped = True
                 self._messaging.greet_all()
                 self._flush(marks=True)
@@ -214,6 +216,7 @@ class Host:
     def _tick_unstamped(self, now: int) -> None:
         self._parts.proposals.tick(now)
         self._parts.leadership.tick(now)
+        self._parts.transfers.tick(now)
         if self._parts.durability.stamp_due(now):
             self._stamp_start()
 
@@ -229,6 +232,14 @@ class Host:
         """Stop: the host sends nothing more, and calls nothing back."""
         self._core.stopped = True
         self._calls.clear()
+
+    def halt(self) -> None:
+        """Write, acknowledge and share nothing until the next start: the store is gone (I4, I9).
+
+        To its peers the host is dead. It still reports its status, and proposals time out.
+        """
+        self._core.halted = True
+        self._stamped = False
 
     # ---- for the node
 
@@ -362,6 +373,10 @@ class Host:
 
     def status(self) -> HostStatus:
         """The present state; cheap enough to be called once a second."""
+        if self._core.halted:
+            last = status(self._parts, waiting_for="a restart: it halted when its store was gone")
+            groups = tuple(replace(each, role="follower", leader=0) for each in last.groups)
+            return replace(last, groups=groups, batch_in_flight_ms=0.0, halted=True)
         unstamped = "" if self._stamped else "the HSM to stamp this start"
         return status(self._parts, waiting_for=unstamped or self._parts.gate.waiting_for)
 

@@ -178,7 +178,7 @@ class Runtime:
         self._results: set[asyncio.Future[ProposalResult]] = set()
         self._store = store
         self._room = SpaceLevel.ENOUGH
-        self._disk = DiskThread(store, self._loop, self._call_host, on_commit)
+        self._disk = DiskThread(store, self._loop, self._on_durable, on_commit)
         self._worker = WorkerThread(self._loop, self._call_host)
         self._stamper = HsmStamper(write_stamp, stamp_away, self._call_host)
         ports = Ports(
@@ -309,6 +309,7 @@ class Runtime:
             self._fail_stop.fail(
                 f"the disk did not finish a batch in {DISK_WATCHDOG_S:g} s: check it"
             )
+        self._halt_without_store()
         self._call_host(self._check_disk_space)
         self._call_host(self._host.on_tick)
         self._next_tick += TICK_S
@@ -316,6 +317,17 @@ class Runtime:
             self._next_tick = now + TICK_S  # missed ticks are dropped
         if not self._fail_stop.stopped:
             self._tick = self._loop.call_at(self._next_tick, self._on_tick)
+
+    def _on_durable(self, done: Callable[[], None]) -> None:
+        """A batch counts as durable only if it is in the file that the next start opens (I4)."""
+        if not self._halt_without_store():
+            self._call_host(done)
+
+    def _halt_without_store(self) -> bool:
+        """The process must go on: it may have the only way left to the data."""
+        if gone := self._store.file.is_gone():
+            self._call_host(self._host.halt)
+        return gone
 
     def _check_disk_space(self) -> None:
         """Runs in every tick, because another process may fill the disk at any time."""

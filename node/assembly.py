@@ -158,6 +158,7 @@ def assemble(
             ),
             threshold=cluster.threshold,
         )
+        gate.halted = status.halted
         gate.disk_short = inputs.is_short
         gate.disk_slow = inputs.status.slow_disk
         return inputs

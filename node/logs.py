@@ -10,7 +10,8 @@ from __future__ import annotations
 import logging
 import os
 import time
-from typing import TYPE_CHECKING, Any, BinaryIO, Final, cast
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
 import msgspec
 import structlog
@@ -28,6 +29,7 @@ LEVELS: Final = {
 OWN_LOGGERS: Final = "quorumvault."
 """Prefix of the cluster package's loggers; their arguments hold only node ids and reasons."""
 _BINARY: Final = (bytes, bytearray, memoryview)
+_stream: BinaryIO | None = None
 _encoder = msgspec.json.Encoder(enc_hook=str)
 
 
@@ -70,9 +72,11 @@ def _render(_logger: object, _method: str, event: MutableMapping[str, Any]) -> b
 def configure(level: str, stream: BinaryIO, node: int) -> structlog.typing.FilteringBoundLogger:
     """Set up logging for this process and return the node's logger.
 
-    Warnings of libraries (aiohttp, asyncio) are logged in the same form.
-
+    Warnings of libraries (aiohttp, asyncio) are logged in the same form. `stream` must neither
+    block nor fail (`node.log_writer`).
     """
+    global _stream  # noqa: PLW0603 - it belongs to the process
+    _stream = stream
     threshold.set(level)
     structlog.configure(
         processors=[
@@ -84,7 +88,7 @@ def configure(level: str, stream: BinaryIO, node: int) -> structlog.typing.Filte
             _render,
         ],
         wrapper_class=structlog.make_filtering_bound_logger(logging.DEBUG),
-        logger_factory=structlog.BytesLoggerFactory(cast("BinaryIO", _Lossy(stream))),
+        logger_factory=structlog.BytesLoggerFactory(stream),
         cache_logger_on_first_use=True,
     )
     logger: structlog.typing.FilteringBoundLogger = structlog.get_logger().bind(node=node)
@@ -107,22 +111,14 @@ def reopen(stream: BinaryIO, path: Path, log: structlog.typing.FilteringBoundLog
     os.close(new)
 
 
-class _Lossy:
-    """Drops lines that cannot be written: a full disk must not stop the node."""
-
-    def __init__(self, stream: BinaryIO) -> None:
-        self._stream = stream
-
-    def write(self, data: bytes) -> None:
-        """Write and flush a line."""
-        try:
-            self._stream.write(data)
-            self._stream.flush()
-        except OSError:
-            pass
-
-    def flush(self) -> None:
-        """Do nothing: `write` has flushed."""
+def file_alarms(path: Path | None) -> tuple[str, ...]:
+    """An alarm if this process logs to a file that is no longer at `path`."""
+    if path is None or _stream is None:
+        return ()
+    with suppress(OSError):
+        if os.path.samestat(os.fstat(_stream.fileno()), path.stat()):
+            return ()
+    return (f"the log file {path} was deleted, moved or replaced: send SIGHUP to the node",)
 
 
 class Throttle:

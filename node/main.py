@@ -9,13 +9,14 @@ import asyncio
 import os
 import signal
 import sys
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack
 from typing import TYPE_CHECKING
 
 from cluster.components import NONCE_BYTES
-from cluster.fatal import end_process
+from cluster.fatal import end_process, report_with
 from node import systemd
 from node.hardening import harden
+from node.log_writer import drain_all, unblocked_output
 from node.node import Node
 from node.process import Process
 from node.start import (
@@ -43,6 +44,7 @@ def run(config_path: Path) -> int:
     reloads: list[int] = []  # SIGHUPs that came during the start
     signal.signal(signal.SIGHUP, lambda number, _frame: reloads.append(number))
     children = Children()
+    report_with(lambda line: _write(f"fatal: {line}"))
     try:
         harden()
         systemd.notify("STATUS=opening the HSM and checking the store")
@@ -68,9 +70,14 @@ def run(config_path: Path) -> int:
 
 def _print(line: str) -> None:
     systemd.notify(f"STATUS={line}")
-    with suppress(OSError):  # if there is no standard error, the exit code still tells the reason
+    _write(line)
+
+
+def _write(line: str) -> None:
+    """If nobody reads standard error, the exit code still tells the reason."""
+    drain_all()
+    with unblocked_output():
         sys.stderr.write(f"quorumvault: {line}\n")
-        sys.stderr.flush()
 
 
 def _fork(claimed: ClaimedNode, children: Children) -> Siblings:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.backup.document import Author
 from cluster.fatal import end_process
+from cluster.host import Host
 from cluster.membership.cluster_file import split_address
 from cluster.runtime import Runtime
 from cluster.transport.certificates import (
@@ -257,6 +258,8 @@ class Node:
         while True:
             await self._overview.watch()
             inputs, checks = self._overview.health.refresh()
+            if inputs.status.halted:  # the next start needs the stores of all workers
+                self._workers.tell_all(Host.halt)
             self._key_sets.tick()
             self._self_check.tick(self._overview.links)
             self._leaders = {group.shard: group.leader for group in inputs.status.groups}

@@ -1,7 +1,8 @@
 """The ops listener: plain HTTP for the internal network. It only reads, and shows no secret.
 
 `/livez`: the process runs. `/readyz`: the node can serve; `?verbose` lists every check, and
-`?exclude=NAME` ignores one. `/metrics`: Prometheus. `/console/`: the console, with names and
+`?exclude=NAME` ignores one, `?exclude=few-shards` a missing leader in up to half of the shards.
+`/metrics`: Prometheus. `/console/`: the console, with names and
 addresses of nodes, states, counts and reasons, but never an account, a record or a key (I11).
 
 A foreign web page must not read the console through an operator's browser by letting its own name
@@ -80,7 +81,11 @@ class OpsListener:
                 return web.Response(status=404, text=NOT_FOUND)
 
     def _ready(self, excluded: Container[str], *, verbose: bool) -> web.Response:
-        checks = [check for check in self._health.current()[1] if check.name not in excluded]
+        checks = [
+            check
+            for check in self._health.current()[1]
+            if check.name not in excluded and not (check.few_shards and "few-shards" in excluded)
+        ]
         ready = all(check.ok for check in checks)
         lines = [
             f"[{'+' if check.ok else '-'}] {check.name}: {check.detail}"

@@ -8,9 +8,10 @@ import sys
 import threading
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, BinaryIO, Final
+from typing import TYPE_CHECKING, Any, BinaryIO, Final, cast
 
 from node import logs
+from node.log_writer import LogWriter, unblocked_output
 from node.start import EXIT_CONFIGURATION, StartRefused
 
 if TYPE_CHECKING:
@@ -73,12 +74,14 @@ class Process:
 
 def _open_log(opened: OpenedNode) -> BinaryIO:
     path = opened.config.log_file
+    opened.closing.enter_context(unblocked_output())
     if path is None:
         return sys.stderr.buffer
     try:
-        return opened.closing.enter_context(path.open("ab"))
+        file = opened.closing.enter_context(path.open("ab"))
     except OSError as error:
         raise StartRefused(f"log.file: {error}; correct the path", EXIT_CONFIGURATION) from error
+    return cast("BinaryIO", opened.closing.enter_context(LogWriter(file.fileno())))
 
 
 def _name_threads() -> None:

@@ -32,9 +32,11 @@ from node.backup.reader import ShardReader
 from node.config import public_certificate
 from node.console.state import counts
 from node.listeners import Listeners
+from node.log_writer import dropped_lines
 from node.monitoring.client_checks import certificate_problem
-from node.monitoring.collectors import hsm_metrics
+from node.monitoring.collectors import hsm_metrics, log_metrics
 from node.monitoring.events import EventLog
+from node.monitoring.open_files import OpenFiles
 from node.monitoring.reporter import Timings
 from node.workers.doubt import SharedDoubt
 from node.workers.group import MANAGER
@@ -136,6 +138,8 @@ class Worker:
         )
         closing.callback(self.parts.witness.close)
         self.parts.metrics.collect(lambda: hsm_metrics(opened.hsm.stats))
+        self.parts.metrics.collect(lambda: log_metrics(dropped_lines()))
+        self._files = OpenFiles(opened)
         group.provide(Worker, self)
         group.provide(Runtime, self.runtime)
         group.provide(Host, self.runtime.host)
@@ -230,7 +234,15 @@ class Worker:
         """Bring the host and the request gate up to date with HSM, certificate and disk."""
         self._update_hsm()  # an HSM that hangs makes no callback
         self.runtime.host.set_certificate(valid=not self._certificate_problem())
-        return WorkerState(self.parts.check(), self.links.report(), self.listeners.report())
+        health = self.parts.check()
+        alarms = (
+            *health.status.alarms,
+            *self._files.alarms(),
+            *logs.file_alarms(self._opened.config.log_file),
+        )
+        status = msgspec.structs.replace(health.status, alarms=alarms)
+        health = replace(health, status=status, lost_files=self._files.lost())
+        return WorkerState(health, self.links.report(), self.listeners.report())
 
     def activity(self) -> Activity:
         """The present numbers."""

@@ -66,6 +66,8 @@ class Shares:
 
     def _obstacle(self) -> str:
         """Why this node gives no shares of any shard; empty if it does."""
+        if self._core.halted:
+            return "its store is gone"
         if not self._core.hsm:
             return "the HSM is away"
         if self.in_doubt or self._core.sibling_in_doubt:

@@ -189,6 +189,8 @@ class HostState:
     contradicted: dict[ShardId, int] = field(default_factory=dict)
     """Shards for which some leader's log lacked an entry that is committed here, with the commit
     index at that time (rule e)."""
+    halted: bool = False
+    """See `Host.halt`."""
     sibling_in_doubt: bool = False
     """The state of another worker of this node is contradicted."""
     unstamped: set[int] = field(default_factory=set)

@@ -31,6 +31,7 @@ from cluster.storage.format import (
     damaged,
     format_row,
 )
+from cluster.storage.open_file import OpenFile
 from cluster.storage.scan import Scanned, scan
 from quorumvault_engines._engines import StoreDamage, StoreEnv
 
@@ -99,6 +100,7 @@ class LmdbStore:
 
     def __init__(self, path: Path, env: StoreEnv, lock: int, scanned: Scanned) -> None:
         self._path = path
+        self.file = OpenFile(path / DATA_FILE)
         self._env = env
         self._lock = lock
         self._level, self._tallies = scanned

@@ -37,6 +37,6 @@ inhibit_rules:
     target_matchers: ['alertname = "ProbeFailing"']
     equal: [dc]
   # These say why the node is not ready.
-  - source_matchers: ['alertname =~ "HSMDown|DiskFull|DiskSlow|StateHashMismatch"']
+  - source_matchers: ['alertname =~ "HSMDown|FilesGone|DiskFull|DiskSlow|StateHashMismatch"']
     target_matchers: ['alertname =~ "NodeNotReady|HSMErrors|DiskFillsSoon"']
     equal: [node]

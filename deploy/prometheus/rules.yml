@@ -192,6 +192,16 @@ groups:
           description: >-
             No node sees more share servers than the three that an evaluation needs.
           runbook_url: docs/runbooks/ShareGiversShort.md
+      - alert: FilesGone
+        expr: max without (check) (quorumvault_check{check="files"}) == 0
+        labels:
+          severity: page
+        annotations:
+          summary: "Files of node {{ $labels.node }} ({{ $labels.dc }}) are gone"
+          description: >-
+            Files that node {{ $labels.node }} ({{ $labels.dc }}) keeps open were deleted, moved or
+            replaced. Do not restart it: the process may have the only copy of their data.
+          runbook_url: docs/runbooks/FilesGone.md
       - alert: DiskFull
         expr: |-
           max without (room) (quorumvault_disk_room{room=~"short|full"}) == 1

@@ -133,6 +133,8 @@ class RequestGate:
         """An operator drained the node; the process stays."""
         self.disk_short = False
         self.disk_slow = False
+        self.halted = False
+        """The store is gone."""
 
     def set_drained(self, *, drained: bool) -> None:
         """An operator drains or undrains the node."""
@@ -145,6 +147,12 @@ class RequestGate:
             raise Problem(
                 Code.DRAINING,
                 f"this node {what}; ask another node",
+                retry_after_s=DRAIN_RETRY_S,
+            )
+        if self.halted:
+            raise Problem(
+                Code.BUSY,
+                "this node has lost its store; ask another node",
                 retry_after_s=DRAIN_RETRY_S,
             )
         if self.disk_short or self.disk_slow:

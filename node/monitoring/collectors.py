@@ -101,6 +101,12 @@ def health_metrics(inputs: HealthInputs, checks: Sequence[HealthCheck]) -> Itera
     )
 
 
+def log_metrics(dropped: int) -> Iterator[Metric]:
+    """The lines that the log has lost."""
+    text = "Log lines that were dropped, because their reader stalled or the disk was full."
+    yield CounterMetricFamily("quorumvault_log_lines_dropped", text, dropped)
+
+
 def hsm_metrics(stats: HsmStats) -> Iterator[Metric]:
     """Requests to the HSM, and its sessions."""
     seconds = SummaryMetricFamily(

@@ -37,6 +37,8 @@ class HealthCheck:
     name: str
     ok: bool
     detail: str
+    few_shards: bool = False
+    """It fails for at most half of the shards; `/readyz?exclude=few-shards` ignores that."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +56,8 @@ class HealthInputs:
     threshold: int
     drained: bool = False
     """An operator drained this node; it keeps running."""
+    lost_files: tuple[str, ...] = ()
+    """Open files that are no longer at their paths, and whose data a restart would lose."""
     client_checks: tuple[HealthCheck, ...] = ()
     electing: Mapping[int, int] = field(default_factory=dict)
     """The former leader of each shard that has had none for less than ELECTION_S."""
@@ -75,12 +79,14 @@ def checks(inputs: HealthInputs) -> tuple[HealthCheck, ...]:
     free = min(space.disk_free, space.map_total - space.map_used)
     return (
         HealthCheck("serving", not (inputs.draining or inputs.drained), _serving(inputs)),
+        _files(inputs.lost_files),
         HealthCheck("hsm", inputs.hsm, "ok" if inputs.hsm else inputs.hsm_reason or "away"),
         HealthCheck("raft", status.stepping, "ok" if status.stepping else status.waiting_for),
         HealthCheck(
             "quorum",
             bool(status.groups) and not leaderless,
             f"no leader reached for shard {ranges(leaderless)}" if leaderless else "ok",
+            few_shards=0 < 2 * len(leaderless) <= len(status.groups),
         ),
         _caught_up(inputs),
         HealthCheck(
@@ -102,6 +108,11 @@ def checks(inputs: HealthInputs) -> tuple[HealthCheck, ...]:
         ),
         *inputs.client_checks,
     )
+
+
+def _files(lost: tuple[str, ...]) -> HealthCheck:
+    problem = "do not restart it, see docs/runbooks/FilesGone.md; deleted, moved or replaced: "
+    return HealthCheck("files", not lost, problem + ", ".join(lost) if lost else "ok")
 
 
 def _caught_up(inputs: HealthInputs) -> HealthCheck:

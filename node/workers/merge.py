@@ -57,6 +57,7 @@ def health_inputs(parts: Sequence[HealthInputs]) -> HealthInputs:
         hsm=worst_hsm.hsm,
         hsm_reason=worst_hsm.hsm_reason,
         share_servers=min(each.share_servers for each in parts),
+        lost_files=tuple(path for each in parts for path in each.lost_files),
     )
 
 
@@ -79,6 +80,7 @@ def host_status(parts: Sequence[HostStatus]) -> HostStatus:
         batch_in_flight_ms=max(each.batch_in_flight_ms for each in parts),
         proposals=sum(each.proposals for each in parts),
         room=max((each.room for each in parts), key=list(SpaceLevel).index),
+        halted=any(each.halted for each in parts),
         slow_disk=any(each.slow_disk for each in parts),
     )
 

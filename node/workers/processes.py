@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn
 from cluster import fatal
 from cluster.fatal import EXIT_FATAL, end_process
 from node.hardening import end_with_parent
+from node.log_writer import drain_all, unblocked_output
 from node.start import EXIT_CONFIGURATION, EXIT_OK, EXIT_UNEXPECTED, StartRefused
 
 if TYPE_CHECKING:
@@ -54,6 +55,11 @@ class Parent:
         """The incarnation of this start; None if the manager has given up."""
         incarnation: int | None = self.pipe.recv()
         return incarnation
+
+    def report_fatal(self, line: str) -> None:
+        """Write the rest of the log, and have the manager end the node with this line."""
+        drain_all()
+        self.pipe.send(_End(line, EXIT_FATAL))
 
     def report_open(self, audit_head: bytes) -> None:
         """This worker has opened its store."""
@@ -182,7 +188,7 @@ def _run_child(
         # A terminal and systemd signal all processes, but only the manager knows the order.
         for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
             signal.signal(number, signal.SIG_IGN)
-        fatal.report_with(lambda line: parent.pipe.send(_End(line, EXIT_FATAL)))
+        fatal.report_with(parent.report_fatal)
         work(index, parent)
         code = EXIT_OK
     except StartRefused as refused:
@@ -190,6 +196,7 @@ def _run_child(
     except OSError as error:
         parent.pipe.send(_End(str(error), EXIT_CONFIGURATION))
     except Exception:  # noqa: BLE001 - the outermost place of this process
-        traceback.print_exc()
+        with unblocked_output():
+            traceback.print_exc()
     finally:
         os._exit(code)

@@ -383,3 +383,25 @@ async def test_a_replaced_node_s_successor_gets_log_ledger_and_vote_over_real_li
     assert done(await vault.register(6, "after a restart"))
     assert all(group.ledger_complete for group in vault.nodes[6].runtime.host.status().groups)
     await vault.stop()
+
+
+@pytest.mark.parametrize("loss", ["deleted", "replaced", "folder moved"])
+async def test_a_write_to_a_store_that_is_gone_is_not_acknowledged(vault: Vault, loss: str) -> None:
+    """The store goes between two ticks, so only the check after the commit can notice it."""
+    await vault.until(vault.led)
+    assert done(await vault.register(4, "before"))
+    for node in (1, 2, 3):
+        vault.nodes[node].runtime._tick.cancel()
+        path = vault.nodes[node].store.file.path
+        if loss == "folder moved":
+            path.parent.rename(vault.root / f"moved{node}")
+        else:
+            path.unlink()
+        if loss == "replaced":
+            path.touch()
+    assert not done(await vault.register(4, "after", timeout_s=0.5))
+    for node in (1, 2, 3):
+        vault.nodes[node].runtime._on_tick()
+        host = vault.nodes[node].runtime.host
+        assert host.status().halted
+        assert node not in [server.node_id for server in host.share_servers(0)]

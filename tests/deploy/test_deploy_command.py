@@ -200,6 +200,7 @@ def test_the_order_of_a_rollout_and_where_it_stops(
         up = set(SEATS) - set(down) | set(activated)
         lines = [SimpleNamespace(node=n, name=n, detail="", reachable=n in up) for n in SEATS]
         for line in lines:
+            line.problem = ""
             line.ready = line.reachable and len(up) >= 3
             line.state = "ready" if line.ready else "not ready"
         return SimpleNamespace(nodes=lines), {}
@@ -212,3 +213,16 @@ def test_the_order_of_a_rollout_and_where_it_stops(
     with pytest.raises(Failure, match=message) if message else nullcontext():
         Rollout(inventory.load(INVENTORY), 0, force=False).run(changes)
     assert activated == order
+
+
+def test_not_even_force_restarts_a_node_whose_files_are_gone(monkeypatch):
+    lines = [
+        SimpleNamespace(node=n, reachable=True, ready=n != 2, problem="files, raft" * (n == 2))
+        for n in SEATS
+    ]
+    monkeypatch.setattr(AdminClient, "overview", lambda _: (SimpleNamespace(nodes=lines), {}))
+    monkeypatch.setattr(ssh, "prepare", lambda _: pytest.fail("the machine was changed"))
+    with pytest.raises(Failure, match=r"seat 2 .* was not restarted.*FilesGone"):
+        Rollout(inventory.load(INVENTORY), 0, force=True).run(
+            planned(running_machines(running="1"))
+        )

@@ -162,12 +162,13 @@ async def test_livez_and_readyz(world, inputs):
     assert (await ask(ops, "/livez", "POST")).status == 405
 
 
-@pytest.mark.usefixtures("_loggers")
-async def test_a_log_on_a_full_disk_does_not_raise():
-    with open("/dev/full", "ab", buffering=0) as full:  # noqa: ASYNC230, PTH123 - a device
-        log = logs.configure("info", full, 1)
-        for number in range(100):
-            log.info("line", number=number, text="x" * 1000)
+@pytest.mark.parametrize(("leaderless", "code"), [(0, 200), (2, 200), (8, 200), (9, 503)])
+async def test_a_load_balancer_can_ignore_a_few_shards(world, inputs, leaderless, code):
+    led, change = inputs.status.groups[0], msgspec.structs.replace
+    groups = [change(led, shard=n, leader=led.leader * (n >= leaderless)) for n in range(16)]
+    ops = listener(replace(inputs, status=change(inputs.status, groups=tuple(groups))), world)
+    assert (await ask(ops, "/readyz?exclude=few-shards")).status == code
+    assert (await ask(ops, "/readyz")).status == (503 if leaderless else 200)
 
 
 async def test_metrics_have_no_account(phone, world):
@@ -337,6 +338,8 @@ def test_a_log_line_is_json_and_holds_no_bytes(tmp_path):
     path = tmp_path / "node.log"
     with path.open("ab") as stream:
         log = logs.configure("info", stream, 4)
+        assert not logs.file_alarms(path)
+        assert "send SIGHUP" in logs.file_alarms(tmp_path / "missing.log")[0]
         log.debug("not shown")
         log.info("shown", secret=b"k" * 32, count=3)
         logging.getLogger("aiohttp").warning("from %s", "10.0.0.1")

@@ -61,11 +61,25 @@ class Rollout:
     def _apply(self, change: Change) -> None:
         if not (change.package or change.files or change.action in ("start", "restart")):
             return
+        self._require_files(change)
         self._require_others(change)
         _say(change.machine, "installing and validating" if change.package else "validating")
         ssh.prepare(change)
         self._require_others(change)  # an installation may take minutes
+        self._require_files(change)
         ssh.activate(change)
+
+    def _require_files(self, change: Change) -> None:
+        """Not even --force restarts a node whose process has the only copy of its data."""
+        if change.action != "restart":
+            return
+        for each in self._admin.overview()[0].nodes:
+            if each.node == change.machine.entry.id and "files" in each.problem.split(", "):
+                raise Failure(
+                    f"{change.machine} was not restarted, because files that it keeps open are "
+                    "gone and their data would be lost. Follow docs/runbooks/FilesGone.md first",
+                    Exit.DEGRADED,
+                )
 
     def _require_others(self, change: Change) -> None:
         if change.action != "restart" or self._force:

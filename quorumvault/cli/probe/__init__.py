@@ -94,10 +94,12 @@ def probe(
         one = Probe(_load(connection, key, node), name, timeout, node)
     if address is None:
         raise typer.Exit(_print_rounds(one, every if forever else None, output))
+    from node.log_writer import unblocked_output
     from quorumvault.cli.probe.exporter import export
 
     work = export(one, lambda: _load(connection, key, node), address, every)
-    asyncio.run(_until_signal(one, work))
+    with unblocked_output():
+        asyncio.run(_until_signal(one, work))
 
 
 def _load(path: Path, key: Path | None, node: int | None) -> ConnectionFile:

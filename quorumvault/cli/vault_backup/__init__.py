@@ -80,6 +80,7 @@ def backup(
     if not service and (every or ended_every):
         raise Failure("--every and --ended-every are for the service: add --service", Exit.USAGE)
 
+    from node.log_writer import unblocked_output
     from quorumvault.cli.backup.output import stoppable
     from quorumvault.cli.terminal import console
     from quorumvault.cli.vault_backup import work
@@ -96,7 +97,8 @@ def backup(
             timed=service,
         )
         if service:
-            work.serve(job, every or EVERY_S, ended_every or ENDED_EVERY_S)
+            with unblocked_output():
+                work.serve(job, every or EVERY_S, ended_every or ENDED_EVERY_S)
         elif ended_only:
             work.store_ended(job)
         else:

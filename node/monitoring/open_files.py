@@ -1,0 +1,45 @@
+"""The files that a worker keeps open, and what it means when one is no longer at its path.
+
+Sinks and SoftHSM open their files by name for each use, so they are not listed here.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from cluster.storage.data_dir import IDENTITY_NAME, LOCK_NAME
+from cluster.storage.open_file import OpenFile
+from node.audit.database import DIRECTORY_NAME, FILE_NAME
+
+if TYPE_CHECKING:
+    from node.start import OpenedNode
+
+
+class OpenFiles:
+    """Create it when the worker has opened all its files."""
+
+    def __init__(self, opened: OpenedNode) -> None:
+        folder, store = opened.directory.path, opened.store.file
+        self._data = [store]
+        others = [store.path.with_name("lock.mdb")]
+        if opened.trail is not None:
+            names = (FILE_NAME, f"{FILE_NAME}-wal")
+            self._data += [OpenFile(folder / DIRECTORY_NAME / name) for name in names]
+            # Held open only so that it can be saved with the data: no start works without it.
+            opened.closing.enter_context((folder / IDENTITY_NAME).open("rb"))
+            self._data.append(OpenFile(folder / IDENTITY_NAME))
+            others.append(folder / LOCK_NAME)
+        if opened.config.witness_file is not None:
+            others.append(opened.config.witness_file)
+        self._others = [OpenFile(path) for path in others]
+
+    def lost(self) -> tuple[str, ...]:
+        """The paths of the files whose data a restart would lose."""
+        return tuple(str(file.path) for file in self._data if file.is_gone())
+
+    def alarms(self) -> tuple[str, ...]:
+        """One alarm for each other file that is gone; none while a restart would lose data."""
+        gone = [file.path for file in self._others if file.is_gone()]
+        if not gone or self.lost():
+            return ()
+        return tuple(f"{path} was deleted, moved or replaced: restart the node" for path in gone)

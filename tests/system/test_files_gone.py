@@ -1,0 +1,62 @@
+"""A node notices that its open files are gone, and the runbook saves their data (I4, I9)."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+from disk_vault import DiskVault
+from harness import wait_until
+
+pytestmark = [pytest.mark.system, pytest.mark.timeout(180)]
+
+RUNBOOK = Path(__file__).parents[2] / "docs" / "runbooks" / "FilesGone.md"
+
+
+@pytest.fixture(scope="module")
+def vault(tmp_path_factory):
+    vault = DiskVault(
+        tmp_path_factory.mktemp("files"), wan="none", shards=2, workers=(2, 1, 1, 1, 1)
+    )
+    yield vault
+    vault.close()
+
+
+def says(vault, node, text, path="/readyz"):
+    wait_until(lambda: text in vault.probe(node, path)[1], f"node {node} says {text}")
+
+
+def test_a_file_without_data_raises_an_alarm_and_the_audit_trail_fails_the_check(vault):
+    lock, trail = vault.data_dir(5) / "node.lock", vault.data_dir(5) / "audit"
+    aside = lock.rename(lock.with_name("aside"))
+    says(vault, 5, "node.lock was deleted, moved or replaced", "/console/node.json")
+    assert "[-] files" not in vault.probe(5, "/readyz")[1]
+    aside.rename(lock)
+    trail.rename(aside)
+    says(vault, 5, "[-] files")
+    aside.rename(trail)
+    vault.until_ready(5)
+    assert "node.lock" not in vault.probe(5, "/console/node.json")[1]
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root may read the descriptors of a node")
+def test_the_runbook_brings_back_three_nodes_whose_directories_were_emptied(vault, tmp_path):
+    (commands,) = re.findall(r"save\(\) .*?-type f", RUNBOOK.read_text(), re.DOTALL)
+    for node in (1, 2, 3):
+        for entry in vault.data_dir(node).iterdir():
+            shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
+    says(vault, 4, "[-] share-givers")
+    for node in (1, 2, 3):
+        says(vault, node, "[-] files")
+        assert vault.probe(node, "/livez")[0] == 200
+        folder, saved = vault.data_dir(node), tmp_path / str(node)
+        names = {"PID": vault.cluster.nodes[node].process.pid, "DATA_DIR": folder, "SAVED": saved}
+        environment = os.environ | {name: str(value) for name, value in names.items()}
+        subprocess.run(["/bin/sh", "-c", commands], env=environment, check=True)
+        vault.kill(node)
+        shutil.copytree(saved, folder, dirs_exist_ok=True)
+    vault.heal()
