@@ -14,7 +14,7 @@ from harness import wait_until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(180)]
 
-RUNBOOK = Path(__file__).parents[2] / "docs" / "runbooks" / "FilesGone.md"
+RUNBOOK = Path(__file__).parents[2] / "docs/runbooks/FilesGone.md"
 
 
 @pytest.fixture(scope="module")
