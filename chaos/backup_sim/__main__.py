@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import argparse
 import logging
+import multiprocessing
 import sys
 import time
 from concurrent.futures import ProcessPoolExecutor
@@ -26,7 +27,8 @@ def main() -> int:
     )
     given = parser.parse_args()
     results = []
-    with ProcessPoolExecutor(given.jobs) as pool:
+    # Python 3.14 no longer forks by default, and other processes would not find this module.
+    with ProcessPoolExecutor(given.jobs, multiprocessing.get_context("fork")) as pool:
         run = partial(_run, nights=given.nights, reduced=given.reduce)
         for result, text in pool.map(run, given.seeds):
             results.append(result)

@@ -31,7 +31,7 @@ from quorumvault.cli.admin.client import AdminClient
 from quorumvault_engines.encoding import u64
 
 LOOK = """
-import sys, threading, time
+import sys, sysconfig, threading, time
 mono = time.monotonic()
 def look():
     print(time.time(), flush=True)
@@ -40,7 +40,8 @@ for line in sys.stdin:
     look()
 began = time.monotonic()
 time.sleep(0.05)
-threading.Event().wait(0.05)
+# Without sem_clockwait, as in conda's builds, Python's locks do wait by the wall clock.
+(threading.Event().wait if sysconfig.get_config_var("HAVE_SEM_CLOCKWAIT") else time.sleep)(0.05)
 print(time.monotonic() - began, time.monotonic() - mono)
 """
 

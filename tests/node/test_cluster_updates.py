@@ -300,18 +300,20 @@ async def test_no_call_resets_or_reads_a_record(listener: Listener, path: str) -
 async def test_a_cancelled_write_does_not_overwrite_a_newer_file(tmp_path, monkeypatch):
     path = tmp_path / "cluster.json"
     save(path, FOUNDING)
-    slow = threading.Event()
+    slow, has_followed = threading.Event(), threading.Event()
+
+    def follow(cluster):
+        followed.append(cluster.revision)
+        has_followed.set()
 
     def save_slowly(target, cluster):
-        if cluster == ONE:
-            slow.wait(10)
+        # In newer Pythons, awaiting a thread that has already ended lets no other callback run.
+        (slow if cluster == ONE else has_followed).wait(10)
         save(target, cluster)
 
     monkeypatch.setattr("node.config.cluster_updates.save", save_slowly)
     followed: list[int] = []
-    cluster_file = RunningClusterFile(
-        FOUNDING, path, lambda cluster: followed.append(cluster.revision)
-    )
+    cluster_file = RunningClusterFile(FOUNDING, path, follow)
     first = asyncio.create_task(cluster_file.store(encode(ONE)))
     await asyncio.sleep(0)
     first.cancel()
