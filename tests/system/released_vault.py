@@ -1,5 +1,6 @@
-"""The vault that commit 1f5a4ab made (`level_1/`), unpacked so that it runs here and today.
+"""The vaults that released programs made, unpacked so that they run here and today.
 
+`level_1/` is from commit 1f5a4ab (0.1.0), and `level_4/` from commit 1d5489c (0.2.0).
 Only paths, ports and the dates of certificates change.
 """
 
@@ -26,8 +27,11 @@ from cluster.membership.cluster_file import load
 from quorumvault.cli import app
 
 HERE = Path(__file__).parent
-FACTS = json.loads((HERE / "level_1" / "facts.json").read_text())
 PROGRAM = (sys.executable, "-m", "quorumvault.cli")
+
+
+def facts_of(level: int) -> dict:
+    return json.loads((HERE / f"level_{level}" / "facts.json").read_text())
 
 
 def killed_at(step: str) -> Sequence[str]:
@@ -55,13 +59,16 @@ class Node(ProcessNode):
                 return load(self.cluster_file).level, txn.get(b"format")[-1]
 
 
-def _unpack(root: Path, base_port: int) -> None:
-    with tarfile.open(HERE / "level_1" / "vault.tar.xz") as archive:
+def _unpack(root: Path, base_port: int, level: int = 1) -> None:
+    with tarfile.open(HERE / f"level_{level}" / "vault.tar.xz") as archive:
         archive.extraction_filter = lambda member, _: member  # keeps the modes in every Python
         archive.extractall(root)  # noqa: S202 - our own archive
     for path in root.rglob("*"):
-        if path.suffix in {".json", ".toml", ".conf"}:
-            text = path.read_text().replace(FACTS["root"], str(root))
+        if (
+            path.suffix in {".json", ".toml", ".conf"}
+            and root / "vault-backups" not in path.parents
+        ):
+            text = path.read_text().replace(facts_of(level)["root"], str(root))
             text = text.replace("/usr/lib/softhsm/libsofthsm2.so", str(softhsm_module()))
             port = r"(?<=127\.0\.0\.1:)\d+"
             path.write_text(re.sub(port, lambda m: str(base_port + int(m[0]) % PORT_BLOCK), text))
@@ -87,11 +94,11 @@ class ReleasedVault(ProcessCluster):
 
 
 @contextlib.asynccontextmanager
-async def released_vault(root: Path) -> AsyncIterator[ReleasedVault]:
+async def released_vault(root: Path, level: int = 1) -> AsyncIterator[ReleasedVault]:
     """Nodes 1, 2, 3, 4 and 6, not started."""
     ports = PortBlock.reserve()
     with ports.guard:
-        _unpack(root, ports.base)
+        _unpack(root, ports.base, level)
         _renew(root / "cluster")
         vault = ReleasedVault(root, "demo", "none")
         for entry in load(root / "cluster" / "cluster.json").nodes:

@@ -1,4 +1,4 @@
-"""What the first release wrote still opens: as it is, and after `cluster finalize`."""
+"""What each release wrote still opens; the data of 0.1.0 also after `cluster finalize`."""
 
 from __future__ import annotations
 
@@ -10,8 +10,9 @@ from pathlib import Path
 
 import pytest
 from harness import wait_until
-from released_vault import FACTS, PROGRAM, ReleasedVault, command, killed_at, released_vault
+from released_vault import PROGRAM, ReleasedVault, command, facts_of, killed_at, released_vault
 
+from chaos.process import restore
 from cluster.membership.cluster_file import encode, load
 from hsm.ceremony import join_seat_key
 from hsm.package import open_package
@@ -21,6 +22,7 @@ from quorumvault.cli.exits import Exit, Failure
 
 pytestmark = pytest.mark.system
 
+FACTS = facts_of(level=1)
 PASSWORD = FACTS["password"]
 KEPT_FOR_STAGE_2 = {"three-wrong", "nine-wrong", "registering-2", "recovering-2"}
 """A login would reset their counts, or end their interrupted calls."""
@@ -108,8 +110,55 @@ async def test_the_released_vault_serves_before_and_after_a_finalize_with_crashe
         await check_facts(vault.root, accounts, stage=2)
 
 
-async def test_released_words_open_their_packages_and_the_cluster_file_keeps_its_bytes(tmp_path):
-    async with released_vault(tmp_path / "vault") as vault:
+def check_devices(root: Path, devices: dict) -> None:
+    """Each released profile restores the other device, and a new device needs only the password."""
+    by_password = [
+        "--password-file", root / "password", "--storage", root / "storage",
+        "--connection", root / "connection.json", "--account", "devices",
+    ]  # fmt: skip
+    for home, device, options in (
+        ("laptop", "phone", []),
+        ("phone", "laptop", []),
+        ("new", "phone", by_password),
+    ):
+        target, state = root / f"restored-on-{home}", str(root / home / "state")
+        command("backup", "restore", target, "--device", device, *options, XDG_STATE_HOME=state)
+        for name, text in devices[device].items():
+            assert (target / "data" / name).read_text() == text
+    said = command("backup", "create", "-o", "json", XDG_STATE_HOME=str(root / "phone" / "state"))
+    assert json.loads(said)["generation"] == 3
+
+
+def check_trails(root: Path) -> None:
+    """The released export verifies, and each node has continued the trail that is in it."""
+    connection, export = ("--connection", root / "connection.json"), root / "trail.jsonl"
+    command("audit", "verify", export, "--ca", root / "cluster" / "ca.pem")
+    command("audit", "verify", *connection)
+    assert set(export.read_text().splitlines()) < set(
+        command("audit", "export", *connection).splitlines()
+    )
+
+
+async def test_stores_of_workers_trails_and_all_backups_of_the_second_release_open(tmp_path: Path):
+    facts = facts_of(level=4)
+    async with released_vault(tmp_path / "vault", level=4) as vault:
+        await vault.start()
+        assert [len(node.pids) for node in vault.nodes.values()] == [2, 1, 2, 1, 1]
+        await asyncio.to_thread(check_accounts, vault.root, facts["accounts"], stage=2)
+        await asyncio.to_thread(check_devices, vault.root, facts["devices"])
+        await asyncio.to_thread(check_trails, vault.root)
+    backups, node = vault.root / "vault-backups", vault.nodes[1]
+    command("cluster", "backups", backups, "--verify")
+    load = ("node", "restore", "--config", node.config, "--from", backups, "--check")
+    states = (await restore.command(*load, node=node))["states"]
+    assert states == {"active": 4, "locked": 2, "none": 1, "exhausted": 0}
+
+
+@pytest.mark.parametrize("level", [1, 4])
+async def test_released_words_open_their_packages_and_the_cluster_file_keeps_its_bytes(
+    tmp_path, level
+):
+    async with released_vault(tmp_path / "vault", level) as vault:
         directory = vault.root / "cluster"
     cluster = load(directory / "cluster.json")
     assert encode(cluster) == (directory / "cluster.json").read_bytes()
