@@ -21,7 +21,9 @@ CTRL_C = "\x03"
 class Terminal:
     """One command; `screen` is its output so far, without control sequences."""
 
-    def __init__(self, *arguments: str, columns: int = 100, **environment: str) -> None:
+    def __init__(
+        self, *arguments: str, columns: int = 100, module: str = forked.PROGRAM, **environment: str
+    ) -> None:
         self.arguments = arguments
         self._raw = b""
         self._seen = 0
@@ -29,7 +31,7 @@ class Terminal:
         fcntl.ioctl(slave, termios.TIOCSWINSZ, struct.pack("HHHH", 40, columns, 0, 0))
         own = {key: value for key, value in os.environ.items() if key not in {"COLUMNS", "LINES"}}
         environment = {**own, "TERM": "xterm-256color", **environment}
-        self._process = forked.start(arguments, environment, [slave] * 3)
+        self._process = forked.start(arguments, environment, [slave] * 3, module)
         os.close(slave)
 
     def __enter__(self) -> Self:

@@ -63,6 +63,18 @@ def all_pages() -> list[Page]:
     return found
 
 
+def blocks(name: str) -> dict[str, list[str]]:
+    """The fenced blocks of a page as they are written, by the heading above them."""
+    found: dict[str, list[str]] = {}
+    heading = ""
+    text = (ROOT / name).read_text(encoding="utf-8")
+    for part in re.finditer(r"(?ms)^```\w*\n(.*?)^```$|^#+ ([^\n]*)", text):
+        heading = part[2] or heading
+        if part[1]:
+            found.setdefault(heading, []).append(part[1])
+    return found
+
+
 def parse(path: Path, text: str) -> Page:
     """Parse one page."""
     anchors: dict[str, int] = {}

@@ -1,16 +1,16 @@
-"""`quorumvault demo`: its story, --stay, --exec, --root, and that it ends its nodes."""
+"""`quorumvault demo`: --stay, --exec, --root, and that it ends its nodes.
+
+Its story is checked in test_quickstart.py.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
-import os
 import signal
 import socket
 import subprocess
 import sys
-from itertools import takewhile
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -28,7 +28,6 @@ from quorumvault.cli.demo import _exec, folder
 pytestmark = pytest.mark.system
 
 DEMO = [sys.executable, "-m", "quorumvault.cli", "demo"]
-SMALL = ("--wan", "none", "--shards", "1")
 
 
 def running_nodes() -> list[str]:
@@ -36,37 +35,6 @@ def running_nodes() -> list[str]:
         " ".join(process.info["cmdline"] or ()) for process in psutil.process_iter(["cmdline"])
     ]
     return [line for line in lines if "node run --config" in line]
-
-
-def test_with_stay_the_nodes_run_after_the_story_and_ctrl_c_leaves_nothing_behind(tmp_path: Path):
-    published = tmp_path / "connection.json"
-    with subprocess.Popen(
-        [*DEMO, *SMALL, "--stay", "--connection-file", str(published)],
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE,
-        text=True,
-        env=os.environ | {"TMPDIR": str(tmp_path)},
-    ) as started:
-        story = "".join(takewhile(lambda line: "record register" not in line, started.stdout))
-        pids = [node["pid"] for node in json.loads(published.read_bytes())["nodes"]]
-        alive = [pid for pid in pids if psutil.pid_exists(pid)]
-        probed = CliRunner().invoke(app, ["probe", "--connection", str(published)])
-        started.send_signal(signal.SIGINT)
-        assert started.wait(timeout=30) == 0
-    assert probed.exit_code == 0, probed.output
-    assert pids == alive, "the file has the new pids of the nodes that the story killed"
-    for sentence in (
-        "1. Alice's phone makes a random 32-byte backup key",
-        "The same key is back",
-        "Two data centers die",
-        "password10: wrong, 0 left",
-        "Ten wrong guesses.",
-        "stay up until you press Ctrl-C",
-    ):
-        assert sentence in story
-    assert story.count("refused: all guesses are used") == 5
-    assert list(tmp_path.iterdir()) == [published]
-    assert not [line for line in running_nodes() if str(tmp_path) in line]
 
 
 CHECK_CONNECTION = """
@@ -177,6 +145,10 @@ def check_a_moved_folder_without_a_terminal(root):
     assert [path.stat().st_mode & 0o777 for path in (moved / "custodians").iterdir()] == [
         0o600
     ] * 25
+    with subprocess.Popen([*DEMO, "--root", moved, "--stay"], stdout=subprocess.PIPE) as staying:
+        assert any(b"stay up until you press Ctrl-C" in line for line in staying.stdout)
+        staying.send_signal(signal.SIGINT)
+        assert staying.wait(timeout=30) == 0
 
 
 def test_exec_ends_with_the_commands_code(tmp_path: Path):

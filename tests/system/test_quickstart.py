@@ -1,0 +1,88 @@
+"""The blocks of docs/quickstart.md run in their order, as they are written, on two terminals.
+
+The first block installs the program and runs the demo, which the second one runs again. The last
+block starts containers, as tests/deploy/test_compose.py does.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import sys
+from contextlib import ExitStack, suppress
+from pathlib import Path
+
+import psutil
+import pytest
+from pages import blocks
+from terminal import CTRL_C, Terminal
+
+pytestmark = pytest.mark.system
+
+PASSWORD = "quiet Zugspitze borrows seven umbrellas"
+STORY = (
+    "1. Alice's phone makes a random 32-byte backup key",
+    "The same key is back",
+    "Two data centers die",
+    "password10: wrong, 0 left",
+    "Ten wrong guesses.",
+)
+TYPED = [
+    *[PASSWORD] * 3,  # register asks twice, and recover once
+    "a wrong one",
+    PASSWORD,  # with two nodes killed
+    *[PASSWORD] * 3,  # backup enable asks twice, and restore once
+]
+REPORT_FAILURES = """trap 'echo "exit code $? from $BASH_COMMAND"' ERR\n"""
+
+
+def end_nodes_below(folder: Path) -> None:
+    """After a failure the demo is killed, and cannot end its nodes."""
+    for config in folder.glob("*/connection.json"):
+        for node in json.loads(config.read_bytes())["nodes"]:
+            with suppress(psutil.NoSuchProcess):
+                if node["pid"] and str(folder) in " ".join(psutil.Process(node["pid"]).cmdline()):
+                    psutil.Process(node["pid"]).kill()
+
+
+def test_every_step_works_as_written_and_ctrl_c_leaves_nothing_behind(tmp_path: Path):
+    written = [block for section in blocks("docs/quickstart.md").values() for block in section]
+    watch, start, try_it, break_it, python, back_up, containers = written
+    assert (watch, containers) == ("make demo\n", "cd deploy && docker compose up -d\n")
+    home, temporary = tmp_path / "home", tmp_path / "tmp"
+    (home / "Documents").mkdir(parents=True)
+    (home / "Documents" / "letter.txt").write_text("Dear Bob")
+    temporary.mkdir()
+    (tmp_path / ".venv").symlink_to(sys.prefix)
+    options = {"HOME": str(home), "XDG_STATE_HOME": str(home / "state"), "TMPDIR": str(temporary)}
+    script = f"{REPORT_FAILURES}{try_it}{break_it}python - <<'END'\n{python}END\n{back_up}"
+
+    with ExitStack() as running:
+        running.callback(end_nodes_below, temporary)
+        first = Terminal(str(tmp_path), start, module="shell_script", **options)
+        running.enter_context(first)
+        story = first.expect("stay up until you press Ctrl-C", seconds=120)
+        nodes = json.loads((tmp_path / "connection.json").read_bytes())["nodes"]
+        assert all(psutil.pid_exists(node["pid"]) for node in nodes)
+
+        second = Terminal(str(tmp_path), script, module="shell_script", **options)
+        running.enter_context(second)
+        for password in TYPED:
+            second.hidden("assword: ", password)
+        assert second.end() == 0, second.screen
+        first.press(CTRL_C)
+        assert first.end() == 0, first.screen
+        assert not any(psutil.pid_exists(node["pid"]) for node in nodes)
+
+    assert [sentence for sentence in STORY if sentence not in story] == []
+    assert story.count("refused: all guesses are used") == 5
+    assert re.findall(r"exit code (\d+) from (.*)", second.screen) == [
+        ("6", "quorumvault record recover --account bob"),
+        ("4", "quorumvault cluster status"),
+    ], second.screen
+    for promised in re.findall(r"# (\w+: \d more nodes may fail)", script):
+        assert promised in second.screen
+    keys = re.findall(r"(?m)^[\w-]{43}$", second.screen)
+    assert keys == [keys[0]] * 3
+    assert (home / "Restored" / "Documents" / "letter.txt").read_text() == "Dear Bob"
+    assert list(temporary.iterdir()) == []
