@@ -1,6 +1,6 @@
-# `make demo` shows the vault at work, `make test` checks a change in minutes, `make test-all` checks
-# everything. Each target installs what it needs: system packages, the environment in .venv, the Rust
-# crate.
+# `make demo` shows the vault at work, `make test` checks a change in minutes, `make test-all` decides
+# whether it lands, and `make test-release` guards a release. Each target installs what it needs:
+# system packages, the environment in .venv, the Rust crate.
 
 # The system's Python, if it is new enough and can make an environment: the Debian package runs on it,
 # and it is built with optimisations that pyenv leaves out.
@@ -19,7 +19,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 PYTEST := $(BIN)/python -m pytest --dist loadscope --no-loadscope-reorder
 
-.PHONY: demo up can-up roll reload replace renew finalize backup backups restore rotate-authority down stop status test test-all test-release test-trials test-crate fuzz lint format lock soak soak-sdk client-wheel package clean bug-bank bench-backup bench-scale docs
+.PHONY: demo up can-up roll reload replace renew finalize backup backups restore rotate-authority down stop status test test-all test-release test-marked test-trials test-crate fuzz lint format lock soak soak-sdk client-wheel package clean bug-bank bench-backup bench-scale docs
 .DEFAULT_GOAL := demo
 
 demo: setup
@@ -49,10 +49,16 @@ test-all:
 # The long trials that guard a release (CONTRIBUTING.md). One that fails does not stop the others.
 test-release:
 	@$(MAKE) $(PARALLEL) TEST_SYSTEM=--test-all setup-test
-	@$(MAKE) --no-print-directory --keep-going --jobs 1 test-trials bug-bank soak fuzz
+	@$(MAKE) --no-print-directory --keep-going --jobs 1 test-marked test-trials bug-bank soak fuzz
 
-test-trials: setup-test
+test-marked: setup-test
 	$(BIN)/python -m pytest -m release --durations 10 $(ARGS)
+
+# The trials that need no further program and rewrite no page.
+test-trials: setup-test
+	$(BIN)/python -m pytest tests/node/move_trial.py \
+		$(patsubst %,tests/system/%_trial.py,killed_move scale several_vaults stolen_token)
+	$(BIN)/python tests/hsm/mixed_vault_trial.py
 
 # The image's wheel comes first: cargo's tests replace the compiled library by one without Python.
 test-crate: setup-test

@@ -39,7 +39,9 @@ def test_a_patch_that_rotted_is_told_and_not_taken_for_a_catch(tmp_path, monkeyp
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["01-", "12-", "22-"])
+@pytest.mark.parametrize(
+    "name", ["01-", *(pytest.param(name, marks=pytest.mark.release) for name in ("12-", "22-"))]
+)
 def test_a_bug_is_seen_by_the_first_seeds_of_the_simulator(name):
     (bug,) = bugbank.bugs([name])
     row = bugbank.tried(bug, seeds=3, simulator_only=True)
@@ -47,7 +49,7 @@ def test_a_bug_is_seen_by_the_first_seeds_of_the_simulator(name):
     assert bugbank.good(row)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_the_tree_without_a_patch_is_silent():
     row = bugbank.tried(None, seeds=1, simulator_only=True)
     assert bugbank.good(row), row

@@ -74,11 +74,14 @@ BROKE_A_RULE_ONCE = {
     1903921: "a proof among many silent guesses was not found",
     1002370: "rows ahead of a joiner that was itself behind were thrown away",
 }
-SEEDS = (*range(1, 7), *BROKE_A_RULE_ONCE)
+SEEDS = (*range(1, 7), 900386)
 """The first six find most bugs that the simulator finds in docs/bug-bank.md; more: `make soak`."""
+BEFORE_A_RELEASE = [
+    pytest.param(seed, marks=pytest.mark.release) for seed in BROKE_A_RULE_ONCE if seed not in SEEDS
+]
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", [*SEEDS, *BEFORE_A_RELEASE])
 def test_a_random_run_breaks_no_rule(seed):
     plan = draw(seed, Settings(workers=1))
     # A finalize would change the timing that made these seeds fail.
