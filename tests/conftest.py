@@ -6,12 +6,14 @@ order on one worker. Any free worker takes the other files.
 
 from __future__ import annotations
 
+import asyncio
 import gc
 import os
 import signal
 import tempfile
 from pathlib import Path
 
+import forked_nodes
 import pytest
 from hypothesis import HealthCheck, settings, strategies
 from xdist.scheduler import LoadScopeScheduling
@@ -67,6 +69,13 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         takes_long = item.get_closest_marker("slow") or item.get_closest_marker("release")
         if real_vault(item.nodeid) is None and not takes_long:
             item.add_marker("fast")
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _fork_nodes():
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(asyncio, "create_subprocess_exec", forked_nodes.create_subprocess_exec)
+        yield
 
 
 def tmpfs_is_usable() -> bool:

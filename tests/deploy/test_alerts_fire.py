@@ -27,6 +27,7 @@ MANY = 24
 def vault(tmp_path_factory):
     vault = DiskVault(
         tmp_path_factory.mktemp("watched-vault"),
+        shims=False,
         wan="none",
         shards=4,
         limit=GUESSES,

@@ -6,6 +6,7 @@ interpreter starts or ends (imports, LD_PRELOAD, PYTHON* variables) needs `subpr
 
 from __future__ import annotations
 
+import gc
 import multiprocessing
 import os
 import runpy
@@ -24,18 +25,28 @@ _SERVER = multiprocessing.get_context("forkserver")
 _SERVER.set_forkserver_preload(
     [
         *("pydantic.type_adapter", "pydantic.types", "pytest", "rich.progress", "typer", "zxcvbn"),
-        *("node.creation", "node.start", "quorumvault.backup.client", "quorumvault.vault"),
+        *(
+            "node.creation",
+            "node.main",
+            "node.start",
+            "quorumvault.backup.client",
+            "quorumvault.vault",
+        ),
     ]
 )
-_POLLING = threading.Lock()
+POLLING = threading.Lock()
 """Starting a process polls all others, and two threads that poll one would lose its exit code."""
 
 
-def start(arguments, environment, streams: list[int], module=PROGRAM) -> multiprocessing.Process:
+def start(
+    arguments, environment, streams: list[int], module=PROGRAM, *, new_session=False
+) -> multiprocessing.Process:
     """Start a command; `streams` has the descriptors for its stdin, stdout and stderr."""
-    with _POLLING, ExitStack() as closing:
+    with POLLING, ExitStack() as closing:
         passed = [closing.enter_context(Connection(os.dup(each))) for each in streams]
-        process = _SERVER.Process(target=_main, args=(arguments, dict(environment), passed, module))
+        process = _SERVER.Process(
+            target=_main, args=(arguments, dict(environment), passed, module, new_session)
+        )
         process.start()
     return process
 
@@ -48,7 +59,7 @@ def run(arguments, environment=os.environ, *, module=PROGRAM) -> CompletedProces
         try:
             assert wait([process.sentinel], TIMEOUT_S), f"{arguments} did not end"
         finally:
-            with _POLLING:
+            with POLLING:
                 if process.is_alive():
                     process.kill()
                 process.join()
@@ -57,7 +68,12 @@ def run(arguments, environment=os.environ, *, module=PROGRAM) -> CompletedProces
         return CompletedProcess(arguments, process.exitcode, out.read(), err.read())
 
 
-def _main(arguments, environment, streams: list[Connection], module: str) -> None:
+def _main(
+    arguments, environment, streams: list[Connection], module: str, new_session: bool
+) -> None:
+    if new_session:
+        os.setsid()
+    gc.freeze()  # a collection would copy the memory that it shares with the server
     for number, stream in enumerate(streams):
         os.dup2(stream.fileno(), number)
     if os.isatty(0):

@@ -65,13 +65,19 @@ def stormy_vault(shared_vault: Vault5) -> Iterator[Vault5]:
 
 @pytest.fixture(scope="session")
 def small_vault(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DiskVault]:
-    """Five nodes with few shards and guesses, a short grace, and disks that can fail.
+    """Five nodes with few shards and guesses, a short grace, and disks that can be filled.
 
     Tests that replace nodes come last, because others expect the ids 1 to 5.
     """
     root = tmp_path_factory.mktemp("small-vault")
     vault = DiskVault(
-        root, wan="none", witness=True, shards=4, limit=SMALL_LIMIT, grace_s=SMALL_GRACE_S
+        root,
+        shims=False,
+        wan="none",
+        witness=True,
+        shards=4,
+        limit=SMALL_LIMIT,
+        grace_s=SMALL_GRACE_S,
     )
     with _running["small_vault"] as running:
         running.callback(vault.close)

@@ -27,22 +27,27 @@ SMALL_LIMIT, SMALL_GRACE_S = 6, 2
 
 
 class DiskVault(Vault5):
-    """Data directories are tmpfs of 128 MiB if this machine allows mounting them."""
+    """Data directories are tmpfs of 128 MiB if this machine allows mounting them.
 
-    def __init__(self, root: Path, **options: Any) -> None:
+    Without `shims` no write can be made to fail or wait, but the nodes start much faster.
+    """
+
+    def __init__(self, root: Path, *, shims: bool = True, **options: Any) -> None:
+        self._with_shims = shims
         self.disks: dict[int, NodeDisk] = {}
         self.shims: dict[int, DiskShim] = {}
         super().__init__(root, **options)
 
     def prepare(self) -> None:
-        library = build(self.root)
         for number, node in self.cluster.nodes.items():
             disk = NodeDisk(node.data_dir, node.folder / "aside")
             if why_no_mount() is None:
                 disk.mount()
-            shim = DiskShim(library, node.folder / "shim", node.data_dir)
-            node.environment |= shim.environment
-            self.disks[number], self.shims[number] = disk, shim
+            self.disks[number] = disk
+            if self._with_shims:
+                shim = DiskShim(build(self.root), node.folder / "shim", node.data_dir)
+                node.environment |= shim.environment
+                self.shims[number] = shim
 
     def heal(self) -> None:
         for shim in self.shims.values():

@@ -9,26 +9,42 @@ from __future__ import annotations
 import asyncio
 import errno
 import sys
+from contextlib import closing
 from typing import TYPE_CHECKING
 
 import pytest
 from background_load import Load
-from disk_vault import SMALL_LIMIT, silence_s
+from disk_vault import SMALL_GRACE_S, SMALL_LIMIT, DiskVault, silence_s
 from harness import wait_until
 from judgement import judge, leader
+from membership import until_linked
 
 from chaos.clients.client import Endpoints
 from chaos.history import History
 
 if TYPE_CHECKING:
     import random
-
-    from disk_vault import DiskVault
+    from collections.abc import Iterator
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(180)]
 
 SERVED_AGAIN_S = 30.0
 EXIT_FATAL = 70
+
+
+@pytest.fixture(scope="module")
+def vault_with_shims(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DiskVault]:
+    options = {"shards": 4, "limit": SMALL_LIMIT, "grace_s": SMALL_GRACE_S}
+    root = tmp_path_factory.mktemp("failing-disks")
+    with closing(DiskVault(root, wan="none", witness=True, **options)) as vault:
+        until_linked(vault)
+        yield vault
+
+
+@pytest.fixture
+def disk_vault(vault_with_shims: DiskVault) -> Iterator[DiskVault]:
+    yield vault_with_shims
+    vault_with_shims.heal()
 
 
 @pytest.mark.parametrize("call", ["sync", "write"])
@@ -109,5 +125,31 @@ async def test_a_slow_disk_makes_its_node_unready_and_the_others_serve(
         sys.stdout.write(f"syncs of 2.5 s: longest wait {silence_s(load.history, began):.2f} s\n")
         vault.shims[victim].heal()
         await asyncio.to_thread(vault.until_ready, victim)
+        await load.stop()
+        await judge(vault, load.clients)
+
+
+async def test_a_batch_that_fails_for_lack_of_space_ends_the_node(
+    disk_vault: DiskVault, seeded: random.Random
+) -> None:
+    """As with a quota: the write fails although there seems to be enough space."""
+    vault, victim = disk_vault, 2
+    since = vault.mark(victim)
+    async with (
+        await Endpoints.connect(vault.connection_file, limit=SMALL_LIMIT) as endpoints,
+        Load(endpoints, 3, seeded, "quota") as load,
+    ):
+        await load.start()
+        began = History.now_ns()
+        vault.shims[victim].set("write", error=errno.ENOSPC)
+        code, line = await asyncio.to_thread(vault.ended, victim, since)
+        assert code == 70
+        assert "No space left on device" in line
+        assert "free space on the disk or check it, then start the node again" in line
+        await load.everybody(SERVED_AGAIN_S)
+        sys.stdout.write(f"ENOSPC: longest silence {silence_s(load.history, began):.2f} s\n")
+        vault.shims[victim].heal()
+        await asyncio.to_thread(vault.restart, victim)
+        await load.everybody(SERVED_AGAIN_S)
         await load.stop()
         await judge(vault, load.clients)

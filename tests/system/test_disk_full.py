@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import errno
 import os
 import signal
 import sys
@@ -133,29 +132,3 @@ def test_a_node_started_on_a_full_disk_waits_until_there_is_room(
     vault.disks[victim].free()
     vault.until_ready(victim)
     assert len(vault.said(victim, since)) == 1, "it said once what it waits for"
-
-
-async def test_a_batch_that_fails_for_lack_of_space_ends_the_node(
-    disk_vault: DiskVault, seeded: random.Random
-) -> None:
-    """As with a quota: the write fails although there seems to be enough space."""
-    vault, victim = disk_vault, 2
-    since = vault.mark(victim)
-    async with (
-        await Endpoints.connect(vault.connection_file, limit=SMALL_LIMIT) as endpoints,
-        Load(endpoints, 3, seeded, "quota") as load,
-    ):
-        await load.start()
-        began = History.now_ns()
-        vault.shims[victim].set("write", error=errno.ENOSPC)
-        code, line = await asyncio.to_thread(vault.ended, victim, since)
-        assert code == 70
-        assert "No space left on device" in line
-        assert "free space on the disk or check it, then start the node again" in line
-        await load.everybody(SERVED_AGAIN_S)
-        sys.stdout.write(f"ENOSPC: longest silence {silence_s(load.history, began):.2f} s\n")
-        vault.shims[victim].heal()
-        await asyncio.to_thread(vault.restart, victim)
-        await load.everybody(SERVED_AGAIN_S)
-        await load.stop()
-        await judge(vault, load.clients)
