@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import datetime as dt
 import errno
+import os
 import signal
 import socket
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -130,6 +131,25 @@ class FaultyVault(DiskVault):
             tokens = self.cluster.nodes[node].token_dir
             self.undo.callback(tokens.rename(tokens.with_name("tokens-away")).rename, tokens)
 
+    def move_store(self, *nodes: int) -> None:
+        self.undo.callback(self.kill, *nodes)  # a node stays halted until it is restarted
+        for node in nodes:
+            store = self.data_dir(node) / "store"
+            self.undo.callback(store.rename(store.with_name("away")).rename, store)
+
+    def stall_log(self, node: int) -> None:
+        """The node logs to a pipe that is full."""
+        path = self.cluster.nodes[node].folder / "stalled"
+        os.mkfifo(path)
+        self.undo.callback(path.unlink)
+        pipe = os.open(path, os.O_RDWR | os.O_NONBLOCK)
+        self.undo.callback(os.close, pipe)
+        with suppress(BlockingIOError):
+            while True:
+                os.write(pipe, bytes(4096))
+        self.configure(node, "[limits]", f'[log]\nfile = "{path}"\n[limits]', restart=True)
+        self.until_ready(node)
+
     def pause(self, node: int) -> None:
         self.on_loop(self.cluster.pause, node)
         self.undo.callback(self.on_loop, self.cluster.resume, node)
@@ -185,6 +205,11 @@ FAULTS = {
     "disk-slow": Fault(
         "fsync of node 5 takes 3 s", lambda v: v.shims[5].set("sync", delay_s=3), (5,), "disk"
     ),
+    "store-one": Fault("store of node 5 moved away", lambda v: v.move_store(5), (5,), "files"),
+    "store-three": Fault(
+        "stores of nodes 3-5 moved away", lambda v: v.move_store(3, 4, 5), ALL, "files"
+    ),
+    "log-stalled": Fault("nobody reads the log of node 5", lambda v: v.stall_log(5), (), ""),
     "hsm-one": Fault("HSM of node 5 away", lambda v: v.remove_hsm(5), (5,), "hsm"),
     "hsm-two": Fault("HSMs of nodes 2 and 4 away", lambda v: v.remove_hsm(2, 4), (2, 4), "hsm"),
     "hsm-three": Fault(
