@@ -5,6 +5,7 @@ from __future__ import annotations
 import datetime as dt
 import errno
 import os
+import shutil
 import signal
 import socket
 from contextlib import ExitStack, suppress
@@ -121,6 +122,20 @@ class FaultyVault(DiskVault):
         for _ in range(2 * MIN_CLIENTS):
             self.undo.enter_context(socket.create_connection(address))
 
+    def limit_sign_ins(self, node: int) -> None:
+        """The limit belongs to a further tenant, so the tests' own tokens stay valid."""
+        text = self.cluster.nodes[node].config.read_text()
+        key = next(line for line in text.splitlines() if line.startswith("public_key_file"))
+        table = f'[[tenants]]\niss = "other"\nalg = "EdDSA"\n{key}\nmax_auth_age_s = 600\n'
+        self.configure(node, "[limits]", f"{table}[limits]")
+
+    def lose_backups(self) -> None:
+        backup = ("cluster", "backup", str(self.root / "backups"))
+        assert self.command(*backup).exit_code == 0
+        shutil.rmtree(self.root / "backups")
+        assert self.command(*backup, "--ended-only").exit_code == 0
+        self.undo.callback(self.command, *backup)
+
     def move_clock(self, seconds: int, *nodes: int) -> None:
         for node in nodes:
             self.clocks[node].jump(1000 * seconds)
@@ -177,6 +192,8 @@ class Fault:
     """The nodes that do not serve clients."""
     cause: str
     """What /readyz says at the last of them."""
+    notice: str = ""
+    """What `cluster status` prints about a fault that refuses no client; doctor must complain."""
 
 
 SILENT = "no answer"
@@ -266,6 +283,23 @@ FAULTS = {
     ),
     "issuer": Fault(
         "node 5 has no keys of the issuer", lambda v: v.lose_issuer(5), (5,), "tenant-keys"
+    ),
+    "certificate-soon": Fault(
+        "all certificates expire within a day",
+        lambda v: v.certify(*ALL, restart=False, ends_in=DAY),
+        (),
+        "",
+        notice="certificate expires within",
+    ),
+    "settings": Fault(
+        "node 5 has other sign-in limits",
+        lambda v: v.limit_sign_ins(5),
+        (),
+        "",
+        notice="sign-in limits",
+    ),
+    "backups": Fault(
+        "backup storage emptied", FaultyVault.lose_backups, (), "", notice="the storage has none"
     ),
     "listener-full": Fault(
         "listener of node 5 full of idle connections", lambda v: v.fill_listener(5), (), ""

@@ -42,7 +42,7 @@ class Views:
         if not fault.refusing:  # doctor warns until the leaders are balanced
             return (self.refusing, self.not_ready, self.status, self.console) == (
                 (), {}, "healthy, 2", "healthy, 2",
-            ) and self.doctor != 2  # fmt: skip
+            ) and self.doctor in ((4,) if fault.notice else (0, 4))  # fmt: skip
         return (
             self.refusing == tuple(self.not_ready) == fault.refusing
             and fault.cause in self.not_ready[fault.refusing[-1]]
@@ -66,6 +66,11 @@ def examine(vault: FaultyVault, fault: Fault) -> tuple[Views, list[str]]:
         node = fault.refusing[-1]
         if fault.cause not in (SILENT, "disk", "hsm"):  # those may need a request to show
             wait_until(lambda: fault.cause in failed_checks(vault, node), f"{fault.cause} fails")
+    if fault.notice:
+        wait_until(
+            lambda: fault.notice in " ".join(vault.command("cluster", "status").stdout.split()),
+            "the status names it",
+        )
     views = wait_until(settled, "clients and all tools agree", 45)
     firing = alerts(vault, probed)
     if fault.refusing:

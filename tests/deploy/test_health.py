@@ -52,6 +52,13 @@ def test_two_wrong_clocks_make_only_their_own_nodes_unready(vault):
     assert vault.command("probe", "--node", "3").exit_code == 0
 
 
+def test_other_sign_in_limits_at_one_node_are_reported(vault):
+    examine(vault, FAULTS["settings"])
+    assert "sign-in limits, but differs" in " ".join(
+        vault.command("doctor", "--online").stdout.split()
+    )
+
+
 def test_a_leader_whose_certificate_expires_hands_over(vault):
     node = wait_until(lambda: leader(vault), "a leader")
     vault.move_clock(500 * 86_400, node)
