@@ -81,9 +81,9 @@ class Terminal:
     def press(self, key: str) -> None:
         os.write(self._master, key.encode())
 
-    def hidden(self, question: str, text: str) -> None:
+    def hidden(self, question: str, text: str, seconds: float = 30.0) -> None:
         """Type a line once the question is shown and the terminal no longer echoes input."""
-        self.expect(question)
+        self.expect(question, seconds)
         end = time.monotonic() + 30
         while termios.tcgetattr(self._master)[3] & termios.ECHO:
             assert time.monotonic() < end, "what is typed is shown"

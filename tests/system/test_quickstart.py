@@ -33,6 +33,8 @@ TYPED = [
     PASSWORD,  # with two nodes killed
     *[PASSWORD] * 3,  # backup enable asks twice, and restore once
 ]
+PATIENCE_S = 120
+"""Several commands may run between two questions."""
 REPORT_FAILURES = """trap 'echo "exit code $? from $BASH_COMMAND"' ERR\n"""
 
 
@@ -61,15 +63,15 @@ def test_every_step_works_as_written_and_ctrl_c_leaves_nothing_behind(tmp_path: 
         running.callback(end_nodes_below, temporary)
         first = Terminal(str(tmp_path), start, module="shell_script", **options)
         running.enter_context(first)
-        story = first.expect("stay up until you press Ctrl-C", seconds=120)
+        story = first.expect("stay up until you press Ctrl-C", PATIENCE_S)
         nodes = json.loads((tmp_path / "connection.json").read_bytes())["nodes"]
         assert all(psutil.pid_exists(node["pid"]) for node in nodes)
 
         second = Terminal(str(tmp_path), script, module="shell_script", **options)
         running.enter_context(second)
         for password in TYPED:
-            second.hidden("assword: ", password)
-        assert second.end() == 0, second.screen
+            second.hidden("assword: ", password, PATIENCE_S)
+        assert second.end(PATIENCE_S) == 0, second.screen
         first.press(CTRL_C)
         assert first.end() == 0, first.screen
         assert not any(psutil.pid_exists(node["pid"]) for node in nodes)
