@@ -26,8 +26,8 @@ demo: setup
 	@$(BIN)/quorumvault demo $(ARGS)
 
 # Five data centers in containers (deploy/README.md). `stop` keeps everything, `down` destroys it.
-# They run `make setup` only when they build an image, and after their checks.
-STACK = RUN_SETUP=yes PYTHON="$(PYTHON)" deploy/compose.sh
+# They need Docker and Python, and no `make setup`.
+STACK = PYTHON="$(PYTHON)" deploy/compose.sh
 up roll reload replace renew finalize backup backups restore stop down status:
 	@$(STACK) $@ $(ARGS)
 

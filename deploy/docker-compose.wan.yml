@@ -5,7 +5,9 @@
 services:
   wan:
     image: ${QUORUMVAULT_IMAGE:-quorumvault:local}
-    container_name: ${QUORUMVAULT_PROJECT:-quorumvault}-wan
+    container_name: ${COMPOSE_PROJECT_NAME}-wan
+    pull_policy: never
+    depends_on: [create]
     entrypoint: [tini, --, python, -m, chaos.wan_service]
     command: [--profile, "${QUORUMVAULT_WAN:-europe}", --net, "${QUORUMVAULT_NET:-172.30}"]
     read_only: true

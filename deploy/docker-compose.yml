@@ -1,10 +1,9 @@
-# Five data centers on one machine, for docker-compose 1.29 and Compose v2. Use it through `make up`
-# (deploy/README.md), which sets the variables and starts the services in order. None has `depends_on`,
-# so that Compose never restarts one along with another. TWIN_* are set for the one-off container that
-# validates a node's next configuration beside the running node.
+# Five data centers on one machine: `docker compose up -d` in this folder (README.md).
+# It works with docker-compose 1.29 and with every later Compose.
 #
 # Nodes reach each other only on the network `mesh`. Each is also in its data center's own network,
 # through which its ports are published on loopback. So clients reach a node that is cut off the mesh.
+# `make up` sets TWIN_* for a one-off container that validates a node's next configuration.
 
 x-contained: &contained
   image: ${QUORUMVAULT_IMAGE:-quorumvault:local}
@@ -19,16 +18,25 @@ x-contained: &contained
     driver: json-file
     options: {max-size: 10m, max-file: "3"}
 
-x-provision: &provision
+x-tool: &tool
   <<: *contained
-  entrypoint: [tini, --, /usr/local/lib/quorumvault/provision.sh]
-  command: []
-  network_mode: none
+  profiles: [tools]
+  pull_policy: never
   healthcheck: {disable: true}
 
-x-node: &node
+x-service: &service
   <<: *contained
+  pull_policy: never # the service `create` builds the image
   restart: unless-stopped
+  depends_on:
+    create: {condition: service_completed_successfully}
+
+x-node: &node
+  <<: *service
+  # `create` leaves the file `refused` for a node that must not start. The check is not a script of
+  # the image, because nodes also run the images of earlier releases.
+  entrypoint: [tini, --, sh, -c, '! cat /etc/quorumvault/refused >&2 2>/dev/null || exit 8; exec quorumvault "$$@"', node]
+  command: [node, run, --config, /etc/quorumvault/node.toml]
   # Longer than drain_s of config/node.toml plus the handover of leadership.
   stop_grace_period: 30s
   # A day at 137 logins a second (15 kB/s). This driver compresses the rotated files.
@@ -36,184 +44,161 @@ x-node: &node
     driver: local
     options: {max-size: 50m, max-file: "30"}
 
+# Nodes mount the ceremony so that `docker volume prune` spares it. Their user cannot enter /root.
+x-held: &held ceremony:/root/ceremony:ro
+
+x-monitor: &monitor
+  <<: *contained
+  image: ${QUORUMVAULT_MONITORING_IMAGE:-quorumvault-monitoring:local}
+  profiles: [monitoring]
+  restart: unless-stopped
+
 services:
-  # Creates the cluster's keys, certificates and custodians' words, unless they exist.
+  # Runs at every `up`. It creates the vault once, and then checks each node's volumes.
   create:
     <<: *contained
-    container_name: ${QUORUMVAULT_PROJECT:-quorumvault}-create
-    entrypoint: [tini, --, /usr/local/lib/quorumvault/create.sh]
-    command: []
+    container_name: ${COMPOSE_PROJECT_NAME}-create
+    build:
+      context: ..
+      dockerfile: deploy/image/Dockerfile
+      args: [EXTRA_CA, DEBIAN_MIRROR, PIP_INDEX_URL, CARGO_MIRROR]
+    entrypoint:
+      - tini
+      - --
+      - sh
+      - -c
+      - >-
+        [ ! -e /usr/local/lib/quorumvault/prepare.sh ] || exec /usr/local/lib/quorumvault/prepare.sh;
+        echo "the image is from an earlier release: 'make up' upgrades its vault; without a vault, use 'docker compose up -d --build'" >&2;
+        exit 8
     network_mode: none
     healthcheck: {disable: true}
     environment: &cluster
       CLUSTER_NAME: ${QUORUMVAULT_CLUSTER_NAME:-quorumvault}
-      HOST_FOLDER: ${QUORUMVAULT_RUN:-./run}
+      HOST_FOLDER: ${QUORUMVAULT_RUN:-} # by which `make` finds its files in a new clone
       HOST_PORTS: ${QUORUMVAULT_PORTS:-1}
-      PROJECT: ${QUORUMVAULT_PROJECT:-quorumvault}
-      CLUSTER_NODES: >-
-        --node frankfurt@${QUORUMVAULT_NET:-172.30}.0.11 --node amsterdam@${QUORUMVAULT_NET:-172.30}.0.12 --node paris@${QUORUMVAULT_NET:-172.30}.0.13
-        --node dublin@${QUORUMVAULT_NET:-172.30}.0.14 --node stockholm@${QUORUMVAULT_NET:-172.30}.0.15
-    volumes:
+      MESH: ${QUORUMVAULT_NET:-172.30}.0
+      PROJECT: ${COMPOSE_PROJECT_NAME}
+    volumes: &everything
+      - ./config:/etc/quorumvault:ro
       - ceremony:/var/lib/quorumvault-ceremony
       - operator:/var/lib/quorumvault-operator
       - probe:/var/lib/quorumvault-probe
-
-  provision-1:
-    <<: *provision
-    container_name: ${QUORUMVAULT_PROJECT:-quorumvault}-provision-1
-    environment: &seat-1 {QUORUMVAULT_NODE_ID: "${QUORUMVAULT_ID_1:-1}", QUORUMVAULT_HSM_TOKEN_LABEL: seat-1}
-    volumes:
-      - ceremony:/var/lib/quorumvault-ceremony:ro
-      - node-1:/var/lib/quorumvault
-      - token-1:/var/lib/quorumvault-token
-    secrets:
-      - {source: pin-1, target: pin}
-      - {source: so-pin-1, target: so-pin}
-
-  provision-2:
-    <<: *provision
-    container_name: ${QUORUMVAULT_PROJECT:-quorumvault}-provision-2
-    environment: &seat-2 {QUORUMVAULT_NODE_ID: "${QUORUMVAULT_ID_2:-2}", QUORUMVAULT_HSM_TOKEN_LABEL: seat-2}
-    volumes:
-      - ceremony:/var/lib/quorumvault-ceremony:ro
-      - node-2:/var/lib/quorumvault
-      - token-2:/var/lib/quorumvault-token
-    secrets:
-      - {source: pin-2, target: pin}
-      - {source: so-pin-2, target: so-pin}
-
-  provision-3:
-    <<: *provision
-    container_name: ${QUORUMVAULT_PROJECT:-quorumvault}-provision-3
-    environment: &seat-3 {QUORUMVAULT_NODE_ID: "${QUORUMVAULT_ID_3:-3}", QUORUMVAULT_HSM_TOKEN_LABEL: seat-3}
-    volumes:
-      - ceremony:/var/lib/quorumvault-ceremony:ro
-      - node-3:/var/lib/quorumvault
-      - token-3:/var/lib/quorumvault-token
-    secrets:
-      - {source: pin-3, target: pin}
-      - {source: so-pin-3, target: so-pin}
-
-  provision-4:
-    <<: *provision
-    container_name: ${QUORUMVAULT_PROJECT:-quorumvault}-provision-4
-    environment: &seat-4 {QUORUMVAULT_NODE_ID: "${QUORUMVAULT_ID_4:-4}", QUORUMVAULT_HSM_TOKEN_LABEL: seat-4}
-    volumes:
-      - ceremony:/var/lib/quorumvault-ceremony:ro
-      - node-4:/var/lib/quorumvault
-      - token-4:/var/lib/quorumvault-token
-    secrets:
-      - {source: pin-4, target: pin}
-      - {source: so-pin-4, target: so-pin}
-
-  provision-5:
-    <<: *provision
-    container_name: ${QUORUMVAULT_PROJECT:-quorumvault}-provision-5
-    environment: &seat-5 {QUORUMVAULT_NODE_ID: "${QUORUMVAULT_ID_5:-5}", QUORUMVAULT_HSM_TOKEN_LABEL: seat-5}
-    volumes:
-      - ceremony:/var/lib/quorumvault-ceremony:ro
-      - node-5:/var/lib/quorumvault
-      - token-5:/var/lib/quorumvault-token
-    secrets:
-      - {source: pin-5, target: pin}
-      - {source: so-pin-5, target: so-pin}
+      - cli:/var/lib/quorumvault-cli
+      - &backups ${QUORUMVAULT_BACKUP_VOLUME:-backups}:/var/lib/quorumvault-backups
+      - &options ${QUORUMVAULT_STORAGE_FOLDER:-/dev/null}:/run/storage:ro
+      - node-1:/seats/node-1
+      - token-1:/seats/token-1
+      - pin-1:/seats/pin-1
+      - config-1:/seats/config-1
+      - node-2:/seats/node-2
+      - token-2:/seats/token-2
+      - pin-2:/seats/pin-2
+      - config-2:/seats/config-2
+      - node-3:/seats/node-3
+      - token-3:/seats/token-3
+      - pin-3:/seats/pin-3
+      - config-3:/seats/config-3
+      - node-4:/seats/node-4
+      - token-4:/seats/token-4
+      - pin-4:/seats/pin-4
+      - config-4:/seats/config-4
+      - node-5:/seats/node-5
+      - token-5:/seats/token-5
+      - pin-5:/seats/pin-5
+      - config-5:/seats/config-5
 
   node-1:
     <<: *node
-    container_name: ${QUORUMVAULT_PROJECT:-quorumvault}-node-1
+    container_name: ${COMPOSE_PROJECT_NAME}-node-1
     hostname: frankfurt
-    image: ${QUORUMVAULT_IMAGE_1:-quorumvault:local}
-    environment: *seat-1
+    environment: {QUORUMVAULT_HSM_TOKEN_LABEL: seat-1}
     volumes:
-      - ${QUORUMVAULT_RUN:-./run}/config-${TWIN_CONFIG:-1}:/etc/quorumvault:ro
+      - ${TWIN_CONFIG:-config-1}:/etc/quorumvault:ro
+      - pin-1:/run/secrets
       - node-1:/var/lib/quorumvault
       - token-1:/var/lib/quorumvault-token
-    secrets: [{source: pin-1, target: pin}]
+      - *held
     ports: ["127.0.0.1:${QUORUMVAULT_PORTS:-1}1443:8443", "127.0.0.1:${QUORUMVAULT_PORTS:-1}1444:9443", "127.0.0.1:${QUORUMVAULT_PORTS:-1}1090:9090"]
     networks: {mesh: {ipv4_address: "${QUORUMVAULT_NET:-172.30}.0.${TWIN_ADDRESS:-11}"}, frankfurt: {}}
 
   node-2:
     <<: *node
-    container_name: ${QUORUMVAULT_PROJECT:-quorumvault}-node-2
+    container_name: ${COMPOSE_PROJECT_NAME}-node-2
     hostname: amsterdam
-    image: ${QUORUMVAULT_IMAGE_2:-quorumvault:local}
-    environment: *seat-2
+    environment: {QUORUMVAULT_HSM_TOKEN_LABEL: seat-2}
     volumes:
-      - ${QUORUMVAULT_RUN:-./run}/config-${TWIN_CONFIG:-2}:/etc/quorumvault:ro
+      - ${TWIN_CONFIG:-config-2}:/etc/quorumvault:ro
+      - pin-2:/run/secrets
       - node-2:/var/lib/quorumvault
       - token-2:/var/lib/quorumvault-token
-    secrets: [{source: pin-2, target: pin}]
+      - *held
     ports: ["127.0.0.1:${QUORUMVAULT_PORTS:-1}2443:8443", "127.0.0.1:${QUORUMVAULT_PORTS:-1}2444:9443", "127.0.0.1:${QUORUMVAULT_PORTS:-1}2090:9090"]
     networks: {mesh: {ipv4_address: "${QUORUMVAULT_NET:-172.30}.0.${TWIN_ADDRESS:-12}"}, amsterdam: {}}
 
   node-3:
     <<: *node
-    container_name: ${QUORUMVAULT_PROJECT:-quorumvault}-node-3
+    container_name: ${COMPOSE_PROJECT_NAME}-node-3
     hostname: paris
-    image: ${QUORUMVAULT_IMAGE_3:-quorumvault:local}
-    environment: *seat-3
+    environment: {QUORUMVAULT_HSM_TOKEN_LABEL: seat-3}
     volumes:
-      - ${QUORUMVAULT_RUN:-./run}/config-${TWIN_CONFIG:-3}:/etc/quorumvault:ro
+      - ${TWIN_CONFIG:-config-3}:/etc/quorumvault:ro
+      - pin-3:/run/secrets
       - node-3:/var/lib/quorumvault
       - token-3:/var/lib/quorumvault-token
-    secrets: [{source: pin-3, target: pin}]
+      - *held
     ports: ["127.0.0.1:${QUORUMVAULT_PORTS:-1}3443:8443", "127.0.0.1:${QUORUMVAULT_PORTS:-1}3444:9443", "127.0.0.1:${QUORUMVAULT_PORTS:-1}3090:9090"]
     networks: {mesh: {ipv4_address: "${QUORUMVAULT_NET:-172.30}.0.${TWIN_ADDRESS:-13}"}, paris: {}}
 
   node-4:
     <<: *node
-    container_name: ${QUORUMVAULT_PROJECT:-quorumvault}-node-4
+    container_name: ${COMPOSE_PROJECT_NAME}-node-4
     hostname: dublin
-    image: ${QUORUMVAULT_IMAGE_4:-quorumvault:local}
-    environment: *seat-4
+    environment: {QUORUMVAULT_HSM_TOKEN_LABEL: seat-4}
     volumes:
-      - ${QUORUMVAULT_RUN:-./run}/config-${TWIN_CONFIG:-4}:/etc/quorumvault:ro
+      - ${TWIN_CONFIG:-config-4}:/etc/quorumvault:ro
+      - pin-4:/run/secrets
       - node-4:/var/lib/quorumvault
       - token-4:/var/lib/quorumvault-token
-    secrets: [{source: pin-4, target: pin}]
+      - *held
     ports: ["127.0.0.1:${QUORUMVAULT_PORTS:-1}4443:8443", "127.0.0.1:${QUORUMVAULT_PORTS:-1}4444:9443", "127.0.0.1:${QUORUMVAULT_PORTS:-1}4090:9090"]
     networks: {mesh: {ipv4_address: "${QUORUMVAULT_NET:-172.30}.0.${TWIN_ADDRESS:-14}"}, dublin: {}}
 
   node-5:
     <<: *node
-    container_name: ${QUORUMVAULT_PROJECT:-quorumvault}-node-5
+    container_name: ${COMPOSE_PROJECT_NAME}-node-5
     hostname: stockholm
-    image: ${QUORUMVAULT_IMAGE_5:-quorumvault:local}
-    environment: *seat-5
+    environment: {QUORUMVAULT_HSM_TOKEN_LABEL: seat-5}
     volumes:
-      - ${QUORUMVAULT_RUN:-./run}/config-${TWIN_CONFIG:-5}:/etc/quorumvault:ro
+      - ${TWIN_CONFIG:-config-5}:/etc/quorumvault:ro
+      - pin-5:/run/secrets
       - node-5:/var/lib/quorumvault
       - token-5:/var/lib/quorumvault-token
-    secrets: [{source: pin-5, target: pin}]
+      - *held
     ports: ["127.0.0.1:${QUORUMVAULT_PORTS:-1}5443:8443", "127.0.0.1:${QUORUMVAULT_PORTS:-1}5444:9443", "127.0.0.1:${QUORUMVAULT_PORTS:-1}5090:9090"]
     networks: {mesh: {ipv4_address: "${QUORUMVAULT_NET:-172.30}.0.${TWIN_ADDRESS:-15}"}, stockholm: {}}
 
   # Has an operator's certificate and no key of the vault. It reaches the storage from Frankfurt.
   backup:
-    <<: *contained
-    container_name: ${QUORUMVAULT_PROJECT:-quorumvault}-backup
+    <<: *service
+    container_name: ${COMPOSE_PROJECT_NAME}-backup
     entrypoint: [tini, --, /usr/local/lib/quorumvault/operate.sh]
     command: [backup-service]
-    restart: unless-stopped
     healthcheck: {disable: true}
     environment: &storage
       BACKUP_URL: ${QUORUMVAULT_BACKUP_URL:-/var/lib/quorumvault-backups}
       BACKUP_KEEP: ${QUORUMVAULT_BACKUP_KEEP:-24}
       MESH: ${QUORUMVAULT_NET:-172.30}.0
-    volumes:
-      - operator:/var/lib/quorumvault-operator
-      - &backups ${QUORUMVAULT_BACKUP_VOLUME:-backups}:/var/lib/quorumvault-backups
-      - &options ${QUORUMVAULT_RUN:-./run}/storage:/run/storage:ro
+    volumes: ["operator:/var/lib/quorumvault-operator", *backups, *options]
     networks: [mesh, frankfurt]
 
-  # Renews certificates that are due, unless RENEW=no. It has the authority's key, and no network.
+  # Renews certificates that are due. It has the authority's key, and no network.
   renew:
-    <<: *contained
-    container_name: ${QUORUMVAULT_PROJECT:-quorumvault}-renew
-    profiles: [renew]
+    <<: *service
+    container_name: ${COMPOSE_PROJECT_NAME}-renew
+    deploy: {replicas: "${QUORUMVAULT_RENEW_REPLICAS:-1}"}
     entrypoint: [tini, -g, --, /usr/local/lib/quorumvault/operate.sh]
     command: [renew-service]
-    restart: unless-stopped
     network_mode: none
     healthcheck: {disable: true}
     environment: *cluster
@@ -227,36 +212,108 @@ services:
       - node-4:/seats/node-4
       - node-5:/seats/node-5
 
+  # A client of every node, as metrics. It has the key of the tenant `demo`, and no other.
+  probe:
+    <<: *service
+    container_name: ${COMPOSE_PROJECT_NAME}-probe
+    command: [probe, --connection, /var/lib/quorumvault-probe/connection.json, --listen, "0.0.0.0:9091"]
+    healthcheck: {disable: true}
+    volumes: ["probe:/var/lib/quorumvault-probe:ro"]
+    networks: [mesh, monitoring]
+
+  # `docker compose run --rm cli COMMAND…` runs `quorumvault COMMAND…` against the vault.
+  cli:
+    <<: *tool
+    command: [--help]
+    working_dir: /var/lib/quorumvault-cli
+    environment:
+      HOME: /var/lib/quorumvault-cli
+      QUORUMVAULT_CONNECTION: /var/lib/quorumvault-ceremony/clients/mesh.json
+    volumes: ["ceremony:/var/lib/quorumvault-ceremony:ro", "cli:/var/lib/quorumvault-cli", *backups]
+    networks: [mesh, frankfurt]
+
+  # `docker compose run --rm export connection` and `… export ceremony` write into ./exported.
+  # Only root can read the volume and also give the files to the owner of this folder.
+  export:
+    <<: *tool
+    entrypoint: [tini, --, /usr/local/lib/quorumvault/export.sh]
+    user: root
+    cap_add: [CHOWN, DAC_OVERRIDE]
+    network_mode: none
+    environment: *cluster
+    volumes: ["ceremony:/var/lib/quorumvault-ceremony:ro", ".:/deploy"]
+
   # Stands in for the operators and custodians of all data centers. It exists only during a command
   # such as `make finalize` or `make restore`.
   operator:
-    <<: *contained
-    container_name: ${QUORUMVAULT_PROJECT:-quorumvault}-operator
-    profiles: [operator]
+    <<: *tool
+    container_name: ${COMPOSE_PROJECT_NAME}-operator
     entrypoint: [tini, --, sleep, 1d]
-    command: []
-    healthcheck: {disable: true}
     environment:
       <<: [*cluster, *storage]
-    volumes:
-      - ./config:/etc/quorumvault:ro
-      - ceremony:/var/lib/quorumvault-ceremony
-      - operator:/var/lib/quorumvault-operator
-      - probe:/var/lib/quorumvault-probe
-      - *backups
-      - *options
-      - node-1:/seats/node-1
-      - token-1:/seats/token-1
-      - node-2:/seats/node-2
-      - token-2:/seats/token-2
-      - node-3:/seats/node-3
-      - token-3:/seats/token-3
-      - node-4:/seats/node-4
-      - token-4:/seats/token-4
-      - node-5:/seats/node-5
-      - token-5:/seats/token-5
-    secrets: [pin-1, so-pin-1, pin-2, so-pin-2, pin-3, so-pin-3, pin-4, so-pin-4, pin-5, so-pin-5]
+    volumes: *everything
     networks: [mesh, frankfurt]
+
+  # Prometheus is in the data centers' own networks and not on the mesh, so it also reaches nodes that
+  # are cut off, and can tell them from dead ones.
+  prometheus:
+    <<: *monitor
+    container_name: ${COMPOSE_PROJECT_NAME}-prometheus
+    build: {context: .., dockerfile: deploy/image/Monitoring.Dockerfile, args: [DEBIAN_MIRROR]}
+    command:
+      - prometheus
+      - --config.file=/etc/prometheus/prometheus.yml
+      - --storage.tsdb.path=/data
+      - --storage.tsdb.retention.time=15d
+      - --storage.tsdb.retention.size=2GB
+      - --web.listen-address=0.0.0.0:9090
+      - --web.external-url=http://127.0.0.1:${QUORUMVAULT_PORTS:-1}9090/
+    volumes:
+      - ./prometheus:/etc/prometheus:ro
+      - prometheus:/data
+    ports: ["127.0.0.1:${QUORUMVAULT_PORTS:-1}9090:9090"]
+    networks: [frankfurt, amsterdam, paris, dublin, stockholm, monitoring]
+    healthcheck: {test: [CMD, answers, "9090"], interval: 10s, timeout: 3s}
+
+  alertmanager:
+    <<: *monitor
+    container_name: ${COMPOSE_PROJECT_NAME}-alertmanager
+    pull_policy: never
+    depends_on: [prometheus]
+    command:
+      - prometheus-alertmanager
+      - --config.file=/etc/alertmanager/alertmanager.yml
+      - --storage.path=/data
+      - --web.listen-address=0.0.0.0:9093
+      - --web.external-url=http://127.0.0.1:${QUORUMVAULT_PORTS:-1}9093/
+      - --cluster.listen-address=
+    volumes:
+      - ./alertmanager:/etc/alertmanager:ro
+      - ${QUORUMVAULT_ALERTING_FOLDER:-/dev/null}:/run/alerting:ro
+      - alertmanager:/data
+    ports: ["127.0.0.1:${QUORUMVAULT_PORTS:-1}9093:9093"]
+    networks: [monitoring]
+    healthcheck: {test: [CMD, answers, "9093"], interval: 10s, timeout: 3s}
+
+  # Pulled from a registry. tests/deploy/test_dashboards.py checks the dashboards without it.
+  grafana:
+    <<: *monitor
+    image: grafana/grafana:11.4.0
+    profiles: [grafana]
+    container_name: ${COMPOSE_PROJECT_NAME}-grafana
+    environment:
+      GF_AUTH_ANONYMOUS_ENABLED: "true"
+      GF_AUTH_ANONYMOUS_ORG_ROLE: Viewer
+      GF_AUTH_DISABLE_LOGIN_FORM: "true"
+      GF_ANALYTICS_REPORTING_ENABLED: "false"
+      GF_ANALYTICS_CHECK_FOR_UPDATES: "false"
+      GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/grafana/dashboards/overview.json
+    volumes:
+      - ./grafana/provisioning:/etc/grafana/provisioning:ro
+      - ./grafana/dashboards:/etc/grafana/dashboards:ro
+      - grafana:/var/lib/grafana
+    ports: ["127.0.0.1:${QUORUMVAULT_PORTS:-1}3000:3000"]
+    networks: [monitoring]
 
 networks:
   mesh:
@@ -267,32 +324,34 @@ networks:
   paris: {ipam: {config: [{subnet: "${QUORUMVAULT_NET:-172.30}.3.0/24"}]}}
   dublin: {ipam: {config: [{subnet: "${QUORUMVAULT_NET:-172.30}.4.0/24"}]}}
   stockholm: {ipam: {config: [{subnet: "${QUORUMVAULT_NET:-172.30}.5.0/24"}]}}
+  monitoring: {ipam: {config: [{subnet: "${QUORUMVAULT_NET:-172.30}.6.0/24"}]}}
 
 volumes:
   ceremony:
   operator:
   probe:
+  cli:
   backups:
   node-1:
   token-1:
+  pin-1:
+  config-1:
   node-2:
   token-2:
+  pin-2:
+  config-2:
   node-3:
   token-3:
+  pin-3:
+  config-3:
   node-4:
   token-4:
+  pin-4:
+  config-4:
   node-5:
   token-5:
-
-# `make up` makes these files. They are world-readable, but only the owner can enter their folder.
-secrets:
-  pin-1: {file: "${QUORUMVAULT_RUN:-./run}/secrets/pin-1"}
-  so-pin-1: {file: "${QUORUMVAULT_RUN:-./run}/secrets/so-pin-1"}
-  pin-2: {file: "${QUORUMVAULT_RUN:-./run}/secrets/pin-2"}
-  so-pin-2: {file: "${QUORUMVAULT_RUN:-./run}/secrets/so-pin-2"}
-  pin-3: {file: "${QUORUMVAULT_RUN:-./run}/secrets/pin-3"}
-  so-pin-3: {file: "${QUORUMVAULT_RUN:-./run}/secrets/so-pin-3"}
-  pin-4: {file: "${QUORUMVAULT_RUN:-./run}/secrets/pin-4"}
-  so-pin-4: {file: "${QUORUMVAULT_RUN:-./run}/secrets/so-pin-4"}
-  pin-5: {file: "${QUORUMVAULT_RUN:-./run}/secrets/pin-5"}
-  so-pin-5: {file: "${QUORUMVAULT_RUN:-./run}/secrets/so-pin-5"}
+  pin-5:
+  config-5:
+  prometheus:
+  alertmanager:
+  grafana:

@@ -1,16 +1,17 @@
 # Prometheus and Alertmanager from Debian's packages, on the vault's base image, so that no registry
 # is needed. They run unprivileged and write only to /data. 200 MB of JavaScript and time zones in the
 # packages, which their pages never load, are left out.
-FROM debian:bookworm-slim AS packages
-RUN apt-get update -q \
- && apt-get install -q -y --no-install-recommends prometheus prometheus-alertmanager \
+FROM debian:trixie-slim AS packages
+ARG DEBIAN_MIRROR
+COPY deploy/image/apt-install.sh /usr/local/bin/apt-install
+RUN sh /usr/local/bin/apt-install prometheus prometheus-alertmanager \
  && cp -rL /usr/share/prometheus /pages \
- && rm -r /pages/web/static/moment-timezone/data
+ && rm -rf /pages/web/static/moment-timezone/data
 
-FROM debian:bookworm-slim
+FROM debian:trixie-slim
 COPY --from=packages /usr/bin/prometheus /usr/bin/promtool /usr/bin/prometheus-alertmanager /usr/bin/amtool /usr/bin/
 COPY --from=packages /pages /usr/share/prometheus
-COPY answers.sh /usr/local/bin/answers
+COPY deploy/image/answers.sh /usr/local/bin/answers
 RUN chmod 0755 /usr/local/bin/answers \
  && groupadd --gid 10002 monitor \
  && useradd --uid 10002 --gid monitor --no-create-home --home-dir /nonexistent --shell /usr/sbin/nologin monitor \

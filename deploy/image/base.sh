@@ -1,35 +1,51 @@
 #!/bin/sh
-# Get the base image, unless it exists: pull it, or without a registry make the same Debian with
-# mmdebstrap, under the same name.
+# Get base images, unless they exist: base.sh [debian:SUITE-slim | rust:1-slim-SUITE]…
+# Without a registry, this makes stand-ins under the same names: Debian with mmdebstrap, and for
+# Rust also this machine's toolchain. Without arguments, it gets those of the Dockerfile.
 set -eu
 
-name=debian:bookworm-slim
-mirror=${DEBIAN_MIRROR:-http://deb.debian.org/debian}
-pull_seconds=120
+mirror=${DEBIAN_MIRROR:-http://deb.debian.org}
 here=$(cd "$(dirname "$0")" && pwd)
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+trap 'exit 130' INT TERM
 
 say() { printf '%s\n' "$*" >&2; }
-
-docker image inspect "$name" >/dev/null 2>&1 && exit 0
-say "  base image $name: pulling it"
-timeout "$pull_seconds" docker pull --quiet "$name" >/dev/null 2>&1 && exit 0
-
-say "  no registry answers: creating $name with mmdebstrap from $mirror"
-[ "$(id -u)" = 0 ] || {
-    say "mmdebstrap needs root: run 'sudo deploy/image/base.sh' once, then 'make up' again"
+fail() {
+    say "$*"
     exit 1
 }
-"$here/../system-packages.sh" --base
-work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT INT TERM
-# Like the official slim image, it has no documentation, and dpkg does not sync each file.
-mmdebstrap --variant=minbase --dpkgopt=force-unsafe-io --aptopt='Acquire::Languages "none"' \
-    --dpkgopt='path-exclude=/usr/share/doc/*' --dpkgopt='path-include=/usr/share/doc/*/copyright' \
-    --dpkgopt='path-exclude=/usr/share/locale/*' --dpkgopt='path-exclude=/usr/share/man/*/*' \
-    bookworm "$work/root.tar" "$mirror" </dev/null >"$work/log" 2>&1 || {
-    say "mmdebstrap failed; its last lines:"
-    tail -n 10 "$work/log" >&2
-    exit 1
+
+# make_debian SUITE [OPTION…]: like the official slim images, it has no documentation, and dpkg does
+# not sync each file.
+make_debian() {
+    [ "$(id -u)" = 0 ] || fail "mmdebstrap needs root: run 'sudo deploy/image/base.sh' once, then try again"
+    "$here/../system-packages.sh" --base
+    mmdebstrap --variant=minbase --dpkgopt=force-unsafe-io --aptopt='Acquire::Languages "none"' \
+        --dpkgopt='path-exclude=/usr/share/doc/*' --dpkgopt='path-include=/usr/share/doc/*/copyright' \
+        --dpkgopt='path-exclude=/usr/share/locale/*' --dpkgopt='path-exclude=/usr/share/man/*/*' \
+        "$@" "$work/root.tar" "${mirror%/debian}/debian" </dev/null >"$work/log" 2>&1 ||
+        fail "$(tail -n 10 "$work/log")
+mmdebstrap failed: read the lines above"
 }
-docker import --change 'CMD ["bash"]' "$work/root.tar" "$name" >/dev/null
-say "  $name is there"
+
+make_rust() {
+    toolchain=$(rustc --print sysroot) || fail "a stand-in for $name needs Rust 1.89 or newer on this machine (https://rustup.rs)"
+    make_debian --include=gcc,libc6-dev,ca-certificates "${name##*-}"
+    tar -rf "$work/root.tar" -C "$toolchain" --owner=0 --group=0 --transform 's,^,./usr/local/,S' bin/cargo bin/rustc lib
+}
+
+[ $# -gt 0 ] || set -- debian:trixie-slim rust:1-slim-trixie
+for name; do
+    ! docker image inspect "$name" >/dev/null 2>&1 || continue
+    say "  pulling $name"
+    ! docker pull --quiet "$name" >/dev/null 2>&1 || continue
+    say "  no registry answers: creating $name with mmdebstrap"
+    case $name in
+    rust:*) make_rust ;;
+    *) make_debian "$(echo "$name" | sed 's/^debian://; s/-slim$//')" ;;
+    esac
+    docker import --change 'CMD ["bash"]' \
+        --change "ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin CARGO_HOME=/tmp" \
+        "$work/root.tar" "$name" >/dev/null
+done

@@ -1,42 +1,41 @@
 #!/bin/sh
-# Build the vault's image from this tree, as quorumvault:local or the given name, unless it is current.
+# Build an image from this tree, as `docker compose build` does, and record the commit in it:
+#   build.sh [NAME]                the vault, by default as quorumvault:local
+#   build.sh --monitoring [NAME]   Prometheus and Alertmanager, by default as quorumvault-monitoring:local
+# WHEEL names a wheel of this tree, which saves compiling the crate. The Dockerfile lists the other
+# variables. EXTRA_CA is by default what this machine's administrator has added to its authorities.
 set -eu
-# shellcheck source=deploy/image/common.sh
-. "$(dirname "$0")/common.sh"
+cd "$(dirname "$0")/../.."
+mkdir -p dist
+work=$(mktemp -d dist/image.XXXXXX)
+trap 'rm -rf "$work"' EXIT
+trap 'exit 130' INT TERM
 
-name=${1:-quorumvault:local}
-runtime=quorumvault-runtime:local
-lock=$here/requirements.lock
-
-# The stacks of one clone share dist/wheel.
-exec 9<"$0"
-flock 9
-
-# Another commit shares this one's runtime, unless it pins other versions.
-if grep -o '^[^ ]*==[^ ]*' "$tree/requirements.lock" | grep -qvxF "$(grep -o '^[^ ]*==[^ ]*' "$lock")"; then
-    [ "$tree" != "$root" ] || fail "$lock differs from requirements.lock: run 'make lock'"
-    runtime=quorumvault-runtime:former
-    lock=$tree/deploy/image/requirements.lock
-    [ -e "$lock" ] || lock=$tree/requirements.lock
+file=deploy/image/Dockerfile name=${1:-quorumvault:local}
+if [ "${1:-}" = --monitoring ]; then
+    file=deploy/image/Monitoring.Dockerfile name=${2:-quorumvault-monitoring:local}
+elif [ -n "${WHEEL:-}" ]; then
+    cp "$WHEEL" "$work"
+    printf 'FROM scratch AS wheel\nCOPY %s/*.whl /wheel/\n' "$work" >"$work/Dockerfile"
+    sed -n '/^FROM .* AS base$/,$p' $file >>"$work/Dockerfile"
+    file=$work/Dockerfile
 fi
-"$here/runtime.sh" "$runtime" "$lock"
-"$here/wheel.sh"
+# shellcheck disable=SC2046 # a list of names
+deploy/image/base.sh $(sed -n 's/^FROM \([^ ]*:[^ ]*\).*/\1/p' "$file")
 
-scripts=$context/root/usr/local/lib/quorumvault
-if [ -d "$tree/deploy/image/scripts" ]; then
-    install -D -t "$scripts" "$tree"/deploy/image/scripts/*.*
-else # the first release
-    (cd "$tree/deploy/image" && install -D -t "$scripts" create.sh provision.sh healthy.sh connection.py)
-fi
-version=$(sed -n 's/^version = "\(.*\)"$/\1/p' "$tree/pyproject.toml" | head -n 1)
-commit=$(git -C "$root" rev-parse HEAD 2>/dev/null || echo unknown)
-[ -z "$(git -C "$root" status --porcelain 2>/dev/null)" ] || commit=$commit-changed
-commit=${QUORUMVAULT_COMMIT:-$commit}
-inputs=$(echo "$commit $(image_id "$runtime")" | cat - "$here/Dockerfile" "$tree/dist/wheel/inputs" "$scripts"/* | digest)
-[ "$(label "$name" quorumvault.inputs)" != "$inputs" ] || exit 0
+COMMIT=$(git rev-parse HEAD 2>/dev/null || echo unknown)
+[ -z "$(git status --porcelain -- . ':!deploy/.env' ':!deploy/config' 2>/dev/null)" ] || COMMIT=$COMMIT-changed
+EXTRA_CA=${EXTRA_CA:-$(cat /usr/local/share/ca-certificates/*.crt 2>/dev/null || true)}
+export COMMIT EXTRA_CA
+set --
+for variable in COMMIT EXTRA_CA DEBIAN_MIRROR PIP_INDEX_URL CARGO_MIRROR HTTP_PROXY HTTPS_PROXY NO_PROXY http_proxy https_proxy no_proxy; do
+    [ -z "$(printenv $variable)" ] || set -- "$@" --build-arg $variable
+done
 
-say "  image $name of $commit"
-stage --no-index "$tree"/dist/wheel/*.whl
-[ ! -d "$context/root$site/quorumvault_engines" ] || echo "$commit" >"$context/root$site/quorumvault_engines/COMMIT"
-build Dockerfile "$name" --build-arg "RUNTIME=$runtime" --build-arg "VERSION=$version" \
-    --build-arg "COMMIT=$commit" --build-arg "INPUTS=$inputs"
+echo "  building $name; the first time this takes some minutes" >&2
+# --network host: the build must reach Debian even where containers have no access to the internet.
+log=$(docker build --network host --file "$file" --tag "$name" "$@" . 2>&1) || {
+    printf '%s\n' "$log" | tail -n 25 >&2
+    echo "the image $name was not built: read the lines above" >&2
+    exit 1
+}

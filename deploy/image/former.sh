@@ -1,27 +1,32 @@
 #!/bin/sh
-# Build the image of another commit, to run it together with this one:
+# Build the image of another commit with that commit's own scripts, to run it together with this one:
 #   deploy/image/former.sh COMMIT NAME      then: make roll IMAGE=NAME SEATS="1 2"
-# The image has the code, scripts and package versions of that commit.
+# The scripts of 0.2.0 also build all earlier commits. They need Python 3.11 and cargo on this machine.
 set -eu
-# shellcheck source=deploy/image/common.sh
-. "$(dirname "$0")/common.sh"
+root=$(cd "$(dirname "$0")/../.." && pwd)
+release_0_2=1d5489c
 
-[ $# -eq 2 ] || {
-    say "usage: deploy/image/former.sh COMMIT NAME"
-    exit 2
+fail() {
+    printf '%s\n' "$2" >&2
+    exit "$1"
 }
+
+[ $# -eq 2 ] || fail 2 "usage: deploy/image/former.sh COMMIT NAME"
 commit=$(git -C "$root" rev-parse --verify --quiet "$1^{commit}") ||
-    fail "there is no commit $1 in this clone: run 'git fetch' (in a shallow clone, 'git fetch --unshallow')"
-[ "$(label "$2" org.opencontainers.image.revision)" != "$commit" ] || exit 0
-mkdir "$work/tree"
-git -C "$root" archive "$commit" | tar -x -C "$work/tree"
+    fail 1 "there is no commit $1 in this clone: run 'git fetch' (in a shallow clone, 'git fetch --unshallow')"
+built=$(docker image inspect --format '{{index .Config.Labels "org.opencontainers.image.revision"}}' "$2" 2>/dev/null) || true
+[ "$built" != "$commit" ] || exit 0
 
-# Both commits share cargo's compiled dependencies. Their own crates have one name and version, so
-# cargo could take one for the other.
-export CARGO_TARGET_DIR="$root/target" CARGO_PROFILE_RELEASE_DEBUG=0
-forget_crate() {
-    cargo clean --quiet --release --package quorumvault-engines --manifest-path "$root/quorumvault_engines/Cargo.toml"
-}
-trap 'forget_crate; rm -rf "$work"' EXIT
-forget_crate
-QUORUMVAULT_TREE=$work/tree QUORUMVAULT_COMMIT=$commit "$here/build.sh" "$2"
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+trap 'exit 130' INT TERM
+git clone --quiet --shared --no-checkout "$root" "$work"
+if git -C "$root" merge-base --is-ancestor "$commit" $release_0_2; then
+    git -C "$work" checkout --quiet $release_0_2
+    # They share this clone's tools and compiled dependencies.
+    for shared in .venv target; do [ ! -d "$root/$shared" ] || ln -s "$root/$shared" "$work/"; done
+    "$work/deploy/image/former.sh" "$commit" "$2"
+else
+    git -C "$work" checkout --quiet "$commit"
+    "$work/deploy/image/build.sh" "$2"
+fi

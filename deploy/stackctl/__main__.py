@@ -8,7 +8,7 @@ import sys
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from stackctl import StackError, lifecycle, recovery, say, settings, tasks
+from stackctl import DEPLOY, StackError, env_file, lifecycle, recovery, say, settings, tasks
 from stackctl.docker import need_docker
 from stackctl.stack import Stack, lock
 
@@ -37,11 +37,12 @@ def main(command: str = "", *options: str) -> int:
     os.umask(0o022)  # the containers' users read mounted folders; the stack's own has mode 0700
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
-        project = settings.PROJECT.read(os.environ) or settings.DEFAULT_PROJECT
+        usual = env_file.read(DEPLOY / ".env").get("COMPOSE_PROJECT_NAME")
+        project = settings.PROJECT.read(os.environ) or usual or settings.DEFAULT_PROJECT
         need_docker()
         if command != "status":
             lock(project)
-        COMMANDS[command](Stack(project), options)
+        COMMANDS[command](Stack(project, is_usual=project == usual), options)
     except StackError as error:
         if str(error):
             say(str(error))

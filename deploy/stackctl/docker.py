@@ -21,14 +21,18 @@ TAIL_LINES: Final = 15
 
 
 def run(
-    *argv: str | Path, variables: Mapping[str, str] | None = None, capture: bool = True
+    *argv: str | Path,
+    variables: Mapping[str, str] | None = None,
+    capture: bool = True,
+    given: bytes = b"",
 ) -> subprocess.CompletedProcess[str]:
     """Run a program to its end. It inherits the stack's lock, in case it outlives this process."""
     return subprocess.run(
         argv,
         check=False,
         env={**os.environ, **(variables or {})},
-        stdin=subprocess.DEVNULL,
+        input=given.decode(errors="surrogateescape"),
+        encoding="utf-8",
         capture_output=capture,
         close_fds=False,
         errors="surrogateescape",
@@ -92,12 +96,17 @@ def listed(kind: str, project: str, *options: str) -> list[str]:
 
 @dataclass(frozen=True)
 class Container:
-    """What `docker inspect` says; `address` is the one on the mesh."""
+    """What `docker inspect` says.
+
+    `address` is the one on the mesh, and `definition` is Compose's digest of the service.
+    """
 
     name: str
     status: str
     exit_code: int
+    out_of_memory: bool
     restarts: int
+    definition: str
     image: str
     image_id: str
     clone: str
@@ -117,7 +126,9 @@ def containers(project: str) -> dict[str, Container]:
             name=name,
             status=each["State"]["Status"],
             exit_code=each["State"]["ExitCode"],
+            out_of_memory=each["State"]["OOMKilled"],
             restarts=each["RestartCount"],
+            definition=config["Labels"].get(f"{LABEL}.config-hash", ""),
             image=config["Image"],
             image_id=each["Image"],
             clone=config["Labels"].get(f"{LABEL}.project.working_dir", ""),

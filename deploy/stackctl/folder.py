@@ -1,4 +1,4 @@
-"""The stack's files on the host: PINs, settings, each node's configuration, the clients' files.
+"""The stack's files on the host: the settings of `make`, and a copy of the clients' files.
 
 They are outside the clone, where neither `git clean` nor a new clone reaches them. `deploy/run` is
 a link to them.
@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import os
 import shutil
+import tempfile
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
     from stackctl.docker import Container
 
 STATE_FILE: Final = "stack.json"
+TENANT_KEY: Final = "tenant/private.pem"
 Files = dict[str, bytes]
 """The content of a folder, by relative path."""
 
@@ -33,7 +35,6 @@ class State:
     Attributes:
         clone: the `deploy` folder that manages the stack.
         images: by service, the image of `make roll IMAGE=`.
-        definitions: by service, a digest of what its container was made from.
         replacing: the seat of an unfinished `make replace`, or 0.
         replaced_id: the id of that seat's old node.
 
@@ -42,7 +43,6 @@ class State:
     settings: Settings
     clone: str = ""
     images: dict[str, str] = field(default_factory=dict)
-    definitions: dict[str, str] = field(default_factory=dict)
     replacing: int = 0
     replaced_id: int = 0
 
@@ -59,8 +59,9 @@ def load_state(folder: Path, containers: Mapping[str, Container]) -> State:
         return State(_infer_settings(folder, containers), next(clones, ""))
     try:
         saved = json.loads(path.read_bytes())
+        saved.pop("definitions", None)  # of release 0.2.0
         return State(**saved | {"settings": Settings(**saved["settings"])})
-    except (ValueError, TypeError, KeyError) as error:
+    except (ValueError, TypeError, KeyError, AttributeError) as error:
         raise StackError(
             f"{path} is damaged, or from a newer release ({error}): use that release, or move the "
             "file away and give your settings to 'make up' again"
@@ -68,7 +69,7 @@ def load_state(folder: Path, containers: Mapping[str, Container]) -> State:
 
 
 def _infer_settings(folder: Path, containers: Mapping[str, Container]) -> Settings:
-    """Release 0.1.0 saved some settings in a file each, and others only in its containers."""
+    """Plain Compose leaves the settings in its containers. Release 0.1.0 also had a file each."""
     found = {
         name.upper().replace("-", "_"): (folder / name).read_text()
         for name in ("wan", "overrides", "backup-url", "backup-keep")
@@ -94,11 +95,16 @@ def default_folder(project: str, environment: Mapping[str, str]) -> Path:
     return (base if base.is_absolute() else Path.home() / ".local/state") / "quorumvault" / project
 
 
+def is_ours(folder: Path) -> bool:
+    """Whether `make up` of this or an earlier release has made the folder."""
+    return (folder / "alerting").is_dir() or (folder / "secrets").is_dir()
+
+
 def locate(link: Path, default: Path, used: str, environment: Mapping[str, str]) -> Path:
     """The stack's folder; `used` is the one that its containers name, if there are any."""
-    known = [Path(each) for each in (used, link) if each and Path(each, "secrets").is_dir()]
+    known = [Path(each) for each in (used, link) if each and is_ours(Path(each))]
     if given := RUN.read(environment):
-        if used and known and not Path(given, "secrets").is_dir():
+        if used and known and not is_ours(Path(given)):
             raise StackError(
                 f"{RUN.name} is {given!r}, but the vault's files are in {known[0].resolve()}: "
                 "leave the variable out. Nothing was changed."
@@ -123,6 +129,24 @@ def move_out(source: Path, target: Path) -> None:
     source.symlink_to(target)
     shutil.rmtree(old, ignore_errors=True)  # Docker may have made folders that belong to root
     say(f"  moved {source} to {target}, where 'git clean' does not reach it")
+
+
+def put_client_files(folder: Path, files: Files) -> None:
+    """Write the files that have changed. Those of another vault are first moved aside."""
+    key, names = folder / TENANT_KEY, files.keys() - {"mesh.json"}
+    if key.exists() and key.read_bytes() != files[TENANT_KEY]:
+        former = Path(tempfile.mkdtemp(prefix="former-vault-", dir=folder))
+        for name in sorted(names, key=lambda each: each == TENANT_KEY):
+            if (folder / name).exists():
+                (former / name).parent.mkdir(exist_ok=True)
+                (folder / name).rename(former / name)
+        say(f"  moved the keys of another vault to {former}")
+    for name in names:
+        path, content = folder / name, files[name]
+        if name == "connection.json":  # with absolute paths, a copy of it works anywhere
+            content = content.replace(b'"./', json.dumps(f"{folder}/")[:-1].encode())
+        if not path.exists() or path.read_bytes() != content:
+            write(path, content, 0o644 if name == "ca.pem" else 0o600)
 
 
 def write(path: Path, content: bytes, mode: int = 0o600) -> None:

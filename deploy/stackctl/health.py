@@ -9,7 +9,7 @@ from contextlib import closing
 from typing import TYPE_CHECKING, Final
 
 from stackctl import SEATS, StackError
-from stackctl.docker import last_log_lines, tail
+from stackctl.docker import last_log_lines, run, tail
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
@@ -52,7 +52,7 @@ def unready(stack: Stack) -> Problems:
 
 def _why_unready(stack: Stack, seat: int) -> str:
     if (status := stack.status(f"node-{seat}")) != "running":
-        return f"its container is {status}"
+        return f"its container is {status}. {memory_kills(stack).get(seat, '')}".rstrip(". ")
     node, mesh = stack.containers[f"node-{seat}"], f"{stack.project}_mesh"
     if node.address != (own := f"{stack.settings.net}.0.1{seat}"):
         cut = f"'docker network disconnect {mesh} {node.name}', then " if node.address else ""
@@ -61,6 +61,31 @@ def _why_unready(stack: Stack, seat: int) -> str:
             f"{cut}'docker network connect --ip {own} {mesh} {node.name}'"
         )
     return why_not_ready(stack.settings.node_ports(seat)[-1])
+
+
+def memory_kills(stack: Stack) -> Problems:
+    """The nodes that were killed for their memory. After a restart only Docker's events tell."""
+    span = ("--since=24h", f"--until={time.time()}")
+    recent = run(
+        "docker", "events", *span, "--filter=event=oom", "--format={{.Actor.Attributes.name}}"
+    )
+    return {
+        seat: f"{node.name} was killed because it ran out of memory: raise mem_limit and "
+        "memswap_limit in an override (docs/capacity.md says how much it needs)"
+        for seat in SEATS
+        if (node := stack.containers.get(f"node-{seat}"))
+        and (node.out_of_memory or (node.restarts and node.name in recent.stdout.split()))
+    }
+
+
+def refuse_to_lose_data(stack: Stack, seats: Collection[int]) -> None:
+    """A node whose files were deleted has the last copy of them until it stops."""
+    for seat in seats:
+        if "[-] files" in why_not_ready(stack.state.settings.node_ports(seat)[-1]):
+            raise StackError(
+                f"the files of {stack.project}-node-{seat} are gone, and only its process still "
+                "has them, so it was not stopped: follow docs/runbooks/FilesGone.md"
+            )
 
 
 def _unserved(stack: Stack) -> Problems:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-from concurrent.futures import ThreadPoolExecutor
 from functools import cache
 from typing import TYPE_CHECKING, Final
 
@@ -33,21 +31,12 @@ def provide(wanted: Settings) -> None:
             name = "-monitoring:".join(wanted.prebuilt.rsplit(":", 1))
             docker("tag", pull(name), wanted.monitoring_image)
         return
-    variables = {}
-    if os.environ.get("RUN_SETUP"):  # set by the Makefile
-        must(run("make", "--no-print-directory", "-C", DEPLOY.parent, "setup", capture=False))
-        variables["PYTHON"] = f"{DEPLOY.parent}/.venv/bin/python"
-
-    def build(script: str, *name: str) -> None:
-        must(run(DEPLOY / "image" / script, *name, variables=variables, capture=False))
-
-    build("base.sh")
-    with ThreadPoolExecutor() as pool:
-        builds = [pool.submit(build, "build.sh", wanted.image)]
-        if wanted.monitors:
-            builds.append(pool.submit(build, "monitoring.sh", wanted.monitoring_image))
-    for each in builds:
-        each.result()
+    must(run(DEPLOY / "image/build.sh", wanted.image, capture=False))
+    if wanted.monitors:
+        must(
+            run(DEPLOY / "image/build.sh", "--monitoring", wanted.monitoring_image, capture=False),
+            "'make up MONITORING=no' starts without that image",
+        )
 
 
 def pull(name: str) -> str:

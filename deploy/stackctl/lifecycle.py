@@ -7,8 +7,8 @@ import shutil
 import sys
 from typing import TYPE_CHECKING
 
-from stackctl import SEATS, StackError, health, images, preflight, say, settings
-from stackctl.docker import LABEL, docker, image_id, listed, must
+from stackctl import SEATS, StackError, env_file, folder, health, images, preflight, say, settings
+from stackctl.docker import LABEL, docker, listed, must
 from stackctl.rollout import REPAIR, Rollout
 
 if TYPE_CHECKING:
@@ -28,16 +28,17 @@ def converge(stack: Stack, seats: Sequence[int], *, force: bool = False) -> None
     down = [seat for seat in seats if seat not in running and seat != stack.state.replacing]
     stale = [seat for seat in seats if seat in running and (force or rollout.outdated(seat))]
     edited = [seat for seat in down if stack.names(f"node-{seat}") and rollout.config_changed(seat)]
+    health.refuse_to_lose_data(stack, stale)
     rollout.check_images(down + stale)
     rollout.validate(stale + edited)
-    if stack.settings.backup_url != stack.state.settings.backup_url:
-        with stack.operator():
+    with stack.operator():
+        if stack.settings.backup_url != stack.state.settings.backup_url:
             must(stack.operate("try-storage"))
-    stack.save()
-    rollout.start(down)
-    (stack.folder / "restore-switched").unlink(missing_ok=True)
-    preflight.no_replacement(stack)
-    rollout.restart(stale, down)
+        stack.save()
+        rollout.start(down)
+        (stack.folder / "restore-switched").unlink(missing_ok=True)
+        preflight.no_replacement(stack)
+        rollout.restart(stale, down)
     # Nodes that are left behind may still need the old services, such as `wan`.
     if not any(rollout.outdated(seat) for seat in SEATS if seat not in seats):
         rollout.update_services()
@@ -45,6 +46,9 @@ def converge(stack: Stack, seats: Sequence[int], *, force: bool = False) -> None
 
 def up(stack: Stack, options: Sequence[str]) -> None:
     """Create what is missing, start what is stopped, and update what has changed."""
+    if not stack.volumes:  # `docker compose down -v` has also ended every repair
+        stack.state.replacing = stack.state.replaced_id = 0
+        (stack.folder / "restore-prepared").unlink(missing_ok=True)
     preflight.no_restore(stack)
     stack.choose_settings()
     preflight.check_host(stack)
@@ -57,11 +61,10 @@ def up(stack: Stack, options: Sequence[str]) -> None:
 
 def _summary(stack: Stack) -> list[str]:
     connection, wanted = f"{stack.shown}/connection.json", stack.settings
-    install = "" if wanted.prebuilt == "none" else "'make setup' and "
     row = "   {}  https://127.0.0.1:{}   https://127.0.0.1:{}   http://127.0.0.1:{}"
     return [
         f"Five nodes are ready, and each has served a client. Clients use {connection},",
-        f"for example, after {install}'. .venv/bin/activate':",
+        "for example, after 'make setup' and '. .venv/bin/activate':",
         f"  quorumvault record register --account alice --connection {connection}",
         f"  quorumvault cluster status --connection {connection}",
         "node  client                    admin (mTLS)              ops",
@@ -77,7 +80,7 @@ def _remembered(stack: Stack) -> list[str]:
     changed = vars(stack.settings).items() - vars(settings.Settings()).items()
     given = sorted(f"{settings.VARIABLES[key].name}={value}" for key, value in changed)
     return [
-        f"PINs and settings are in {stack.folder}. Settings: {' '.join(given) or 'the defaults'}",
+        f"Settings in {stack.folder}: {' '.join(given) or 'the defaults'}",
         *(f"{n} stays on {image} until 'make roll'." for n, image in stack.state.images.items()),
     ]
 
@@ -105,8 +108,7 @@ def roll(stack: Stack, _options: Sequence[str]) -> None:
         if image:
             stack.state.images[f"node-{seat}"] = images.pull(image)
     # The way back to an older image must not depend on a tree that builds.
-    built = stack.state.definitions and image_id(stack.settings.image)
-    preflight.prepare(stack, build=not (image and built))
+    preflight.prepare(stack, build=not image)
     converge(stack, seats, force=True)
     known = min(images.highest_level(stack.containers[f"node-{n}"].image_id) for n in SEATS)
     if stack.cluster and stack.cluster.level < known:
@@ -120,29 +122,34 @@ def roll(stack: Stack, _options: Sequence[str]) -> None:
 def reload(stack: Stack, _options: Sequence[str]) -> None:
     """Validate deploy/config, and load it into one node after the other."""
     begin(stack)
-    if len(stack.state.definitions) < len(SEATS):
+    if any("QUORUMVAULT_NODE_ID" in each.environment for each in stack.containers.values()):
         raise StackError("an earlier release started these nodes: use 'make roll' this time")
     preflight.prepare(stack, build=False)
     rollout = Rollout(stack)
     rollout.validate(SEATS)
     stack.take_files()
     health.wait_for(stack, SEATS, f"Nothing was reloaded. {REPAIR}")
-    for seat in SEATS:
-        rollout.reload(seat)
+    with stack.operator():
+        for seat in SEATS:
+            rollout.reload(seat)
 
 
 def status(stack: Stack, _options: Sequence[str]) -> None:
     """Show containers and settings; ends with the exit code of `cluster status`."""
     preflight.need_vault(stack)
-    if not (stack.folder / "connection.json").exists():
-        raise StackError(f"{stack.shown}/connection.json is missing: 'make up' writes it")
-    stack.take_files()  # the operator's certificate may have been renewed
+    stack.read_volumes()
+    if not (stack.content.client_files or (stack.folder / "connection.json").exists()):
+        preflight.need_ceremony(stack)
+        raise StackError("the vault's creation is not finished: 'make up' finishes it")
     rows = docker(
         "ps", "--all", f"--filter=label={LABEL}.project={stack.project}",
         f"--filter=name={stack.project}-(node-|backup|renew|probe)",
         "--format={{.Names}}  {{.Status}}  {{.Image}}",
     )  # fmt: skip
-    sys.stdout.write("\n".join([*sorted(rows.splitlines()), *_remembered(stack), ""]))
+    notes = [*health.memory_kills(stack).values(), *_remembered(stack)]
+    if not stack.cluster:
+        notes.append(f"The volume {stack.project}_ceremony is gone: put it back.")
+    sys.stdout.write("\n".join([*sorted(rows.splitlines()), *notes, ""]))
     sys.stdout.flush()
     must(stack.client("cluster", "status", capture=False))
 
@@ -152,10 +159,11 @@ def stop(stack: Stack, _options: Sequence[str]) -> None:
     if not stack.containers:
         say("nothing is up: 'make up' starts it")
         return
-    try:
-        stack.prepare_folder()  # the running nodes may have the only copy of their PINs
-    except StackError as error:
-        say(str(error))
+    health.refuse_to_lose_data(stack, stack.running_seats())
+    stack.read_volumes()
+    for seat in stack.content.unmigrated:
+        stack.prepare_folder()
+        stack.former_pin(seat)
     for services in (stack.containers.keys() - {"wan"}, {"wan"}):
         if names := stack.names(*services):
             docker("stop", *names)
@@ -175,10 +183,10 @@ def down(stack: Stack, _options: Sequence[str]) -> None:
     if not (stack.containers or stack.volumes or stack.folder.exists()):
         say("nothing is there")
         return
-    if stack.folder.exists() and not (stack.folder / "secrets").is_dir():
+    if stack.folder.exists() and not folder.is_ours(stack.folder):
         raise StackError(
-            f"QUORUMVAULT_RUN is '{stack.folder}', which 'make up' did not create (it has no "
-            "secrets/): nothing was removed"
+            f"QUORUMVAULT_RUN is '{stack.folder}', which 'make up' did not create: nothing was "
+            "removed"
         )
     _confirm_down(stack, keep=bool(keep))
     volumes = stack.volumes - ({"ceremony", "backups"} if keep else set())
@@ -194,6 +202,8 @@ def down(stack: Stack, _options: Sequence[str]) -> None:
         say("Deleted: containers, networks, tokens, records.")
         say(f"Kept: {project}_backups, {project}_ceremony, {stack.folder}.")
         return
+    forgotten = stack.variables().keys() - {"COMPOSE_PROJECT_NAME"}
+    env_file.update(stack.env_file, dict.fromkeys(forgotten, ""))
     if stack.folder.exists():
         shutil.rmtree(stack.folder)
     if stack.link.is_symlink():

@@ -10,9 +10,10 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from stackctl import DEPLOY, SEATS, StackError, images
-from stackctl.docker import docker, listed, run
-from stackctl.folder import read_tree
+from stackctl import DEPLOY, SEATS, StackError, images, say
+from stackctl.docker import docker, image_id, listed, must, run
+from stackctl.folder import STATE_FILE, read_tree, write_tree
+from stackctl.volumes import shared_config
 
 if TYPE_CHECKING:
     from stackctl.stack import Stack
@@ -34,7 +35,7 @@ def confirm(verb: str, command: str) -> None:
 
 def need_vault(stack: Stack) -> None:
     """Refuse if the project has no vault; a new shell may have lost the project's name."""
-    if "ceremony" in stack.volumes:
+    if stack.volumes:
         return
     others = docker("volume", "ls", "--quiet", "--filter=label=com.docker.compose.volume=ceremony")
     hints = [f"QUORUMVAULT_PROJECT={each.removesuffix('_ceremony')}" for each in others.split()]
@@ -42,6 +43,15 @@ def need_vault(stack: Stack) -> None:
         "there is no vault here: 'make up' creates one"
         + (f"; for another project, give {' or '.join(hints)}" if hints else "")
     )
+
+
+def need_ceremony(stack: Stack) -> None:
+    """Refuse if the ceremony is lost while other parts of the vault exist."""
+    if not stack.cluster and (stack.content.below("/seats") or stack.running_seats()):
+        raise StackError(
+            f"the volume {stack.project}_ceremony is gone, but the nodes still hold a vault, so "
+            "nothing was changed: put the ceremony back (deploy/README.md, Backups)"
+        )
 
 
 def no_restore(stack: Stack) -> None:
@@ -85,30 +95,58 @@ def _check_port(port: int) -> None:
 
 def check_new_clone(stack: Stack) -> None:
     """A new clone lacks the edits of deploy/config, and must not undo them unasked."""
-    if stack.link.exists() and stack.state.clone == str(DEPLOY):
+    only_compose = not (stack.folder / STATE_FILE).exists()
+    if stack.state.clone == str(DEPLOY) and (stack.link.exists() or only_compose):
         return
-    in_use = [files for seat in SEATS if (files := read_tree(stack.config(seat)))]
+    in_use = [files for seat in SEATS if (files := stack.config(seat))]
     if (
         in_use
-        and read_tree(DEPLOY / "config") not in in_use
+        and shared_config(read_tree(DEPLOY / "config")) not in in_use
         and os.environ.get("ADOPT") != "config"
     ):
+        write_tree(theirs := stack.folder / "config-in-use", in_use[-1])
         raise StackError(
             "deploy/config of this clone differs from what the nodes have, so nothing was changed: "
-            f"keep theirs with 'cp -r {stack.config(SEATS[-1])}/. deploy/config', or use this "
-            "one with 'make up ADOPT=config'"
+            f"keep theirs with 'cp -r {theirs}/. deploy/config', or use this one with "
+            "'make up ADOPT=config'"
         )
 
 
 def prepare(stack: Stack, *, build: bool = True, new_tokens: tuple[int, ...] = ()) -> None:
-    """Provide the folder and the images, and remove what an interrupted command left."""
-    stack.prepare_folder(new_tokens)
-    if build:
+    """Provide the folder and the images, and remove what an interrupted command left.
+
+    Without `build`, an image that exists stays, because Compose would replace every container that
+    runs an older one. The seats in `new_tokens` do not need their old PINs.
+    """
+    need_ceremony(stack)
+    stack.prepare_folder()
+    if build or stack.content.unmigrated or not image_id(stack.settings.image):
         images.provide(stack.settings)
-    if stack.cluster is None:  # without a container, only an image can read the volume
+    if stack.cluster is None:
         stack.choose_settings()
+        need_ceremony(stack)
     # Compose names one-off containers itself, and renames those that it is about to replace.
-    left = re.compile(rf"operator|.*[-_]run[-_][0-9a-f]{{12}}|[0-9a-f]{{12}}_{stack.project}-.*")
+    left = re.compile(rf"operator|.*node-\d[-_]run[-_]\w+|[0-9a-f]{{12}}_{stack.project}-.*")
     stack.remove(*filter(left.fullmatch, stack.containers))
     if not stack.containers and (networks := listed("network", stack.project)):
         run("docker", "network", "rm", *networks)  # they may have another QUORUMVAULT_NET
+    if stack.content.unmigrated:
+        _migrate(stack, new_tokens)
+
+
+def _migrate(stack: Stack, new_tokens: tuple[int, ...]) -> None:
+    """Copy the ids and PINs of an earlier release into volumes. The host keeps its copies."""
+    pins = {seat: stack.former_pin(seat) for seat in stack.content.unmigrated}
+    if lost := [seat for seat, pin in pins.items() if not pin and seat not in new_tokens]:
+        raise StackError(
+            f"{stack.folder}/secrets/pin-{lost[0]} is gone, but its token is still there and "
+            f"needs this PIN: put it back, or 'make replace SEAT={lost[0]}'. If several are "
+            "gone, go back to a backup with 'make down KEEP=backups' and 'make restore'"
+        )
+    say("  copying the nodes' ids and PINs into volumes")
+    state = stack.state
+    with stack.operator():
+        for seat, pin in pins.items():
+            node = state.replaced_id if seat == state.replacing else stack.node_id(seat)
+            must(stack.operate("adopt", str(seat), str(node), capture=True, given=pin))
+    stack.read_volumes()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 from typing import TYPE_CHECKING, Final
 
 from stackctl import SEATS, StackError, health, preflight, say, settings
@@ -18,7 +19,7 @@ if TYPE_CHECKING:
 
 NODES: Final = tuple(f"node-{seat}" for seat in SEATS)
 EXIT_NODE_AWAY: Final = 4
-"""Of `member replace`. provision.sh gives a stopped node the cluster file when it starts."""
+"""Of `member replace`. prepare.sh gives a stopped node the cluster file when it starts."""
 
 
 def replace(stack: Stack, options: Sequence[str]) -> None:
@@ -37,7 +38,7 @@ def replace(stack: Stack, options: Sequence[str]) -> None:
         say(f"This DESTROYS the token and disk of seat {seat}. A new node copies from the others.")
         preflight.confirm("replace", f"make replace SEAT={seat}")
     gone = seat not in stack.running_seats() and not dry_run
-    preflight.prepare(stack, new_tokens=(seat,) if gone else ())
+    preflight.prepare(stack, build=False, new_tokens=(seat,) if gone else ())
     old = state.replaced_id if state.replacing else stack.node_id(seat)
     member_replace = ("replace-member", str(old), *options)
     with stack.operator():
@@ -88,7 +89,7 @@ def _retire(stack: Stack, seat: int, member_replace: Sequence[str]) -> None:
     say(f"  retiring node {state.replaced_id}")
     stack.remove(f"node-{seat}")
     done = stack.operate(*member_replace, "--no-wait", capture=True)
-    stack.read_ceremony()
+    stack.read_volumes()
     if stack.node_id(seat) == state.replaced_id:
         state.replacing = state.replaced_id = 0
         stack.save()
@@ -123,7 +124,9 @@ def restore(stack: Stack, options: Sequence[str]) -> None:
             say("  continuing the interrupted restore, with the backups that it chose")
         else:
             _back_up_survivors(stack)
-            must(stack.operate("restore-plan", *options))
+            plan = must(stack.operate("restore-plan", *options, capture=True))
+            sys.stdout.write(plan.replace(" (dry run: nothing is changed)", ""))
+            sys.stdout.flush()
             say("This REPLACES the tokens and records of all five nodes.")
             preflight.confirm("restore", "make restore")
             _prepare_restore(stack, options)
@@ -134,9 +137,9 @@ def restore(stack: Stack, options: Sequence[str]) -> None:
             must(stack.operate("restore-switch"))
             stack.state.images.clear()
             stack.state.replacing = stack.state.replaced_id = 0
-            stack.state.save(stack.folder)
+            stack.save()
             prepared.rename(switched)
-        stack.read_ceremony()
+        stack.read_volumes()
     converge(stack, SEATS)
     say("Restored, and all five nodes are ready. Clients keep their connection files.")
 

@@ -6,15 +6,15 @@ validated first, and then restarted one at a time while the others serve.
 
 from __future__ import annotations
 
-import hashlib
 import json
 import re
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Final
 
-from stackctl import DEPLOY, SEATS, StackError, health, images, preflight, say
-from stackctl.docker import docker, image_id, last_log_lines, must, run
+from stackctl import DEPLOY, StackError, health, images, preflight, say
+from stackctl.docker import docker, image_id, must, run
 from stackctl.folder import read_tree, write_tree
+from stackctl.volumes import shared_config
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -41,7 +41,7 @@ class Rollout:
     def __init__(self, stack: Stack) -> None:
         preflight.check_new_clone(stack)
         self._stack = stack
-        self._config = read_tree(DEPLOY / "config")
+        self._config = shared_config(read_tree(DEPLOY / "config"))
         self._wan_changed = stack.settings.wan != stack.state.settings.wan
         rendered = must(
             stack.compose("config"),
@@ -50,6 +50,8 @@ class Rollout:
         )
         self._services = entries(rendered, "services")
         self._check_networks(entries(rendered, "networks"))
+        digests = must(stack.compose("config", "--hash=*"))
+        self._definitions = dict(re.findall(r"^(\S+) (\w+)$", digests, re.MULTILINE))
 
     def _check_networks(self, networks: dict[str, str]) -> None:
         """Compose v2 stops every container of a network to change it."""
@@ -64,18 +66,15 @@ class Rollout:
                     "stop its nodes: undo that. Nothing was changed."
                 )
 
-    def _definition(self, seat: int) -> str:
-        made_from = self._services[f"node-{seat}"] + image_id(self._stack.image(seat))
-        return hashlib.sha256(made_from.encode()).hexdigest()
-
     def config_changed(self, seat: int) -> bool:
         """Whether deploy/config differs from the node's copy."""
-        return read_tree(self._stack.config(seat)) != self._config
+        return self._stack.config(seat) != self._config
 
     def outdated(self, seat: int) -> bool:
         """Whether the node needs a new container."""
-        known = self._stack.state.definitions.get(f"node-{seat}")
-        return known != self._definition(seat) or self.config_changed(seat)
+        node = self._stack.containers.get(f"node-{seat}")
+        wanted = (self._definitions[f"node-{seat}"], image_id(self._stack.image(seat)))
+        return not node or (node.definition, node.image_id) != wanted or self.config_changed(seat)
 
     # ------------------------------------------------------------ before anything stops
 
@@ -104,8 +103,9 @@ class Rollout:
             # An audit sink that is away must not block a restart with the same configuration.
             command += ["--strict"] if self.config_changed(seat) else ["--strict", "--offline"]
         done = self._stack.compose(
-            "run", "--rm", "--no-deps", "-T", f"node-{seat}", *command,
-            TWIN_CONFIG="new", TWIN_ADDRESS=f"3{seat}",
+            "run", "--rm", "--no-deps", "-T", "--entrypoint=quorumvault",
+            "-e", f"QUORUMVAULT_NODE_ID={self._stack.node_id(seat)}", f"node-{seat}", *command,
+            TWIN_CONFIG=str(self._stack.folder / "config-new"), TWIN_ADDRESS=f"3{seat}",
         )  # fmt: skip
         progress = r"^ ?(Creating|Container|Volume|Network|ERROR: \d+$|\d+$|Found orphan).*\n"
         done.stderr = re.sub(progress, "", done.stderr, flags=re.MULTILINE)
@@ -117,48 +117,28 @@ class Rollout:
 
     # ------------------------------------------------------------ changes
 
-    def _jobs(self, *services: str) -> dict[str, str]:
-        """Run services to their end; returns the last lines of those that failed."""
-        self._stack.start(*services)
-        names = self._stack.names(*services)
-        codes = docker("wait", *names).split()
-        return {
-            service: last_log_lines(name)
-            for service, name, code in zip(services, names, codes, strict=True)
-            if code != "0"
-        }
-
     def start(self, seats: Sequence[int]) -> None:
         """Create the vault if it is new, and start nodes that do not run, all at once."""
         stack = self._stack
-        if failed := self._jobs("create"):
-            raise StackError(f"{failed['create']}\nthe vault was not created: read the lines above")
+        prepared = stack.operate("prepare", "--only", *map(str, seats), capture=True)
         stack.take_files()
-        if stack.names(*(f"node-{seat}" for seat in SEATS)):  # release 0.1.0 left no mark
-            stack.mark_founded()
+        good = [seat for seat in seats if not stack.content.is_refused(seat)]
+        if len(good) == len(seats):
+            must(prepared, "no node was started")
         # All links pass through `wan`, so a new image alone is no reason to restart it.
         if "wan" in self._services and (self._wan_changed or stack.status("wan") != "running"):
             stack.start("wan")
-        if not seats:
-            return
-        say(f"  starting node {', '.join(map(str, seats))}")
-        stack.remove(*(f"node-{n}" for n in seats if stack.status(f"node-{n}") == "restarting"))
-        failed = self._jobs(*(f"provision-{seat}" for seat in seats))
-        if not failed:
-            stack.mark_founded()
-        if stack.founded and (good := [n for n in seats if f"provision-{n}" not in failed]):
-            # Certificates may have expired while the stack was stopped.
-            self._launch(good, *self._services.keys() & {"renew"})
-        if failed:
-            raise StackError("\n".join(each.rpartition("\n")[2] for each in failed.values()))
+        if good:
+            say(f"  starting node {', '.join(map(str, good))}")
+            stack.remove(*(f"node-{n}" for n in good if stack.status(f"node-{n}") == "restarting"))
+            self._launch(good, "renew")  # certificates may have expired while the stack was stopped
+        if prepared.returncode != 0:
+            raise StackError(prepared.stderr.strip())
 
     def _launch(self, seats: Sequence[int], *others: str) -> None:
-        stack = self._stack
         for seat in seats:
-            write_tree(stack.config(seat), self._config)
-            stack.state.definitions[f"node-{seat}"] = self._definition(seat)
-        stack.save()
-        stack.start(*(f"node-{seat}" for seat in seats), *others)
+            self._stack.put_config(seat, self._config)
+        self._stack.start(*(f"node-{seat}" for seat in seats), *others)
 
     def restart(self, seats: Sequence[int], started: Sequence[int]) -> None:
         """Restart running nodes one at a time, once the `started` ones serve; ends when all do."""
@@ -183,7 +163,10 @@ class Rollout:
     def _restart(self, seat: int) -> health.Problems:
         stack = self._stack
         say(f"  restarting node {seat}")
-        previous = read_tree(stack.config(seat))
+        previous = stack.config(seat)
+        health.refuse_to_lose_data(stack, [seat])
+        checked = stack.operate("prepare", "--only", str(seat), capture=True)
+        must(checked, f"node {seat} would not start again, so it was not stopped")
         stack.remove(f"node-{seat}")
         self._launch([seat])
         try:
@@ -191,7 +174,7 @@ class Rollout:
         except StackError as error:
             if not previous or previous == self._config:
                 raise
-            write_tree(stack.config(seat), previous)
+            stack.put_config(seat, previous)
             docker("restart", *stack.names(f"node-{seat}"))
             undone = f"Node {seat} was restarted with its previous configuration."
             raise StackError(f"{error}\n{undone}") from error
@@ -199,24 +182,24 @@ class Rollout:
     def reload(self, seat: int) -> None:
         """Give a running node the configuration without a restart."""
         stack = self._stack
-        previous = read_tree(stack.config(seat))
+        previous = stack.config(seat)
         command = ("node", "reload", str(stack.node_id(seat)))
-        write_tree(stack.config(seat), self._config)
+        stack.put_config(seat, self._config)
         try:
             outcome = json.loads(must(stack.client(*command, "--output=json")))
             if keys := ", ".join(outcome["needs_restart"]):
                 raise StackError(f"{keys} cannot change without a restart: use 'make roll'")  # noqa: TRY301
             health.wait_for(stack, [seat], f"Node {seat} has its previous configuration again.")
         except BaseException:
-            write_tree(stack.config(seat), previous)
+            stack.put_config(seat, previous)
             stack.client(*command)
             raise
         say(f"  node {seat} reloaded: {', '.join(outcome['changed']) or 'no change'}")
 
     def update_services(self) -> None:
         """Bring backup, renewal, monitoring and the services of overrides up to date."""
-        handled = re.compile(r"(node|provision)-\d|create|operator|wan")
-        off = {each for each in ("grafana", "renew") if getattr(self._stack.settings, each) == "no"}
+        handled = re.compile(r"node-\d|cli|export|operator|wan")
+        off = {"prometheus", "alertmanager", "grafana"} - self._stack.settings.monitors.keys()
         self._stack.remove(*off)
         wanted = [each for each in self._services.keys() - off if not handled.fullmatch(each)]
         self._stack.start(*wanted, options=("--remove-orphans",))

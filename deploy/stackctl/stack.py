@@ -3,42 +3,22 @@
 from __future__ import annotations
 
 import fcntl
-import io
+import hashlib
 import json
 import os
-import secrets
-import subprocess
-import tarfile
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING
 
-from stackctl import DEPLOY, SEATS, StackError, folder, say, settings
+from stackctl import DEPLOY, SEATS, StackError, env_file, folder, say, settings, volumes
 from stackctl.docker import compose_program, containers, docker, image_id, listed, must, run
-from stackctl.folder import Files, write
 
 if TYPE_CHECKING:
+    import subprocess
     from collections.abc import Iterator
 
-CEREMONY: Final = "/var/lib/quorumvault-ceremony"
-CLIENT_FILES: Final = (
-    "cluster/ca.pem",
-    "cluster/operator/cert.pem",
-    "cluster/operator/key.pem",
-    "tenant/private.pem",
-    "tenant/public.pem",
-    "connection.json",
-)
-
-
-class Cluster(NamedTuple):
-    """What the commands need of `cluster.json`; `ids` has the node of each seat."""
-
-    name: str
-    net: str
-    level: int
-    ids: dict[int, int]
+    from stackctl.volumes import Cluster
 
 
 def lock_file(project: str) -> Path:
@@ -62,21 +42,36 @@ def lock(project: str) -> None:
 class Stack:
     """The project as it is now. `settings` are the wanted ones, `state.settings` the saved ones."""
 
-    def __init__(self, project: str) -> None:
+    def __init__(self, project: str, *, is_usual: bool) -> None:
         self.project = project
         self.link = DEPLOY / ("run" if project == settings.DEFAULT_PROJECT else f"run-{project}")
         self.shown = f"deploy/{self.link.name}"
         self.containers = containers(project)
-        self.volumes = {each.removeprefix(f"{project}_") for each in listed("volume", project)}
         create = self.containers.get("create")
         self._default = folder.default_folder(project, os.environ)
         used = create.environment["HOST_FOLDER"] if create else ""
         self.folder = folder.locate(self.link, self._default, used, os.environ)
         self.state = folder.load_state(self.folder, self.containers)
+        self._is_usual = is_usual
         self.settings = self.state.settings
-        self.cluster: Cluster | None = None
-        self.founded = False
+        self.content = volumes.Content()
+        self._has_operator = False
         self._check_clone()
+
+    @property
+    def env_file(self) -> Path:
+        """Compose reads `.env` by itself, so that file is for the project that it names."""
+        return DEPLOY / ".env" if self._is_usual else self.folder / "env"
+
+    @property
+    def volumes(self) -> set[str]:
+        """The project's volumes, by their names without the project."""
+        return {each.removeprefix(f"{self.project}_") for each in listed("volume", self.project)}
+
+    @property
+    def cluster(self) -> Cluster | None:
+        """The vault, as of the last `read_volumes`."""
+        return self.content.cluster
 
     def _check_clone(self) -> None:
         """Another clone has other code and another configuration."""
@@ -89,17 +84,19 @@ class Stack:
 
     def choose_settings(self) -> None:
         """Lay the given variables over the saved settings; refuses what the vault cannot change."""
-        self.settings = settings.merge(self.state.settings, os.environ)
-        self.read_ceremony()
+        edited = env_file.to_settings(env_file.read(self.env_file))
+        self.settings = settings.merge(settings.merge(self.state.settings, edited), os.environ)
+        self.read_volumes()
         if self.cluster:
             old = replace(self.state.settings, net=self.cluster.net, cluster_name=self.cluster.name)
-            self.settings = settings.merge(old, os.environ)
+            self.settings = settings.merge(settings.merge(old, edited), os.environ)
             settings.check_change(old, self.settings, running=bool(self.running_seats()))
 
     def save(self) -> None:
         """Remember the settings, and this clone as the one that manages the stack."""
         self.state.settings, self.state.clone = self.settings, str(DEPLOY)
         self.state.save(self.folder)
+        env_file.update(self.env_file, self.variables())
         if self.link.is_symlink() and self.link.resolve() != self.folder:
             self.link.unlink()
         if not self.link.exists():
@@ -140,32 +137,41 @@ class Stack:
 
     def compose(self, *arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
         """Run Compose with the wanted settings; the output also goes to `up.log`."""
-        wanted = self.settings
-        files = [DEPLOY / "docker-compose.yml"]
-        if wanted.wan != "none":
-            files.append(DEPLOY / "docker-compose.wan.yml")
-        if wanted.monitors:
-            files.append(DEPLOY / "docker-compose.monitoring.yml")
-        if wanted.overrides != "none":
-            files += map(Path, wanted.overrides.split(":"))
-        options = [f"--project-name={self.project}", *(f"--file={each}" for each in files)]
-        variables = self._variables() | variables
+        options = [f"--project-name={self.project}", *(f"--file={each}" for each in self._files())]
+        variables = self.variables() | variables
         done = run(*compose_program(), *options, *arguments, variables=variables)
         if arguments[0] == "up":
             (self.folder / "up.log").write_text(done.stdout + done.stderr, errors="replace")
         return done
 
-    def _variables(self) -> dict[str, str]:
+    def _files(self) -> list[Path]:
         wanted = self.settings
-        ours = vars(wanted) | {"project": self.project, "run": self.folder}
-        for seat in SEATS:
-            ours |= {f"id_{seat}": self.node_id(seat), f"image_{seat}": self.image(seat)}
-        profiles = [each for each in ("grafana", "renew") if ours[each] == "yes"]
-        return {
-            **{f"QUORUMVAULT_{key.upper()}": str(value) for key, value in ours.items()},
-            **_storage_variables(wanted.backup_url),
-            "COMPOSE_PROFILES": ",".join(profiles),
+        files = [DEPLOY / "docker-compose.yml"]
+        if wanted.wan != "none":
+            files.append(DEPLOY / "docker-compose.wan.yml")
+        if self._is_usual:
+            files += DEPLOY.glob("docker-compose.override.y*ml")
+        if wanted.overrides != "none":
+            files += map(Path, wanted.overrides.split(":"))
+        if pinned := {service: {"image": image} for service, image in self.state.images.items()}:
+            text = json.dumps({"services": pinned}).encode()
+            files.append(self.folder / f"images-{hashlib.sha256(text).hexdigest()[:8]}.yml")
+            folder.write(files[-1], text)
+        return files
+
+    def variables(self) -> dict[str, str]:
+        """What Compose needs to make the wanted containers; empty values stand for defaults."""
+        files, edited = self._files(), env_file.read(self.env_file)
+        is_plain = all(each.parent == DEPLOY and "wan" not in each.name for each in files)
+        found = env_file.to_variables(self.settings) | {
+            "COMPOSE_PROJECT_NAME": self.project,
+            "COMPOSE_FILE": "" if is_plain else ":".join(map(str, files)),
+            "QUORUMVAULT_RUN": "" if self.folder == self._default.resolve() else str(self.folder),
         }
+        for name in ("storage", "alerting"):
+            variable, own = f"QUORUMVAULT_{name.upper()}_FOLDER", self.folder / name
+            found[variable] = edited.get(variable) or (str(own) if any(own.glob("*")) else "")
+        return found
 
     def start(self, *services: str, options: tuple[str, ...] = (), **variables: str) -> None:
         """Create and start these services and no other; one that differs is made again."""
@@ -174,7 +180,7 @@ class Stack:
             net = self.settings.net
             advice = "choose others, such as QUORUMVAULT_NET=172.31 make up"
             raise StackError(
-                f"the networks {net}.0.0/24 to {net}.5.0/24 are in use on this machine: "
+                f"the networks {net}.0.0/24 to {net}.6.0/24 are in use on this machine: "
                 + ("remove the others ('docker network ls')" if self.cluster else advice)
             )
         must(done, f"the containers did not start: read the lines above, or {self.shown}/up.log")
@@ -183,6 +189,9 @@ class Stack:
     @contextmanager
     def operator(self, storage: str = "") -> Iterator[None]:
         """The container for `operate`, on this storage or that of the settings."""
+        if self._has_operator:
+            yield
+            return
         storage = storage or self.settings.backup_url
         if storage.startswith("/") and not Path(storage).is_dir():
             raise StackError(
@@ -190,128 +199,84 @@ class Stack:
                 f"{storage}'"
             )
         try:
-            self.start("operator", options=("--force-recreate",), **_storage_variables(storage))
+            variables = env_file.storage_variables(storage)
+            self.start("operator", options=("--force-recreate",), **variables)
+            self._has_operator = True
             yield
         finally:
+            self._has_operator = False
             run("docker", "rm", "--force", f"{self.project}-operator")
             self.refresh()
 
-    def operate(self, *step: str, capture: bool = False) -> subprocess.CompletedProcess[str]:
-        """Run a step of image/scripts/operate.sh."""
-        script = "/usr/local/lib/quorumvault/operate.sh"
-        return run("docker", "exec", f"{self.project}-operator", script, *step, capture=capture)
+    def operate(
+        self, *step: str, capture: bool = False, given: bytes = b""
+    ) -> subprocess.CompletedProcess[str]:
+        """Run a step of image/scripts/operate.sh, with `given` as its standard input."""
+        script = (f"{self.project}-operator", "/usr/local/lib/quorumvault/operate.sh")
+        return run("docker", "exec", "--interactive", *script, *step, capture=capture, given=given)
 
     def client(self, *arguments: str, capture: bool = True) -> subprocess.CompletedProcess[str]:
         """Run `quorumvault` of the image with the files and ports of a client on this host."""
+        if self.content.client_files:
+            files = [f"--volume={self.project}_ceremony:{volumes.CEREMONY}:ro"]
+            connection = f"{volumes.CEREMONY}/clients/connection.json"
+        else:  # an earlier release, or a vault whose ceremony is lost
+            files = [
+                f"--user={self.folder.stat().st_uid}",
+                f"--volume={self.folder}:{self.folder}:ro",
+            ]
+            connection = f"{self.folder}/connection.json"
         return run(
             "docker", "run", "--rm", "--network=host", "--read-only", "--cap-drop=ALL",
-            "--no-healthcheck", f"--user={self.folder.stat().st_uid}", "--workdir=/",
-            f"--volume={self.folder}:{self.folder}:ro", self.settings.image,
-            *arguments, f"--connection={self.folder}/connection.json", capture=capture,
+            "--no-healthcheck", "--workdir=/", *files, self._any_image(),
+            *arguments, f"--connection={connection}", capture=capture,
         )  # fmt: skip
+
+    def _any_image(self) -> str:
+        """The stack's image, or else that of a node; empty if there is neither."""
+        nodes = (each.image_id for name, each in self.containers.items() if "node-" in name)
+        return image_id(self.settings.image) or next(nodes, "")
 
     # ------------------------------------------------------------ files
 
-    def read_ceremony(self) -> Files:
-        """Update `cluster`, and return the clients' files; none before the vault is created."""
-        if names := self.names("create", "operator"):
-            argv = ["docker", "cp", f"{names[0]}:{CEREMONY}/.", "-"]
-        elif "ceremony" in self.volumes and image_id(self.settings.image):
-            argv = [
-                "docker", "run", "--rm", "--network=none", "--log-driver=none", "--entrypoint=tar",
-                f"--volume={self.project}_ceremony:{CEREMONY}:ro", self.settings.image,
-                "-cC", CEREMONY, ".",
-            ]  # fmt: skip
-        else:
-            return {}
-        done = subprocess.run(argv, check=False, stdout=subprocess.PIPE)
-        if done.returncode != 0:
-            raise StackError(f"the volume {self.project}_ceremony cannot be read: see above")
-        with tarfile.open(fileobj=io.BytesIO(done.stdout)) as archive:
-            files = {
-                os.path.normpath(each.name): file.read()
-                for each in archive
-                if (file := archive.extractfile(each))
-            }
-        if not {"complete", "cluster/cluster.json"} <= files.keys():
-            return {}
-        self.founded = "founded" in files
-        found = json.loads(files["cluster/cluster.json"])
-        self.cluster = Cluster(
-            name=found["name"],
-            net=found["nodes"][0]["peer"].rsplit(".", 2)[0],
-            level=found.get("level", 1),
-            ids={each["seat"]: each["id"] for each in found["nodes"]},
-        )
-        return {name: files[name] for name in CLIENT_FILES if name in files}
+    def read_volumes(self) -> None:
+        """Update `content`. Only an image can read volumes, so without one it stays empty."""
+        if (names := self.volumes) and (image := self._any_image()):
+            self.content = volumes.read(self.project, names, image)
 
     def take_files(self) -> None:
         """Copy the clients' files to the host."""
-        for name, content in self.read_ceremony().items():
-            path = self.folder / name.removeprefix("cluster/")
-            if not path.exists() or path.read_bytes() != content:
-                write(path, content, 0o644 if path.name == "ca.pem" else 0o600)
+        self.read_volumes()
+        if files := self.content.client_files:
+            folder.put_client_files(self.folder, files)
 
-    def mark_founded(self) -> None:
-        """Tell provision.sh that the vault may have records, so that no node starts empty."""
-        if not self.founded:
-            marker = self.folder / "founded"
-            write(marker, b"", 0o644)
-            docker("cp", str(marker), f"{self.project}-create:{CEREMONY}/")
-            marker.unlink()
-            self.founded = True
+    def config(self, seat: int) -> folder.Files:
+        """The node's copy of deploy/config. Release 0.2.0 kept it on the host."""
+        copy = volumes.shared_config(self.content.below(f"/seats/config-{seat}"))
+        return copy or volumes.shared_config(folder.read_tree(self.folder / f"config-{seat}"))
 
-    def config(self, seat: int) -> Path:
-        """The node's copy of deploy/config: an edit reaches it only after validation."""
-        return self.folder / f"config-{seat}"
+    def put_config(self, seat: int, files: folder.Files) -> None:
+        """Replace the node's copy of deploy/config; needs the operator."""
+        must(self.operate("put-config", str(seat), capture=True, given=volumes.as_archive(files)))
 
-    def prepare_folder(self, new_tokens: tuple[int, ...] = ()) -> None:
-        """Create what is missing; the seats in `new_tokens` do not need their old PINs."""
+    def prepare_folder(self) -> None:
+        """Create what is missing of the stack's folder."""
         if self.folder in {self.link, Path(self.state.clone, self.link.name)}:
             folder.move_out(self.folder, self._default)
             self.folder = self._default.resolve()
-        for name, mode in (
-            (".", 0o700),
-            ("secrets", 0o700),
-            ("storage", 0o755),
-            ("alerting", 0o755),
-        ):
+        for name, mode in ((".", 0o700), ("alerting", 0o755), ("storage", 0o755)):
             (self.folder / name).mkdir(parents=True, exist_ok=True)
             (self.folder / name).chmod(mode)
-        lost = []
-        for seat in SEATS:
-            self._provide_pin(f"so-pin-{seat}", "")  # needed only to initialise a new token
-            in_use = f"token-{seat}" in self.volumes and seat not in new_tokens
-            if not self._provide_pin(
-                f"pin-{seat}", f"{self.project}-node-{seat}" if in_use else ""
-            ):
-                lost.append(seat)
-        if lost:
-            raise StackError(
-                f"{self.folder}/secrets/pin-{lost[0]} is gone, but its token is still there and "
-                f"needs this PIN: put it back, or 'make replace SEAT={lost[0]}'. If several are "
-                "gone, go back to a backup with 'make down KEEP=backups' and 'make restore'"
-            )
 
-    def _provide_pin(self, name: str, container: str) -> bool:
-        """Recover a missing PIN from the container that uses it, or draw one if none does."""
-        path = self.folder / "secrets" / name
-        if path.is_dir():  # Docker makes one when the file to mount is missing
-            path.rmdir()
-        if path.exists() and path.stat().st_size:
-            return True
-        pin = secrets.token_hex(16)
-        if container:
-            done = run("docker", "exec", container, "cat", "/run/secrets/pin")
-            if done.returncode != 0 or not (pin := done.stdout):
-                return False
-            say(f"  recovered {name} from {container}")
-        write(path, pin.encode(), 0o444)
-        return True
-
-
-def _storage_variables(storage: str) -> dict[str, str]:
-    return {
-        "QUORUMVAULT_BACKUP_URL": storage if "://" in storage else "",
-        "QUORUMVAULT_BACKUP_VOLUME": storage if storage.startswith("/") else "",
-    }
+    def former_pin(self, seat: int) -> bytes:
+        """The PIN of an earlier release, which a running node may have the last copy of."""
+        path = self.folder / "secrets" / f"pin-{seat}"
+        if not (path.is_file() and path.stat().st_size):
+            done = run("docker", "exec", f"{self.project}-node-{seat}", "cat", "/run/secrets/pin")
+            if done.returncode != 0 or not done.stdout:
+                return b""
+            if path.is_dir():  # Docker makes one when the file to mount is missing
+                path.rmdir()
+            folder.write(path, done.stdout.encode(), 0o444)
+            say(f"  recovered pin-{seat} from {self.project}-node-{seat}")
+        return path.read_bytes()

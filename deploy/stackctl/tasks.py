@@ -30,7 +30,7 @@ def operate(step: str, stack: Stack, options: Sequence[str]) -> None:
     """Run the step of this name in image/scripts/operate.sh."""
     storage = settings.FROM.read(os.environ) if step == "backups" else ""
     begin(stack)
-    preflight.prepare(stack)
+    preflight.prepare(stack, build=False)
     with stack.operator(storage):
         must(stack.operate(step, *options))
         stack.take_files()
@@ -42,7 +42,7 @@ def rotate_authority(stack: Stack, options: Sequence[str]) -> None:
     if step not in AFTER_ROTATION_STEP:
         raise StackError(f"STEP is {step!r}: use STEP=next, then STEP=switch, then STEP=finish")
     begin(stack)
-    preflight.prepare(stack)
+    preflight.prepare(stack, build=False)
     with stack.operator():
         done = stack.operate("rotate-authority", f"--{step}", *rest, capture=True)
         # Also if the step is refused: an interrupted run may have made it already.

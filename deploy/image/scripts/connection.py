@@ -1,4 +1,4 @@
-"""Turn the operator's connection file into those of the Docker host and of the probe.
+"""Turn the operator's connection file into those of the host, the service `cli` and the probe.
 
 The creation knows the nodes' addresses on the mesh; a client on the host reaches each node on
 published loopback ports instead, which stay open while the node's data center is cut off. Nodes
@@ -17,13 +17,18 @@ from typing import Any
 TENANT = {"iss": "demo", "kid": None, "alg": "EdDSA"}
 
 
-def on_loopback(
-    connection: dict[str, Any], folder: str, ports: str, project: str
-) -> dict[str, Any]:
+def on_mesh(connection: dict[str, Any]) -> dict[str, Any]:
+    """The addresses on the mesh, with the files of the ceremony's folder `clients`."""
+    connection["ca_file"] = "./ca.pem"
+    connection["tenant"] = TENANT | {"private_key_file": "./tenant/private.pem"}
+    connection["admin"] |= {"cert_file": "./operator/cert.pem", "key_file": "./operator/key.pem"}
+    return connection
+
+
+def on_loopback(connection: dict[str, Any], ports: str, project: str) -> dict[str, Any]:
     """Seat N: client 1N443, admin 1N444, ops 1N090, as docker-compose.yml publishes them.
 
-    `folder` is where the files that it names will be on the host, `ports` the first digit of the
-    ports, `project` what the containers' names begin with.
+    `ports` is the first digit of the ports, `project` what the containers' names begin with.
     """
     for entry in connection["endpoints"]:
         entry["url"] = f"https://127.0.0.1:{ports}{entry['seat']}443"
@@ -31,13 +36,7 @@ def on_loopback(
     seats = {entry["node"]: entry["seat"] for entry in connection["endpoints"]}
     for node in connection["nodes"]:
         node["restart"] = ["docker", "restart", "-t", "0", f"{project}-node-{seats[node['id']]}"]
-    connection["ca_file"] = f"{folder}/ca.pem"
-    connection["tenant"] = TENANT | {"private_key_file": f"{folder}/tenant/private.pem"}
-    connection["admin"] = {
-        "urls": [f"https://127.0.0.1:{ports}{seat}444" for seat in seats.values()],
-        "cert_file": f"{folder}/operator/cert.pem",
-        "key_file": f"{folder}/operator/key.pem",
-    }
+    connection["admin"]["urls"] = [f"https://127.0.0.1:{ports}{n}444" for n in seats.values()]
     return connection
 
 
@@ -48,10 +47,11 @@ def for_probe(connection: dict[str, Any]) -> dict[str, Any]:
 
 
 created, target = map(Path, sys.argv[1:])
-place = [os.environ[name] for name in ("HOST_FOLDER", "HOST_PORTS", "PROJECT")]
-for user, content in (
-    ("host", on_loopback(json.loads(created.read_text()), *place)),
-    ("probe", for_probe(json.loads(created.read_text()))),
+place = [os.environ[name] for name in ("HOST_PORTS", "PROJECT")]
+for name, content in (
+    ("clients/connection.json", on_loopback(on_mesh(json.loads(created.read_text())), *place)),
+    ("clients/mesh.json", on_mesh(json.loads(created.read_text()))),
+    ("probe/connection.json", for_probe(json.loads(created.read_text()))),
 ):
-    (target / user).mkdir(exist_ok=True)
-    (target / user / "connection.json").write_text(json.dumps(content, indent=2) + "\n")
+    (target / name).parent.mkdir(exist_ok=True)
+    (target / name).write_text(json.dumps(content, indent=2) + "\n")

@@ -21,6 +21,7 @@ fi
 
 # The nodes start at the same time. Without a quorum the service still collects ended registrations.
 backup-service() {
+    trap 'exit 0' TERM
     for seat in {1..5}; do
         until ((SECONDS > 60)) || "$here/healthy.sh" "$MESH.1$seat" &>/dev/null; do sleep 1; done
     done
@@ -60,6 +61,7 @@ renew() {
 }
 
 renew-service() {
+    trap 'exit 0' TERM
     while :; do
         "$0" renew || echo "the renewal failed; the next attempt is in an hour" >&2
         sleep 1h
@@ -68,24 +70,35 @@ renew-service() {
 
 replace-member() { quorumvault member replace --cluster "$cluster" "$@"; }
 
-# new-token SEAT CLUSTER_DIRECTORY HOME TOKEN_FOLDER: later commands of this step use the token too.
-new-token() {
-    mkdir -p "$4/tokens"
-    sed "s,/var/lib/quorumvault-token,$4," /etc/quorumvault-softhsm2.conf >/tmp/softhsm2.conf
-    export SOFTHSM2_CONF=/tmp/softhsm2.conf
-    quietly provision "$1" "$2" "$3" --yes --pin-file "/run/secrets/pin-$1" --so-pin-file "/run/secrets/so-pin-$1"
-}
-
-# Only for a seat whose new node has never run. The old node's audit trail is kept.
+# The old node's audit trail is kept. A new node that may have run never gets an empty disk again.
 provision-successor() {
     local home=/seats/node-$1 token=/seats/token-$1
+    [[ ! -e $token/complete || $(cat "$home/etc/id" 2>/dev/null) != "$(node_id "$1" "$cluster")" ]] || return 0
     keep-trail "$home"
     rm -rf "${token:?}"/* "${home:?}"/{etc,data}
-    new-token "$1" "$cluster" "$home" "$token"
-    sync -f "$home" "$token"
+    provision "$1" "$cluster"
     touch "$token/complete"
     sync "$token"
 }
+
+# Standard input is the node's new configuration, as a tar archive.
+put-config() {
+    rm -rf /tmp/received
+    mkdir /tmp/received
+    tar -xC /tmp/received
+    configure "$1" /tmp/received
+}
+
+# adopt SEAT NODE_ID: take over a seat of an earlier release. Standard input is its PIN.
+adopt() {
+    cat >/tmp/pin
+    [[ -s /seats/pin-$1/pin || ! -s /tmp/pin ]] || put "/seats/pin-$1" /tmp/pin
+    sync -f "/seats/pin-$1"
+    echo "$2" >/tmp/id
+    put "/seats/node-$1/etc" /tmp/id
+}
+
+prepare() { exec 9<&- && "$here/prepare.sh" "$@"; }
 
 keep-trail() { [ ! -d "$1/data/audit" ] || mv "$1/data/audit" "$1/audit-until-$(date -u +%Y%m%dT%H%M%SZ)"; }
 
@@ -98,13 +111,11 @@ restore-prepare() {
     quietly quorumvault cluster restore "$ceremony/new" --from "${storage[@]}" --again "$@"
     for seat in {1..5}; do
         echo "  node $seat: new token, records" >&2
-        local home=/seats/node-$seat/new token=/seats/token-$seat/new
-        new-token "$seat" "$ceremony/new" "$home" "$token"
-        sed "s,/var/lib/quorumvault/,$home/,; s,/run/secrets/pin,&-$seat," /etc/quorumvault/node.toml >/tmp/node.toml
-        QUORUMVAULT_NODE_ID=$(node_id "$seat" "$ceremony/new") QUORUMVAULT_HSM_TOKEN_LABEL=seat-$seat \
-            quietly quorumvault node restore --config /tmp/node.toml --from "${storage[@]}"
-        touch "$token/complete"
+        provision "$seat" "$ceremony/new" new
+        as_seat "$seat" new node restore --from "${storage[@]}"
+        touch "/seats/token-$seat/new/complete"
     done
+    touch "$ceremony/restoring"
     sync -f "$ceremony" /seats/*
 }
 
@@ -118,20 +129,11 @@ restore-switch() {
     sync -f "$ceremony" /seats/*
 }
 
-restore-discard() { rm -rf "$ceremony/new" /seats/*/new; }
+restore-discard() { rm -rf "$ceremony/new" /seats/*/new "$ceremony/restoring"; }
 
 replace() {
     rm -rf "$1"
     mv "$2" "$1"
-}
-
-# On success these commands name next steps, which this script takes itself.
-quietly() {
-    "$@" &>/tmp/output || {
-        local code=$?
-        cat /tmp/output >&2
-        exit $code
-    }
 }
 
 [[ $1 == *-service ]] || lock_ceremony

@@ -1,5 +1,5 @@
 # Functions and settings of the scripts in the containers.
-# shellcheck shell=sh
+# shellcheck shell=bash
 umask 077
 ceremony=/var/lib/quorumvault-ceremony
 operator=/var/lib/quorumvault-operator
@@ -24,11 +24,13 @@ node_id() {
 print(*(node["id"] for node in json.load(sys.stdin)["nodes"] if node["seat"] == int(sys.argv[1])))' "$1" <"$2/cluster.json"
 }
 
-# Write the connection files, and give the backup service and the probe their part of the ceremony.
+# Write the connection files, and give clients, the backup service and the probe their part of the ceremony.
 publish() (
     cd "$ceremony"
     python3 -S /usr/local/lib/quorumvault/connection.py cluster/operator/connection.json /tmp
-    put . /tmp/host/connection.json
+    put clients/operator cluster/operator/cert.pem cluster/operator/key.pem
+    put clients/tenant tenant/private.pem tenant/public.pem
+    put clients cluster/ca.pem /tmp/clients/mesh.json /tmp/clients/connection.json
     put "$operator" cluster/ca.pem
     put "$operator/operator" cluster/operator/cert.pem cluster/operator/key.pem cluster/operator/connection.json
     put "$probe" cluster/ca.pem tenant/private.pem /tmp/probe/connection.json
@@ -43,18 +45,69 @@ lock_ceremony() {
 # put_certificates NODE_ID CLUSTER_DIRECTORY HOME
 put_certificates() { put "$3/etc" "$2/ca.pem" "$2/nodes/$1/cert.pem" "$2/nodes/$1/key.pem"; }
 
-# provision SEAT CLUSTER_DIRECTORY HOME OPTION…: give a node its files and a new token.
-provision() (
-    seat=$1 cluster=$2 home=$3
-    shift 3
+# provision SEAT CLUSTER_DIRECTORY [SUBFOLDER]: give a node its files, new PINs and a new token, in
+# this subfolder of its volumes. The caller marks the token as complete.
+provision() {
+    local seat=$1 cluster=$2 node
+    local home=/seats/node-$1/${3:-} token=/seats/token-$1/${3:-} pins=/seats/pin-$1/${3:-}
     node=$(node_id "$seat" "$cluster")
+    rm -rf "$token/tokens"
+    mkdir -p "$token/tokens" "$pins"
+    openssl rand -hex -out "$pins/pin" 16
+    openssl rand -hex -out "$pins/so-pin" 16
     put_certificates "$node" "$cluster" "$home"
+    echo "$node" >"$home/etc/id"
     cp "$cluster/cluster.json" "$home/etc/"
     cp "$ceremony/tenant/public.pem" "$home/etc/tenant.pem"
-    quorumvault hsm provision --cluster-file "$home/etc/cluster.json" --node "$node" \
-        --package "$cluster/seats/seat-$seat.package" \
-        --module /usr/lib/softhsm/libsofthsm2.so --token-label "seat-$seat" --init-token \
+    sed "s,/var/lib/quorumvault-token,$token," /etc/quorumvault-softhsm2.conf >/tmp/softhsm2.conf
+    SOFTHSM2_CONF=/tmp/softhsm2.conf quietly quorumvault hsm provision \
+        --cluster-file "$home/etc/cluster.json" --node "$node" --package "$cluster/seats/seat-$seat.package" \
+        --module /usr/lib/softhsm/libsofthsm2.so --token-label "seat-$seat" --init-token --yes \
+        --pin-file "$pins/pin" --so-pin-file "$pins/so-pin" \
         --words-file "$ceremony/words/seat-$seat-custodian-1.words" \
         --words-file "$ceremony/words/seat-$seat-custodian-2.words" \
-        --words-file "$ceremony/words/seat-$seat-custodian-3.words" "$@"
+        --words-file "$ceremony/words/seat-$seat-custodian-3.words"
+    sync -f "$home" "$token" "$pins"
+}
+
+# configure SEAT FOLDER: make the node's configuration a copy of FOLDER, with the node's own id.
+configure() (
+    copy=/seats/config-$1
+    cd "$2"
+    while IFS= read -r -d '' file; do
+        put "$copy/${file%/*}" "$file"
+    done < <(find -L . -type f -not -path '*/.*' -not -path ./node.toml -print0)
+    {
+        echo "node_id = $(cat "/seats/node-$1/etc/id")"
+        sed '1s/^\xef\xbb\xbf//; /^node_id *=/d' node.toml
+    } >/tmp/node.toml
+    put "$copy" /tmp/node.toml
+    while IFS= read -r -d '' file; do
+        [ -e "$file" ] || rm "$copy/$file"
+    done < <(find "$copy" -type f -not -name refused -printf '%P\0')
 )
+
+# as_seat SEAT SUBFOLDER COMMAND…: run `quorumvault COMMAND…` with the configuration
+# in /etc/quorumvault, and with the files that `provision` has made for the seat.
+as_seat() {
+    rm -rf /tmp/config
+    cp -RL --no-preserve=mode /etc/quorumvault /tmp/config
+    sed -i "s,/var/lib/quorumvault/,/seats/node-$1/$2/,; s,/run/secrets/,/seats/pin-$1/$2/," /tmp/config/node.toml
+    sed "s,/var/lib/quorumvault-token,/seats/token-$1/$2," /etc/quorumvault-softhsm2.conf >/tmp/softhsm2.conf
+    SOFTHSM2_CONF=/tmp/softhsm2.conf QUORUMVAULT_HSM_TOKEN_LABEL=seat-$1 QUORUMVAULT_NODE_ID=$(cat "/seats/node-$1/$2/etc/id") \
+        quietly quorumvault "${@:3}" --config /tmp/config/node.toml
+}
+
+# On success these commands name next steps, which the scripts take themselves.
+quietly() {
+    "$@" &>/tmp/output || {
+        local code=$?
+        cat /tmp/output >&2
+        exit $code
+    }
+}
+
+fail() {
+    echo "$*" >&2
+    exit 8
+}

@@ -1,0 +1,84 @@
+"""The settings as Compose's variables, and the file `.env` that keeps them.
+
+Plain Compose must make the same containers as `make up`, or it would replace all of them. So every
+setting that differs from the default of the compose file is written to `.env`, and an edit of that
+file counts as a setting.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Final
+
+from stackctl.folder import write
+from stackctl.settings import VARIABLES, Settings
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+    from pathlib import Path
+
+_ASSIGNMENT: Final = re.compile(
+    r"""\s*(?:export\s+)?(\w+)\s*=\s*(?:'(.*?)'|"(.*?)"|(.*?))(?:\s+#.*)?\s*"""
+)
+_UNCHANGED: Final = ("net", "ports", "cluster_name", "image", "monitoring_image", "backup_keep")
+"""The settings whose value is that of the variable QUORUMVAULT_NAME."""
+
+
+def to_variables(wanted: Settings) -> dict[str, str]:
+    """Compose's variables for these settings; one that has its default is empty."""
+    changed = dict(vars(wanted).items() - vars(Settings()).items())
+    profiles = (each for each in ("monitoring", "grafana") if getattr(wanted, each) == "yes")
+    return {
+        **{f"QUORUMVAULT_{key.upper()}": changed.get(key, "") for key in _UNCHANGED},
+        **storage_variables(wanted.backup_url),
+        "QUORUMVAULT_WAN": changed.get("wan", ""),
+        "QUORUMVAULT_RENEW_REPLICAS": "0" if wanted.renew == "no" else "",
+        "COMPOSE_PROFILES": ",".join(profiles),
+    }
+
+
+def storage_variables(storage: str) -> dict[str, str]:
+    """A URL is given to the backup service; a folder of the host is mounted."""
+    return {
+        "QUORUMVAULT_BACKUP_URL": storage if "://" in storage else "",
+        "QUORUMVAULT_BACKUP_VOLUME": storage if storage.startswith("/") else "",
+    }
+
+
+def to_settings(variables: Mapping[str, str]) -> dict[str, str]:
+    """The reverse of `to_variables`, by the names that `make up` takes."""
+    found = {
+        VARIABLES[key].name: variables.get(f"QUORUMVAULT_{key.upper()}", "")
+        for key in (*_UNCHANGED, "wan", "backup_url")
+    }
+    profiles = variables.get("COMPOSE_PROFILES", "").split(",")
+    found |= {each.upper(): "yes" for each in ("monitoring", "grafana") if each in profiles}
+    found["RENEW"] = {"0": "no", "1": "yes"}.get(
+        variables.get("QUORUMVAULT_RENEW_REPLICAS", ""), ""
+    )
+    found["BACKUP_URL"] = found["BACKUP_URL"] or variables.get("QUORUMVAULT_BACKUP_VOLUME", "")
+    return found
+
+
+def _lines(path: Path) -> list[str]:
+    return path.read_text("utf-8-sig", "surrogateescape").splitlines() if path.exists() else []
+
+
+def read(path: Path) -> dict[str, str]:
+    """The variables of the file."""
+    matches = filter(None, map(_ASSIGNMENT.fullmatch, _lines(path)))
+    return {each[1]: each[2] or each[3] or each[4] or "" for each in matches}
+
+
+def update(path: Path, variables: Mapping[str, str]) -> None:
+    """Set these variables, remove the empty ones, and keep all other lines."""
+    old = read(path)
+    changed = {name: value for name, value in variables.items() if old.get(name, "") != value}
+    if changed:
+        lines = [
+            line
+            for line in _lines(path)
+            if not ((match := _ASSIGNMENT.fullmatch(line)) and match[1] in changed)
+        ]
+        lines += [f"{name}='{value}'" for name, value in changed.items() if value]
+        write(path, "".join(f"{each}\n" for each in lines).encode(errors="surrogateescape"), 0o644)
