@@ -62,8 +62,13 @@ test-trials: setup-test
 
 # The image's wheel comes first: cargo's tests replace the compiled library by one without Python.
 test-crate: setup-test
-	@$(IN_VENV) deploy/image/wheel.sh
+	@$(MAKE) $(PARALLEL) dist/wheel
 	$(IN_VENV) cargo test --release --locked --quiet --no-default-features --manifest-path quorumvault_engines/Cargo.toml
+
+# The tests build their image from this wheel, which saves compiling the crate in a container.
+dist/wheel: pyproject.toml $(shell find quorumvault_engines cluster hsm node quorumvault chaos -type f ! -name '*.pyc' ! -name '*.so')
+	@rm -rf $@
+	@$(IN_VENV) $(PIP) wheel --no-deps --no-build-isolation --wheel-dir $@ .
 
 # Tests every decoder of untrusted bytes with EXAMPLES random inputs instead of a few fixed ones.
 EXAMPLES ?= 3000

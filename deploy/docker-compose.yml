@@ -238,10 +238,10 @@ services:
     <<: *tool
     entrypoint: [tini, --, /usr/local/lib/quorumvault/export.sh]
     user: root
-    cap_add: [CHOWN, DAC_OVERRIDE]
+    cap_add: [CHOWN, DAC_OVERRIDE, FOWNER]
     network_mode: none
     environment: *cluster
-    volumes: ["ceremony:/var/lib/quorumvault-ceremony:ro", ".:/deploy"]
+    volumes: ["ceremony:/var/lib/quorumvault-ceremony", ".:/deploy"]
 
   # Stands in for the operators and custodians of all data centers. It exists only during a command
   # such as `make finalize` or `make restore`.

@@ -41,7 +41,7 @@ def retirement_notice(node: int, successor: int, revision: int) -> str:
     """Return the message for the operator of a replaced node; the node also ends with it."""
     return (
         f"node {node} was replaced by node {successor} (revision {revision} of cluster.json): shut"
-        " this one down and destroy its HSM keys"
+        " this one down, or correct its node_id if it has the new node's disk and token"
     )
 
 

@@ -39,7 +39,7 @@ class ReplacedPeerError(CertificateError):
 def _restore_notice(node: NodeId, epoch: int) -> str:
     return (
         f"the vault was restored (epoch {epoch}), and node {node} is from before the restore: "
-        "shut it down and destroy its HSM keys"
+        "shut it down, or give it the new node's files if it has the new node's disk and token"
     )
 
 

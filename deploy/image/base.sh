@@ -32,7 +32,7 @@ mmdebstrap failed: read the lines above"
 make_rust() {
     toolchain=$(rustc --print sysroot) || fail "a stand-in for $name needs Rust 1.89 or newer on this machine (https://rustup.rs)"
     make_debian --include=gcc,libc6-dev,ca-certificates "${name##*-}"
-    tar -rf "$work/root.tar" -C "$toolchain" --owner=0 --group=0 --transform 's,^,./usr/local/,S' bin/cargo bin/rustc lib
+    (cd "$toolchain" && tar -rf "$work/root.tar" --owner=0 --group=0 --transform 's,^,./usr/local/,S' bin/cargo bin/rustc lib/*)
 }
 
 [ $# -gt 0 ] || set -- debian:trixie-slim rust:1-slim-trixie

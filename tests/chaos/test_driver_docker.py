@@ -15,6 +15,7 @@ from itertools import groupby
 from typing import TYPE_CHECKING
 
 import pytest
+from compose_stack import wheel
 from typer.testing import CliRunner
 
 from chaos import faults as f
@@ -149,6 +150,7 @@ async def chaos(root: Path) -> Told:
 def told(tmp_path_factory: pytest.TempPathFactory) -> Told:
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("QUORUMVAULT_IMAGE", "quorumvault:test")  # that of tests/deploy
+        patch.setenv("WHEEL", wheel())
         return asyncio.run(chaos(tmp_path_factory.mktemp("docker-chaos")))
 
 

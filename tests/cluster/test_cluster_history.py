@@ -72,7 +72,7 @@ def test_a_replacement_can_be_replaced_and_only_the_first_was_a_founder() -> Non
 
 def test_a_replaced_node_is_told_by_whom_and_what_to_do() -> None:
     with pytest.raises(
-        ClusterFileError, match=r"node 4 was replaced by node 6 .*shut this one down and destroy"
+        ClusterFileError, match=r"node 4 was replaced by node 6 .*shut this one down"
     ):
         after((4, 6)).node(4)
 

@@ -62,7 +62,7 @@ def test_the_new_node_gets_a_snapshot_where_the_log_is_cut(world, short_logs):
 def test_a_running_node_that_is_replaced_stops_with_one_line(world):
     new = world.replace(4)
     assert world.machines[4].stopped.startswith("node 4 was replaced by node 6")
-    assert "destroy its HSM keys" in world.machines[4].stopped
+    assert "shut this one down" in world.machines[4].stopped
     world.nodes[new].start()
     finish(world)
     with pytest.raises(BootRefused, match="node 4 was replaced by node 6"):

@@ -166,7 +166,7 @@ async def test_a_replaced_node_hears_it_from_as_many_as_cannot_all_lie(
     assert old.heard.replaced == []  # one of three nodes (threshold two) may be compromised
     two.links.adopt(newer)
     await old.heard.until(lambda: bool(old.heard.replaced))
-    assert "shut this one down and destroy its HSM keys" in old.heard.replaced[0]
+    assert "shut this one down, or correct its node_id" in old.heard.replaced[0]
 
 
 async def test_the_word_of_one_peer_at_two_addresses_counts_once(

@@ -272,7 +272,7 @@ def test_a_retired_node_is_told_who_replaced_it():
     assert REPLACED.config(1).retirement() is None
     line = REPLACED.config(4).retirement()
     assert "node 4 was replaced by node 6" in line
-    assert "destroy its HSM keys" in line
+    assert "shut this one down" in line
 
 
 def test_a_group_row_from_before_replacements_is_a_founder_s():

@@ -1,11 +1,12 @@
 """A compose stack of the tests' own: its project, ports and networks meet no other stack.
 
-Everything goes through the scripts behind `make up` and its siblings, as a person would use them.
+Everything goes through Compose or the scripts behind `make up`, as a person would use them.
 Whatever a former run left behind is removed first, and `close` leaves nothing but images.
 """
 
 from __future__ import annotations
 
+import functools
 import json
 import os
 import shutil
@@ -18,19 +19,23 @@ from typing import Any
 
 import pytest
 
+from quorumvault import Vault
+from quorumvault.connection import load
+from stackctl.docker import compose_program
+
 ROOT = Path(__file__).parents[2]
 PROJECT = "quorumvault-test"
 NET = "172.29"
 PORTS = "2"
 IMAGE = "quorumvault:test"
-RELEASED = (ROOT / "deploy/image/released").read_text().strip()
-RELEASED_IMAGE = "quorumvault:former"
 SEATS = (1, 2, 3, 4, 5)
 BUILD_TIMEOUT_S = 1200
 """Base system, wheels and image from nothing on a busy machine."""
 READY_S = 300
 """Five nodes that start at once while the machine is busy with other tests."""
 COMMAND_TIMEOUT_S = 240
+KEEPER = "keeper"
+KEEPERS_PASSWORD, KEEPERS_KEY = b"kept through all of it", os.urandom(32)
 
 
 def said(program: str, *arguments: str) -> subprocess.CompletedProcess[str]:
@@ -60,8 +65,13 @@ def need_docker() -> None:
         pytest.fail(f"the Docker daemon does not answer, and these tests need it: {answer.stderr}")
 
 
-def has_release() -> bool:
-    return said("git", "-C", str(ROOT), "cat-file", "-e", RELEASED).returncode == 0
+@functools.cache
+def wheel() -> str:
+    """A wheel of this tree, from which images are built without compiling the crate again."""
+    argv = ["make", "--silent", "-C", ROOT, "dist/wheel"]
+    subprocess.run(argv, check=True, timeout=BUILD_TIMEOUT_S)
+    (found,) = (ROOT / "dist/wheel").glob("*.whl")
+    return str(found)
 
 
 class Stack:
@@ -69,29 +79,50 @@ class Stack:
 
     def __init__(self, folder: Path) -> None:
         self.deploy = folder / "clone" / "deploy"
-        small = folder / "small.yml"
-        small.write_text("services: {create: {environment: {CLUSTER_OPTIONS: --shards 2}}}")
-        self.settings = {
-            "QUORUMVAULT_PORTS": PORTS,
-            "QUORUMVAULT_NET": NET,
-            "QUORUMVAULT_OVERRIDES": str(small),
-            "MONITORING": "no",
-        }
-        """Given only to the first `make up`: every later command runs as in a new shell."""
         self.environment = os.environ | {
             "QUORUMVAULT_PROJECT": PROJECT,
-            "QUORUMVAULT_IMAGE": IMAGE,
             "QUORUMVAULT_READY_S": str(READY_S),
             "PREBUILT": IMAGE,
             "XDG_STATE_HOME": str(folder / "state"),
             "PYTHON": sys.executable,
         }
+        """Of the `make` commands. Plain Compose knows only the files of the clone."""
         self.check_out()
 
     def check_out(self) -> None:
         """Copy this tree's deploy/ into the stack's clone, which tests may edit and delete."""
-        ignored = shutil.ignore_patterns("run", "run-*")
+        ignored = shutil.ignore_patterns("run", "run-*", "exported")
         shutil.copytree(ROOT / "deploy", self.deploy, ignore=ignored, dirs_exist_ok=True)
+        (self.deploy / ".env").write_text(
+            f"COMPOSE_PROJECT_NAME={PROJECT}\nQUORUMVAULT_IMAGE={IMAGE}\n"
+            f"QUORUMVAULT_PORTS={PORTS}\nQUORUMVAULT_NET={NET}\n"
+        )
+        (self.deploy / "docker-compose.override.yml").write_text(
+            "services: {create: {environment: {CLUSTER_OPTIONS: --shards 2}}}"
+        )
+
+    def build_image(self) -> None:
+        self.must(ROOT / "deploy/image/build.sh", IMAGE, WHEEL=wheel())
+
+    def compose(self, *arguments: str, typed: str = "", succeeds: bool = True) -> str:
+        """What plain Compose said on both streams."""
+        done = subprocess.run(
+            [*compose_program(), *arguments],
+            check=False,
+            cwd=self.deploy,
+            input=typed,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            timeout=BUILD_TIMEOUT_S,
+        )
+        assert (done.returncode == 0) == succeeds, done.stdout
+        return done.stdout
+
+    def up_refused(self) -> str:
+        """Why a plain `up` fails."""
+        self.compose("up", "-d", succeeds=False)
+        return self.compose("logs", "create")
 
     def _argv(self, command: str | Path) -> list[str | Path]:
         return [command] if isinstance(command, Path) else [self.deploy / "compose.sh", command]
@@ -142,22 +173,6 @@ class Stack:
                     return
         pytest.fail("".join(lines))
 
-    def up_as_released(self) -> None:
-        """`make up` with the scripts, compose file and image of the release; then `git pull`."""
-        # Its dependencies are compiled already, and optimising its own crate would take longest.
-        quick = "--config profile.release.package.quorumvault-engines.opt-level=0"
-        former = ROOT / "deploy/image/former.sh"
-        self.must(former, RELEASED, RELEASED_IMAGE, MATURIN_PEP517_ARGS=quick)
-        clone = self.deploy.parent
-        archive = str(clone / "released.tar")
-        said(
-            "git", "-C", str(ROOT), "archive", "-o", archive, RELEASED, "deploy"
-        ).check_returncode()
-        said("tar", "-xf", archive, "-C", str(clone)).check_returncode()
-        (self.deploy / "image/build.sh").write_text("#!/bin/sh\n")  # former.sh has built the image
-        self.must(self.deploy / "up.sh", QUORUMVAULT_IMAGE=RELEASED_IMAGE, **self.settings)
-        self.check_out()
-
     def close(self) -> None:
         """Remove everything of this project, also what is half there."""
         self.must("down", CONFIRM="yes", ADOPT="yes")
@@ -168,7 +183,9 @@ class Stack:
 
     @property
     def connection_file(self) -> Path:
-        return self.run_dir / "connection.json"
+        """That of `make up`, or before it the exported one."""
+        folder = self.run_dir if self.run_dir.exists() else self.deploy / "exported" / PROJECT
+        return folder / "connection.json"
 
     @property
     def connection(self) -> dict[str, Any]:
@@ -203,3 +220,31 @@ class Stack:
             "volumes": docker("volume", "ls", "--quiet", "--filter", label),
             "networks": docker("network", "ls", "--quiet", "--filter", label),
         }
+
+
+def vault(stack: Stack, *seats: int, account: str = KEEPER) -> Vault:
+    """A client that knows the nodes of these seats, or all."""
+    reach = load(stack.connection_file)
+    return Vault(
+        [each for each in reach.endpoints if not seats or each.seat in seats],
+        ca_file=reach.ca_file,
+        token=lambda: reach.token(account),
+        state_file=None,
+        cluster_id=reach.cluster_id,
+        timeout_s=60,
+        hazmat_identity_ksf=True,
+    )
+
+
+def kept(stack: Stack) -> None:
+    """The keeper's key comes back through every node, and no guess was spent on it."""
+    for seat in SEATS:
+        with vault(stack, seat) as one:
+            assert one.status().guesses_remaining == one.status().limit
+            assert one.recover(KEEPERS_PASSWORD) == KEEPERS_KEY
+
+
+def processes(stack: Stack) -> str:
+    """Differs after any stop or restart. Readiness would also differ while leadership moves."""
+    state = "{{.Id}} {{.State.Status}} {{.State.StartedAt}}"
+    return docker("inspect", "--format", state, *stack.containers)

@@ -1,10 +1,8 @@
 """Five data centers with docker-compose, as in deploy/README.md.
 
-The tests share one stack and run in the order of its life: created by the last release, upgraded
-under load, inspected, given a new node and authority, lost and restored twice, stopped, destroyed.
-Each leaves it healthy for the next.
-
-QUORUMVAULT_ROLL_BACK="1 2 3 4 5" rolls back all nodes, not one.
+The tests share one stack and run in the order of its life: created and used with plain Compose,
+taken over by `make`, given a new node and authority, lost and restored twice, stopped, destroyed.
+Each leaves it healthy for the next. test_compose_release.py has the upgrades.
 """
 
 from __future__ import annotations
@@ -12,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import fcntl
 import json
-import os
+import re
 import shutil
 import socket
 import subprocess
@@ -21,48 +19,47 @@ from pathlib import Path
 import pytest
 from compose_stack import (
     IMAGE,
+    KEEPER,
+    KEEPERS_KEY,
+    KEEPERS_PASSWORD,
     NET,
     PORTS,
     PROJECT,
     READY_S,
-    RELEASED,
-    RELEASED_IMAGE,
     ROOT,
     SEATS,
     Stack,
     docker,
-    has_release,
+    kept,
     need_docker,
+    processes,
     said,
+    vault,
 )
 from customers import crowd
 from harness import wait_until
 
 from chaos.docker.stack import PORTS as CHAOS_PORTS
-from quorumvault import Vault
-from quorumvault.connection import load
 from stackctl.stack import lock_file
+from stackctl.volumes import CEREMONY
 
 pytestmark = pytest.mark.timeout(1500)
 
-ROLL_BACK = os.environ.get("QUORUMVAULT_ROLL_BACK", "1")
 SCRIPTS = "/usr/local/lib/quorumvault"
-KEEPER = f"keeper-{os.urandom(4).hex()}"
-KEEPERS_PASSWORD, KEEPERS_KEY = b"kept through all of it", os.urandom(32)
 
 
 @pytest.fixture(scope="module")
 def life(tmp_path_factory: pytest.TempPathFactory):
-    """The stack after its first `make up`; it is removed at the end."""
+    """The stack after its first `docker compose up`; it is removed at the end."""
     need_docker()
     stack = Stack(tmp_path_factory.mktemp("compose"))
     stack.close()
+    stack.check_out()
     try:
-        stack.must(ROOT / "deploy/image/build.sh", IMAGE)
-        if has_release():
-            stack.up_as_released()
-        else:
-            stack.must("up", **stack.settings)
+        stack.build_image()
+        stack.compose("up", "-d")
+        stack.compose("run", "--rm", "-T", "export", "connection")
+        wait_until(stack.all_ready, "all five are ready", READY_S)
         with vault(stack) as everywhere:
             everywhere.register(KEEPERS_PASSWORD, KEEPERS_KEY)
         yield stack
@@ -77,67 +74,72 @@ def stack(life: Stack):
     return life
 
 
-def vault(stack: Stack, *seats: int, account: str = KEEPER) -> Vault:
-    """A client that knows the nodes of these seats, or all."""
-    reach = load(stack.connection_file)
-    return Vault(
-        [each for each in reach.endpoints if not seats or each.seat in seats],
-        ca_file=reach.ca_file,
-        token=lambda: reach.token(account),
-        state_file=None,
-        cluster_id=reach.cluster_id,
-        timeout_s=60,
-        hazmat_identity_ksf=True,
-    )
+def test_a_key_comes_back_through_the_service_cli_with_two_nodes_dead(stack):
+    def record(command: str) -> str:
+        options = ("--account=alice", "--password-file=-", "--output=json")
+        said = stack.compose(
+            "run", "--rm", "-T", "cli", "record", command, *options, typed=password
+        )
+        return re.search(r'"backup_key": *"(.*?)"', said)[1]
+
+    password = "a horse is not a staple battery"
+    key = record("register")
+    stack.compose("kill", "node-4", "node-5")
+    assert record("recover") == key
+    stack.compose("start")
 
 
-def kept(stack: Stack) -> None:
-    """The keeper's key comes back through every node, and no guess was spent on it."""
-    for seat in SEATS:
-        with vault(stack, seat) as one:
-            assert one.status().guesses_remaining == one.status().limit
-            assert one.recover(KEEPERS_PASSWORD) == KEEPERS_KEY
+def test_down_keeps_the_keys_and_a_lost_ceremony_is_never_made_again(stack):
+    ceremony = f"{PROJECT}_ceremony"
+    holders = docker("ps", "--filter", f"volume={ceremony}", "--format", "{{.Names}}").split()
+    assert set(stack.containers) <= set(holders), "`docker volume prune` spares a mounted volume"
+    looked = said("docker", "exec", stack.container(1), "ls", "/root/ceremony")
+    assert "Permission denied" in looked.stderr
+    stack.compose("run", "--rm", "-T", "export", "ceremony")
+    (copy,) = (stack.deploy / "exported").glob("*.tar")
+    stack.compose("down")
+    docker("volume", "rm", ceremony)
+
+    assert f"the volume {ceremony} is gone" in stack.up_refused()
+    assert f"the volume {ceremony} is gone" in stack.refused("up")
+    mount = f"--volume={ceremony}:{CEREMONY}"
+    assert docker("run", "--rm", mount, "--entrypoint=ls", IMAGE, "-A", CEREMONY) == ""
+    stack.compose("run", "--rm", "-T", "export", "ceremony", succeeds=False)
+    assert list((stack.deploy / "exported").glob("*.tar")) == [copy]
+
+    stack.compose("run", "--rm", "-T", "export", "put-back", copy.name)
+    stack.compose("up", "-d")
+    kept(stack)
 
 
-def on_the_release(stack: Stack) -> list[str]:
-    images = docker("inspect", "--format", "{{.Config.Image}}", *stack.containers).split()
-    return [str(seat) for seat in SEATS if images[seat - 1] == RELEASED_IMAGE]
-
-
-def processes(stack: Stack) -> str:
-    """Differs after any stop or restart. Readiness would also differ while leadership moves."""
-    state = "{{.Id}} {{.State.Status}} {{.State.StartedAt}}"
-    return docker("inspect", "--format", state, *stack.containers)
-
-
-def upgrade(stack: Stack) -> None:
-    (stack.run_dir / "secrets/pin-2").unlink()
-    assert "recovered pin-2" in stack.must("roll", SEATS=ROLL_BACK)
-    assert set(on_the_release(stack)).isdisjoint(ROLL_BACK.split())
-    stack.must("roll", SEATS=ROLL_BACK, IMAGE=RELEASED_IMAGE)
-    assert len(on_the_release(stack)) == 5
-    assert "nothing was changed" in stack.refused("finalize", "--dry-run", code=4)
-    assert "still at level 1. 'make finalize'" in stack.must("roll")
-    assert on_the_release(stack) == []
-    assert "The vault is at level 4" in stack.must("finalize")
-    before = processes(stack)
-    assert "knows only level 1" in stack.refused("roll", IMAGE=RELEASED_IMAGE)
-    assert processes(stack) == before
-
-
-@pytest.mark.skipif(not has_release(), reason=f"no commit {RELEASED}: git fetch --unshallow")
-async def test_during_an_upgrade_no_call_fails_and_no_guess_counts_twice(stack, tmp_path):
-    async with crowd(stack.connection_file, tmp_path) as customers:
-        await asyncio.to_thread(upgrade, stack)
-        await customers.served()
-    print(f"calls: {sum(each.calls for each in customers.customers)}")  # noqa: T201 - the evidence
-    await asyncio.to_thread(kept, stack)
-
-
-def test_up_again_restarts_no_node(stack):
+def test_neither_a_second_up_nor_make_up_restarts_a_node(stack):
     cluster, before = stack.connection["cluster_id"], processes(stack)
     assert "Five nodes are ready" in stack.must("up")
+    stack.compose("up", "-d")
     assert (stack.connection["cluster_id"], processes(stack)) == (cluster, before)
+    assert stack.container(1) in stack.compose("ps")
+
+
+def test_status_writes_nothing(stack):
+    def files() -> dict[Path, int]:
+        return {each: each.stat().st_mtime_ns for each in stack.deploy.parents[1].rglob("*.*[nmv]")}
+
+    stack.connection_file.rename(aside := stack.run_dir / "aside.json")
+    before = files()
+    shown = stack.script("status").stdout
+    assert files() == before
+    aside.rename(stack.run_dir / "connection.json")
+    assert "more nodes may fail" in shown
+
+
+@pytest.mark.parametrize("listener", [8443, 7443], ids=["clients", "peers"])
+def test_the_key_exchange_is_hybrid(stack, listener):
+    etc = "/var/lib/quorumvault/etc"
+    shown = said(
+        "docker", "exec", stack.container(1), "openssl", "s_client", "-brief",
+        "-connect", f"{NET}.0.12:{listener}", "-cert", f"{etc}/cert.pem", "-key", f"{etc}/key.pem",
+    )  # fmt: skip
+    assert "X25519MLKEM768" in shown.stderr
 
 
 def test_the_connection_file_leads_to_five_healthy_nodes(stack):
@@ -190,7 +192,8 @@ def test_nodes_run_without_privileges_on_a_read_only_root(stack):
 
 
 def test_docker_shows_no_secret(stack):
-    secrets = [path.read_text() for path in (stack.run_dir / "secrets").iterdir()]
+    pins = ("cat", "/run/secrets/pin", "/run/secrets/so-pin")
+    secrets = [pin for name in stack.containers for pin in docker("exec", name, *pins).split()]
     assert len(secrets) == 10
     for path in ("tenant/private.pem", "operator/key.pem"):
         body = (stack.run_dir / path).read_text().splitlines()
@@ -198,7 +201,7 @@ def test_docker_shows_no_secret(stack):
     ids = docker(
         "ps", "--all", "--quiet", "--filter", f"label=com.docker.compose.project={PROJECT}"
     ).split()
-    assert len(ids) == 13
+    assert len(ids) == 9
     words = docker(
         "run", "--rm", "--network", "none", "--volume", f"{PROJECT}_ceremony:/ceremony:ro",
         "--entrypoint", "sh", IMAGE, "-c", "cat /ceremony/words/*",
@@ -219,7 +222,6 @@ def test_docker_shows_no_secret(stack):
 
 
 def test_a_second_command_waits_for_the_first(stack):
-    """Two first `make up` at once would draw two PINs for one token."""
     with lock_file(PROJECT).open() as held:
         fcntl.flock(held, fcntl.LOCK_EX)
         second = subprocess.Popen(
@@ -274,6 +276,9 @@ def test_a_lost_node_is_replaced_despite_an_interruption(stack):
     assert "Node 6 has replaced node 4" in stack.must("replace", SEAT="4")
     endpoints = {each["node"]: each["url"] for each in stack.connection["endpoints"]}
     assert endpoints[6] == stack.url(4)
+    before = processes(stack)
+    stack.compose("up", "-d")
+    assert processes(stack) == before
     kept(stack)
 
 
@@ -306,8 +311,8 @@ def test_a_vault_without_any_token_or_disk_is_restored_and_never_started_empty(s
     stack.must("backup")
     stack.must("down", CONFIRM="yes", KEEP="backups")
     assert sorted(stack.left()["volumes"].split()) == [f"{PROJECT}_backups", f"{PROJECT}_ceremony"]
-    assert "use 'make restore'" in stack.refused("up")
-    stack.must("restore", CONFIRM="yes")
+    assert "use 'make restore'" in stack.up_refused()
+    assert "dry run" not in stack.must("restore", CONFIRM="yes")
     restored(stack, KEEPER)
 
 
@@ -339,7 +344,6 @@ def test_stop_drains_and_up_in_a_new_clone_brings_everything_back(stack):
         state = json.loads(docker("inspect", name))[0]["State"]
         assert (state["Status"], state["ExitCode"], state["OOMKilled"]) == ("exited", 0, False)
     refused_with_a_taken_port(stack)
-    refused_without_a_pin(stack)
     shutil.rmtree(stack.deploy.parent)
     stack.deploy = stack.deploy.parent.with_name("new clone") / "deploy"
     stack.check_out()
@@ -356,16 +360,6 @@ def refused_with_a_taken_port(stack: Stack) -> None:
     assert f"ss -ltnp sport = :{PORTS}3443" in done.stderr
 
 
-def refused_without_a_pin(stack: Stack) -> None:
-    pin = stack.run_dir / "secrets" / "pin-2"
-    kept_pin = pin.rename(stack.run_dir / "elsewhere")
-    done = stack.script("up")
-    kept_pin.rename(pin)
-    assert done.returncode == 1
-    assert "secrets/pin-2 is gone, but its token is still there" in done.stderr
-    assert "put it back" in done.stderr
-
-
 def test_networks_in_use_are_refused(stack):
     """Another project on the same networks finds them taken, says so, and leaves nothing.
 
@@ -373,11 +367,13 @@ def test_networks_in_use_are_refused(stack):
     """
     other = {"QUORUMVAULT_PROJECT": f"{PROJECT}-2", "QUORUMVAULT_PORTS": CHAOS_PORTS}
     try:
-        done = stack.script("up", **stack.settings | other)
+        done = stack.script(
+            "up", QUORUMVAULT_NET=NET, QUORUMVAULT_IMAGE=IMAGE, MONITORING="no", **other
+        )
     finally:
         stack.must("down", CONFIRM="yes", **other)
     assert done.returncode == 1
-    assert f"the networks {NET}.0.0/24 to {NET}.5.0/24 are in use on this machine" in done.stderr
+    assert f"the networks {NET}.0.0/24 to {NET}.6.0/24 are in use on this machine" in done.stderr
 
 
 def test_down_does_not_remove_a_folder_that_up_did_not_make(stack, tmp_path):
@@ -399,6 +395,7 @@ def test_down_needs_a_confirmation_and_removes_everything(stack):
     stack.must("down", CONFIRM="yes")
     assert stack.left() == {"containers": "", "volumes": "", "networks": ""}
     assert not folder.exists()
+    assert (stack.deploy / ".env").read_text() == f"COMPOSE_PROJECT_NAME={PROJECT}\n"
     assert not stack.run_dir.is_symlink()
     assert "nothing is there" in stack.must("down")
     assert "nothing is up" in stack.must("stop")

@@ -116,7 +116,7 @@ def test_every_metric_that_a_query_names_exists(page):
 
 def test_grafana_finds_prometheus_and_the_dashboards_where_compose_puts_them():
     deploy = Path(dashboards.FOLDER).parent
-    compose = yaml.safe_load((deploy / "docker-compose.monitoring.yml").read_text())
+    compose = yaml.safe_load((deploy / "docker-compose.yml").read_text())
     source = yaml.safe_load(
         (dashboards.FOLDER / "provisioning/datasources/prometheus.yml").read_text()
     )["datasources"][0]

@@ -8,8 +8,7 @@ import pytest
 import yaml
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
-NODES = yaml.safe_load((DEPLOY / "docker-compose.yml").read_text())
-WATCHERS = yaml.safe_load((DEPLOY / "docker-compose.monitoring.yml").read_text())
+COMPOSE = yaml.safe_load((DEPLOY / "docker-compose.yml").read_text())
 PROMETHEUS = yaml.safe_load((DEPLOY / "prometheus" / "prometheus.yml").read_text())
 
 
@@ -17,27 +16,27 @@ def test_every_node_is_scraped_by_the_name_of_its_seat_in_its_data_center():
     (job,) = (each for each in PROMETHEUS["scrape_configs"] if each["job_name"] == "quorumvault")
     (address,) = (rule["replacement"] for rule in job["relabel_configs"])
     for seat in "12345":
-        service = NODES["services"][address.replace("$1", seat).removesuffix(":9090")]
+        service = COMPOSE["services"][address.replace("$1", seat).removesuffix(":9090")]
         assert service["hostname"] in service["networks"]
 
 
 def test_prometheus_is_in_every_data_center_network_and_not_on_the_mesh():
-    networks = set(WATCHERS["services"]["prometheus"]["networks"])
-    assert networks == {NODES["services"][f"node-{n}"]["hostname"] for n in "12345"} | {
+    networks = set(COMPOSE["services"]["prometheus"]["networks"])
+    assert networks == {COMPOSE["services"][f"node-{n}"]["hostname"] for n in "12345"} | {
         "monitoring"
     }
-    assert networks - {"monitoring"} <= NODES["networks"].keys()
+    assert networks - {"monitoring"} <= COMPOSE["networks"].keys()
 
 
 def test_prometheus_sends_to_the_alertmanager_of_the_compose_file():
     (place,) = PROMETHEUS["alerting"]["alertmanagers"]
     assert place["static_configs"] == [{"targets": ["alertmanager:9093"]}]
-    assert "monitoring" in WATCHERS["services"]["alertmanager"]["networks"]
+    assert "monitoring" in COMPOSE["services"]["alertmanager"]["networks"]
 
 
-@pytest.mark.parametrize("name", WATCHERS["services"])
+@pytest.mark.parametrize("name", ["prometheus", "alertmanager", "grafana", "probe"])
 def test_monitoring_containers_have_no_privileges_and_only_loopback_ports(name):
-    service = WATCHERS["services"][name]
+    service = COMPOSE["services"][name]
     assert service["read_only"] is True
     assert service["cap_drop"] == ["ALL"]
     assert service["security_opt"] == ["no-new-privileges:true"]
@@ -45,4 +44,6 @@ def test_monitoring_containers_have_no_privileges_and_only_loopback_ports(name):
     mounts = [mount for mount in service["volumes"] if mount.startswith((".", "$", "probe:"))]
     assert mounts
     assert all(mount.endswith(":ro") for mount in mounts)
-    assert not any("secrets" in mount for mount in mounts), "PINs are no business of a watcher"
+    assert not any(mount.startswith("pin-") for mount in service["volumes"]), (
+        "PINs are no business of a watcher"
+    )

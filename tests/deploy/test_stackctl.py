@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from stackctl import StackError, folder
+from stackctl import StackError, env_file, folder
 from stackctl.health import next_to_restart
 from stackctl.rollout import entries
 from stackctl.settings import VARIABLES, Settings, check_change, chosen_seats, merge
@@ -101,3 +101,35 @@ def test_the_folder_of_the_containers_is_found_and_an_empty_one_refused(tmp_path
     assert folder.locate(*places, {}) == used
     with pytest.raises(StackError, match="the vault's files are in"):
         folder.locate(*places, {"QUORUMVAULT_RUN": str(tmp_path / "typo")})
+
+
+def test_the_keys_of_another_vault_are_moved_aside_and_not_overwritten(tmp_path):
+    old = {folder.TENANT_KEY: b"old tenant", "ca.pem": b"old authority"}
+    new = {folder.TENANT_KEY: b"new tenant", "ca.pem": b"new authority"}
+    folder.put_client_files(tmp_path, old)
+    folder.put_client_files(tmp_path, new)
+    (former,) = tmp_path.glob("former-vault-*")
+    assert folder.read_tree(former) == old
+    assert new.items() <= folder.read_tree(tmp_path).items()
+
+
+@pytest.mark.parametrize(
+    "wanted",
+    [
+        Settings(),
+        Settings(net="10.9", ports="2", wan="world", renew="no", backup_url="/mnt/my backups #1"),
+        Settings(grafana="yes", backup_url="s3://bucket/vault", backup_keep="48"),
+    ],
+)
+def test_plain_compose_gets_the_settings_of_make(tmp_path, wanted):
+    path = tmp_path / ".env"
+    path.write_text("# mine\nMINE=1\nQUORUMVAULT_NET=172.16")
+    env_file.update(path, env_file.to_variables(wanted))
+    assert merge(Settings(), env_file.to_settings(env_file.read(path))) == wanted
+    assert path.read_text().startswith("# mine\nMINE=1\n")
+
+
+def test_an_env_file_is_read_as_people_write_it(tmp_path):
+    path = tmp_path / ".env"
+    path.write_bytes(b'\xef\xbb\xbfA=1\r\n#B=2\r\nexport C = "x y" # why\r\nD=3 # why\r\nE=\r\n')
+    assert env_file.read(path) == {"A": "1", "C": "x y", "D": "3", "E": ""}

@@ -195,5 +195,6 @@ def test_a_replaced_node_does_not_start_with_the_newer_cluster_file(ground):
     ground.write(cluster_file="newer.json")
     line, code = refused(ground)
     assert line.startswith("node 1 was replaced by node 6")
-    assert line.endswith("shut this one down and destroy its HSM keys")
+    assert "shut this one down, or correct its node_id" in line
+    assert "destroy" not in line, "the token may be the new node's"
     assert code == EXIT_CONFLICT

@@ -160,7 +160,7 @@ def the_old_one_is_refused(vault: Vault5, old: int, new: int, ghost_folder) -> N
     code, line = ended(vault, lost)
     assert code == 70
     assert f"node {old} was replaced by node {new}" in line
-    assert "shut this one down and destroy its HSM keys" in line
+    assert "shut this one down, or correct its node_id" in line
     refusals = [
         node.id
         for node in vault.cluster.nodes.values()

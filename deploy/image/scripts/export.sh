@@ -1,17 +1,32 @@
 #!/bin/bash
 # Copies from the ceremony to deploy/exported on the host, for the owner of deploy/. A copy appears
-# whole or not at all, and never takes the place of another vault's keys.
+# whole or not at all, and never takes the place of another vault's keys. `put-back` is the way back.
 set -eu
 # shellcheck source=deploy/image/scripts/shared.sh
 . "$(dirname "$0")/shared.sh"
 
-[[ $* == connection || $* == ceremony ]] || {
-    echo "usage: docker compose run --rm export connection|ceremony" >&2
-    exit 2
-}
-[ -e "$ceremony/clients/connection.json" ] ||
-    fail "the volume ${PROJECT}_ceremony has no vault, so nothing was exported: 'docker compose up -d' creates one"
 lock_ceremony
+case $#:${1:-} in
+1:connection | 1:ceremony) ;;
+2:put-back)
+    [ -f "/deploy/exported/${2##*/}" ] || fail "there is no file ${2##*/} in deploy/exported: copy it there"
+    [ ! -e "$ceremony/complete" ] || fail "the volume ${PROJECT}_ceremony already has a vault, so nothing was changed"
+    # The mark comes last, so that an interrupted copy does not count as a ceremony.
+    tar -xf "/deploy/exported/${2##*/}" -C "$ceremony" --no-same-owner --no-same-permissions --no-overwrite-dir --touch --exclude ./complete
+    [ -e "$ceremony/cluster/cluster.json" ] || fail "${2##*/} is not an exported ceremony: name another file"
+    chown -R vault:vault "$ceremony"
+    sync -f "$ceremony"
+    touch "$ceremony/complete"
+    echo "the ceremony is back"
+    exit
+    ;;
+*)
+    echo "usage: docker compose run --rm export connection | ceremony | put-back FILE" >&2
+    exit 2
+    ;;
+esac
+[[ -e $ceremony/complete && -e $ceremony/clients/connection.json ]] ||
+    fail "the volume ${PROJECT}_ceremony has no vault, so nothing was exported: 'docker compose up -d' creates one"
 mkdir -p /deploy/exported
 chown --reference /deploy /deploy/exported
 cd /deploy/exported

@@ -1,0 +1,162 @@
+"""The long trials of the containers: the build from source, and upgrades from the releases.
+
+QUORUMVAULT_ROLL_BACK="1 2 3 4 5" rolls back all nodes, not one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+from pathlib import Path
+
+import pytest
+from compose_stack import (
+    IMAGE,
+    KEEPERS_KEY,
+    KEEPERS_PASSWORD,
+    NET,
+    PORTS,
+    PROJECT,
+    READY_S,
+    ROOT,
+    SEATS,
+    Stack,
+    docker,
+    kept,
+    need_docker,
+    processes,
+    said,
+    vault,
+)
+from customers import crowd
+from harness import wait_until
+
+from quorumvault import VaultError
+
+pytestmark = [pytest.mark.release, pytest.mark.timeout(3000)]
+
+ROLL_BACK = os.environ.get("QUORUMVAULT_ROLL_BACK", "1")
+LOCAL_AUTHORITIES = Path("/usr/local/share/ca-certificates")
+
+
+@pytest.fixture
+def stack(tmp_path):
+    need_docker()
+    stack = Stack(tmp_path)
+    stack.close()
+    stack.check_out()
+    yield stack
+    stack.close()
+
+
+def up_as_released(stack: Stack, commit: str) -> str:
+    """`make up` with the scripts, compose file and image of a release; returns the image."""
+    image = f"quorumvault:{commit}"
+    stack.build_image()
+    # Its dependencies are compiled already, and optimising its own crate would take longest.
+    quick = "--config profile.release.package.quorumvault-engines.opt-level=0"
+    stack.must(ROOT / "deploy/image/former.sh", commit, image, MATURIN_PEP517_ARGS=quick)
+    clone = stack.deploy.parent
+    small = shutil.move(stack.deploy / "docker-compose.override.yml", clone / "small.yml")
+    shutil.rmtree(stack.deploy)
+    archive = str(clone / "released.tar")
+    said("git", "-C", str(ROOT), "archive", "-o", archive, commit, "deploy").check_returncode()
+    said("tar", "-xf", archive, "-C", str(clone)).check_returncode()
+    (stack.deploy / "image/build.sh").write_text("#!/bin/sh\n")  # former.sh has built the image
+    stack.must(
+        stack.deploy / "up.sh",
+        QUORUMVAULT_IMAGE=image,
+        PREBUILT=image,
+        QUORUMVAULT_PORTS=PORTS,
+        QUORUMVAULT_NET=NET,
+        QUORUMVAULT_OVERRIDES=str(small),
+        MONITORING="no",
+    )
+    with vault(stack) as everywhere:
+        everywhere.register(KEEPERS_PASSWORD, KEEPERS_KEY)
+    return image
+
+
+def seats_on(stack: Stack, image: str) -> list[str]:
+    images = docker("inspect", "--format", "{{.Config.Image}}", *stack.containers).split()
+    return [str(seat) for seat in SEATS if images[seat - 1] == image]
+
+
+async def test_during_an_upgrade_from_0_1_no_call_fails_and_no_guess_counts_twice(stack, tmp_path):
+    def upgrade() -> None:
+        (stack.run_dir / "secrets/pin-2").unlink()
+        assert "recovered pin-2" in stack.must("roll", SEATS=ROLL_BACK)
+        assert set(seats_on(stack, image)).isdisjoint(ROLL_BACK.split())
+        stack.must("roll", SEATS=ROLL_BACK, IMAGE=image)
+        assert len(seats_on(stack, image)) == 5
+        assert "nothing was changed" in stack.refused("finalize", "--dry-run", code=4)
+        assert "still at level 1. 'make finalize'" in stack.must("roll")
+        assert seats_on(stack, image) == []
+        assert "The vault is at level 4" in stack.must("finalize")
+        before = processes(stack)
+        assert "knows only level 1" in stack.refused("roll", IMAGE=image)
+        assert processes(stack) == before
+
+    image = await asyncio.to_thread(up_as_released, stack, "1f5a4ab")
+    stack.check_out()
+    async with crowd(stack.connection_file, tmp_path) as customers:
+        await asyncio.to_thread(upgrade)
+        await customers.served()
+    await asyncio.to_thread(kept, stack)
+
+
+def test_a_stack_of_0_2_keeps_its_keys_its_lock_and_its_replaced_seat(stack):
+    def lock() -> object:
+        with vault(stack, account="guessed") as client:
+            status = client.status()
+            return status.guesses_remaining
+
+    image = up_as_released(stack, "1d5489c")
+    with vault(stack, account="guessed") as client:
+        client.register(KEEPERS_PASSWORD, KEEPERS_KEY)
+        for _ in range(10):
+            with pytest.raises(VaultError):
+                client.recover(b"wrong")
+    assert lock() == 0
+    stack.must("replace", SEAT="4", CONFIRM="yes", PREBUILT=image)
+    connection = stack.connection
+    stack.check_out()
+
+    assert "run 'make up' once" in stack.up_refused()
+    pins = [f"--volume={PROJECT}_pin-{seat}:/seats/pin-{seat}" for seat in SEATS]
+    assert docker("run", "--rm", *pins, "--entrypoint=find", IMAGE, "/seats", "-type", "f") == ""
+
+    pin = stack.run_dir / "secrets/pin-2"
+    aside = pin.rename(stack.run_dir / "elsewhere")
+    assert "secrets/pin-2 is gone, but its token is still there" in stack.refused("up")
+    aside.rename(pin)
+
+    stack.must("up")
+    assert stack.connection == connection
+    stack.must("roll", SEATS="4", IMAGE=image)
+    stack.compose("down")
+    shutil.rmtree(stack.run_dir / "secrets")
+    stack.compose("up", "-d")
+    assert seats_on(stack, image) == ["4"]
+    kept(stack)
+    assert lock() == 0
+
+
+def test_compose_builds_from_source_and_only_down_v_deletes(stack):
+    said("git", "-C", str(ROOT), "checkout-index", "-af", f"--prefix={stack.deploy.parent}/")
+    stack.check_out()
+    stack.must(ROOT / "deploy/image/base.sh")
+    added = "".join(each.read_text() for each in LOCAL_AUTHORITIES.glob("*.crt"))
+    stack.compose("build", "--build-arg", f"EXTRA_CA={added}")
+    stack.compose("--profile", "monitoring", "up", "-d")
+    stack.compose("run", "--rm", "-T", "export", "connection")
+    wait_until(stack.all_ready, "all five are ready", READY_S)
+    with vault(stack) as everywhere:
+        everywhere.register(KEEPERS_PASSWORD, KEEPERS_KEY)
+    for commands in (["restart"], ["stop", "start"], ["kill", "start"]):
+        for command in commands:
+            stack.compose(command)
+        kept(stack)
+    stack.compose("--profile", "monitoring", "down", "-v")
+    assert stack.left() == {"containers": "", "volumes": "", "networks": ""}
