@@ -43,7 +43,8 @@ for name; do
     say "  no registry answers: creating $name with mmdebstrap"
     case $name in
     rust:*) make_rust ;;
-    *) make_debian "$(echo "$name" | sed 's/^debian://; s/-slim$//')" ;;
+    debian:*) make_debian "$(echo "$name" | sed 's/^debian://; s/-slim$//')" ;;
+    *) fail "$name cannot be made here: pull or import it, then try again" ;;
     esac
     docker import --change 'CMD ["bash"]' \
         --change "ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin CARGO_HOME=/tmp" \

@@ -130,6 +130,11 @@ def more_alarms(told):
     told[2] = f.changed(told[2], alarms=[f"alarm {number}" for number in range(7)])
 
 
+def store_gone(told):
+    dc_cut_off(5)(told)
+    told[5] = f.failing(told[5], "files", "the store is gone")
+
+
 CASES = {
     "all is well": (lambda told: None, "healthy", 2, []),
     "one does not answer": (
@@ -154,6 +159,9 @@ CASES = {
     "a data center is cut off, and its node answers": (
         dc_cut_off(5), "degraded", 1,
         ["node 5 (stockholm) is cut off: it reaches only 0 of 4 other nodes"],
+    ),
+    "a node has lost its store, and is silent": (
+        store_gone, "degraded", 1, ["files: the store is gone"],
     ),
     "two are cut off together": (
         dc_cut_off(4, 5), "degraded", 0,
