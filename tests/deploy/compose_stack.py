@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from harness import wait_until
 
 from quorumvault import Vault
 from quorumvault.connection import load
@@ -238,6 +239,7 @@ def vault(stack: Stack, *seats: int, account: str = KEEPER) -> Vault:
 
 def kept(stack: Stack) -> None:
     """The keeper's key comes back through every node, and no guess was spent on it."""
+    wait_until(stack.all_ready, "all five are ready", READY_S)
     for seat in SEATS:
         with vault(stack, seat) as one:
             assert one.status().guesses_remaining == one.status().limit
