@@ -40,7 +40,7 @@ MAX_HOST_ALARMS: Final = 4
 """Warnings shown for each node; the others are only counted."""
 MAX_LINE: Final = 200
 
-WITH_OWN_ALARM: Final = frozenset({"hsm", "serving", "disk", "state-hash"})
+WITH_OWN_ALARM: Final = frozenset({"files", "hsm", "serving", "disk", "state-hash"})
 """Checks whose failure has an alarm of its own."""
 NEED_MAJORITY: Final = frozenset({"raft", "quorum", "share-givers"})
 """Checks that fail on every node that does not reach a majority."""
@@ -213,7 +213,12 @@ def _of_replica(
 
 
 def _of_node(node: NodeLine, report: StatusReport) -> Iterator[Alarm]:
-    """The alarms about HSM, drain, disk and state hash of one node."""
+    """The alarms about files, HSM, drain, disk and state hash of one node."""
+    if (files := report.checks.get("files")) and not files.ok:
+        yield Alarm("critical", f"{node.name}: {files.detail}", "FilesGone")
+    elif report.halted:
+        text = f"{node.name} halted when its store was gone. The store is back: restart the node"
+        yield Alarm("critical", text, "FilesGone")
     if not report.hsm.healthy:
         reason = f" ({report.hsm.reason})" if report.hsm.reason else ""
         yield Alarm("warning", f"{node.name}: HSM away{reason}", "HSMDown")
@@ -274,7 +279,8 @@ def _of_certificates(node: NodeLine, report: StatusReport) -> Iterator[Alarm]:
     for name, days in ends:
         if days >= TICKET_DAYS:
             continue
-        left = "has expired" if days < 0 else f"expires within {days + 1} days"
+        within = f"{days + 1} days" if days else "a day"
+        left = "has expired" if days < 0 else f"expires within {within}"
         text = f"{node.name}: its {name} certificate {left}"
         if days < PAGE_DAYS:
             yield Alarm("critical", text, "CertificateExpiresSoon", degrades=False)

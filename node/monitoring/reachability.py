@@ -23,6 +23,7 @@ class Reachability:
         self._peers: dict[int, dict[int, PeerLine]] = {
             node: {peer.node: peer for peer in report.peers} for node, report in reports.items()
         }
+        self._halted = {node for node, report in reports.items() if report.halted}
         self.members = members
 
     def hears(self, node: int, other: int) -> bool:
@@ -42,9 +43,10 @@ class Reachability:
     def is_cut_off(self, node: int) -> bool:
         """`node` is in a minority because of the network: others answer, but it cannot reach them.
 
-        A node that is left in a minority because the others died is not cut off.
+        It is not cut off if it has halted, or if the others died or halted.
         """
-        return self.in_minority(node) and bool(self._peers.keys() - {node, *self.reached(node)})
+        unreached = self._peers.keys() - self._halted - {node, *self.reached(node)}
+        return node not in self._halted and self.in_minority(node) and bool(unreached)
 
     def failure(self, sender: int, receiver: int) -> str | None:
         """Why frames from `sender` do not reach `receiver`; None if they do or it is unknown."""

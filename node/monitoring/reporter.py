@@ -157,6 +157,7 @@ class Reporter:
             draining=inputs.draining or inputs.drained,
             electing=dict(inputs.electing),
             workers=config.workers,
+            halted=status.halted,
             backup_at_s=self._last_stored.backup_at_s,
             settings=shared_settings.digests(config),
             leaving=inputs.draining,

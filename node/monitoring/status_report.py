@@ -153,6 +153,8 @@ class StatusReport(Struct, frozen=True):
     """The former leader of each shard whose election has just begun."""
     workers: int = 1
     """The number of its processes."""
+    halted: bool = False
+    """Its store was gone, so it is silent to its peers until it is restarted."""
     backup_at_s: int | None = None
     """When the newest stored backup began, by `clock_s`. 0: there is none; None: not known."""
     settings: dict[str, str] = {}

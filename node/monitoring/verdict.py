@@ -153,6 +153,8 @@ class Overview:
                 " (docs/runbooks/NodeDown.md). Restore a backup only if three are lost for good"
             )
         pages = [alarm.runbook for alarm in self.alarms if alarm.runbook in OUTAGES]
+        if pages and any(alarm.runbook == "FilesGone" for alarm in self.alarms):
+            pages = ["FilesGone"]  # the other runbooks may advise a restart, which loses the data
         return f"follow docs/runbooks/{pages[0]}.md" if pages else ""
 
     def to_dict(self) -> dict[str, Any]:

@@ -502,7 +502,7 @@ def test_a_critical_alarm_that_does_not_degrade_is_printed_under_the_verdict():
     told[2] = f.changed(told[2], public_certificate_days_left=0)
     found = judge(f.PLACES, told)
     assert (found.verdict, found.why, found.next_step) == ("healthy", [], "")
-    assert "certificate expires within 1 days" in status_table.why(found, 100)[0]
+    assert "certificate expires within a day" in status_table.why(found, 100)[0]
 
 
 def test_shards_without_a_leader_are_called_unavailable():
@@ -552,3 +552,26 @@ def test_the_backup_is_as_old_as_most_nodes_say(times, text, alarms):
     assert (found.verdict, found.backup.text) == ("healthy", text)
     assert [alarm.runbook for alarm in found.alarms] == alarms
     assert ("BackupOld" in str(judge_online.backup(found))) == bool(alarms)
+
+
+@pytest.mark.parametrize(
+    ("nodes", "is_back", "advice", "step"),
+    [
+        ((5,), False, "do not restart it", ""),
+        ((5,), True, "restart the node", ""),
+        ((3, 4, 5), False, "do not restart it", "follow docs/runbooks/FilesGone.md"),
+    ],
+)
+def test_a_halted_node_is_not_taken_for_a_fault_of_the_network(nodes, is_back, advice, step):
+    told = f.five()
+    for node in nodes:
+        f.cut_off(told, node)
+    for node in nodes:
+        told[node] = f.changed(f.failing(told[node], "raft", "a restart"), halted=True)
+        if not is_back:
+            told[node] = f.failing(told[node], "files", "do not restart it")
+    found = judge(f.PLACES, told)
+    assert "cut off" not in {line.state for line in found.nodes}
+    critical = [alarm for alarm in found.alarms if alarm.severity == "critical"]
+    assert sum(x.runbook == "FilesGone" and advice in x.text for x in critical) == len(nodes)
+    assert found.next_step == step

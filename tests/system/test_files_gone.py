@@ -12,9 +12,12 @@ import pytest
 from disk_vault import DiskVault
 from harness import wait_until
 
+from quorumvault.cli.admin.client import AdminClient
+
 pytestmark = [pytest.mark.system, pytest.mark.timeout(180)]
 
 RUNBOOK = Path(__file__).parents[2] / "docs/runbooks/FilesGone.md"
+needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root may read a node's descriptors")
 
 
 @pytest.fixture(scope="module")
@@ -30,6 +33,13 @@ def says(vault, node, text, path="/readyz"):
     wait_until(lambda: text in vault.probe(node, path)[1], f"node {node} says {text}")
 
 
+def save(vault, node, saved):
+    (commands,) = re.findall(r"save\(\) .*?-type f", RUNBOOK.read_text(), re.DOTALL)
+    pid = vault.cluster.nodes[node].process.pid
+    names = {"PID": str(pid), "DATA_DIR": str(vault.data_dir(node)), "SAVED": str(saved)}
+    subprocess.run(["/bin/sh", "-c", commands], env=os.environ | names, check=True)
+
+
 def test_a_file_without_data_raises_an_alarm_and_the_audit_trail_fails_the_check(vault):
     lock, trail = vault.data_dir(5) / "node.lock", vault.data_dir(5) / "audit"
     aside = lock.rename(lock.with_name("aside"))
@@ -43,9 +53,15 @@ def test_a_file_without_data_raises_an_alarm_and_the_audit_trail_fails_the_check
     assert "node.lock" not in vault.probe(5, "/console/node.json")[1]
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root may read the descriptors of a node")
+@needs_root
+def test_the_runbook_saves_no_copy_of_a_store_that_is_still_in_use(vault, tmp_path):
+    """Copied back, it would take the place of the newer store."""
+    save(vault, 5, tmp_path)
+    assert {path.name for path in tmp_path.iterdir()} == {"audit", "identity.json"}
+
+
+@needs_root
 def test_the_runbook_brings_back_three_nodes_whose_directories_were_emptied(vault, tmp_path):
-    (commands,) = re.findall(r"save\(\) .*?-type f", RUNBOOK.read_text(), re.DOTALL)
     for node in (1, 2, 3):
         for entry in vault.data_dir(node).iterdir():
             shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
@@ -53,10 +69,11 @@ def test_the_runbook_brings_back_three_nodes_whose_directories_were_emptied(vaul
     for node in (1, 2, 3):
         says(vault, node, "[-] files")
         assert vault.probe(node, "/livez")[0] == 200
-        folder, saved = vault.data_dir(node), tmp_path / str(node)
-        names = {"PID": vault.cluster.nodes[node].process.pid, "DATA_DIR": folder, "SAVED": saved}
-        environment = os.environ | {name: str(value) for name, value in names.items()}
-        subprocess.run(["/bin/sh", "-c", commands], env=environment, check=True)
+    admin = AdminClient.from_connection(vault.connection_file)
+    wait_until(lambda: "FilesGone" in admin.overview()[0].next_step, "the status names the runbook")
+    assert "cut off" not in {line.state for line in admin.overview()[0].nodes}
+    for node in (1, 2, 3):
+        save(vault, node, tmp_path / str(node))
         vault.kill(node)
-        shutil.copytree(saved, folder, dirs_exist_ok=True)
+        shutil.copytree(tmp_path / str(node), vault.data_dir(node), dirs_exist_ok=True)
     vault.heal()
