@@ -39,7 +39,11 @@ class LogWriter(io.RawIOBase):
         self.dropped = 0
         """The number of lines that were dropped since the start."""
         self._thread = threading.Thread(target=self._run, name="log", daemon=True)
-        self._thread.start()
+        try:
+            self._thread.start()
+        except RuntimeError:
+            super().close()
+            raise
         _writers.append(self)
 
     def writable(self) -> bool:
@@ -61,6 +65,9 @@ class LogWriter(io.RawIOBase):
                 self._queued_bytes += len(lines)
                 self._changed.notify_all()
         return len(lines)
+
+    def flush(self) -> None:
+        """Do nothing. The inherited method raises for a line that is logged after `close`."""
 
     def drain(self) -> bool:
         """Wait at most DRAIN_S until the queue is empty; returns whether it is."""
@@ -128,10 +135,11 @@ def unblocked_output() -> Iterator[None]:
     with ExitStack() as undo:
         for stream, redirect in ((sys.stdout, redirect_stdout), (sys.stderr, redirect_stderr)):
             try:
-                descriptor = stream.fileno()
+                writer = cast("BinaryIO", LogWriter(stream.fileno()))
             except (AttributeError, ValueError):  # it is closed, or in memory and cannot block
                 continue
-            writer = cast("BinaryIO", LogWriter(descriptor))
+            except RuntimeError:  # the system refuses a thread; the line that says so must get out
+                continue
             text = io.TextIOWrapper(
                 writer, stream.encoding, "backslashreplace", line_buffering=True
             )

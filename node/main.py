@@ -9,7 +9,7 @@ import asyncio
 import os
 import signal
 import sys
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from typing import TYPE_CHECKING
 
 from cluster.components import NONCE_BYTES
@@ -76,7 +76,7 @@ def _print(line: str) -> None:
 def _write(line: str) -> None:
     """If nobody reads standard error, the exit code still tells the reason."""
     drain_all()
-    with unblocked_output():
+    with suppress(OSError), unblocked_output():
         sys.stderr.write(f"quorumvault: {line}\n")
 
 

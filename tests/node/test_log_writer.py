@@ -6,9 +6,10 @@ import json
 import os
 import subprocess
 import sys
+import threading
 from concurrent.futures import ThreadPoolExecutor
 
-from node import log_writer
+from node import log_writer, main
 from node.log_writer import MAX_QUEUED_BYTES, LogWriter
 
 LINE = b"x" * 999 + b"\n"
@@ -37,6 +38,13 @@ def test_lines_for_a_full_disk_are_counted():
     assert writer.dropped == 100
 
 
+def test_a_line_after_the_end_of_the_log_raises_nothing():
+    writer = LogWriter(sys.__stderr__.fileno())
+    writer.close()
+    assert writer.write(LINE) == len(LINE)
+    writer.flush()
+
+
 def test_a_service_ends_although_nobody_reads_its_output():
     program = """if True:
         import sys
@@ -49,3 +57,12 @@ def test_a_service_ends_although_nobody_reads_its_output():
     pipe = subprocess.PIPE
     with subprocess.Popen([sys.executable, "-c", program], stdout=pipe, stderr=pipe) as service:
         assert service.wait(60) == 0
+
+
+def test_a_node_that_may_start_no_thread_still_says_why_it_ends(monkeypatch, capfd):
+    def refuse(_thread):
+        raise RuntimeError("can't start new thread")
+
+    monkeypatch.setattr(threading.Thread, "start", refuse)
+    main._write("raise the limit on processes")
+    assert capfd.readouterr().err == "quorumvault: raise the limit on processes\n"
