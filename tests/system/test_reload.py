@@ -200,9 +200,12 @@ def test_a_renewed_certificate_is_used_by_all_listeners_and_no_connection_is_los
     assert dt.datetime.fromisoformat(own["not_after"]) == ends
     family = 'quorumvault_tls_not_after_timestamp_seconds{certificate="node"}'
     assert desk.metric(NODE, family) == ends.timestamp()
-    log = desk.node.log.read_text()
-    done = [json.loads(line) for line in log.splitlines() if '"event":"reload"' in line]
-    assert [each["by"] for each in done[-2:]] == ["operator operator", "SIGHUP"]
+
+    def reloaded_by() -> list[str]:
+        lines = desk.node.log.read_text().splitlines()
+        return [json.loads(line)["by"] for line in lines if '"event":"reload"' in line]
+
+    wait_until(lambda: reloaded_by()[-2:] == ["operator operator", "SIGHUP"], "both log lines")
 
 
 @contextlib.contextmanager

@@ -161,12 +161,9 @@ def the_old_one_is_refused(vault: Vault5, old: int, new: int, ghost_folder) -> N
     assert code == 70
     assert f"node {old} was replaced by node {new}" in line
     assert "shut this one down, or correct its node_id" in line
-    refusals = [
-        node.id
-        for node in vault.cluster.nodes.values()
-        if f"refused 127.0.0.1: node {old} was replaced by node {new}" in node.log.read_text()
-    ]
-    assert len(refusals) >= 3
+    refusal = f"refused 127.0.0.1: node {old} was replaced by node {new}"
+    logs = [node.log for node in vault.cluster.nodes.values()]
+    wait_until(lambda: sum(refusal in log.read_text() for log in logs) >= 3, "three refusals")
     for status in statuses(vault).values():
         assert all(old not in group.voters + group.learners for group in status.groups)
         assert old not in [peer.node for peer in status.peers]
