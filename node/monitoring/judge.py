@@ -191,9 +191,7 @@ def _node_line(
 
 def _state(report: StatusReport, links: Reachability) -> tuple[NodeState, str]:
     """The state of a node that answers, and why."""
-    # A node that has lost its store falls silent, but its network is not the cause.
-    has_files = "files" not in report.checks or report.checks["files"].ok
-    if has_files and links.is_cut_off(report.node):
+    if links.is_cut_off(report.node):
         reached = len(links.reached(report.node))
         return "cut off", f"it reaches only {reached} of {links.members - 1} other nodes"
     if report.draining:

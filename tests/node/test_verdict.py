@@ -132,7 +132,7 @@ def more_alarms(told):
 
 def store_gone(told):
     dc_cut_off(5)(told)
-    told[5] = f.failing(told[5], "files", "the store is gone")
+    told[5] = f.changed(f.failing(told[5], "files", "the store is gone"), halted=True)
 
 
 CASES = {
@@ -161,7 +161,7 @@ CASES = {
         ["node 5 (stockholm) is cut off: it reaches only 0 of 4 other nodes"],
     ),
     "a node has lost its store, and is silent": (
-        store_gone, "degraded", 1, ["is not ready: files (the store is gone)"],
+        store_gone, "degraded", 1, ["node 5 (stockholm): the store is gone"],
     ),
     "two are cut off together": (
         dc_cut_off(4, 5), "degraded", 0,
