@@ -228,6 +228,7 @@ services:
     working_dir: /var/lib/quorumvault-cli
     environment:
       HOME: /var/lib/quorumvault-cli
+      TMPDIR: /var/lib/quorumvault-cli # a sealed shard does not fit into /tmp
       QUORUMVAULT_CONNECTION: /var/lib/quorumvault-ceremony/clients/mesh.json
     volumes: ["ceremony:/var/lib/quorumvault-ceremony:ro", "cli:/var/lib/quorumvault-cli", *backups]
     networks: [mesh, frankfurt]

@@ -19,7 +19,7 @@ fail() {
 # make_debian SUITE [OPTION…]: like the official slim images, it has no documentation, and dpkg does
 # not sync each file.
 make_debian() {
-    [ "$(id -u)" = 0 ] || fail "mmdebstrap needs root: run 'sudo deploy/image/base.sh' once, then try again"
+    [ "$(id -u)" = 0 ] || fail "mmdebstrap needs root: run 'sudo RUST_SYSROOT=\$(rustc --print sysroot) deploy/image/base.sh' once, then try again"
     "$here/../system-packages.sh" --base
     mmdebstrap --variant=minbase --dpkgopt=force-unsafe-io --aptopt='Acquire::Languages "none"' \
         --dpkgopt='path-exclude=/usr/share/doc/*' --dpkgopt='path-include=/usr/share/doc/*/copyright' \
@@ -30,7 +30,7 @@ mmdebstrap failed: read the lines above"
 }
 
 make_rust() {
-    toolchain=$(rustc --print sysroot) || fail "a stand-in for $name needs Rust 1.89 or newer on this machine (https://rustup.rs)"
+    toolchain=${RUST_SYSROOT:-$(rustc --print sysroot)} || fail "a stand-in for $name needs Rust 1.89 or newer on this machine (https://rustup.rs)"
     make_debian --include=gcc,libc6-dev,ca-certificates "${name##*-}"
     (cd "$toolchain" && tar -rf "$work/root.tar" --owner=0 --group=0 --transform 's,^,./usr/local/,S' bin/cargo bin/rustc lib/*)
 }

@@ -38,7 +38,8 @@ def main(command: str = "", *options: str) -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         usual = env_file.read(DEPLOY / ".env").get("COMPOSE_PROJECT_NAME")
-        project = settings.PROJECT.read(os.environ) or usual or settings.DEFAULT_PROJECT
+        named = settings.PROJECT.read(os.environ) or settings.COMPOSE_PROJECT.read(os.environ)
+        project = named or usual or settings.DEFAULT_PROJECT
         need_docker()
         if command != "status":
             lock(project)

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from functools import cache
+import os
+from functools import cache, partial
 from typing import TYPE_CHECKING, Final
 
-from stackctl import DEPLOY, StackError, say
+from stackctl import DEPLOY, StackError, env_file, say
 from stackctl.docker import docker, image_id, must, run
 
 if TYPE_CHECKING:
@@ -31,10 +32,12 @@ def provide(wanted: Settings) -> None:
             name = "-monitoring:".join(wanted.prebuilt.rsplit(":", 1))
             docker("tag", pull(name), wanted.monitoring_image)
         return
-    must(run(DEPLOY / "image/build.sh", wanted.image, capture=False))
+    # The build arguments may be in .env, as for Compose.
+    build = partial(run, variables=env_file.read(DEPLOY / ".env") | os.environ, capture=False)
+    must(build(DEPLOY / "image/build.sh", wanted.image))
     if wanted.monitors:
         must(
-            run(DEPLOY / "image/build.sh", "--monitoring", wanted.monitoring_image, capture=False),
+            build(DEPLOY / "image/monitoring.sh", wanted.monitoring_image),
             "'make up MONITORING=no' starts without that image",
         )
 

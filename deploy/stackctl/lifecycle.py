@@ -7,7 +7,18 @@ import shutil
 import sys
 from typing import TYPE_CHECKING
 
-from stackctl import SEATS, StackError, env_file, folder, health, images, preflight, say, settings
+from stackctl import (
+    DEPLOY,
+    SEATS,
+    StackError,
+    env_file,
+    folder,
+    health,
+    images,
+    preflight,
+    say,
+    settings,
+)
 from stackctl.docker import LABEL, docker, listed, must
 from stackctl.rollout import REPAIR, Rollout
 
@@ -46,11 +57,8 @@ def converge(stack: Stack, seats: Sequence[int], *, force: bool = False) -> None
 
 def up(stack: Stack, options: Sequence[str]) -> None:
     """Create what is missing, start what is stopped, and update what has changed."""
-    if not stack.volumes:  # `docker compose down -v` has also ended every repair
-        stack.state.replacing = stack.state.replaced_id = 0
-        (stack.folder / "restore-prepared").unlink(missing_ok=True)
-    preflight.no_restore(stack)
     stack.choose_settings()
+    preflight.no_restore(stack)
     preflight.check_host(stack)
     if "--check" in options:
         return
@@ -88,9 +96,9 @@ def _remembered(stack: Stack) -> list[str]:
 def begin(stack: Stack) -> None:
     """The checks of a command that needs a vault with no unfinished repair."""
     preflight.need_vault(stack)
+    stack.choose_settings()
     preflight.no_restore(stack)
     preflight.no_replacement(stack)
-    stack.choose_settings()
 
 
 def roll(stack: Stack, _options: Sequence[str]) -> None:
@@ -209,6 +217,8 @@ def down(stack: Stack, _options: Sequence[str]) -> None:
     if stack.link.is_symlink():
         stack.link.unlink()
     say(f"Deleted: containers, networks, volumes with their backups, {stack.folder}.")
+    if (DEPLOY / "exported").exists():
+        say("deploy/exported still has the keys that you exported.")
     say(f"The images are still there (docker rmi {stack.settings.image}).")
 
 

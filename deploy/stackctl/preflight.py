@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from stackctl import DEPLOY, SEATS, StackError, images, say
 from stackctl.docker import docker, image_id, listed, must, run
 from stackctl.folder import STATE_FILE, read_tree, write_tree
-from stackctl.volumes import shared_config
+from stackctl.volumes import as_archive, shared_config
 
 if TYPE_CHECKING:
     from stackctl.stack import Stack
@@ -148,5 +148,11 @@ def _migrate(stack: Stack, new_tokens: tuple[int, ...]) -> None:
     with stack.operator():
         for seat, pin in pins.items():
             node = state.replaced_id if seat == state.replacing else stack.node_id(seat)
-            must(stack.operate("adopt", str(seat), str(node), capture=True, given=pin))
+            files = {"pin": pin} if pin else {}
+            if (officer := stack.folder / f"secrets/so-pin-{seat}").is_file():
+                files["so-pin"] = officer.read_bytes()
+            must(
+                stack.operate("adopt", str(seat), str(node), capture=True, given=as_archive(files)),
+                "no node was stopped. If you use PREBUILT, name an image of this release",
+            )
     stack.read_volumes()

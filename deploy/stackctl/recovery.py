@@ -28,11 +28,11 @@ def replace(stack: Stack, options: Sequence[str]) -> None:
     if not seat or not {*options} <= {"--dry-run", "--keep-client-id"}:
         raise StackError('usage: make replace SEAT=1..5 [ARGS="--dry-run --keep-client-id"]')
     preflight.need_vault(stack)
+    stack.choose_settings()
     preflight.no_restore(stack)
     state, dry_run = stack.state, "--dry-run" in options
     if state.replacing != seat:
         preflight.no_replacement(stack)
-    stack.choose_settings()
     preflight.check_host(stack)
     if not (state.replacing or dry_run):
         say(f"This DESTROYS the token and disk of seat {seat}. A new node copies from the others.")
@@ -114,6 +114,7 @@ def restore(stack: Stack, options: Sequence[str]) -> None:
     preflight.check_host(stack)
     preflight.check_new_clone(stack)
     preflight.prepare(stack)
+    stack.take_files()
     prepared, switched = stack.folder / "restore-prepared", stack.folder / "restore-switched"
     with stack.operator(storage):
         if "--dry-run" in options:

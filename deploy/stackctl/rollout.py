@@ -23,6 +23,8 @@ if TYPE_CHECKING:
 
 STRICT_LEVEL: Final = 3
 """Images that know this level have `config validate --strict` and `--offline`."""
+EXIT_SEATS_REFUSED: Final = 9
+"""Of prepare.sh. The other seats may start."""
 REPAIR: Final = (
     "Correct the cause and run this again. 'make replace SEAT=N' replaces a node that is lost, and "
     "QUORUMVAULT_READY_S=600 waits longer."
@@ -122,9 +124,9 @@ class Rollout:
         stack = self._stack
         prepared = stack.operate("prepare", "--only", *map(str, seats), capture=True)
         stack.take_files()
-        good = [seat for seat in seats if not stack.content.is_refused(seat)]
-        if len(good) == len(seats):
+        if prepared.returncode != EXIT_SEATS_REFUSED:
             must(prepared, "no node was started")
+        good = [seat for seat in seats if not stack.content.is_refused(seat)]
         # All links pass through `wan`, so a new image alone is no reason to restart it.
         if "wan" in self._services and (self._wan_changed or stack.status("wan") != "running"):
             stack.start("wan")

@@ -103,6 +103,7 @@ VARIABLES: Final = {
 PROJECT: Final = Variable(
     "QUORUMVAULT_PROJECT", "[a-z0-9][a-z0-9-]{0,62}", "lower-case letters, digits and '-'"
 )
+COMPOSE_PROJECT: Final = PROJECT._replace(name="COMPOSE_PROJECT_NAME")
 RUN: Final = Variable("QUORUMVAULT_RUN", "/[^:]+", "an absolute path without ':'")
 IMAGE: Final = Variable("IMAGE", *_IMAGE)
 FROM: Final = Variable("FROM", *_STORAGE)

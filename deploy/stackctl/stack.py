@@ -53,6 +53,9 @@ class Stack:
         self.folder = folder.locate(self.link, self._default, used, os.environ)
         self.state = folder.load_state(self.folder, self.containers)
         self._is_usual = is_usual
+        ports = create.environment["HOST_PORTS"] if create else ""
+        if ports and ports == env_file.read(self.env_file).get("QUORUMVAULT_PORTS"):
+            self.state.settings = replace(self.state.settings, ports=ports)  # by plain Compose
         self.settings = self.state.settings
         self.content = volumes.Content()
         self._has_operator = False
@@ -87,10 +90,24 @@ class Stack:
         edited = env_file.to_settings(env_file.read(self.env_file))
         self.settings = settings.merge(settings.merge(self.state.settings, edited), os.environ)
         self.read_volumes()
+        self._forget_deleted_vault()
         if self.cluster:
             old = replace(self.state.settings, net=self.cluster.net, cluster_name=self.cluster.name)
             self.settings = settings.merge(settings.merge(old, edited), os.environ)
             settings.check_change(old, self.settings, running=bool(self.running_seats()))
+
+    def _forget_deleted_vault(self) -> None:
+        """`docker compose down -v` leaves the folder, whose repairs must not reach a new vault."""
+        known = self.folder / "connection.json"
+        if known.exists() and (
+            self.cluster.cluster_id not in known.read_text() if self.cluster else not self.volumes
+        ):
+            self.state = folder.State(self.state.settings, self.state.clone)
+            self.state.save(self.folder)
+            for marker in self.folder.glob("restore-*"):
+                marker.unlink()
+            if files := self.content.client_files:
+                folder.put_client_files(self.folder, files)
 
     def save(self) -> None:
         """Remember the settings, and this clone as the one that manages the stack."""
@@ -162,7 +179,7 @@ class Stack:
     def variables(self) -> dict[str, str]:
         """What Compose needs to make the wanted containers; empty values stand for defaults."""
         files, edited = self._files(), env_file.read(self.env_file)
-        is_plain = all(each.parent == DEPLOY and "wan" not in each.name for each in files)
+        is_plain = not self.state.images and self.settings.wan == self.settings.overrides == "none"
         found = env_file.to_variables(self.settings) | {
             "COMPOSE_PROJECT_NAME": self.project,
             "COMPOSE_FILE": "" if is_plain else ":".join(map(str, files)),

@@ -31,6 +31,7 @@ _PATHS: Final = (
 class Cluster(NamedTuple):
     """What the commands need of `cluster.json`; `ids` has the node of each seat."""
 
+    cluster_id: str
     name: str
     net: str
     level: int
@@ -59,6 +60,7 @@ class Content:
             return None
         found = json.loads(ceremony["cluster/cluster.json"])
         return Cluster(
+            cluster_id=found["cluster_id"],
             name=found["name"],
             net=found["nodes"][0]["peer"].rsplit(".", 2)[0],
             level=found.get("level", 1),
@@ -104,7 +106,7 @@ def shared_config(files: Files) -> Files:
         if name == "node.toml"
         else content
         for name, content in files.items()
-        if name != "refused"
+        if name != "refused" and "/." not in f"/{name}"
     }
 
 
@@ -114,6 +116,6 @@ def as_archive(files: Files) -> bytes:
     with tarfile.open(fileobj=buffer, mode="w") as archive:
         for name, content in files.items():
             entry = tarfile.TarInfo(name)
-            entry.size = len(content)
+            entry.size, entry.mode = len(content), 0o600
             archive.addfile(entry, io.BytesIO(content))
     return buffer.getvalue()

@@ -10,13 +10,13 @@ case $#:${1:-} in
 1:connection | 1:ceremony) ;;
 2:put-back)
     [ -f "/deploy/exported/${2##*/}" ] || fail "there is no file ${2##*/} in deploy/exported: copy it there"
-    [ ! -e "$ceremony/complete" ] || fail "the volume ${PROJECT}_ceremony already has a vault, so nothing was changed"
+    [ ! -e "$ceremony/complete" ] || fail "the volume ${PROJECT}_ceremony already has a vault, so nothing was changed: to replace it, save it with 'export ceremony', then run 'docker compose down' and 'docker volume rm ${PROJECT}_ceremony'"
     # The mark comes last, so that an interrupted copy does not count as a ceremony.
     tar -xf "/deploy/exported/${2##*/}" -C "$ceremony" --no-same-owner --no-same-permissions --no-overwrite-dir --touch --exclude ./complete
     [ -e "$ceremony/cluster/cluster.json" ] || fail "${2##*/} is not an exported ceremony: name another file"
     chown -R vault:vault "$ceremony"
     sync -f "$ceremony"
-    touch "$ceremony/complete"
+    install -o vault -g vault -m 0600 /dev/null "$ceremony/complete"
     echo "the ceremony is back"
     exit
     ;;

@@ -50,7 +50,12 @@ rotate-authority() { quorumvault certs authority "$cluster" "$@"; }
 reload() { quietly quorumvault node reload "$1" "${connection[@]}"; }
 
 hand-out-certificates() {
-    for seat in {1..5}; do put_certificates "$(node_id "$seat" "$cluster")" "$cluster" "/seats/node-$seat"; done
+    check_authority
+    for seat in {1..5}; do
+        local node
+        node=$(node_id "$seat" "$cluster")
+        [ "$(cat "/seats/node-$seat/etc/id" 2>/dev/null)" != "$node" ] || put_certificates "$node" "$cluster" "/seats/node-$seat"
+    done
     publish
 }
 
@@ -73,7 +78,7 @@ replace-member() { quorumvault member replace --cluster "$cluster" "$@"; }
 # The old node's audit trail is kept. A new node that may have run never gets an empty disk again.
 provision-successor() {
     local home=/seats/node-$1 token=/seats/token-$1
-    [[ ! -e $token/complete || $(cat "$home/etc/id" 2>/dev/null) != "$(node_id "$1" "$cluster")" ]] || return 0
+    [ ! -e "$ceremony/admitted-$(node_id "$1" "$cluster")" ] || return 0
     keep-trail "$home"
     rm -rf "${token:?}"/* "${home:?}"/{etc,data}
     provision "$1" "$cluster"
@@ -89,10 +94,9 @@ put-config() {
     configure "$1" /tmp/received
 }
 
-# adopt SEAT NODE_ID: take over a seat of an earlier release. Standard input is its PIN.
+# adopt SEAT NODE_ID: take over a seat of an earlier release. Standard input is a tar archive of its PINs.
 adopt() {
-    cat >/tmp/pin
-    [[ -s /seats/pin-$1/pin || ! -s /tmp/pin ]] || put "/seats/pin-$1" /tmp/pin
+    tar -xC "/seats/pin-$1"
     sync -f "/seats/pin-$1"
     echo "$2" >/tmp/id
     put "/seats/node-$1/etc" /tmp/id

@@ -4,7 +4,8 @@
 #
 #   prepare.sh                  for the service `create`: all seats, which also get deploy/config.
 #                               It fails only if no node can start, so a lost node stops no other
-#   prepare.sh --only [SEAT…]   for `make`, which hands out the configuration itself
+#   prepare.sh --only [SEAT…]   for `make`, which hands out the configuration itself.
+#                               Exit code 9 says that only some of these seats are refused
 set -eu
 # shellcheck source=deploy/image/scripts/shared.sh
 . "$(dirname "$0")/shared.sh"
@@ -53,7 +54,7 @@ why_refused() {
     local home=/seats/node-$1 token=/seats/token-$1 replace="run 'make replace SEAT=$1'"
     local lost="and an empty node would forget guesses: $replace; if three are lost, use 'make restore'"
     if [[ ! -e $token/complete && -e $home/data ]]; then
-        echo "node $1 has data, but its token is missing: put the volume ${PROJECT}_token-$1 back, or $replace"
+        echo "node $1 has data, but its token is missing: put the volume ${PROJECT}_token-$1 back and run 'up' again, or $replace"
     elif [ ! -e "$token/complete" ]; then
         echo "node $1 has lost its token and disk, $lost"
     elif [ ! -e "$home/etc/cluster.json" ]; then
@@ -61,7 +62,7 @@ why_refused() {
     elif [ ! -e "$home/etc/id" ]; then
         echo "node $1 is from an earlier release, whose PINs are outside the volumes: run 'make up' once"
     elif [ ! -s "/seats/pin-$1/pin" ]; then
-        echo "node $1 has lost its PIN: put the volume ${PROJECT}_pin-$1 back, or $replace"
+        echo "node $1 has lost its PIN: put the volume ${PROJECT}_pin-$1 back and run 'up' again, or $replace"
     elif [ "$(field cluster_id "$home/etc")" != "$cluster_id" ]; then
         echo "node $1 and the volume ${PROJECT}_ceremony belong to different vaults: put the right ceremony back (deploy/README.md, Backups)"
     elif [ "$(cat "$home/etc/id")" != "$(node_id "$1" cluster)" ]; then
@@ -80,6 +81,8 @@ check_seat() {
     # Another node may have been replaced while this one was down.
     (($(field revision "$etc") >= revision)) || put "$etc" cluster/cluster.json
     [ ! -e "$copy/node.toml" ] || configure "$1" "$copy" # a replacement or restore changes the id
+    touch "admitted-$(cat "$etc/id")" # from now on this id may have voted
+    sync .
     rm -f "$copy/refused"
     good+=("$1")
 }
@@ -90,15 +93,30 @@ hand_out_config() {
         for seat in "${good[@]}"; do [ -e "/seats/config-$seat/node.toml" ] || exit 2; done
         return
     fi
-    (as_seat "${good[0]}" . config validate --offline) ||
+    local changed=()
+    for seat in "${good[@]}"; do
+        diff -rq -x '.*' -I '^node_id *=' /etc/quorumvault "/seats/config-$seat" >/dev/null || changed+=("$seat")
+    done
+    ((${#changed[@]} > 0)) || return 0
+    (as_seat "${changed[0]}" . config validate --offline) ||
         fail "deploy/config/node.toml is not valid, and no node got it: correct what the line above names"
-    for seat in "${good[@]}"; do configure "$seat" /etc/quorumvault; done
+    for seat in "${changed[@]}"; do
+        local copy=/seats/config-$seat
+        if [ -e "$copy/node.toml" ]; then # it may be from another clone, and the last copy
+            local previous
+            previous=$copy/.until-$(date -u +%Y%m%dT%H%M%SZ)
+            mkdir -p "$previous"
+            cp -R "$copy"/* "$previous"
+        fi
+        configure "$seat" /etc/quorumvault
+    done
 }
 
 [ ! -e restoring ] || fail "a restore was interrupted: 'make restore' finishes it"
 [ -e complete ] || create
 grep -qF "\"$MESH.11:" cluster/cluster.json ||
-    fail "the vault was created on other networks than $MESH.0/24: set QUORUMVAULT_NET in deploy/.env to the value that it had"
+    fail "the vault was created on other networks than $MESH.0/24: set QUORUMVAULT_NET in deploy/.env to the value that it had, and run 'docker compose down' before the next 'up'"
+check_authority
 [ -e founded ] || found
 publish
 
@@ -106,7 +124,7 @@ cluster_id=$(field cluster_id cluster) revision=$(field revision cluster) good=(
 if [ "${1:-}" = --only ]; then
     shift
     for seat; do check_seat "$seat"; done
-    ((${#good[@]} == $#)) || exit 8
+    ((${#good[@]} == $#)) || exit 9
 else
     for seat in {1..5}; do check_seat "$seat"; done
     ((${#good[@]} > 0)) || exit 8

@@ -42,6 +42,16 @@ lock_ceremony() {
     flock 9
 }
 
+# The ceremony of another vault, or from before a rotation, must not replace the nodes' and clients' keys.
+check_authority() {
+    local trusted
+    trusted=$(compgen -G '/seats/node-?/etc/ca.pem') || return 0
+    # The first line of a certificate has its serial number.
+    # shellcheck disable=SC2086 # a list of files
+    grep -qFf <(sed -n '/BEGIN/{n;p}' "$ceremony/cluster/ca.pem") $trusted ||
+        fail "no node trusts the authority in the volume ${PROJECT}_ceremony, so nothing was changed: put the vault's newest ceremony back (deploy/README.md, Backups)"
+}
+
 # put_certificates NODE_ID CLUSTER_DIRECTORY HOME
 put_certificates() { put "$3/etc" "$2/ca.pem" "$2/nodes/$1/cert.pem" "$2/nodes/$1/key.pem"; }
 
@@ -84,7 +94,7 @@ configure() (
     put "$copy" /tmp/node.toml
     while IFS= read -r -d '' file; do
         [ -e "$file" ] || rm "$copy/$file"
-    done < <(find "$copy" -type f -not -name refused -printf '%P\0')
+    done < <(find "$copy" -type f -not -name refused -not -path '*/.*' -printf '%P\0')
 )
 
 # as_seat SEAT SUBFOLDER COMMAND…: run `quorumvault COMMAND…` with the configuration
