@@ -117,7 +117,7 @@ def test_neither_a_second_up_nor_make_up_restarts_a_node(stack):
     assert "Five nodes are ready" in stack.must("up")
     stack.compose("up", "-d")
     assert (stack.connection["cluster_id"], processes(stack)) == (cluster, before)
-    assert stack.container(1) in stack.compose("ps")
+    assert docker("inspect", "--format={{.Id}}", stack.container(1)) in stack.compose("ps", "-q")
 
 
 def test_status_writes_nothing(stack):
