@@ -261,7 +261,8 @@ def test_a_wrong_configuration_reaches_no_node(stack, command, right, wrong, nam
     config.write_text(good.replace(right, wrong))
     try:
         assert named in stack.refused(command)
-        assert docker("exec", stack.container(1), "cat", "/etc/quorumvault/node.toml") == good
+        copy = docker("exec", stack.container(1), "cat", "/etc/quorumvault/node.toml")
+        assert copy == f"node_id = 1\n{good}"
     finally:
         config.write_text(good)
     assert processes(stack) == before

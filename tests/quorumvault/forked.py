@@ -39,13 +39,13 @@ POLLING = threading.Lock()
 
 
 def start(
-    arguments, environment, streams: list[int], module=PROGRAM, *, new_session=False
+    arguments, environment, streams: list[int], module=PROGRAM, *, new_group=False
 ) -> multiprocessing.Process:
     """Start a command; `streams` has the descriptors for its stdin, stdout and stderr."""
     with POLLING, ExitStack() as closing:
         passed = [closing.enter_context(Connection(os.dup(each))) for each in streams]
         process = _SERVER.Process(
-            target=_main, args=(arguments, dict(environment), passed, module, new_session)
+            target=_main, args=(arguments, dict(environment), passed, module, new_group)
         )
         process.start()
     return process
@@ -68,11 +68,11 @@ def run(arguments, environment=os.environ, *, module=PROGRAM) -> CompletedProces
         return CompletedProcess(arguments, process.exitcode, out.read(), err.read())
 
 
-def _main(
-    arguments, environment, streams: list[Connection], module: str, new_session: bool
-) -> None:
-    if new_session:
-        os.setsid()
+def _main(arguments, environment, streams: list[Connection], module: str, new_group: bool) -> None:
+    if new_group:
+        # Not a new session: Linux may give each session as much CPU time as all containers get
+        # together, and the tests with containers would starve.
+        os.setpgid(0, 0)
     gc.freeze()  # a collection would copy the memory that it shares with the server
     for number, stream in enumerate(streams):
         os.dup2(stream.fileno(), number)

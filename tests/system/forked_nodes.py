@@ -29,7 +29,7 @@ class ForkedProcess:
             if stdout == asyncio.subprocess.PIPE:
                 self._captured = [files.enter_context(TemporaryFile()) for _ in range(2)]
             streams = [each.fileno() for each in (nothing, *(self._captured or (stdout, stderr)))]
-            self._process = forked.start(arguments, environment, streams, new_session=True)
+            self._process = forked.start(arguments, environment, streams, new_group=True)
             self._files = files.pop_all()
         self.pid = self._process.pid
         self.returncode: int | None = None
