@@ -58,6 +58,7 @@ services:
   create:
     <<: *contained
     container_name: ${COMPOSE_PROJECT_NAME}-create
+    pull_policy: never
     build:
       context: ..
       dockerfile: deploy/image/Dockerfile
@@ -260,6 +261,7 @@ services:
   prometheus:
     <<: *monitor
     container_name: ${COMPOSE_PROJECT_NAME}-prometheus
+    pull_policy: never
     build: {context: .., dockerfile: deploy/image/Monitoring.Dockerfile, args: [DEBIAN_MIRROR]}
     command:
       - prometheus

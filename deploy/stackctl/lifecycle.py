@@ -108,7 +108,7 @@ def roll(stack: Stack, _options: Sequence[str]) -> None:
     if down := sorted({*SEATS} - {*seats, *stack.running_seats()}):
         raise StackError(
             f"{stack.project}-node-{down[0]} is not running, and nothing was restarted: 'make up' "
-            "starts it"
+            "starts it, or says why it cannot"
         )
     preflight.check_host(stack)
     for seat in seats:

@@ -317,6 +317,7 @@ def test_a_vault_without_any_token_or_disk_is_restored_and_never_started_empty(s
     restored(stack, KEEPER)
 
 
+@pytest.mark.release
 def test_a_lost_majority_is_restored_from_the_survivors_despite_an_interruption(stack):
     docker("stop", f"{PROJECT}-backup")
     with vault(stack, account="latecomer") as client:
