@@ -127,6 +127,7 @@ def test_a_stack_of_0_2_keeps_its_keys_its_lock_and_its_replaced_seat(stack):
     pins = [f"--volume={PROJECT}_pin-{seat}:/seats/pin-{seat}" for seat in SEATS]
     assert docker("run", "--rm", *pins, "--entrypoint=find", IMAGE, "/seats", "-type", "f") == ""
 
+    stack.must("stop")  # a running node would still have its PIN
     pin = stack.run_dir / "secrets/pin-2"
     aside = pin.rename(stack.run_dir / "elsewhere")
     assert "secrets/pin-2 is gone, but its token is still there" in stack.refused("up")
