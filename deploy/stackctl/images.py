@@ -14,6 +14,7 @@ if TYPE_CHECKING:
 
     from stackctl.settings import Settings
 
+MIRRORS: Final = frozenset({"DEBIAN_MIRROR", "PIP_INDEX_URL", "CARGO_MIRROR"})
 HIGHEST_LEVEL: Final = """
 import cluster
 try:
@@ -32,8 +33,9 @@ def provide(wanted: Settings) -> None:
             name = "-monitoring:".join(wanted.prebuilt.rsplit(":", 1))
             docker("tag", pull(name), wanted.monitoring_image)
         return
-    # The build arguments may be in .env, as for Compose.
-    build = partial(run, variables=env_file.read(DEPLOY / ".env") | os.environ, capture=False)
+    saved = env_file.read(DEPLOY / ".env")
+    mirrors = {name: saved[name] for name in saved.keys() & MIRRORS}
+    build = partial(run, variables=mirrors | os.environ, capture=False)
     must(build(DEPLOY / "image/build.sh", wanted.image))
     if wanted.monitors:
         must(

@@ -47,6 +47,8 @@ def need_vault(stack: Stack) -> None:
 
 def need_ceremony(stack: Stack) -> None:
     """Refuse if the ceremony is lost while other parts of the vault exist."""
+    if (stack.folder / "restore-prepared").exists():
+        return  # the restore was interrupted while it exchanged the cluster's directory
     if not stack.cluster and (stack.content.below("/seats") or stack.running_seats()):
         raise StackError(
             f"the volume {stack.project}_ceremony is gone, but the nodes still hold a vault, so "

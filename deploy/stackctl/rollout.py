@@ -123,9 +123,9 @@ class Rollout:
         """Create the vault if it is new, and start nodes that do not run, all at once."""
         stack = self._stack
         prepared = stack.operate("prepare", "--only", *map(str, seats), capture=True)
-        stack.take_files()
         if prepared.returncode != EXIT_SEATS_REFUSED:
             must(prepared, "no node was started")
+        stack.take_files()
         good = [seat for seat in seats if not stack.content.is_refused(seat)]
         # All links pass through `wan`, so a new image alone is no reason to restart it.
         if "wan" in self._services and (self._wan_changed or stack.status("wan") != "running"):

@@ -179,7 +179,10 @@ class Stack:
     def variables(self) -> dict[str, str]:
         """What Compose needs to make the wanted containers; empty values stand for defaults."""
         files, edited = self._files(), env_file.read(self.env_file)
-        is_plain = not self.state.images and self.settings.wan == self.settings.overrides == "none"
+        has_more_files = self.state.images or {self.settings.wan, self.settings.overrides} != {
+            "none"
+        }
+        is_plain = self._is_usual and not has_more_files
         found = env_file.to_variables(self.settings) | {
             "COMPOSE_PROJECT_NAME": self.project,
             "COMPOSE_FILE": "" if is_plain else ":".join(map(str, files)),

@@ -35,6 +35,12 @@ BUILD_TIMEOUT_S = 1200
 READY_S = 300
 """Five nodes that start at once while the machine is busy with other tests."""
 COMMAND_TIMEOUT_S = 240
+ENVIRONMENT = {
+    name: value
+    for name, value in os.environ.items()
+    if not name.startswith(("COMPOSE_", "QUORUMVAULT_"))
+}
+"""Without the variables by which a developer's shell may choose a real vault."""
 KEEPER = "keeper"
 KEEPERS_PASSWORD, KEEPERS_KEY = b"kept through all of it", os.urandom(32)
 
@@ -80,7 +86,7 @@ class Stack:
 
     def __init__(self, folder: Path) -> None:
         self.deploy = folder / "clone" / "deploy"
-        self.environment = os.environ | {
+        self.environment = ENVIRONMENT | {
             "QUORUMVAULT_PROJECT": PROJECT,
             "QUORUMVAULT_READY_S": str(READY_S),
             "PREBUILT": IMAGE,
@@ -111,6 +117,7 @@ class Stack:
             [*compose_program(), *arguments],
             check=False,
             cwd=self.deploy,
+            env=ENVIRONMENT,
             input=typed,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,

@@ -41,7 +41,7 @@ from harness import wait_until
 
 from chaos.docker.stack import PORTS as CHAOS_PORTS
 from stackctl.stack import lock_file
-from stackctl.volumes import CEREMONY
+from stackctl.volumes import CEREMONY, MOUNTS
 
 pytestmark = pytest.mark.timeout(1500)
 
@@ -315,6 +315,25 @@ def test_a_vault_without_any_token_or_disk_is_restored_and_never_started_empty(s
     assert "use 'make restore'" in stack.up_refused()
     assert "dry run" not in stack.must("restore", CONFIRM="yes")
     restored(stack, KEEPER)
+
+
+def test_a_ceremony_from_before_the_restore_replaces_no_key(stack):
+    def certificate() -> str:
+        return docker("exec", stack.container(1), "cat", "/var/lib/quorumvault/etc/cert.pem")
+
+    before = certificate()
+    forget_restore = f"""sed -i 's/"epoch": *1/"epoch": 0/' {CEREMONY}/cluster/cluster.json"""
+    mounts = [
+        f"--volume={PROJECT}_{name}:{at}" for name, at in MOUNTS.items() if name != "ceremony"
+    ]
+    done = said(
+        "docker", "run", "--rm", "--network=none", f"--env=PROJECT={PROJECT}", "--entrypoint=sh",
+        f"--volume={PROJECT}_ceremony:/newest:ro", *mounts, IMAGE, "-c",
+        f"cp -R /newest/. {CEREMONY} && {forget_restore} && "
+        f"{SCRIPTS}/operate.sh hand-out-certificates",
+    )  # fmt: skip
+    assert "is from before the vault's last restore" in done.stderr
+    assert (done.returncode, certificate()) == (8, before)
 
 
 @pytest.mark.release

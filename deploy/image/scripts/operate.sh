@@ -50,13 +50,12 @@ rotate-authority() { quorumvault certs authority "$cluster" "$@"; }
 reload() { quietly quorumvault node reload "$1" "${connection[@]}"; }
 
 hand-out-certificates() {
-    check_authority
+    publish
     for seat in {1..5}; do
         local node
         node=$(node_id "$seat" "$cluster")
         [ "$(cat "/seats/node-$seat/etc/id" 2>/dev/null)" != "$node" ] || put_certificates "$node" "$cluster" "/seats/node-$seat"
     done
-    publish
 }
 
 # A node whose certificate is due loads the new one by itself.
@@ -96,7 +95,7 @@ put-config() {
 
 # adopt SEAT NODE_ID: take over a seat of an earlier release. Standard input is a tar archive of its PINs.
 adopt() {
-    tar -xC "/seats/pin-$1"
+    tar --backup=numbered -xC "/seats/pin-$1"
     sync -f "/seats/pin-$1"
     echo "$2" >/tmp/id
     put "/seats/node-$1/etc" /tmp/id

@@ -116,9 +116,8 @@ hand_out_config() {
 [ -e complete ] || create
 grep -qF "\"$MESH.11:" cluster/cluster.json ||
     fail "the vault was created on other networks than $MESH.0/24: set QUORUMVAULT_NET in deploy/.env to the value that it had, and run 'docker compose down' before the next 'up'"
-check_authority
-[ -e founded ] || found
 publish
+[ -e founded ] || found
 
 cluster_id=$(field cluster_id cluster) revision=$(field revision cluster) good=()
 if [ "${1:-}" = --only ]; then

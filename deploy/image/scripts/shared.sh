@@ -26,6 +26,7 @@ print(*(node["id"] for node in json.load(sys.stdin)["nodes"] if node["seat"] == 
 
 # Write the connection files, and give clients, the backup service and the probe their part of the ceremony.
 publish() (
+    check_ceremony
     cd "$ceremony"
     python3 -S /usr/local/lib/quorumvault/connection.py cluster/operator/connection.json /tmp
     put clients/operator cluster/operator/cert.pem cluster/operator/key.pem
@@ -42,14 +43,19 @@ lock_ceremony() {
     flock 9
 }
 
-# The ceremony of another vault, or from before a rotation, must not replace the nodes' and clients' keys.
-check_authority() {
-    local trusted
+# The ceremony of another vault, or from before a rotation or a restore, must not replace the keys of
+# nodes and clients.
+check_ceremony() {
+    local trusted advice="so nothing was changed: put the vault's newest ceremony back (deploy/README.md, Backups)"
     trusted=$(compgen -G '/seats/node-?/etc/ca.pem') || return 0
     # The first line of a certificate has its serial number.
     # shellcheck disable=SC2086 # a list of files
     grep -qFf <(sed -n '/BEGIN/{n;p}' "$ceremony/cluster/ca.pem") $trusted ||
-        fail "no node trusts the authority in the volume ${PROJECT}_ceremony, so nothing was changed: put the vault's newest ceremony back (deploy/README.md, Backups)"
+        fail "no node trusts the authority in the volume ${PROJECT}_ceremony, $advice"
+    python3 -Sc 'import glob, json, sys
+def epoch(path): return (json.load(open(path)).get("restore") or {}).get("epoch", 0)
+sys.exit(any(epoch(each) > epoch(sys.argv[1]) for each in glob.glob("/seats/node-?/etc/cluster.json")))' "$ceremony/cluster/cluster.json" ||
+        fail "the volume ${PROJECT}_ceremony is from before the vault's last restore, $advice"
 }
 
 # put_certificates NODE_ID CLUSTER_DIRECTORY HOME
