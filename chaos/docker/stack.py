@@ -213,7 +213,8 @@ class Stack:
     def _write_override(self) -> Path:
         """Write the additional compose file; JSON is valid YAML."""
         services: dict[str, object] = {
-            "create": {"environment": {"CLUSTER_OPTIONS": self._options}}
+            "create": {"environment": {"CLUSTER_OPTIONS": self._options}},
+            "probe": {"deploy": {"replicas": 0}},  # its attempts would be in no client's history
         }
         for seat in SEATS:
             folder = self.witness(seat).parent

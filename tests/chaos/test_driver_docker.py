@@ -161,6 +161,7 @@ def seen(report: RunReport, *kinds: type) -> list[str]:
 # ---------------------------------------------------------------- the run
 
 
+@pytest.mark.release
 def test_a_run_on_containers_breaks_no_rule_and_applies_every_fault(told: Told):
     report = told.report
     assert report.violations == ()
@@ -172,6 +173,7 @@ def test_a_run_on_containers_breaks_no_rule_and_applies_every_fault(told: Told):
     assert report.shares_given >= 3 * report.evaluated
 
 
+@pytest.mark.release
 def test_the_report_shows_the_effect_of_each_fault(told: Told):
     report = told.report
     assert seen(report, f.Kill) == ["SIGKILL"] * 5
@@ -184,11 +186,13 @@ def test_the_report_shows_the_effect_of_each_fault(told: Told):
     assert min(killed) > 1_000  # all five were away
 
 
+@pytest.mark.release
 def test_an_unplugged_node_is_still_reached_from_outside(told: Told):
     (unplugged,) = seen(told.report, f.Unplug)
     assert unplugged.startswith("no interface on the mesh; its ops port answers ")
 
 
+@pytest.mark.release
 def test_only_witness_files_and_logs_remain(told: Told):
     label = f"label=com.docker.compose.project={PROJECT}"
     for what in (("ps", "--all"), ("volume", "ls"), ("network", "ls")):
@@ -201,6 +205,7 @@ def test_only_witness_files_and_logs_remain(told: Told):
 # ---------------------------------------------------------------- a judge that can say no
 
 
+@pytest.mark.release
 def test_a_node_killed_from_outside_is_judged_as_a_violation(told: Told):
     assert [(each.node, each.exit_code) for each in told.stranger] == [(BEHIND_OUR_BACK, 137)]
     assert told.stranger[0].line.startswith(("{", "2"))
@@ -216,6 +221,7 @@ def evaluated_ones(testimony: Testimony) -> Iterable[witness.WitnessedAttempt]:
     return (attempt for attempt, seats in testimony.given.items() if len(seats) >= 3)
 
 
+@pytest.mark.release
 def test_an_attempt_missing_in_the_history_is_found(told: Told):
     assert broken(told, told.history, told.testimony) == set()
     lost = next(filter(is_new_attempt, told.history)).attempt_id
@@ -223,6 +229,7 @@ def test_an_attempt_missing_in_the_history_is_found(told: Told):
     assert broken(told, history, told.testimony)
 
 
+@pytest.mark.release
 def test_a_share_for_an_unknown_attempt_is_found(told: Told, tmp_path):
     """The test changes the id of one attempt in the witness files of the containers."""
     name = next(evaluated_ones(told.testimony)).attempt_id

@@ -2,7 +2,8 @@
 
 The tests share one stack and run in the order of its life: created and used with plain Compose,
 taken over by `make`, given a new node and authority, lost and restored twice, stopped, destroyed.
-Each leaves it healthy for the next. test_compose_release.py has the upgrades.
+Each leaves it healthy for the next. Only `make test-release` rotates and restores, and
+test_compose_release.py has the upgrades.
 """
 
 from __future__ import annotations
@@ -283,10 +284,12 @@ def test_a_lost_node_is_replaced_despite_an_interruption(stack):
     kept(stack)
 
 
+@pytest.mark.release
 async def test_while_the_authority_is_rotated_no_call_fails(stack, tmp_path):
     def rotate(step: str):
         return asyncio.to_thread(stack.must, "rotate-authority", step)
 
+    await asyncio.to_thread(stack.must, "up")  # the tests before this one may not have run
     old = (stack.run_dir / "ca.pem").read_text()
     await rotate("next")
     async with crowd(stack.connection_file, tmp_path) as customers:
@@ -308,6 +311,7 @@ def restored(stack: Stack, account: str) -> None:
         assert client.recover(KEEPERS_PASSWORD) == KEEPERS_KEY
 
 
+@pytest.mark.release
 def test_a_vault_without_any_token_or_disk_is_restored_and_never_started_empty(stack):
     stack.must("backup")
     stack.must("down", CONFIRM="yes", KEEP="backups")
@@ -317,6 +321,7 @@ def test_a_vault_without_any_token_or_disk_is_restored_and_never_started_empty(s
     restored(stack, KEEPER)
 
 
+@pytest.mark.release
 def test_a_ceremony_from_before_the_restore_replaces_no_key(stack):
     def certificate() -> str:
         return docker("exec", stack.container(1), "cat", "/var/lib/quorumvault/etc/cert.pem")

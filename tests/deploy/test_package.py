@@ -36,7 +36,7 @@ def root(tmp_path_factory):
 
 @pytest.mark.slow
 def test_dpkg_accepts_the_files_and_owns_no_data_that_a_purge_would_delete(root, tmp_path):
-    run("sed", "-i", "s/@ARCHITECTURE@/all/; s/@[A-Z]*@/1/", root / "DEBIAN/control")
+    run("sed", "-i", "s/@ARCHITECTURE@/all/; s/@[A-Z]*@/1/g", root / "DEBIAN/control")
     run("dpkg-deb", "-Znone", "--build", root, tmp_path / "test.deb")
     listing = run("dpkg-deb", "--contents", tmp_path / "test.deb").stdout
     assert "./usr/sbin/quorumvault-local" in listing
