@@ -327,7 +327,7 @@ def test_a_ceremony_from_before_the_restore_replaces_no_key(stack):
         return docker("exec", stack.container(1), "cat", "/var/lib/quorumvault/etc/cert.pem")
 
     before = certificate()
-    forget_restore = f"""sed -i 's/"epoch": *1/"epoch": 0/' {CEREMONY}/cluster/cluster.json"""
+    forget_restore = f"""sed -i 's/"epoch": *[0-9]*/"epoch": 0/' {CEREMONY}/cluster/cluster.json"""
     mounts = [
         f"--volume={PROJECT}_{name}:{at}" for name, at in MOUNTS.items() if name != "ceremony"
     ]
