@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Final
 
 from stackctl import DEPLOY, StackError, health, images, preflight, say
-from stackctl.docker import docker, image_id, must, run
+from stackctl.docker import docker, image_id, last_log_lines, must, run
 from stackctl.folder import read_tree, write_tree
 from stackctl.volumes import shared_config
 
@@ -122,6 +122,12 @@ class Rollout:
     def start(self, seats: Sequence[int]) -> None:
         """Create the vault if it is new, and start nodes that do not run, all at once."""
         stack = self._stack
+        if not stack.cluster:  # an override may give the service `create` options for the vault
+            stack.start("create")
+            docker("wait", name := f"{stack.project}-create")
+            stack.read_volumes()
+            if not stack.cluster:
+                raise StackError(f"{last_log_lines(name)}\nthe vault was not created: see above")
         prepared = stack.operate("prepare", "--only", *map(str, seats), capture=True)
         if prepared.returncode != EXIT_SEATS_REFUSED:
             must(prepared, "no node was started")
