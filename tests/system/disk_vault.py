@@ -45,7 +45,9 @@ class DiskVault(Vault5):
                 disk.mount()
             self.disks[number] = disk
             if self._with_shims:
-                shim = DiskShim(build(self.root), node.folder / "shim", node.data_dir)
+                # Only the store fails. The audit trail survives a failed write, and could otherwise
+                # use up the one error that a test has meant for the store.
+                shim = DiskShim(build(self.root), node.folder / "shim", node.data_dir / "store")
                 node.environment |= shim.environment
                 self.shims[number] = shim
 

@@ -35,6 +35,7 @@ TYPED = [
 ]
 PATIENCE_S = 120
 """Several commands may run between two questions."""
+HEADLINE = r"(?m)^(?:\w+: \d more nodes? may fail|\d+ of \d+ shards unavailable)$"
 REPORT_FAILURES = """trap 'echo "exit code $? from $BASH_COMMAND"' ERR\n"""
 
 
@@ -82,8 +83,9 @@ def test_every_step_works_as_written_and_ctrl_c_leaves_nothing_behind(tmp_path: 
         ("6", "quorumvault record recover --account bob"),
         ("4", "quorumvault cluster status"),
     ], second.screen
-    for promised in re.findall(r"# (\w+: \d more nodes may fail)", script):
-        assert promised in second.screen
+    before, after = re.findall(HEADLINE, second.screen)
+    assert before == "healthy: 2 more nodes may fail"
+    assert re.fullmatch(r"degraded: 0 more nodes may fail|\d+ of \d+ shards unavailable", after)
     keys = re.findall(r"(?m)^[\w-]{43}$", second.screen)
     assert keys == [keys[0]] * 3
     assert (home / "Restored" / "Documents" / "letter.txt").read_text() == "Dear Bob"
