@@ -21,8 +21,7 @@ from typer.core import TyperCommand, TyperGroup
 from quorumvault._constants import VERSION
 from quorumvault.cli import completion
 from quorumvault.cli.examples import EXAMPLES
-from quorumvault.cli.exits import Exit, Failure, failing
-from quorumvault_engines.inputs import InputError
+from quorumvault.cli.exits import EXIT_CODES, Exit, Failure, failing
 from quorumvault_engines.version import commit, describe
 
 COMMANDS: Final = ("demo", "bench", "doctor", "probe", "events", "conformance", "completion")
@@ -93,7 +92,7 @@ class _Program(TyperGroup):
         self.commands = _Commands()  # type: ignore[assignment] # it is only read
 
     def invoke(self, ctx: Any) -> Any:
-        with failing({InputError: Exit.USAGE}):
+        with failing(EXIT_CODES):
             return super().invoke(ctx)
 
 

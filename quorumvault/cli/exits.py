@@ -5,7 +5,10 @@ from __future__ import annotations
 import platform
 from contextlib import contextmanager
 from enum import IntEnum
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
+
+from quorumvault.admin import errors
+from quorumvault_engines.inputs import InputError
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -26,6 +29,22 @@ class Exit(IntEnum):
     PARTIAL = 9
     TIMEOUT = 124
     CANCELLED = 130  # Ctrl-C, as in shells
+
+
+EXIT_CODES: Final[Mapping[type[Exception], Exit]] = {
+    errors.AdminError: Exit.UNEXPECTED,
+    errors.InvalidInputError: Exit.USAGE,
+    errors.UnreachableError: Exit.CONNECTION,
+    errors.DegradedError: Exit.DEGRADED,
+    errors.NoQuorumError: Exit.NO_QUORUM,
+    errors.DeniedError: Exit.DENIED,
+    errors.NotFoundError: Exit.NOT_FOUND,
+    errors.ConflictError: Exit.CONFLICT,
+    errors.IncompleteError: Exit.PARTIAL,
+    errors.TimedOutError: Exit.TIMEOUT,
+    InputError: Exit.USAGE,
+}
+"""Every command that raises one of these errors ends with its message and this exit code."""
 
 
 class Failure(Exception):  # noqa: N818 - an outcome of a command, not a programming error
