@@ -56,9 +56,9 @@ test-marked: setup-test
 
 # The trials that need no further program and rewrite no page.
 test-trials: setup-test
-	$(BIN)/python -m pytest tests/node/move_trial.py \
-		$(patsubst %,tests/system/%_trial.py,killed_move scale several_vaults stolen_token)
-	$(BIN)/python tests/hsm/mixed_vault_trial.py
+	$(BIN)/python -m pytest \
+		$(patsubst %,tests/trials/%_trial.py,move killed_move scale several_vaults stolen_token)
+	$(BIN)/python tests/trials/mixed_vault_trial.py
 
 # The image's wheel comes first: cargo's tests replace the compiled library by one without Python.
 test-crate: setup-test
@@ -123,7 +123,7 @@ soak: setup
 # Runs a service on the SDK under random faults, and compares each answer with the vault's count.
 MINUTES ?= 60
 soak-sdk: setup-test
-	@PYTHONPATH=tests/system $(BIN)/python tests/service/soak.py $(MINUTES)
+	@$(BIN)/python -m tests.trials.soak $(MINUTES)
 
 # Builds dist/quorumvault_*.deb and dist/wheelhouse (docs/install.md).
 package: setup

@@ -11,12 +11,17 @@ import gc
 import os
 import signal
 import tempfile
+from contextlib import ExitStack
 from pathlib import Path
 
-import forked_nodes
 import pytest
 from hypothesis import HealthCheck, settings, strategies
 from xdist.scheduler import LoadScopeScheduling
+
+from chaos.conformance.vault import HonestVault
+from tests.support import forked_nodes
+from tests.support.admin import lost_vault
+from tests.support.sdk.served_vault import Served
 
 REAL_VAULTS = {
     "containers": (
@@ -76,6 +81,33 @@ def _fork_nodes():
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(asyncio, "create_subprocess_exec", forked_nodes.create_subprocess_exec)
         yield
+
+
+@pytest.fixture
+def unstarted(tmp_path):
+    """The honest vault behind five TLS listeners, which the test starts."""
+    served = Served(HonestVault(), tmp_path)
+    yield served
+    if served.urls:
+        served.stop()
+
+
+@pytest.fixture
+def served(unstarted):
+    unstarted.start()
+    return unstarted
+
+
+@pytest.fixture(scope="session")
+def created_vault(tmp_path_factory):
+    with ExitStack() as stack:
+        yield lost_vault.create(tmp_path_factory.mktemp("created"), stack)
+
+
+@pytest.fixture
+def lost(created_vault, tmp_path, monkeypatch):
+    """A vault without nodes, of which the directory, the words and the backups are left."""
+    return lost_vault.LostVault(created_vault, tmp_path / "lost", monkeypatch)
 
 
 def tmpfs_is_usable() -> bool:

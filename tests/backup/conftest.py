@@ -13,9 +13,13 @@ from typing import TYPE_CHECKING
 from uuid import uuid4
 
 import pytest
-from backup_shell import Shell
-from served_vault import Served, skip_argon2, skip_pauses
-from storage_servers import (
+
+from chaos.conformance.vault import HonestVault
+from quorumvault.backup import client_devices
+from quorumvault.backup.key import strength, verifier
+from quorumvault.backup.storage import Storage
+from tests.support.backup.backup_shell import Shell
+from tests.support.backup.storage_servers import (
     empty_bucket,
     make_bucket,
     s3_storage_at,
@@ -23,11 +27,7 @@ from storage_servers import (
     served_webdav,
     webdav_storage_at,
 )
-
-from chaos.conformance.vault import HonestVault
-from quorumvault.backup import client_devices
-from quorumvault.backup.key import strength, verifier
-from quorumvault.backup.storage import Storage
+from tests.support.sdk.served_vault import Served, skip_argon2, skip_pauses
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

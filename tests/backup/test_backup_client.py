@@ -9,18 +9,6 @@ from typing import Any
 from uuid import uuid4
 
 import pytest
-from client import Client, Killed
-from phones import (
-    MESSAGES,
-    OTHER_PASSWORD,
-    PASSWORD,
-    FlowVault,
-    World,
-    restored,
-    whole,
-)
-from storage_servers import PASSWORD as WEBDAV_PASSWORD
-from storage_servers import USER, s3_options
 
 import quorumvault.backup
 import quorumvault.vault
@@ -34,6 +22,18 @@ from quorumvault.backup import (
     replaced_keys,
 )
 from quorumvault.backup.format.keys import Keys
+from tests.support.backup.phones import (
+    MESSAGES,
+    OTHER_PASSWORD,
+    PASSWORD,
+    FlowVault,
+    World,
+    restored,
+    whole,
+)
+from tests.support.backup.storage_servers import PASSWORD as WEBDAV_PASSWORD
+from tests.support.backup.storage_servers import USER, s3_options
+from tests.support.sdk.client import Client, Killed
 
 
 class Blocking:

@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import pytest
-from backup_builder import Tree, put_backup
 
 from quorumvault.backup.catalog import Catalog
 from quorumvault.backup.errors import Damaged, FutureVersion, NoBackup, RolledBack, WrongKey
 from quorumvault.backup.format.keys import Keys
 from quorumvault.backup.storage import Storage
+from tests.support.backup.backup_builder import Tree, put_backup
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

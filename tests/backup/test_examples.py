@@ -9,14 +9,14 @@ import sys
 from pathlib import Path
 
 import pytest
-from phones import MESSAGES, PASSWORD
 
 from quorumvault.backup import Backup
+from tests.support import ROOT
+from tests.support.backup.phones import MESSAGES, PASSWORD
 
 pytestmark = pytest.mark.slow
 
 
-ROOT = Path(__file__).resolve().parents[2]
 EXAMPLES = ROOT / "docs" / "examples" / "backup"
 
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from phones import World, whole
 
 from quorumvault.backup import Made
 from quorumvault.backup.errors import RolledBack
 from quorumvault.backup.format.keys import MAX_GENERATION, Keys
+from tests.support.backup.phones import World, whole
 
 
 def manifests(world: World) -> Path:

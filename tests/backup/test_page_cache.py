@@ -8,13 +8,13 @@ import math
 import os
 
 import pytest
-from backup_builder import Tree, put_backup
 
 from quorumvault.backup.format.keys import Keys
 from quorumvault.backup.format.objects import CONTENT_BYTES
 from quorumvault.backup.page_cache import LARGE_BYTES, drop_cache, write_and_drop
 from quorumvault.backup.restore import restore
 from quorumvault.backup.storage import Storage
+from tests.support.backup.backup_builder import Tree, put_backup
 
 KEYS = Keys.of(bytes(range(32)))
 LIBC = ctypes.CDLL(None, use_errno=True)

@@ -6,11 +6,11 @@ import os
 import random
 
 import pytest
-from interleaved import KEYS, Home, Running, new_home
 
 from quorumvault.backup.errors import AnotherWriter, Damaged, StorageFull
 from quorumvault.backup.format.keys import Keys
 from quorumvault.backup.format.manifest_v1 import GATE, gate_name
+from tests.support.backup.interleaved import KEYS, Home, Running, new_home
 
 LATE_DAYS = 1.49
 SCHEDULES = int(os.environ.get("QUORUMVAULT_SCHEDULES", "2"))

@@ -6,7 +6,6 @@ import platform
 import shutil
 
 import pytest
-from interleaved import KEY, KEYS, Connection, Device, Provider, new_home
 
 from quorumvault.backup.catalog import Catalog
 from quorumvault.backup.errors import DeviceStateError, NoBackup, RolledBack
@@ -14,6 +13,7 @@ from quorumvault.backup.format.documents import FormerKey
 from quorumvault.backup.format.keys import Keys
 from quorumvault.backup.series import DAY_S, Series
 from quorumvault.backup.stored import write_document
+from tests.support.backup.interleaved import KEY, KEYS, Connection, Device, Provider, new_home
 
 YEAR_S = 365 * DAY_S
 

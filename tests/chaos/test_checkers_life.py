@@ -6,11 +6,11 @@ import random
 
 import msgspec
 import pytest
-from checker_kit import LIMIT, Life, seen
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from chaos.checkers import Final, judge
+from tests.support.chaos.checker_kit import LIMIT, Life, seen
 
 
 def judged(story, limit=LIMIT):

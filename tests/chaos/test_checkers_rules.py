@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from checker_kit import LIMIT, Story, name, seen
 
 from chaos import witness
 from chaos.checkers import Final, NodeState, durable, judge
@@ -11,6 +10,7 @@ from chaos.checkers.linearizable import Search
 from chaos.checkers.model import Model
 from chaos.checkers.operations import pair
 from chaos.history import Event
+from tests.support.chaos.checker_kit import LIMIT, Story, name, seen
 
 
 def found(story, final=None, limit=LIMIT):

@@ -5,14 +5,10 @@ from __future__ import annotations
 import re
 import runpy
 from functools import partial
-from pathlib import Path
 from typing import get_args
 
-import client_mistakes
 import msgspec
 import pytest
-from client import Client
-from served_vault import skip_pauses
 
 from chaos.conformance import contract
 from chaos.conformance.listeners import Listeners
@@ -21,8 +17,11 @@ from chaos.conformance.trial import TOKEN, Trial
 from chaos.conformance.vault import HonestVault
 from cluster.transport.certificates import create_authority
 from quorumvault import Vault
+from tests.support import ROOT
+from tests.support.chaos import client_mistakes
+from tests.support.sdk.client import Client
+from tests.support.sdk.served_vault import skip_pauses
 
-ROOT = Path(__file__).parents[2]
 BY_NAME = {each.name: each for each in SCENARIOS}
 
 

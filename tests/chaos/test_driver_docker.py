@@ -15,7 +15,6 @@ from itertools import groupby
 from typing import TYPE_CHECKING
 
 import pytest
-from compose_stack import wheel
 from typer.testing import CliRunner
 
 from chaos import faults as f
@@ -31,6 +30,7 @@ from chaos.run import Run, RunPlan
 from chaos.scenarios import EVERYBODY, WHOLE
 from quorumvault.cli import app
 from quorumvault.cli.exits import Exit, Failure
+from tests.support.deploy.compose_stack import wheel
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

@@ -8,7 +8,6 @@ import sys
 from types import SimpleNamespace
 
 import pytest
-from test_cluster_history import after
 
 from chaos.process.clock import SOURCE, WallClock
 from chaos.process.disk import (
@@ -29,6 +28,7 @@ from cluster.storage.store import LmdbStore
 from node.monitoring.verdict import Silent
 from quorumvault.cli.admin.client import AdminClient
 from quorumvault_engines.encoding import u64
+from tests.cluster.test_cluster_history import after
 
 LOOK = """
 import sys, sysconfig, threading, time

@@ -6,10 +6,10 @@ node.
 """
 
 import pytest
-from final_checks import judge
-from stage import LOST, THERE, Stage, mentions
 
 from cluster.api import Applied
+from tests.support.chaos.final_checks import judge
+from tests.support.chaos.stage import LOST, THERE, Stage, mentions
 
 pytestmark = pytest.mark.slow
 

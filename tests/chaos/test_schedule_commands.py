@@ -9,12 +9,12 @@ from dataclasses import dataclass
 from typing import Any
 
 import pytest
-from final_checks import judge
-from stage import LOST, THERE, Stage, mentions, same
 
 from chaos.sim import Account
 from cluster.api import Applied
 from cluster.state_machine.commands import Expire
+from tests.support.chaos.final_checks import judge
+from tests.support.chaos.stage import LOST, THERE, Stage, mentions, same
 
 pytestmark = pytest.mark.slow
 

@@ -7,11 +7,11 @@ elected and replace it, so it is only committed together with an entry of the le
 """
 
 import pytest
-from final_checks import Truth, judge
-from raft_world import APPEND
-from stage import Stage
 
 from chaos.sim import Account
+from tests.support.chaos.final_checks import Truth, judge
+from tests.support.chaos.stage import Stage
+from tests.support.engines.raft_world import APPEND
 
 BIG = 45
 """Registrations in one entry: more than fit into one Raft message, so that the next entry travels

@@ -4,10 +4,10 @@ Proposals may be refused for a moment. Every attempt is still charged once.
 """
 
 import pytest
-from final_checks import judge
-from stage import Stage, mentions
 
 from cluster.api import Applied, NotAppended, Unknown
+from tests.support.chaos.final_checks import judge
+from tests.support.chaos.stage import Stage, mentions
 
 pytestmark = pytest.mark.slow
 

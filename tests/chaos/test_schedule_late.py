@@ -6,12 +6,12 @@ leader. Eras and attempt ids must stop all these copies.
 """
 
 import pytest
-from final_checks import judge
-from raft_world import APPEND
-from stage import Stage, mentions, same
 
 from chaos.sim import Account
 from cluster.api import Unknown
+from tests.support.chaos.final_checks import judge
+from tests.support.chaos.stage import Stage, mentions, same
+from tests.support.engines.raft_world import APPEND
 
 
 def again(account, era):

@@ -8,10 +8,10 @@ depose it.
 import itertools
 
 import pytest
-from final_checks import judge
-from stage import Stage
 
 from cluster.api import Applied, NotAppended
+from tests.support.chaos.final_checks import judge
+from tests.support.chaos.stage import Stage
 
 LEADER_S = 8.0
 SPREAD_S = 40.0

@@ -5,11 +5,11 @@ lead keeps its leader.
 """
 
 import pytest
-from final_checks import judge
-from stage import Stage
 
 from cluster.api import Applied, NotLeader, NotVoter, TargetNotReady, TimedOut, Transferred
 from cluster.storage.disk_space import SpaceLevel
+from tests.support.chaos.final_checks import judge
+from tests.support.chaos.stage import Stage
 
 
 def ask(stage, node, to, shard=0):

@@ -5,11 +5,11 @@ between two membership changes may lose a charge, allow an extra share or preven
 """
 
 import pytest
-from final_checks import judge
-from replace_kit import finish
-from stage import LOST, THERE, Stage
 
 from cluster.api import Applied
+from tests.support.chaos.final_checks import judge
+from tests.support.chaos.stage import LOST, THERE, Stage
+from tests.support.cluster.replace_kit import finish
 
 pytestmark = pytest.mark.slow
 

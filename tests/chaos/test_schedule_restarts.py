@@ -5,8 +5,9 @@ time.
 """
 
 import pytest
-from final_checks import judge
-from stage import LOST, THERE, Stage
+
+from tests.support.chaos.final_checks import judge
+from tests.support.chaos.stage import LOST, THERE, Stage
 
 pytestmark = pytest.mark.slow
 

@@ -5,13 +5,13 @@ never replaced, and what the snapshot covers is neither applied twice nor lost.
 """
 
 import pytest
-from final_checks import judge
-from raft_world import SNAPSHOT
-from stage import LOST, THERE, Stage
 
 from cluster import limits
 from cluster.ports import Batch
 from cluster.storage.schema import decode_group, group_key
+from tests.support.chaos.final_checks import judge
+from tests.support.chaos.stage import LOST, THERE, Stage
+from tests.support.engines.raft_world import SNAPSHOT
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("short_logs")]
 

@@ -6,11 +6,11 @@ otherwise `no`.
 """
 
 import pytest
-from final_checks import judge
-from stage import Stage
 
 from cluster.api import Applied, Give, NotAppended, Unknown
 from cluster.state_machine.commands import Barrier
+from tests.support.chaos.final_checks import judge
+from tests.support.chaos.stage import Stage
 
 FAILOVER_S = 5.0
 """Virtual seconds until the next leader, with round trips of 10 to 30 ms."""

@@ -1,7 +1,8 @@
 """Fixtures for tests of the Raft host and of the links between nodes."""
 
 import pytest
-from link_mesh import Mesh
+
+from tests.support.cluster.link_mesh import Mesh
 
 
 @pytest.fixture

@@ -6,13 +6,13 @@ import asyncio
 import shutil
 import subprocess
 import sys
-from pathlib import Path
 
 from cluster.transport.abort import abort_transport
+from tests.support import ROOT
 
 PYTHON = shutil.which("/usr/bin/python3") or sys.executable
 """The system's Python; that of Debian 12 has the fault."""
-SOURCE = Path(__file__).parents[2] / "cluster" / "transport" / "abort.py"
+SOURCE = ROOT / "cluster" / "transport" / "abort.py"
 TWICE = f"""
 import asyncio, importlib.util, socket, ssl
 spec = importlib.util.spec_from_file_location("abort_transport", {str(SOURCE)!r})

@@ -12,11 +12,11 @@ from collections import Counter
 
 import msgspec
 import pytest
-from forger import Forger
 
 from chaos.sim import Account, World
 from cluster.state_machine.commands import Charge
 from cluster.state_machine.record import LastProof
+from tests.support.cluster.forger import Forger
 
 LIMIT = 10
 TRIES = 60

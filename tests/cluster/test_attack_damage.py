@@ -8,8 +8,6 @@ from __future__ import annotations
 
 import msgspec
 import pytest
-from forger import Forger
-from raft_world import APPEND, APPEND_RESPONSE, wire_entry
 
 from chaos.sim import Account, World
 from cluster.api import Applied
@@ -19,6 +17,8 @@ from cluster.state_machine.commands import Barrier, encode_command
 from cluster.state_machine.log_entry import check_entry, encode_entry
 from cluster.state_machine.record import Record
 from cluster.storage.schema import ShardMark
+from tests.support.cluster.forger import Forger
+from tests.support.engines.raft_world import APPEND, APPEND_RESPONSE, wire_entry
 
 LIMIT = 3
 HONEST = (2, 3, 4, 5)

@@ -11,7 +11,6 @@ from __future__ import annotations
 import lmdb
 import msgspec
 import pytest
-from forger import Forger
 
 from chaos.sim import Account, World
 from cluster.ports import TABLES, Batch
@@ -21,6 +20,7 @@ from cluster.storage.format import DATA_FILE, StoreDamagedError
 from cluster.storage.store import LmdbStore
 from quorumvault_engines._engines import ed25519_public_key, ed25519_sign
 from quorumvault_engines.identifiers import prove_message, registration_id
+from tests.support.cluster.forger import Forger
 
 LIMIT = 3
 VICTIM = 4

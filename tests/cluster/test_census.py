@@ -8,8 +8,6 @@ from itertools import product
 import msgspec
 import pytest
 from msgspec.msgpack import encode
-from test_restoring import CONFIG as RESTORED
-from test_restoring import ENROLLED
 
 from chaos.sim.disk import SimStore
 from cluster.backup.endings import entry_of
@@ -23,6 +21,8 @@ from cluster.storage.store import LmdbStore
 from cluster.types import EPOCH_SPAN, MAX_COUNTER
 from cluster.workers import WorkerSlot
 from quorumvault_engines.encoding import u32
+from tests.cluster.test_restoring import CONFIG as RESTORED
+from tests.cluster.test_restoring import ENROLLED
 
 KEY = bytes(32)
 LIMIT = RESTORED.limit

@@ -8,7 +8,6 @@ from uuid import uuid4
 
 import msgspec
 import pytest
-from test_cluster_file import GOOD
 
 from cluster.membership.cluster_file import (
     ClusterFile,
@@ -23,6 +22,7 @@ from cluster.membership.cluster_file import (
     same_cluster,
     save,
 )
+from tests.cluster.test_cluster_file import GOOD
 
 if TYPE_CHECKING:
     from pathlib import Path

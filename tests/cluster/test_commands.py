@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import json
-from pathlib import Path
 from uuid import UUID
 
 import msgspec
 import pytest
-from record_kit import ID, A, att, charge, delete, expire
 
 from cluster.state_machine.commands import (
     MAX_COMMAND_BYTES,
@@ -23,6 +21,8 @@ from cluster.state_machine.commands import (
 )
 from cluster.state_machine.record import Rules, apply
 from cluster.types import MAX_COUNTER
+from tests.support import ROOT
+from tests.support.cluster.record_kit import ID, A, att, charge, delete, expire
 
 COMMANDS = [
     A.register(),
@@ -100,7 +100,7 @@ def test_the_golden_signatures_activate_and_prove():
     """The registration in vectors.json, made by unrelated code, passes through the whole state
     machine.
     """
-    path = Path(__file__).parents[1] / "vectors.json"
+    path = ROOT / "tests/vectors.json"
     vectors = json.loads(path.read_text())
     v = {k: x for k, x in vectors["ids"].items() if isinstance(x, str)}
     rules = Rules(UUID(v["cluster_id"]), 10)

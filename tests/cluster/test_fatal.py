@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from cluster.fatal import EXIT_FATAL
+from tests.support import ROOT
 
-ROOT = Path(__file__).parents[2]
 END = """
 import threading
 from cluster.fatal import end_process

@@ -5,11 +5,11 @@ changes.
 from __future__ import annotations
 
 import pytest
-from forger import Forger
 
 from chaos.sim import Account, World
 from cluster.state_machine.record import no_records
 from quorumvault_engines.api import RecordState
+from tests.support.cluster.forger import Forger
 
 LIMIT = 3
 

@@ -1,7 +1,6 @@
 """Only the leader can offer a snapshot; after a forged one the link is cut, and no node stops."""
 
 import pytest
-from raft_world import SNAPSHOT, wire_message, wire_snapshot
 
 from chaos.sim import SimFiles, World
 from cluster.raft.messages import HostFrame, RaftMessages, encode_frame
@@ -9,6 +8,7 @@ from cluster.snapshots import snapshot_file as manifests
 from cluster.snapshots.snapshot_file import SnapshotDamagedError, SnapshotManifest, encode_manifest
 from cluster.state_machine.commands import Barrier
 from cluster.storage.snapshot_dir import SnapshotDirectory, is_plain
+from tests.support.engines.raft_world import SNAPSHOT, wire_message, wire_snapshot
 
 HASH = bytes(32)
 

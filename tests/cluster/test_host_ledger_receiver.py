@@ -4,7 +4,6 @@ import hashlib
 
 import msgspec
 import pytest
-from replace_kit import busy, finish, groups, join, refuse_rows
 
 from chaos.sim import Account, World
 from chaos.sim.disk import TOTAL, SimFiles
@@ -19,6 +18,7 @@ from cluster.state_machine.ledger import NO_ROW, Current, LedgerRow, decode_row,
 from cluster.storage.disk_space import SHORT_BYTES
 from quorumvault_engines._engines import Pairs
 from quorumvault_engines.encoding import u32
+from tests.support.cluster.replace_kit import busy, finish, groups, join, refuse_rows
 
 pytestmark = pytest.mark.slow
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import pytest
-from replace_kit import finish, groups, join, refuse_rows
 
 from chaos.sim import Account, World
 from cluster.limits import LEDGER_SHARDS_AT_ONCE
 from cluster.storage.disk_space import SpaceLevel
+from tests.support.cluster.replace_kit import finish, groups, join, refuse_rows
 
 if TYPE_CHECKING:
     from cluster.types import NodeId

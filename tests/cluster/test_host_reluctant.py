@@ -6,11 +6,11 @@ so for ever; so they have slots of their own.
 """
 
 import pytest
-from replace_kit import groups
 
 from chaos.sim import World
 from cluster.membership.changes import ChangeKind, MemberChange, encode_change
 from cluster.storage.disk_space import SpaceLevel
+from tests.support.cluster.replace_kit import groups
 
 pytestmark = pytest.mark.slow
 

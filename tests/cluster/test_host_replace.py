@@ -1,7 +1,6 @@
 """Replacing a node in the simulated world, also while other nodes fail."""
 
 import pytest
-from replace_kit import busy, finish, gives, groups, join, lead, refuse_rows
 
 from chaos.sim import SECOND, Account, World
 from chaos.sim.members import SimMembers
@@ -16,6 +15,7 @@ from cluster.state_machine.commands import Barrier
 from cluster.types import Seat
 from quorumvault_engines._engines import encode_conf_change
 from quorumvault_engines.encoding import u64
+from tests.support.cluster.replace_kit import busy, finish, gives, groups, join, lead, refuse_rows
 
 pytestmark = pytest.mark.slow
 

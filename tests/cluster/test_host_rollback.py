@@ -1,7 +1,6 @@
 """Data directories that were rolled back, emptied or used twice are refused (I8, I9)."""
 
 import pytest
-from raft_world import wire_message
 
 from chaos.sim import CLUSTER, Account, SimStore, World
 from cluster.api import NotAShareServer
@@ -9,6 +8,7 @@ from cluster.inbound import APPEND_RESPONSE, HEARTBEAT, HEARTBEAT_RESPONSE
 from cluster.raft.boot import BootRefused
 from cluster.raft.hsm_stamp import encode_stamp, enrolment
 from cluster.raft.messages import HostFrame, RaftMessages, encode_frame
+from tests.support.engines.raft_world import wire_message
 
 
 def used(world, node=1):

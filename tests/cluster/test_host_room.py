@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import pytest
-from replace_kit import lead
 
 from chaos.sim import Account, World
 from cluster.api import NotAppended
 from cluster.raft.state import ROLE_NAMES
 from cluster.storage.disk_space import SpaceLevel
+from tests.support.cluster.replace_kit import lead
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimNode

@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import pytest
-from replace_kit import busy, finish, groups, join
 
 from chaos.sim import Account, World
 from cluster.storage.disk_space import SpaceLevel
+from tests.support.cluster.replace_kit import busy, finish, groups, join
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -1,13 +1,13 @@
 """Which messages wait while the HSM is away or the disk is slow (rule b, step 9)."""
 
 import pytest
-from raft_world import wire_message
 
 from chaos.sim import MS, Account, World
 from cluster.api import Applied
 from cluster.raft.durability import UNSTAMPED
 from cluster.raft.hsm_stamp import decode_stamp
 from cluster.raft.messages import HostFrame, RaftMessages, encode_frame
+from tests.support.engines.raft_world import wire_message
 
 TIMEOUT_NOW = 14
 

@@ -4,7 +4,29 @@ from __future__ import annotations
 
 import msgspec
 import pytest
-from record_kit import (
+
+from cluster.state_machine.commands import Activate, DeleteOutcome, ExpireOutcome
+from cluster.state_machine.ledger import (
+    MAX_ROW_BYTES,
+    MAX_ROW_IDS,
+    NO_ROW,
+    Current,
+    LedgerAlarm,
+    LedgerRow,
+    Proved,
+    ShareRefusal,
+    apply_outcome,
+    decode_row,
+    encode_row,
+    on_activate,
+    on_charge,
+    on_prove,
+    on_snapshot,
+    share_refusal,
+)
+from cluster.state_machine.record import LastProof, Record, apply
+from cluster.types import EPOCH_SPAN, MAX_COUNTER
+from tests.support.cluster.record_kit import (
     BAD_SIGNATURE,
     ID,
     LIMIT,
@@ -31,28 +53,6 @@ from record_kit import (
     run,
     tombstone,
 )
-
-from cluster.state_machine.commands import Activate, DeleteOutcome, ExpireOutcome
-from cluster.state_machine.ledger import (
-    MAX_ROW_BYTES,
-    MAX_ROW_IDS,
-    NO_ROW,
-    Current,
-    LedgerAlarm,
-    LedgerRow,
-    Proved,
-    ShareRefusal,
-    apply_outcome,
-    decode_row,
-    encode_row,
-    on_activate,
-    on_charge,
-    on_prove,
-    on_snapshot,
-    share_refusal,
-)
-from cluster.state_machine.record import LastProof, Record, apply
-from cluster.types import EPOCH_SPAN, MAX_COUNTER
 
 
 def ids(*names):

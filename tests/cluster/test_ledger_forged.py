@@ -12,8 +12,6 @@ import random
 from collections import defaultdict
 
 import pytest
-from record_kit import BAD_SIGNATURE, CLUSTER, ID, Phone, att
-from record_model import encode, reg_id, verifies
 
 from cluster.state_machine.commands import (
     ActivateOutcome,
@@ -32,6 +30,8 @@ from cluster.state_machine.ledger import (
     share_refusal,
 )
 from cluster.state_machine.record import LastProof, Record, Registration, Rules
+from tests.support.cluster.record_kit import BAD_SIGNATURE, CLUSTER, ID, Phone, att
+from tests.support.cluster.record_model import encode, reg_id, verifies
 
 LIMIT = 2
 RULES = Rules(CLUSTER, LIMIT)

@@ -4,20 +4,6 @@ import itertools
 import random
 
 import pytest
-from record_kit import (
-    BAD_SIGNATURE,
-    ID,
-    LIMIT,
-    RULES,
-    A,
-    B,
-    Phone,
-    att,
-    current,
-    h,
-    proof,
-    registration,
-)
 
 from cluster.state_machine.ledger import (
     MAX_ROW_IDS,
@@ -32,6 +18,20 @@ from cluster.state_machine.ledger import (
 )
 from cluster.state_machine.ledger_merge import merge, row_error
 from cluster.state_machine.record import Record
+from tests.support.cluster.record_kit import (
+    BAD_SIGNATURE,
+    ID,
+    LIMIT,
+    RULES,
+    A,
+    B,
+    Phone,
+    att,
+    current,
+    h,
+    proof,
+    registration,
+)
 
 
 def row(phone, *numbers, proved=None):

@@ -8,10 +8,10 @@ Without a replacement ⌊(5-c)·L/(3-c)⌋ attempts can be; one replacement adds
 import itertools
 
 import pytest
-from record_kit import ID, LIMIT, RULES, A, att, current, h
 
 from cluster.state_machine.ledger import NO_ROW, LedgerRow, on_activate, on_charge
 from cluster.state_machine.ledger_merge import merge, row_error
+from tests.support.cluster.record_kit import ID, LIMIT, RULES, A, att, current, h
 
 SEATS = (1, 2, 3, 4, 5)
 CURRENT = current(A)

@@ -5,7 +5,6 @@ import json
 
 import pytest
 from msgspec.structs import replace
-from table_cluster import FOUNDING, place, restored
 
 from cluster.membership.cluster_file import (
     ClusterFileError,
@@ -17,6 +16,7 @@ from cluster.membership.cluster_file import (
 )
 from cluster.membership.config import ClusterConfig, is_newer
 from cluster.types import InvariantError
+from tests.support.cluster.table_cluster import FOUNDING, place, restored
 
 REPLACED = replaced(FOUNDING, 4, place(6, 4))
 FILES = [at_level(each, level) for each in (FOUNDING, REPLACED) for level in (1, 2)]

@@ -12,13 +12,11 @@ import ssl
 import subprocess
 import sys
 from contextlib import asynccontextmanager
-from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
 import aiohttp
 import pytest
 from aiohttp import WSMsgType
-from link_mesh import CLUSTER_ID, LinkNode, Mesh, write_tls
 from yarl import URL
 
 from cluster.limits import MAX_FRAME_BYTES, MIB
@@ -43,6 +41,8 @@ from cluster.transport.framing import (
 )
 from cluster.transport.outgoing import DEAD_AFTER_S, OutgoingLink
 from cluster.types import InvariantError
+from tests.support import ROOT
+from tests.support.cluster.link_mesh import CLUSTER_ID, LinkNode, Mesh, write_tls
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -346,13 +346,12 @@ async def test_a_newer_link_of_a_peer_replaces_its_older_one(mesh: Mesh) -> None
 STOPPABLE = """
 import asyncio, sys
 from pathlib import Path
-sys.path.insert(0, sys.argv[1])
-from link_mesh import LinkNode
+from tests.support.cluster.link_mesh import LinkNode
 from cluster.transport.certificates import TlsFiles
 from cluster.membership.cluster_file import load
 
 async def main():
-    root = Path(sys.argv[2])
+    root = Path(sys.argv[1])
     tls = TlsFiles(*(root / "tls2" / name for name in ("ca.pem", "cert.pem", "key.pem")))
     node = LinkNode(load(root / "cluster.json"), 2, tls, root / "snapshots2")
     await node.start()
@@ -371,8 +370,8 @@ async def test_a_stopped_process_is_noticed_and_taken_back(mesh: Mesh) -> None:
     one = mesh.node(1)
     await one.start()
     loop = asyncio.get_running_loop()
-    arguments = [sys.executable, "-c", STOPPABLE, str(Path(__file__).parent), str(mesh.root)]
-    with subprocess.Popen(arguments, cwd=Path(__file__).parents[2]) as process:  # noqa: ASYNC220
+    arguments = [sys.executable, "-c", STOPPABLE, str(mesh.root)]
+    with subprocess.Popen(arguments, cwd=ROOT) as process:  # noqa: ASYNC220
         try:
             await one.heard.until(lambda: one.heard.up == [2])
             process.send_signal(signal.SIGSTOP)

@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING
 import aiohttp
 import pytest
 from aiohttp import web
-from link_mesh import LinkNode, Mesh, free_ports
 
 from cluster.levels import ADDRESS_LEVEL
 from cluster.membership.cluster_file import ClusterFile, NodeEntry, at_level, moved, replaced
 from cluster.transport.certificates import client_context
 from cluster.transport.framing import LINK_PATH, SNAPSHOT_PATH
 from cluster.types import InvariantError
+from tests.support.cluster.link_mesh import LinkNode, Mesh, free_ports
 
 if TYPE_CHECKING:
     pass

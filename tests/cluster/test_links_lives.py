@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from link_mesh import CLUSTER_ID, LinkNode, Mesh, write_tls
-from table_cluster import restored
 
 from cluster.transport.certificates import client_context, node_uri
 from cluster.transport.framing import LINK_1, LINK_PATH, SNAPSHOT_PATH
 from cluster.transport.http_get import get_with_certificate, https_url
+from tests.support.cluster.link_mesh import CLUSTER_ID, LinkNode, Mesh, write_tls
+from tests.support.cluster.table_cluster import restored
 
 
 def node_of(mesh: Mesh, number: int, epoch: int = 0, nonce: str = "0") -> LinkNode:

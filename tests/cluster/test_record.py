@@ -4,7 +4,17 @@ from __future__ import annotations
 
 import msgspec
 import pytest
-from record_kit import (
+
+from cluster.state_machine.commands import Activate, Prove
+from cluster.state_machine.record import (
+    MAX_LIMIT,
+    Rules,
+    apply,
+    ids_match,
+    state_of,
+)
+from cluster.types import MAX_COUNTER, InvariantError
+from tests.support.cluster.record_kit import (
     CLUSTER,
     FULL,
     ID,
@@ -27,16 +37,6 @@ from record_kit import (
     run,
     tombstone,
 )
-
-from cluster.state_machine.commands import Activate, Prove
-from cluster.state_machine.record import (
-    MAX_LIMIT,
-    Rules,
-    apply,
-    ids_match,
-    state_of,
-)
-from cluster.types import MAX_COUNTER, InvariantError
 
 # ------------------------------------------------------------------ proof keys
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import msgspec
 import pytest
-from record_kit import A, Phone, active, att, h, proven, run
 
 from cluster.state_machine.record import (
     MAX_LIMIT,
@@ -17,6 +16,7 @@ from cluster.state_machine.record import (
     encode_record,
 )
 from cluster.types import MAX_COUNTER
+from tests.support.cluster.record_kit import A, Phone, active, att, h, proven, run
 
 
 def test_a_record_without_open_attempts_is_small_beside_its_sealed_registration():

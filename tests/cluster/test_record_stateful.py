@@ -10,11 +10,21 @@ import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
-from record_kit import BAD_SIGNATURE, CLUSTER, ID, WEAK_KEY, Phone, att, charge, delete, expire
-from record_watch import Watched
 
 from cluster.state_machine.commands import Activate, OutcomeStatus, Prove, Register
 from cluster.state_machine.record import Rules, apply
+from tests.support.cluster.record_kit import (
+    BAD_SIGNATURE,
+    CLUSTER,
+    ID,
+    WEAK_KEY,
+    Phone,
+    att,
+    charge,
+    delete,
+    expire,
+)
+from tests.support.cluster.record_watch import Watched
 
 NAMES = st.sampled_from(["a", "b", "c"])
 ATTEMPTS = st.integers(0, 5).map(att)

@@ -6,7 +6,10 @@ import itertools
 from typing import get_args
 
 import pytest
-from record_kit import (
+
+from cluster.state_machine.commands import Activate, Attributed, Prove, RecordCommand, Register
+from cluster.state_machine.record import apply, decode_record, encode_record, ids_match
+from tests.support.cluster.record_kit import (
     BAD_SIGNATURE,
     FULL,
     ID,
@@ -30,9 +33,6 @@ from record_kit import (
     run,
     tombstone,
 )
-
-from cluster.state_machine.commands import Activate, Attributed, Prove, RecordCommand, Register
-from cluster.state_machine.record import apply, decode_record, encode_record, ids_match
 
 # Name, record before, command, status; the record changes when the status is DONE, only then.
 # fmt: off

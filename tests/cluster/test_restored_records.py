@@ -4,7 +4,21 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
-from record_kit import (
+
+from cluster.state_machine import ledger
+from cluster.state_machine.ledger import NO_ROW, LedgerAlarm, LedgerRow
+from cluster.state_machine.ledger_merge import merge, row_error
+from cluster.state_machine.record import Rules, apply, decode_record, encode_record, state_of
+from cluster.state_machine.restore import (
+    Ending,
+    derived_row,
+    ended,
+    guesses_after_restore,
+    restored,
+    successor_error,
+)
+from cluster.types import EPOCH_SPAN, MAX_EPOCH
+from tests.support.cluster.record_kit import (
     CLUSTER,
     FULL,
     ID,
@@ -28,20 +42,6 @@ from record_kit import (
     run,
     tombstone,
 )
-
-from cluster.state_machine import ledger
-from cluster.state_machine.ledger import NO_ROW, LedgerAlarm, LedgerRow
-from cluster.state_machine.ledger_merge import merge, row_error
-from cluster.state_machine.record import Rules, apply, decode_record, encode_record, state_of
-from cluster.state_machine.restore import (
-    Ending,
-    derived_row,
-    ended,
-    guesses_after_restore,
-    restored,
-    successor_error,
-)
-from cluster.types import EPOCH_SPAN, MAX_EPOCH
 
 LIFE = Rules(CLUSTER, LIMIT, 7)
 FIRST = LIFE.first_era

@@ -4,8 +4,6 @@ from contextlib import closing
 
 import pytest
 from msgspec.structs import replace
-from record_kit import run
-from replace_kit import busy, finish, gives, groups, join
 
 from chaos.sim import CLUSTER, Account, World
 from chaos.sim.members import SimMembers
@@ -21,6 +19,8 @@ from cluster.state_machine.restore import Ending, restored
 from cluster.storage.format import DATA_FILE, StoreWrongKeyError
 from cluster.storage.store import LmdbStore
 from cluster.types import MAX_EPOCH
+from tests.support.cluster.record_kit import run
+from tests.support.cluster.replace_kit import busy, finish, gives, groups, join
 
 MEMBERS = SimMembers.founded(5, 1, 10, 8.0).replaced(5)[0].restored(MAX_EPOCH)
 CONFIG = MEMBERS.config(1)

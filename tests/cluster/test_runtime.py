@@ -9,7 +9,6 @@ import time
 from typing import TYPE_CHECKING
 
 import pytest
-from link_mesh import Mesh, free_ports
 
 from cluster.api import Applied, NotAppended, Unknown
 from cluster.host import Host
@@ -23,6 +22,7 @@ from cluster.storage.snapshot_dir import SnapshotDirectory
 from cluster.storage.store import LmdbStore
 from cluster.types import HostStopped, InvariantError
 from quorumvault_engines._engines import ed25519_public_key
+from tests.support.cluster.link_mesh import Mesh, free_ports
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable

@@ -3,7 +3,6 @@
 import msgspec
 import pytest
 from msgspec.structs import replace
-from record_kit import CLUSTER, ID, LIMIT, RULES, Phone, S, att, charge, expire
 
 from cluster.state_machine.commands import (
     Attributed,
@@ -24,6 +23,17 @@ from cluster.state_machine.record import (
 )
 from cluster.state_machine.restore import restored
 from cluster.state_machine.sign_ins import SignIns
+from tests.support.cluster.record_kit import (
+    CLUSTER,
+    ID,
+    LIMIT,
+    RULES,
+    Phone,
+    S,
+    att,
+    charge,
+    expire,
+)
 
 OWNER = Owner("\U0001f511" * 255, bytes(16))
 

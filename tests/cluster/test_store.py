@@ -31,12 +31,12 @@ from cluster.storage.format import (
 from cluster.storage.schema import WHOLE_TABLE
 from cluster.storage.store import DATA_FILE, LmdbStore
 from quorumvault_engines.encoding import enc, u32, u64
+from tests.support import ROOT
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
 KEY = bytes(range(32))
-ROOT = Path(__file__).parents[2]
 
 
 @pytest.fixture

@@ -17,8 +17,8 @@ from cluster.ports import TABLES, Batch
 from cluster.storage.format import DATA_FILE
 from cluster.storage.store import LmdbStore
 from quorumvault_engines.encoding import u64
+from tests.support import ROOT
 
-ROOT = Path(__file__).parents[2]
 if TYPE_CHECKING:
     from collections.abc import Iterator
 

@@ -14,13 +14,13 @@ import pytest
 
 from chaos.process.disk import NodeDisk, why_no_mount
 from cluster.storage.store import LmdbStore
+from tests.support import ROOT
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
 pytestmark = pytest.mark.skipif(why_no_mount() is not None, reason=str(why_no_mount()))
 
-ROOT = Path(__file__).parents[2]
 KEY = bytes(range(32))
 WRITER = """
 import json, sys

@@ -9,17 +9,19 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
-from accounts import Account
-from console_page import ConsolePage
-from harness import vault5
-from membership import patiently
 from playwright.sync_api import sync_playwright
+
+from tests.support.console.console_page import ConsolePage
+from tests.support.system.accounts import Account
+from tests.support.system.harness import vault5
+from tests.support.system.membership import patiently
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from harness import Vault5
     from playwright.sync_api import Browser
+
+    from tests.support.system.harness import Vault5
 
 CHROMIUM = Path("/usr/bin/chromium")
 SERVING_NODE = 1

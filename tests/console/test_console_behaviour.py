@@ -6,11 +6,12 @@ import json
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from console_page import probe
 from playwright.sync_api import expect
 
+from tests.support.console.console_page import probe
+
 if TYPE_CHECKING:
-    from console_page import ConsolePage
+    from tests.support.console.console_page import ConsolePage
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(240)]  # one of them starts the vault, too
 

@@ -7,18 +7,19 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from console_page import ConsolePage, probe
 
 from node.console import files
 from node.monitoring import alarms, events
+from tests.support import ROOT
+from tests.support.console.console_page import ConsolePage, probe
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from harness import Vault5
     from playwright.sync_api import Browser
 
-ROOT = Path(__file__).parents[2]
+    from tests.support.system.harness import Vault5
+
 FOLDER = ROOT / "node" / "console" / "static"
 
 

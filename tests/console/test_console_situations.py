@@ -10,12 +10,14 @@ import re
 from typing import TYPE_CHECKING
 
 import pytest
-from console_page import PHONE, WRITES_DOCS, ConsolePage
 from playwright.sync_api import expect
 
+from tests.support.console.console_page import PHONE, WRITES_DOCS, ConsolePage
+
 if TYPE_CHECKING:
-    from harness import Vault5
     from playwright.sync_api import Browser
+
+    from tests.support.system.harness import Vault5
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(240)]
 

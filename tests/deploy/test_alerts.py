@@ -7,11 +7,12 @@ import shutil
 import subprocess
 from pathlib import Path
 
-import listed_metrics
 import pytest
 import yaml
 
-ROOT = Path(__file__).parents[2]
+from tests.support import ROOT
+from tests.support.deploy import listed_metrics
+
 PROMETHEUS = ROOT / "deploy" / "prometheus"
 RULES = PROMETHEUS / "rules.yml"
 EVERY = [rule for group in yaml.safe_load(RULES.read_text())["groups"] for rule in group["rules"]]

@@ -6,15 +6,15 @@ docs/alerts.md has the times that `-s` printed in one run.
 
 from __future__ import annotations
 
-import dashboards
 import pytest
-from accounts import Account
-from disk_vault import DiskVault
-from harness import wait_until
-from vault_backup_kit import result_of
-from watch import PROBE_TENANT, Watch
 
 from chaos.process.disk import why_no_mount
+from tests.support.admin.vault_backup_kit import result_of
+from tests.support.deploy import dashboards
+from tests.support.deploy.watch import PROBE_TENANT, Watch
+from tests.support.system.accounts import Account
+from tests.support.system.disk_vault import DiskVault
+from tests.support.system.harness import wait_until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(180)]
 

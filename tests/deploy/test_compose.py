@@ -18,7 +18,11 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from compose_stack import (
+
+from chaos.docker.stack import PORTS as CHAOS_PORTS
+from stackctl.stack import lock_file
+from stackctl.volumes import CEREMONY, MOUNTS
+from tests.support.deploy.compose_stack import (
     IMAGE,
     KEEPER,
     KEEPERS_KEY,
@@ -37,12 +41,8 @@ from compose_stack import (
     said,
     vault,
 )
-from customers import crowd
-from harness import wait_until
-
-from chaos.docker.stack import PORTS as CHAOS_PORTS
-from stackctl.stack import lock_file
-from stackctl.volumes import CEREMONY, MOUNTS
+from tests.support.deploy.customers import crowd
+from tests.support.system.harness import wait_until
 
 pytestmark = pytest.mark.timeout(1500)
 

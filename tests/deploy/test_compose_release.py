@@ -11,7 +11,9 @@ import shutil
 from pathlib import Path
 
 import pytest
-from compose_stack import (
+
+from quorumvault import VaultError
+from tests.support.deploy.compose_stack import (
     IMAGE,
     KEEPERS_KEY,
     KEEPERS_PASSWORD,
@@ -29,10 +31,8 @@ from compose_stack import (
     said,
     vault,
 )
-from customers import crowd
-from harness import wait_until
-
-from quorumvault import VaultError
+from tests.support.deploy.customers import crowd
+from tests.support.system.harness import wait_until
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(3000)]
 

@@ -11,11 +11,11 @@ import subprocess
 import sys
 from pathlib import Path
 
-import dashboards
-import listed_metrics
 import pytest
 import yaml
-from test_alerts import METRIC, RECORD, RECORDED, run
+
+from tests.deploy.test_alerts import METRIC, RECORD, RECORDED, run
+from tests.support.deploy import dashboards, listed_metrics
 
 UNITS = {"short", "s", "ops", "reqps", "Bps", "bytes", "percentunit"}
 ALL = {path.stem: dashboards.load(path) for path in dashboards.FILES}

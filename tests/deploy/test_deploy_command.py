@@ -25,8 +25,9 @@ from quorumvault.cli.deploy.rollout import Rollout
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.keys import private_pem
+from tests.support import ROOT
 
-PAGE = (Path(__file__).parents[2] / "docs/install.md").read_text().replace("172.27.", "127.0.")
+PAGE = (ROOT / "docs/install.md").read_text().replace("172.27.", "127.0.")
 SEATS = range(1, 6)
 INVENTORY, NODE = Path("inventory.toml"), Path("config/node.toml")
 

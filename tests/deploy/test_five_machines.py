@@ -7,7 +7,8 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from pages import ROOT, blocks
+
+from tests.support.docs.pages import ROOT, blocks
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(3600)]
 

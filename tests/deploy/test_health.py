@@ -6,13 +6,13 @@ import asyncio
 import json
 
 import pytest
-from harness import wait_until
-from health_faults import FAULTS, FaultyVault
-from health_views import examine, failed_checks
 from typer.testing import CliRunner
 
 from quorumvault import AsyncVault
 from quorumvault.cli import app
+from tests.support.deploy.health_faults import FAULTS, FaultyVault
+from tests.support.deploy.health_views import examine, failed_checks
+from tests.support.system.harness import wait_until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(180)]
 

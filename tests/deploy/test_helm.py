@@ -15,16 +15,17 @@ import pytest
 import yaml
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
-from harness import wait_until
-from link_mesh import free_ports
 
 from chaos.process.cluster import softhsm_module
 from cluster.membership.cluster_file import NodeEntry
 from node import creation
+from tests.support import ROOT
+from tests.support.cluster.link_mesh import free_ports
+from tests.support.system.harness import wait_until
 
 pytestmark = pytest.mark.slow
 
-CHART = Path(__file__).parents[2] / "deploy/helm/quorumvault"
+CHART = ROOT / "deploy/helm/quorumvault"
 
 
 class Site:

@@ -5,14 +5,14 @@ import shlex
 import subprocess
 import zipfile
 from importlib.metadata import PathDistribution
-from pathlib import Path
 
 import pytest
 
 from node.start import EXIT_CONFIGURATION, EXIT_CONFLICT
 from quorumvault.cli import command
+from tests.support import ROOT
 
-DEPLOY = Path(__file__).parents[2] / "deploy"
+DEPLOY = ROOT / "deploy"
 SERVICES = sorted(each.name for each in DEPLOY.glob("systemd/*.service"))
 
 

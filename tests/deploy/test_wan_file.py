@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import re
 from itertools import permutations
-from pathlib import Path
 
 from chaos import wan_service
+from tests.support import ROOT
 
-FILE = Path(__file__).parents[2] / "deploy" / "docker-compose.wan.yml"
+FILE = ROOT / "deploy" / "docker-compose.wan.yml"
 
 
 def test_every_ordered_pair_of_nodes_goes_through_its_own_proxy():

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import pages
-
 from node.api import reference_page
 from node.api.operations import OPERATIONS
 from node.api.problems import Code
+from tests.support.docs import pages
 
 
 def test_the_api_page_is_current():

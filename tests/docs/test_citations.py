@@ -8,7 +8,7 @@ import re
 import subprocess
 from functools import cache
 
-import pages
+from tests.support.docs import pages
 
 FILES = (".", ":!tests/docs/")
 PAGE = re.compile(

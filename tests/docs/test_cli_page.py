@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import command_lines
-import pages
 import pytest
 
 from quorumvault.cli import reference
 from quorumvault.cli.examples import EXAMPLES
 from quorumvault.cli.exits import Exit
+from tests.support.docs import command_lines, pages
 
 COMMANDS = dict(reference.commands())
 

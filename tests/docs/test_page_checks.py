@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import command_lines
-import pages
 import pytest
+
+from tests.support.docs import command_lines, pages
 
 TEXT = """# One `code` heading: yes!
 ## Same

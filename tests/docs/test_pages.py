@@ -5,12 +5,11 @@ from __future__ import annotations
 import re
 import tomllib
 
-import command_lines
 import msgspec
-import pages
 import pytest
 
 from node.config import node_toml
+from tests.support.docs import command_lines, pages
 
 PAGES = pages.all_pages()
 BY_PATH = {each.path: each for each in PAGES}

@@ -9,13 +9,13 @@ from __future__ import annotations
 import json
 import os
 
-import mobile_vector as vector
-import pages
 import pytest
 
 from quorumvault._password import other_form, password_bytes
 from quorumvault.backup.key.digits import show_digits
 from quorumvault_engines.encoding import enc
+from tests.support.docs import pages
+from tests.support.sdk import mobile_vector as vector
 
 NFC, NFD = "st\u00e4ple", "sta\u0308ple"
 

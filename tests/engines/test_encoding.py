@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import pytest
-import sodium_client
 from hypothesis import given
 from hypothesis import strategies as st
 
 from quorumvault_engines import encoding
+from tests.support.engines import sodium_client
 
 LABELS = st.text(st.characters(max_codepoint=127), max_size=240)
 FIELDS = st.lists(st.binary(max_size=300), max_size=40)

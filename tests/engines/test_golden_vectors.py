@@ -5,17 +5,17 @@ from __future__ import annotations
 import hashlib
 import itertools
 import json
-from pathlib import Path
 from uuid import UUID
 
 import pytest
-import sodium_client
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-from table_vault import TableVault, prf
 
 from quorumvault_engines import _engines, encoding, identifiers
+from tests.support import ROOT
+from tests.support.engines import sodium_client
+from tests.support.engines.table_vault import TableVault, prf
 
-VECTORS = json.loads((Path(__file__).parents[1] / "vectors.json").read_text())
+VECTORS = json.loads((ROOT / "tests/vectors.json").read_text())
 IDS, SIGNATURES, BLOBS = VECTORS["ids"], VECTORS["signatures"], VECTORS["blobs"]
 CLUSTER = UUID(IDS["cluster_id"])
 H = bytes.fromhex

@@ -3,7 +3,14 @@
 from __future__ import annotations
 
 import pytest
-from raft_world import (
+
+from quorumvault_engines._engines import (
+    MultiRaft,
+    ProposalDropped,
+    decode_conf_change,
+    encode_conf_change,
+)
+from tests.support.engines.raft_world import (
     CONFIG,
     FOLLOWER,
     GAP_TICKS,
@@ -20,13 +27,6 @@ from raft_world import (
     Node,
     Packet,
     World,
-)
-
-from quorumvault_engines._engines import (
-    MultiRaft,
-    ProposalDropped,
-    decode_conf_change,
-    encode_conf_change,
 )
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raft_world import (
+from tests.support.engines.raft_world import (
     APPEND_RESPONSE,
     CANDIDATE,
     LEADER,

@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
-from raft_world import LEADER, MAX_TICKS, NODES, SHARD, Node, World
 
 from quorumvault_engines._engines import ProposalDropped, encode_conf_change
+from tests.support.engines.raft_world import LEADER, MAX_TICKS, NODES, SHARD, Node, World
 
 if TYPE_CHECKING:
     from collections.abc import Callable

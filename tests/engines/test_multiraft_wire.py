@@ -6,10 +6,10 @@ import signal
 import subprocess
 import sys
 import textwrap
-from pathlib import Path
 
 import pytest
-from raft_world import (
+
+from tests.support.engines.raft_world import (
     APPEND,
     APPEND_RESPONSE,
     FOLLOWER,
@@ -231,8 +231,7 @@ def test_a_conflict_below_the_commit_index_changes_nothing():
 
 SETUP = """
     import sys
-    sys.path.insert(0, {here!r})
-    from raft_world import *
+    from tests.support.engines.raft_world import *
     import threading
     world = World()
     leader = world.run_until_leader()
@@ -263,7 +262,7 @@ ENDS = {
 
 @pytest.mark.parametrize(("deed", "reason"), ENDS.values(), ids=ENDS.keys())
 def test_a_core_that_cannot_be_trusted_ends_the_process_with_a_reason(deed, reason):
-    script = textwrap.dedent(SETUP.format(here=str(Path(__file__).parent))) + deed
+    script = textwrap.dedent(SETUP) + deed
     script += "\nprint('still alive')\n"
     done = subprocess.run(
         [sys.executable, "-c", script], capture_output=True, text=True, timeout=60, check=False

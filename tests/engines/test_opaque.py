@@ -6,13 +6,13 @@ import threading
 import time
 
 import pytest
-import sodium_client
-from bad_elements import BAD_ELEMENTS
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from table_vault import TableVault
 
 from quorumvault_engines import _engines
+from tests.support.engines import sodium_client
+from tests.support.engines.bad_elements import BAD_ELEMENTS
+from tests.support.engines.table_vault import TableVault
 
 VAULT = TableVault()
 PASSWORD = "pässword".encode()

@@ -14,11 +14,11 @@ import sys
 
 import opaque_snake
 import pytest
-import sodium_client
-from table_vault import TableVault
 
 from quorumvault_engines import _engines
 from quorumvault_engines.encoding import b64u_decode, b64u_encode
+from tests.support.engines import sodium_client
+from tests.support.engines.table_vault import TableVault
 
 HAS_OPAQUEPY = sys.version_info < (3, 14)
 if HAS_OPAQUEPY:

@@ -7,14 +7,14 @@ the same vectors. Here the vectors check the independent client, because other t
 from __future__ import annotations
 
 import json
-from pathlib import Path
 
 import pytest
-import sodium_client
 
 from quorumvault_engines import _engines
+from tests.support import ROOT
+from tests.support.engines import sodium_client
 
-VECTORS = json.loads((Path(__file__).parents[1] / "rfc-vectors.json").read_text())
+VECTORS = json.loads((ROOT / "tests/rfc-vectors.json").read_text())
 REAL = [vector for vector in VECTORS["rfc9807"] if vector["config"]["Fake"] == "False"]
 OPRF = [(suite, vector) for suite in VECTORS["rfc9497"] for vector in suite["vectors"]]
 H = bytes.fromhex

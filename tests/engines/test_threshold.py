@@ -8,13 +8,13 @@ import itertools
 from typing import Any
 
 import pytest
-import sodium_client
-from bad_elements import BAD_ELEMENTS
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from table_vault import CLUSTER_ID, REGISTRATION_ID, TableVault, subset_keys
 
 from quorumvault_engines import _engines
+from tests.support.engines import sodium_client
+from tests.support.engines.bad_elements import BAD_ELEMENTS
+from tests.support.engines.table_vault import CLUSTER_ID, REGISTRATION_ID, TableVault, subset_keys
 
 VAULT = TableVault()
 ELEMENT = sodium_client.hash_to_group(b"element")

@@ -11,7 +11,6 @@ import msgspec
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
-from fuzz_kit import decoded, foreign_json, fuzz, judged, spoiled, twisted, valid
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -24,6 +23,7 @@ from quorumvault import _wire
 from quorumvault.errors import Tampered
 from quorumvault_engines import _engines, api
 from quorumvault_engines.encoding import b64u_decode, b64u_encode
+from tests.support.fuzz.fuzz_kit import decoded, foreign_json, fuzz, judged, spoiled, twisted, valid
 
 # ------------------------------------------------------------------ requests
 

@@ -12,10 +12,8 @@ from uuid import UUID
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ed25519
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
-from fuzz_kit import decoded, foreign_json, fuzz, judged, spoiled, twisted, valid
 from hypothesis import given
 from hypothesis import strategies as st
-from test_cluster_file import GOOD
 
 from cluster.membership import cluster_file
 from hsm.errors import PackageBroken, WordsWrong
@@ -24,6 +22,8 @@ from hsm.package import Header, close_package, open_package, read_header
 from node.config import node_toml
 from quorumvault import _state, connection
 from quorumvault_engines import api
+from tests.cluster.test_cluster_file import GOOD
+from tests.support.fuzz.fuzz_kit import decoded, foreign_json, fuzz, judged, spoiled, twisted, valid
 
 NODES = st.permutations(GOOD["nodes"])
 CLUSTERS = NODES.map(lambda nodes: GOOD | {"nodes": nodes})

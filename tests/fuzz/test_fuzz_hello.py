@@ -1,12 +1,12 @@
 """The ClientHello at the peer port, which is read before anybody is authenticated."""
 
 import pytest
-from client_hello import client_hello
-from fuzz_kit import fuzz, judged, spoiled
 from hypothesis import example, given
 from hypothesis import strategies as st
 
 from cluster.transport.server_name import MAX_HELLO_BYTES, hello_bytes, named_shard, server_name
+from tests.support.cluster.client_hello import client_hello
+from tests.support.fuzz.fuzz_kit import fuzz, judged, spoiled
 
 SHARDS = 16
 HELLOS = [client_hello(server_name(shard)) for shard in range(SHARDS)]

@@ -1,10 +1,13 @@
 """The product and the second reader refuse the same manifests of format 1, and read the others."""
 
 import pytest
-from fuzz_kit import decoded, fuzz
 from hypothesis import given
 from hypothesis import strategies as st
-from manifest_kit import (
+from msgspec import msgpack
+
+from quorumvault.backup.errors import Damaged, FutureVersion
+from quorumvault_engines.encoding import u32
+from tests.support.backup.manifest_kit import (
     GENERATION,
     HEAD,
     ID,
@@ -21,12 +24,9 @@ from manifest_kit import (
     read,
     sealed_plain,
 )
-from msgspec import msgpack
-from second_manifest_v1 import open_manifest
-from second_objects import Keys, Refused
-
-from quorumvault.backup.errors import Damaged, FutureVersion
-from quorumvault_engines.encoding import u32
+from tests.support.backup.second_manifest_v1 import open_manifest
+from tests.support.backup.second_objects import Keys, Refused
+from tests.support.fuzz.fuzz_kit import decoded, fuzz
 
 NAMES = st.sampled_from([b"a", b"b", b"a-", b"\xff", b"..", b""])
 PATHS = st.lists(NAMES, max_size=3).map(tuple)

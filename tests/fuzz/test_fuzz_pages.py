@@ -1,21 +1,21 @@
 """The product and the second reader refuse the same pages and documents, and read the others."""
 
 import pytest
-import second_pages
-from fuzz_kit import decoded, foreign_msgpack, fuzz
 from hypothesis import given
 from hypothesis import strategies as st
-from manifest_kit import KEY, KEYS, as_second
 from msgspec import msgpack
-from page_kit import DOCUMENTS, FOLDER, NEW, OLD, SYMLINK
-from second_msgpack import pack
-from second_objects import Keys, Refused
-from second_series import plaintext, seal_document
 
 from quorumvault.backup.errors import Damaged
 from quorumvault.backup.format.documents import open_document
 from quorumvault.backup.format.entries import Totals
 from quorumvault.backup.format.pages import page_chunks, read_pages
+from tests.support.backup import second_pages
+from tests.support.backup.manifest_kit import KEY, KEYS, as_second
+from tests.support.backup.page_kit import DOCUMENTS, FOLDER, NEW, OLD, SYMLINK
+from tests.support.backup.second_msgpack import pack
+from tests.support.backup.second_objects import Keys, Refused
+from tests.support.backup.second_series import plaintext, seal_document
+from tests.support.fuzz.fuzz_kit import decoded, foreign_msgpack, fuzz
 
 pytestmark = pytest.mark.slow
 

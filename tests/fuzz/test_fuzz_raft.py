@@ -6,18 +6,24 @@ import subprocess
 import sys
 import tempfile
 from contextlib import suppress
-from pathlib import Path
 from typing import IO, Any
 
 import msgspec
 import pytest
-from fuzz_kit import fuzz, spoiled
 from hypothesis import given
 from hypothesis import strategies as st
-from raft_target import made
-from raft_world import SHARD, blob, number, wire_entry, wire_message, wire_snapshot
 
 from quorumvault_engines._engines import encode_conf_change
+from tests.support.engines.raft_world import (
+    SHARD,
+    blob,
+    number,
+    wire_entry,
+    wire_message,
+    wire_snapshot,
+)
+from tests.support.fuzz.fuzz_kit import fuzz, spoiled
+from tests.support.fuzz.raft_target import made
 
 pytestmark = pytest.mark.slow
 
@@ -36,7 +42,7 @@ class Target:
         if self.process is None:
             self.stderr = tempfile.TemporaryFile()  # noqa: SIM115 - closed with the process
             self.process = subprocess.Popen(
-                [sys.executable, str(Path(__file__).parent / "raft_target.py")],
+                [sys.executable, "-m", "tests.support.fuzz.raft_target"],
                 stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self.stderr,
             )  # fmt: skip
         case = msgspec.msgpack.encode([role, sender, messages])

@@ -5,10 +5,8 @@ import json
 
 import msgspec
 import pytest
-from fuzz_kit import decoded, foreign_json, fuzz, spoiled
 from hypothesis import given
 from hypothesis import strategies as st
-from vault_backup_kit import KEY, Writer
 
 from cluster.backup.document import BackupDamagedError, read_document
 from cluster.backup.ended_list import open_ended, read_ended
@@ -18,6 +16,8 @@ from quorumvault.backup.storage import Storage
 from quorumvault.cli.vault_backup.repository import Repository
 from quorumvault_engines.encoding import enc, u32
 from quorumvault_engines.stream import Sealer
+from tests.support.admin.vault_backup_kit import KEY, Writer
+from tests.support.fuzz.fuzz_kit import decoded, foreign_json, fuzz, spoiled
 
 pytestmark = pytest.mark.slow
 

@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING, Final
 from uuid import UUID
 
 import pytest
-from other_modules import SOFTHSM, VendorModule, nss_token
 
 import hsm
 from hsm import device
 from hsm.module import get_module
 from hsm.provisioning import with_token
+from tests.support.hsm.other_modules import SOFTHSM, VendorModule, nss_token
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping

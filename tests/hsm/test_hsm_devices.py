@@ -6,7 +6,6 @@ import random
 from dataclasses import replace
 
 import pytest
-from other_modules import ALWAYS, BUSY, DEVICE_ERROR, NOT_PERMITTED, WRITE_PROTECTED
 from pkcs11 import Attribute, KeyType, ObjectClass
 
 import hsm
@@ -14,6 +13,13 @@ from hsm import calls, errors, stamps
 from hsm.key_templates import CIPHER_USES
 from hsm.probe import Seat
 from quorumvault.cli.doctor.hsm import _round_trip
+from tests.support.hsm.other_modules import (
+    ALWAYS,
+    BUSY,
+    DEVICE_ERROR,
+    NOT_PERMITTED,
+    WRITE_PROTECTED,
+)
 
 pytestmark = pytest.mark.slow
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from other_modules import BUSY, DEVICE_ERROR
 from typer.testing import CliRunner
 
 from cluster.storage.durable_file import replace_file
@@ -13,6 +12,7 @@ from hsm import Pin, errors, login
 from hsm.pin_change import change_pin
 from hsm.settings import PinSource
 from quorumvault.cli.hsm import app
+from tests.support.hsm.other_modules import BUSY, DEVICE_ERROR
 
 pytestmark = pytest.mark.slow
 

@@ -8,7 +8,6 @@ import sys
 import textwrap
 from dataclasses import replace
 from functools import partial
-from pathlib import Path
 from uuid import UUID
 
 import pytest
@@ -19,8 +18,8 @@ import hsm
 from hsm import errors, stamps
 from hsm.key_names import held_names
 from hsm.token import OpenToken
+from tests.support import ROOT
 
-ROOT = Path(__file__).parent.parent.parent
 OTHER_CLUSTER = UUID("ffffffff-4455-6677-8899-aabbccddeeff")
 
 

@@ -8,7 +8,6 @@ import signal
 import subprocess
 import sys
 import time
-from pathlib import Path
 
 import pytest
 from hypothesis import given
@@ -16,8 +15,8 @@ from hypothesis import strategies as st
 from pkcs11.constants import Attribute
 
 from hsm import errors, softhsm_sync, stamps
+from tests.support import ROOT
 
-ROOT = Path(__file__).parent.parent.parent
 ROUNDS = 40
 PER_ROUND = 12
 
@@ -96,7 +95,7 @@ def test_killed_at_random_moments_no_acknowledged_stamp_is_ever_lost(ground):
     moments = random.Random(seed)
     arguments = [str(settings.module), settings.token_label, settings.pin.reveal()]
     writer = subprocess.Popen(
-        [sys.executable, Path(__file__).parent / "stamp_writer.py", *arguments],
+        [sys.executable, "-m", "tests.support.hsm.stamp_writer", *arguments],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         env={**os.environ, "PYTHONPATH": str(ROOT)},

@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import hmac
 import json
-from pathlib import Path
 from uuid import UUID
 
 import pytest
@@ -16,8 +15,9 @@ from hsm.key_names import held_names
 from hsm.package import Header, close_package
 from quorumvault_engines import _engines, identifiers
 from quorumvault_engines.encoding import enc
+from tests.support import ROOT
 
-VECTORS = json.loads((Path(__file__).parent.parent / "vectors.json").read_text())
+VECTORS = json.loads((ROOT / "tests/vectors.json").read_text())
 IDS, BLOBS, STATE = VECTORS["ids"], VECTORS["blobs"], VECTORS["state_mac"]
 SCHEME = VECTORS["threshold"][0]
 SEAL_KEY = bytes.fromhex(BLOBS["seal_key"])

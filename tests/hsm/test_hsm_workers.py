@@ -5,7 +5,6 @@ from __future__ import annotations
 import subprocess
 import sys
 from collections import Counter
-from pathlib import Path
 
 import pytest
 
@@ -16,7 +15,7 @@ ROUNDS = 2
 
 def share(ground, settings, pin, storage="auto"):
     (ground.root / "pin").write_text(pin)
-    program = [sys.executable, Path(__file__).with_name("token_sharers.py")]
+    program = [sys.executable, "-m", "tests.support.hsm.token_sharers"]
     token = [settings.module, settings.token_label, settings.init_args, storage]
     printed = subprocess.check_output([*program, *token, ground.root, str(ROUNDS)], text=True)
     return Counter(printed.splitlines())

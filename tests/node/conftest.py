@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import pytest
-from audited import Audited
-from node_world import World
-from phone import Phone
+
+from tests.support.node.audited import Audited
+from tests.support.node.node_world import World
+from tests.support.node.phone import Phone
 
 
 @pytest.fixture

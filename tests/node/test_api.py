@@ -12,11 +12,7 @@ import aiohttp
 import jwt
 import pytest
 from aiohttp import web
-from bad_keys import LOW_ORDER_KEY, NOT_AN_ELEMENT
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
-from node_world import CLUSTER_ID, LIMIT, World
-from phone import Phone
-from table_cluster import restored
 
 from node.api.fields import KINDS
 from node.config.node_toml import Limits
@@ -30,6 +26,10 @@ from quorumvault_engines.api import (
     RegistrationStartBody,
 )
 from quorumvault_engines.encoding import b64u_decode, b64u_encode
+from tests.support.cluster.table_cluster import restored
+from tests.support.node.bad_keys import LOW_ORDER_KEY, NOT_AN_ELEMENT
+from tests.support.node.node_world import CLUSTER_ID, LIMIT, World
+from tests.support.node.phone import Phone
 
 ZERO_ID = b64u_encode(bytes(32))
 IDENTITY = bytes(32)

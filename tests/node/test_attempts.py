@@ -5,8 +5,6 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from node_world import LIMIT, until
-from phone import KEY
 
 from cluster.api import Applied, NotAppended, Unknown
 from cluster.state_machine.commands import Charge, ChargeOutcome, OutcomeStatus
@@ -14,6 +12,8 @@ from cluster.types import Index, ShardId
 from node.api.problems import Charged, Code, Problem
 from node.evaluation import combine
 from quorumvault_engines._engines import OpaqueOpenError
+from tests.support.node.node_world import LIMIT, until
+from tests.support.node.phone import KEY
 
 
 async def refused(awaitable) -> Problem:

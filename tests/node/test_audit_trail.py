@@ -5,13 +5,13 @@ import sqlite3
 from contextlib import closing
 
 import pytest
-from audited import Audited
 
 from chaos.sim import Account, World
 from cluster.state_machine.commands import Attributed, Owner
 from cluster.storage.schema import outbox_key
 from node.audit.lines import Line
 from node.audit.trail import TrailError
+from tests.support.node.audited import Audited
 
 OWNER = Owner("shop", bytes(range(16)))
 USER = Account("user")

@@ -9,7 +9,6 @@ import pytest
 import structlog
 from aiohttp import ClientPayloadError, ClientSession
 from aiohttp.test_utils import RawTestServer
-from vault_backup_kit import KEY, ROOMY, Writer
 
 from cluster.backup.document import new_id
 from cluster.host import Host
@@ -22,6 +21,7 @@ from node.backup.routes import BackupRoutes
 from node.backup.source import BackupSource
 from node.monitoring.events import EventLog
 from node.workers.group import WorkerGroup
+from tests.support.admin.vault_backup_kit import KEY, ROOMY, Writer
 
 ID = new_id(0, 1)
 FETCH = FetchShard(ID, 0)

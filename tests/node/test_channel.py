@@ -5,9 +5,9 @@ import socket
 from types import SimpleNamespace
 
 import pytest
-from test_listener import until
 
 from node.workers.channel import Channel, ChannelError, NotSentError
+from tests.node.test_listener import until
 
 MOST = 1 << 20
 

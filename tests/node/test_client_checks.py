@@ -8,7 +8,6 @@ from uuid import UUID
 
 import pytest
 from cryptography.x509 import load_pem_x509_certificate
-from reissue import DAY, reissue
 
 from cluster.membership.cluster_file import split_address
 from cluster.transport.certificates import create_authority, node_uri
@@ -16,6 +15,7 @@ from node.config import preflight
 from node.config.node_toml import Listen
 from node.monitoring import client_checks
 from node.monitoring.status_report import TenantLine
+from tests.support.cluster.reissue import DAY, reissue
 
 
 @pytest.mark.parametrize(

@@ -15,7 +15,6 @@ import aiohttp
 import msgspec
 import pytest
 from aiohttp import web
-from table_cluster import CLUSTER_ID, FOUNDING, place, restored
 
 from cluster.membership.cluster_file import (
     MAX_FILE_BYTES,
@@ -38,6 +37,7 @@ from cluster.transport.certificates import (
 )
 from node.admin import Admin
 from node.config.cluster_updates import ClusterFileConflict, RunningClusterFile, refusal
+from tests.support.cluster.table_cluster import CLUSTER_ID, FOUNDING, place, restored
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator

@@ -7,13 +7,13 @@ from pathlib import Path
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
-from node_toml import SOFTHSM, node_toml
-from table_cluster import FOUNDING
 
 from cluster.membership.cluster_file import at_level, save
 from node.config.node_toml import ConfigError, load
 from node.config.public_keys import load_public_key
 from node.config.shared_settings import digests
+from tests.support.cluster.table_cluster import FOUNDING
+from tests.support.node.node_toml import SOFTHSM, node_toml
 
 GOOD = node_toml()
 

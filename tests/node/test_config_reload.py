@@ -17,9 +17,6 @@ from cryptography.hazmat.primitives.serialization import (
     PublicFormat,
     load_pem_private_key,
 )
-from link_mesh import CLUSTER_ID, HOSTS, cluster_file, write_tls
-from node_toml import node_toml
-from reissue import reissue
 
 from cluster.transport.certificates import (
     TlsFiles,
@@ -42,6 +39,9 @@ from node.monitoring.untrusted import cut
 from node.workers.group import WorkerGroup
 from node.workers.pickling import dumps
 from quorumvault.cli.doctor import clients
+from tests.support.cluster.link_mesh import CLUSTER_ID, HOSTS, cluster_file, write_tls
+from tests.support.cluster.reissue import reissue
+from tests.support.node.node_toml import node_toml
 
 CONFIG = node_toml('[limits]\nbody_bytes = 9000\n[log]\nlevel = "info"', iss="one")
 FILTERING = structlog.make_filtering_bound_logger(0)

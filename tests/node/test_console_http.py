@@ -10,12 +10,12 @@ from types import SimpleNamespace
 import aiohttp
 import pytest
 from aiohttp.test_utils import RawTestServer
-from node_world import until
 
 from node.console import files, stream
 from node.console.stream import MAX_STREAMS, Streams
 from node.monitoring.events import EventLog
 from node.ops import OpsListener
+from tests.support.node.node_world import until
 
 POLICY = (
     "default-src 'self'; img-src 'self' data:; frame-ancestors 'none'; base-uri 'none'; "

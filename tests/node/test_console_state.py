@@ -9,13 +9,13 @@ import socket
 from contextlib import AsyncExitStack
 from types import SimpleNamespace
 
-import five_reports as f
 import msgspec
 import pytest
-from node_world import World, until
 
 from node.console import state
 from node.console.state import MAX_ANSWER_BYTES, ClusterSurvey, Counts, NodeView
+from tests.support.node import five_reports as f
+from tests.support.node.node_world import World, until
 
 NOTHING = Counts(attempts=0, lockouts=0, requests=0, errors=0)
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
-from node_toml import node_toml
-from receiver import SECRET
 from typer.testing import CliRunner
 
 from node.config.node_toml import ConfigError, load
 from node.delivery.probe import probe_receivers
 from quorumvault.cli.config import app
+from tests.support.node.node_toml import node_toml
+from tests.support.node.receiver import SECRET
 
 TOKEN = "0123456789abcdef" * 2
 SINK = '[[sinks]]\nname = "s"\n'

@@ -7,13 +7,13 @@ from urllib.parse import urlencode
 
 import pytest
 import trustme
-from delivery_kit import CLUSTER, event, gap, summary, trail_nodes
 
 from node.api.events import TenantEvents
 from node.api.operations import OPERATIONS
 from node.api.problems import Problem
 from node.audit.database import Database
 from quorumvault.events import EventReader
+from tests.support.node.delivery_kit import CLUSTER, event, gap, summary, trail_nodes
 
 READ = next(each for each in OPERATIONS if each.name == "readEvents")
 

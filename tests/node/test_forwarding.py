@@ -10,10 +10,6 @@ from types import SimpleNamespace
 import aiohttp
 import msgspec
 import pytest
-from node_world import LIMIT, SHARDS
-from phone import Phone
-from test_api import Edge
-from test_listener import until
 
 from cluster.api import Unknown
 from node.api import forwarding
@@ -24,6 +20,10 @@ from node.listeners import Listeners
 from node.workers.mesh import Mesh
 from quorumvault_engines.encoding import b64u_encode
 from quorumvault_engines.identifiers import shard_of
+from tests.node.test_api import Edge
+from tests.node.test_listener import until
+from tests.support.node.node_world import LIMIT, SHARDS
+from tests.support.node.phone import Phone
 
 
 @pytest.fixture

@@ -11,8 +11,6 @@ import pytest
 import structlog
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
-from issuer import Issuer, jwk
-from node_toml import node_toml
 
 from node.api import key_sets
 from node.api.key_sets import MAX_AGE_S, PAUSE_S, REFRESH_S, KeySetCopies, KeySets
@@ -22,8 +20,11 @@ from node.config.node_toml import ConfigError, load
 from node.config.public_keys import MAX_SET_BYTES
 from node.monitoring.events import EventLog, Query
 from quorumvault.cli.doctor import clients
+from tests.support import ROOT
+from tests.support.node.issuer import Issuer, jwk
+from tests.support.node.node_toml import node_toml
 
-PAGE = (Path(__file__).parents[2] / "docs" / "tokens.md").read_text()
+PAGE = (ROOT / "docs" / "tokens.md").read_text()
 RSA = rsa.generate_private_key(65537, 2048)
 KEYS = {
     "rsa": (RSA, "RS256"),

@@ -10,7 +10,6 @@ from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
-from stopped_node import StoppedNode, put
 
 from cluster.ports import TABLES
 from cluster.storage import layout, regroup, schema, store
@@ -20,6 +19,7 @@ from hsm.token import OpenToken
 from node import move
 from node.start import EXIT_CONFIGURATION, EXIT_CONFLICT, EXIT_UNEXPECTED, StartRefused
 from quorumvault.cli.doctor.facts import Level
+from tests.support.node.stopped_node import StoppedNode, put
 
 pytestmark = pytest.mark.slow
 

@@ -6,14 +6,12 @@ import json
 import logging
 from dataclasses import replace
 from functools import partial
-from pathlib import Path
 from types import SimpleNamespace
 
 import msgspec
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import make_mocked_request
-from node_world import World
 from prometheus_client import generate_latest
 
 from cluster.storage.disk_space import Space, SpaceLevel
@@ -26,6 +24,8 @@ from node.monitoring import metrics_page
 from node.monitoring.collectors import ScrapeCollector, health_metrics, host_metrics
 from node.monitoring.health import ELECTION_S, MAX_AGE_S, Health, HealthInputs, checks
 from node.ops import OpsListener
+from tests.support import ROOT
+from tests.support.node.node_world import World
 
 GIB = 1 << 30
 ROOMY = Space(0, 64 * GIB, 100 * GIB, 200 * GIB)
@@ -190,7 +190,7 @@ async def test_metrics_have_no_account(phone, world):
 
 
 async def test_every_metric_is_on_its_page(world):
-    page = (Path(__file__).parents[2] / "docs/metrics.md").read_text()
+    page = (ROOT / "docs/metrics.md").read_text()
     answer = (await rendered(world)).decode()
     for family in metrics_page.families([answer]).values():
         if family.name.startswith(metrics_page.OURS):

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import pytest
-from node_world import CLUSTER_ID, LIMIT
-from phone import Phone
-from test_attempts import refused
 
 from cluster.state_machine.commands import Prove
 from node.api import proofs
 from node.api.problems import Charged, Code
 from quorumvault_engines import _engines, identifiers
 from quorumvault_engines.api import ProofBody
+from tests.node.test_attempts import refused
+from tests.support.node.node_world import CLUSTER_ID, LIMIT
+from tests.support.node.phone import Phone
 
 
 @pytest.fixture

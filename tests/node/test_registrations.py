@@ -5,9 +5,6 @@ from __future__ import annotations
 import os
 
 import pytest
-from node_world import LIMIT
-from phone import KEY, Phone
-from test_attempts import refused
 
 from cluster.state_machine.commands import Charge
 from node.api import registrations
@@ -15,6 +12,9 @@ from node.api.problems import Charged, Code
 from node.evaluation import share_service
 from quorumvault_engines import _engines, identifiers
 from quorumvault_engines.api import ActivationBody, RegistrationStartBody
+from tests.node.test_attempts import refused
+from tests.support.node.node_world import LIMIT
+from tests.support.node.phone import KEY, Phone
 
 
 async def test_a_start_at_every_node_gives_the_same_answer_and_stores_nothing(phone):

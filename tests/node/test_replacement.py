@@ -10,7 +10,6 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
-from table_cluster import place
 from typer.testing import CliRunner
 
 from cluster.membership.cluster_file import ClusterFile, load, replaced
@@ -19,6 +18,7 @@ from node import creation, replacement
 from node.config import node_toml
 from quorumvault.cli import certs, hsm
 from quorumvault.cli.exits import Failure
+from tests.support.cluster.table_cluster import place
 
 if TYPE_CHECKING:
     from pathlib import Path

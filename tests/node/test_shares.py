@@ -6,7 +6,6 @@ import asyncio
 
 import msgspec
 import pytest
-from node_world import LIMIT, until
 
 from cluster.types import NodeId
 from node.evaluation.exchange import Exchange
@@ -24,6 +23,7 @@ from node.evaluation.messages import (
     encode_frame,
 )
 from quorumvault_engines import _engines, identifiers
+from tests.support.node.node_world import LIMIT, until
 
 EVIL = NodeId(2)
 """A peer with a valid certificate."""

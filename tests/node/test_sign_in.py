@@ -5,14 +5,14 @@ import time
 from dataclasses import replace
 
 import pytest
-from node_world import LIMIT, NAME, until
-from phone import KEY, Phone
 
 from cluster.state_machine.commands import Attributed
 from node.api.problems import Problem
 from node.api.tokens import Scope, Tokens
 from node.config.node_toml import Limits
 from node.config.tenants import SignInLimits
+from tests.support.node.node_world import LIMIT, NAME, until
+from tests.support.node.phone import KEY, Phone
 
 AGE, GUESSES = SignInLimits(max_auth_age_s=600), SignInLimits(guesses_per_sign_in=3)
 

@@ -12,13 +12,13 @@ from contextlib import suppress
 
 import pytest
 import trustme
-from delivery_kit import event, trail_nodes, until
-from receiver import receiving
 
 from node.audit.lines import encode_line
 from node.config.delivery import Http, LogFile, Sink, Syslog, Tls
 from node.delivery import http, sinks
 from node.delivery.loop import DeliveryError
+from tests.support.node.delivery_kit import event, trail_nodes, until
+from tests.support.node.receiver import receiving
 
 pytestmark = pytest.mark.slow
 HEADER = re.compile(rb"<109>1 \d{4}-\S+Z \S+ quorumvault - [a-z-]+ - (.*)")

@@ -12,8 +12,6 @@ from pathlib import Path
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
-from link_mesh import free_ports
-from node_toml import node_toml
 
 from cluster.membership.cluster_file import NodeEntry, replaced, save
 from cluster.storage.data_dir import DataDir
@@ -26,6 +24,8 @@ from node.start import (
     open_worker,
     prepare_node,
 )
+from tests.support.cluster.link_mesh import free_ports
+from tests.support.node.node_toml import node_toml
 
 
 class Ground:

@@ -6,10 +6,10 @@ import signal
 import socket
 import uuid
 
-import node_ground
 import pytest
 
 from node import systemd
+from tests.support.node import node_ground
 
 
 @pytest.fixture(params=["path", "abstract"])

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import five_reports as f
 import msgspec
 import pytest
 
@@ -17,6 +16,7 @@ from node.monitoring.untrusted import (
     convert,
     decode,
 )
+from tests.support.node import five_reports as f
 
 
 def wire(node=4):

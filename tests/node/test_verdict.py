@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import datetime as dt
 
-import five_reports as f
 import msgspec
 import pytest
 
@@ -19,6 +18,7 @@ from node.monitoring.verdict import Silent
 from quorumvault.cli.cluster import status_table
 from quorumvault.cli.doctor import judge_online
 from quorumvault.cli.doctor.gather_online import NodeFacts
+from tests.support.node import five_reports as f
 
 
 def dead(*nodes):

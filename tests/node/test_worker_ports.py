@@ -7,12 +7,8 @@ from contextlib import AsyncExitStack, closing
 from types import SimpleNamespace
 
 import aiohttp
-import link_mesh
 import pytest
 from aiohttp import web
-from client_hello import client_hello
-from test_links_lives import refused, speak_link_1
-from test_listener import ended, until
 
 from cluster.membership.cluster_file import split_address
 from cluster.raft.messages import HostFrame, RaftMessages, decode_frame, encode_frame
@@ -31,6 +27,10 @@ from cluster.workers import WorkerSlot
 from node.listeners import Listeners
 from node.workers import dealer
 from node.workers.mesh import Mesh
+from tests.cluster.test_links_lives import refused, speak_link_1
+from tests.node.test_listener import ended, until
+from tests.support.cluster import link_mesh
+from tests.support.cluster.client_hello import client_hello
 
 SHARDS = 8
 

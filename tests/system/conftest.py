@@ -8,14 +8,15 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
-from disk_vault import SMALL_GRACE_S, SMALL_LIMIT, DiskVault
-from harness import vault5
-from membership import until_linked
+
+from tests.support.system.disk_vault import SMALL_GRACE_S, SMALL_LIMIT, DiskVault
+from tests.support.system.harness import vault5
+from tests.support.system.membership import until_linked
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from harness import Vault5
+    from tests.support.system.harness import Vault5
 
 HERE = Path(__file__).parent
 _running = {"shared_vault": ExitStack(), "small_vault": ExitStack()}

@@ -19,7 +19,7 @@ from quorumvault import Exhausted, Vault, WrongPassword
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from harness import Vault5
+    from tests.support.system.harness import Vault5
 
 pytestmark = [pytest.mark.system, pytest.mark.acceptance]
 

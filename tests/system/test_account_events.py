@@ -3,24 +3,24 @@
 from __future__ import annotations
 
 import runpy
-from pathlib import Path
 
 import pytest
 import requests
-from accounts import Account
-from disk_vault import SMALL_LIMIT
-from fuzz_kit import fuzz
-from harness import wait_until
 from hypothesis import given
-from subscriptions import subscribed, token_of
-from test_openapi_fuzzed import TENANT_CALLS, conforms
-from test_operator import Desk
 
 from quorumvault import Denied, Refused
 from quorumvault.events import EventReader, account_hash
+from tests.support import ROOT
+from tests.support.fuzz.fuzz_kit import fuzz
+from tests.support.system.accounts import Account
+from tests.support.system.disk_vault import SMALL_LIMIT
+from tests.support.system.harness import wait_until
+from tests.support.system.subscriptions import subscribed, token_of
+from tests.system.test_openapi_fuzzed import TENANT_CALLS, conforms
+from tests.system.test_operator import Desk
 
 pytestmark = pytest.mark.system
-EXAMPLE = Path(__file__).parents[2] / "docs/examples/watch_events.py"
+EXAMPLE = ROOT / "docs/examples/watch_events.py"
 
 
 def reader_with(vault, token):

@@ -12,18 +12,18 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 import pytest
-import sodium_client as opaque
-import two_seats
-from accounts import Account, Guess
-from harness import vault5, wait_until
-from judgement import metric
-from owned import HONEST, Scene, lines, seat_state, server_key, status
-from plain_client import Answer, b64, unb64
-from puppeteer import LyingGiver, Puppeteer
 
 from cluster.state_machine.log_entry import encode_entry
 from cluster.state_machine.record import LastProof, decode_record, encode_record
 from node.evaluation.messages import AttemptAsk, AttemptShare, RegistrationAsk, RegistrationShare
+from tests.support.engines import sodium_client as opaque
+from tests.support.system import two_seats
+from tests.support.system.accounts import Account, Guess
+from tests.support.system.harness import vault5, wait_until
+from tests.support.system.judgement import metric
+from tests.support.system.owned import HONEST, Scene, lines, seat_state, server_key, status
+from tests.support.system.plain_client import Answer, b64, unb64
+from tests.support.system.puppeteer import LyingGiver, Puppeteer
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

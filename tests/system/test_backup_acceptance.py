@@ -10,14 +10,14 @@ import sys
 from typing import TYPE_CHECKING
 
 import pytest
-from test_nothing_leaks import contents, disguises
 
 from chaos.phone_data import a_day_later, files_below, fingerprint, make_phone
+from tests.system.test_nothing_leaks import contents, disguises
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from harness import Vault5
+    from tests.support.system.harness import Vault5
 
 pytestmark = pytest.mark.system
 

@@ -12,7 +12,8 @@ from typing import Any
 
 import pytest
 import requests
-from harness import Vault5, wait_until
+
+from tests.support.system.harness import Vault5, wait_until
 
 pytestmark = pytest.mark.system
 

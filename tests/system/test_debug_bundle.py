@@ -9,20 +9,21 @@ import subprocess
 import tarfile
 from pathlib import Path
 
-import forked
 import lmdb
 import pytest
-from accounts import Account
 from cryptography.hazmat.primitives.serialization import (
     Encoding,
     NoEncryption,
     PrivateFormat,
     load_pem_private_key,
 )
-from harness import Vault5
-from membership import until_linked
-from plain_client import unb64
-from test_nothing_leaks import disguises
+
+from tests.support import forked
+from tests.support.system.accounts import Account
+from tests.support.system.harness import Vault5
+from tests.support.system.membership import until_linked
+from tests.support.system.plain_client import unb64
+from tests.system.test_nothing_leaks import disguises
 
 pytestmark = pytest.mark.system
 

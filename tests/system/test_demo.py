@@ -16,7 +16,6 @@ from types import SimpleNamespace
 
 import psutil
 import pytest
-from reissue import DAY, reissue
 from typer.testing import CliRunner
 
 from cluster.transport.certificates import node_uri
@@ -24,6 +23,7 @@ from quorumvault import Vault, connection, errors
 from quorumvault.cli import app
 from quorumvault.cli.certs import key_pair
 from quorumvault.cli.demo import _exec, folder
+from tests.support.cluster.reissue import DAY, reissue
 
 pytestmark = pytest.mark.system
 

@@ -13,14 +13,14 @@ from contextlib import closing
 from typing import TYPE_CHECKING
 
 import pytest
-from background_load import Load
-from disk_vault import SMALL_GRACE_S, SMALL_LIMIT, DiskVault, silence_s
-from harness import wait_until
-from judgement import judge, leader
-from membership import until_linked
 
 from chaos.clients.client import Endpoints
 from chaos.history import History
+from tests.support.system.background_load import Load
+from tests.support.system.disk_vault import SMALL_GRACE_S, SMALL_LIMIT, DiskVault, silence_s
+from tests.support.system.harness import wait_until
+from tests.support.system.judgement import judge, leader
+from tests.support.system.membership import until_linked
 
 if TYPE_CHECKING:
     import random

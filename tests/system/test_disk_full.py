@@ -9,19 +9,19 @@ import sys
 from typing import TYPE_CHECKING
 
 import pytest
-from background_load import Load
-from disk_vault import MIB, SMALL_LIMIT, silence_s
-from harness import wait_until
-from judgement import judge, leader, metric
 
 from chaos.clients.client import Endpoints
 from chaos.history import History
 from chaos.process.disk import why_no_mount
+from tests.support.system.background_load import Load
+from tests.support.system.disk_vault import MIB, SMALL_LIMIT, silence_s
+from tests.support.system.harness import wait_until
+from tests.support.system.judgement import judge, leader, metric
 
 if TYPE_CHECKING:
     import random
 
-    from disk_vault import DiskVault
+    from tests.support.system.disk_vault import DiskVault
 
 pytestmark = [
     pytest.mark.system,

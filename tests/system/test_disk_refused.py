@@ -15,17 +15,17 @@ import uuid
 from typing import TYPE_CHECKING
 
 import pytest
-from disk_vault import mount, unmount
-from harness import wait_until
 
 from chaos.process.disk import PAGE_BYTES, STORE_FILE, why_no_mount
 from cluster.storage.data_dir import DataDir
+from tests.support.system.disk_vault import mount, unmount
+from tests.support.system.harness import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from disk_vault import DiskVault
+    from tests.support.system.disk_vault import DiskVault
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(120)]
 

@@ -9,14 +9,14 @@ import os
 import subprocess
 from typing import TYPE_CHECKING
 
-import forked
 import pytest
-from harness import Vault5, wait_until
-from membership import until_linked
-from reissue import reissue
-from test_operator import Desk
 
 from cluster.transport.certificates import Authority, node_uri
+from tests.support import forked
+from tests.support.cluster.reissue import reissue
+from tests.support.system.harness import Vault5, wait_until
+from tests.support.system.membership import until_linked
+from tests.system.test_operator import Desk
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -6,17 +6,17 @@ import os
 import re
 import shutil
 import subprocess
-from pathlib import Path
 
 import pytest
-from disk_vault import DiskVault
-from harness import wait_until
 
 from quorumvault.cli.admin.client import AdminClient
+from tests.support import ROOT
+from tests.support.system.disk_vault import DiskVault
+from tests.support.system.harness import wait_until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(180)]
 
-RUNBOOK = Path(__file__).parents[2] / "docs/runbooks/FilesGone.md"
+RUNBOOK = ROOT / "docs/runbooks/FilesGone.md"
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root may read a node's descriptors")
 
 

@@ -7,9 +7,9 @@ import re
 import urllib.request
 
 import pytest
-from harness import wait_until
 
 from quorumvault import NotRegistered, Vault, WrongPassword
+from tests.support.system.harness import wait_until
 
 pytestmark = pytest.mark.slow
 

@@ -12,21 +12,21 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 import pytest
-import sodium_client as opaque
-from accounts import Account, Guess, Look
-from disk_vault import SMALL_LIMIT
-from harness import wait_until
-from losing import LOSSES, swallow
-from plain_client import b64
 
 from chaos import witness
+from tests.support.engines import sodium_client as opaque
+from tests.support.system.accounts import Account, Guess, Look
+from tests.support.system.disk_vault import SMALL_LIMIT
+from tests.support.system.harness import wait_until
+from tests.support.system.losing import LOSSES, swallow
+from tests.support.system.plain_client import b64
 
 if TYPE_CHECKING:
     import random
     from collections.abc import Callable, Iterator
 
-    from harness import Vault5
-    from plain_client import Registration
+    from tests.support.system.harness import Vault5
+    from tests.support.system.plain_client import Registration
 
 pytestmark = pytest.mark.system
 

@@ -8,21 +8,21 @@ from __future__ import annotations
 import os
 import re
 import urllib.request
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
-from accounts import Account
-from harness import wait_until
 
 from node.monitoring import metrics_page
+from tests.support import ROOT
+from tests.support.system.accounts import Account
+from tests.support.system.harness import wait_until
 
 if TYPE_CHECKING:
-    from harness import Vault5
+    from tests.support.system.harness import Vault5
 
 pytestmark = pytest.mark.system
 
-PAGE = Path(__file__).parents[2] / "docs" / "metrics.md"
+PAGE = ROOT / "docs" / "metrics.md"
 LABELS = {
     *(
         "certificate",

@@ -16,15 +16,15 @@ from typing import TYPE_CHECKING
 
 import psutil
 import pytest
-from test_operator import Desk
 
 from quorumvault import Vault, WrongPassword
+from tests.system.test_operator import Desk
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from harness import Vault5
+    from tests.support.system.harness import Vault5
 
 pytestmark = pytest.mark.system
 

@@ -8,23 +8,22 @@ from collections import Counter
 from typing import TYPE_CHECKING
 
 import pytest
-from harness import wait_until
-from judgement import judge, leader
 
 from chaos import witness
 from chaos.clients.client import Client, Endpoints
 from chaos.history import History
 from quorumvault_engines.encoding import b64u_decode
 from quorumvault_engines.identifiers import shard_of
+from tests.support.system.harness import wait_until
+from tests.support.system.judgement import judge, leader
 
 if TYPE_CHECKING:
     import random
     from collections.abc import Sequence
 
-    from harness import Vault5
-
     from chaos.clients.client import Guess
     from chaos.history import Reply
+    from tests.support.system.harness import Vault5
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(200)]
 

@@ -12,17 +12,19 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 import requests
-from accounts import Account
-from fuzz_kit import fuzz
 from hypothesis import given
 from hypothesis import strategies as st
-from plain_client import Answer, PlainClient
+
+from tests.support.fuzz.fuzz_kit import fuzz
+from tests.support.system.accounts import Account
+from tests.support.system.plain_client import Answer, PlainClient
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from harness import Vault5
     from schemathesis.schemas import APIOperation
+
+    from tests.support.system.harness import Vault5
 
 pytestmark = pytest.mark.system
 

@@ -6,9 +6,10 @@ import json
 import subprocess
 from typing import TYPE_CHECKING, Any
 
-import forked
 import pytest
-from harness import Vault5, wait_until
+
+from tests.support import forked
+from tests.support.system.harness import Vault5, wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -16,28 +16,6 @@ from typing import TYPE_CHECKING, Any
 import aiohttp
 import msgspec
 import pytest
-import sodium_client as opaque
-import two_seats
-from accounts import Account
-from forged_leader import ForgedLeader, raft_message
-from harness import vault5, wait_until
-from intruder import Intruder
-from owned import (
-    HONEST,
-    Scene,
-    bad_frames,
-    get,
-    given,
-    issued,
-    lines,
-    link,
-    node_files,
-    operator,
-    seat_state,
-    server_key,
-    status,
-)
-from plain_client import Registration, unb64
 
 from chaos import witness
 from cluster.raft.messages import (
@@ -74,6 +52,28 @@ from node.evaluation.messages import (
 )
 from node.evaluation.messages import encode_frame as service_frame
 from quorumvault_engines._engines import threshold_combine
+from tests.support.engines import sodium_client as opaque
+from tests.support.system import two_seats
+from tests.support.system.accounts import Account
+from tests.support.system.forged_leader import ForgedLeader, raft_message
+from tests.support.system.harness import vault5, wait_until
+from tests.support.system.intruder import Intruder
+from tests.support.system.owned import (
+    HONEST,
+    Scene,
+    bad_frames,
+    get,
+    given,
+    issued,
+    lines,
+    link,
+    node_files,
+    operator,
+    seat_state,
+    server_key,
+    status,
+)
+from tests.support.system.plain_client import Registration, unb64
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping

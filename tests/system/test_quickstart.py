@@ -14,8 +14,9 @@ from pathlib import Path
 
 import psutil
 import pytest
-from pages import blocks
-from terminal import CTRL_C, Terminal
+
+from tests.support.docs.pages import blocks
+from tests.support.terminal import CTRL_C, Terminal
 
 pytestmark = pytest.mark.system
 
@@ -62,13 +63,13 @@ def test_every_step_works_as_written_and_ctrl_c_leaves_nothing_behind(tmp_path: 
 
     with ExitStack() as running:
         running.callback(end_nodes_below, temporary)
-        first = Terminal(str(tmp_path), start, module="shell_script", **options)
+        first = Terminal(str(tmp_path), start, module="tests.support.shell_script", **options)
         running.enter_context(first)
         story = first.expect("stay up until you press Ctrl-C", PATIENCE_S)
         nodes = json.loads((tmp_path / "connection.json").read_bytes())["nodes"]
         assert all(psutil.pid_exists(node["pid"]) for node in nodes)
 
-        second = Terminal(str(tmp_path), script, module="shell_script", **options)
+        second = Terminal(str(tmp_path), script, module="tests.support.shell_script", **options)
         running.enter_context(second)
         for password in TYPED:
             second.hidden("assword: ", password, PATIENCE_S)

@@ -12,22 +12,22 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-import forked
 import pytest
-import sodium_client as opaque
-from accounts import Account, Guess, Look
-from disk_vault import SMALL_LIMIT
-from harness import wait_until
-from losing import LOSSES
-from plain_client import Registration, b64
 
 from chaos import witness
 from quorumvault import Vault
+from tests.support import forked
+from tests.support.engines import sodium_client as opaque
+from tests.support.system.accounts import Account, Guess, Look
+from tests.support.system.disk_vault import SMALL_LIMIT
+from tests.support.system.harness import wait_until
+from tests.support.system.losing import LOSSES
+from tests.support.system.plain_client import Registration, b64
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from harness import Vault5
+    from tests.support.system.harness import Vault5
 
 pytestmark = pytest.mark.system
 
@@ -296,7 +296,7 @@ class Phone:
             "backup_key": self.key.hex(),
             "die_after": die_after,
         }
-        done = forked.run([json.dumps(order)], module="killed_client")
+        done = forked.run([json.dumps(order)], module="tests.support.system.killed_client")
         if done.returncode == -signal.SIGKILL:
             return None
         assert done.returncode == 0, done.stderr

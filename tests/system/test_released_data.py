@@ -9,8 +9,6 @@ import signal
 from pathlib import Path
 
 import pytest
-from harness import wait_until
-from released_vault import PROGRAM, ReleasedVault, command, facts_of, killed_at, released_vault
 
 from chaos.process import restore
 from cluster.membership.cluster_file import encode, load
@@ -19,6 +17,15 @@ from hsm.package import open_package
 from hsm.prf import check_value
 from quorumvault import Locked, NotRegistered, Vault, WrongPassword
 from quorumvault.cli.exits import Exit, Failure
+from tests.support.system.harness import wait_until
+from tests.support.system.released_vault import (
+    PROGRAM,
+    ReleasedVault,
+    command,
+    facts_of,
+    killed_at,
+    released_vault,
+)
 
 pytestmark = pytest.mark.system
 

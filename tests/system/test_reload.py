@@ -21,16 +21,16 @@ from typing import TYPE_CHECKING, Any
 import pytest
 import requests
 import trustme
-from accounts import Account
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
-from harness import Vault5, wait_until
-from issuer import Issuer, jwk
-from reissue import reissue
-from test_operator import Desk
 
 from cluster.membership.cluster_file import split_address
 from cluster.transport.certificates import Authority, issue, node_uri, operator_uri
+from tests.support.cluster.reissue import reissue
+from tests.support.node.issuer import Issuer, jwk
+from tests.support.system.accounts import Account
+from tests.support.system.harness import Vault5, wait_until
+from tests.system.test_operator import Desk
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -8,14 +8,19 @@ import shutil
 from typing import TYPE_CHECKING
 
 import pytest
-import sodium_client as opaque
-from accounts import Account, Guess
-from background_load import Load
-from disk_vault import SMALL_LIMIT
-from harness import wait_until
-from judgement import judge, metric
-from long_log import cut_a_log
-from membership import (
+
+from chaos import witness
+from chaos.clients.client import Endpoints
+from chaos.process import replacement
+from chaos.process.cluster import ProcessNode
+from tests.support.engines import sodium_client as opaque
+from tests.support.system.accounts import Account, Guess
+from tests.support.system.background_load import Load
+from tests.support.system.disk_vault import SMALL_LIMIT
+from tests.support.system.harness import wait_until
+from tests.support.system.judgement import judge, metric
+from tests.support.system.long_log import cut_a_log
+from tests.support.system.membership import (
     PATIENCE_S,
     directory,
     ended,
@@ -27,20 +32,15 @@ from membership import (
     statuses,
     until_whole,
 )
-from plain_client import unb64
-
-from chaos import witness
-from chaos.clients.client import Endpoints
-from chaos.process import replacement
-from chaos.process.cluster import ProcessNode
+from tests.support.system.plain_client import unb64
 
 if TYPE_CHECKING:
     import random
     from collections.abc import Iterator
     from pathlib import Path
 
-    from disk_vault import DiskVault
-    from harness import Vault5
+    from tests.support.system.disk_vault import DiskVault
+    from tests.support.system.harness import Vault5
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(420)]
 

@@ -11,17 +11,17 @@ import time
 from typing import TYPE_CHECKING
 
 import pytest
-from background_load import Load
-from disk_vault import SMALL_LIMIT
-from judgement import judge
 
 from chaos.clients.client import Endpoints
 from chaos.process import replacement
+from tests.support.system.background_load import Load
+from tests.support.system.disk_vault import SMALL_LIMIT
+from tests.support.system.judgement import judge
 
 if TYPE_CHECKING:
     import random
 
-    from disk_vault import DiskVault
+    from tests.support.system.disk_vault import DiskVault
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(240)]
 

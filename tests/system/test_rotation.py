@@ -15,9 +15,6 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
-from external_ca import ExternalCa, age
-from harness import vault5, wait_until
-from membership import until_linked
 from typer.testing import CliRunner
 
 from chaos.process import replacement
@@ -26,6 +23,10 @@ from quorumvault.cli import app
 from quorumvault.cli.admin import https
 from quorumvault.cli.admin.client import AdminClient
 from quorumvault.cli.doctor import gather_online
+from tests.support import ROOT
+from tests.support.admin.external_ca import ExternalCa, age
+from tests.support.system.harness import vault5, wait_until
+from tests.support.system.membership import until_linked
 
 pytestmark = pytest.mark.system
 
@@ -41,7 +42,7 @@ class Clients(ExitStack):
         self.running = {}
 
     def start(self, name, python):
-        script = Path(__file__).with_name("steady_client.py")
+        script = ROOT / "tests/support/system/steady_client.py"
         isolated = ["-I"] if python == OLD_PYTHON else []
         argv = [python, *isolated, script, self.connection, name]
         process = subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)

@@ -6,13 +6,14 @@ import json
 import subprocess
 from typing import TYPE_CHECKING, Any
 
-import forked
 import pytest
-from harness import wait_until
-from membership import until_linked
+
+from tests.support import forked
+from tests.support.system.harness import wait_until
+from tests.support.system.membership import until_linked
 
 if TYPE_CHECKING:
-    from harness import Vault5
+    from tests.support.system.harness import Vault5
 
 pytestmark = pytest.mark.system
 

@@ -11,17 +11,17 @@ from typing import TYPE_CHECKING, Any
 import psutil
 import pytest
 import requests
-from accounts import Account
-from harness import wait_until
-from plain_client import RefusedError
-from test_operator import Desk
 
 from chaos import witness
+from tests.support.system.accounts import Account
+from tests.support.system.harness import wait_until
+from tests.support.system.plain_client import RefusedError
+from tests.system.test_operator import Desk
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from harness import Vault5
+    from tests.support.system.harness import Vault5
 
 pytestmark = pytest.mark.system
 

@@ -13,17 +13,16 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
-import second_reader
-import second_writer
-from second_bytes import from_text
-from second_client import SecondClient
-from second_client import WrongPassword as SecondWrongPassword
 
 from quorumvault import Vault, WrongPassword
 from quorumvault.backup.client import Backup
+from tests.support.backup import second_reader, second_writer
+from tests.support.sdk.second_bytes import from_text
+from tests.support.sdk.second_client import SecondClient
+from tests.support.sdk.second_client import WrongPassword as SecondWrongPassword
 
 if TYPE_CHECKING:
-    from harness import Vault5
+    from tests.support.system.harness import Vault5
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(120)]
 

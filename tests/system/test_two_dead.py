@@ -8,15 +8,15 @@ import time
 from typing import TYPE_CHECKING
 
 import pytest
-from background_load import Load
-from judgement import judge
 
 from chaos.clients.client import Client, Endpoints
+from tests.support.system.background_load import Load
+from tests.support.system.judgement import judge
 
 if TYPE_CHECKING:
     import random
 
-    from harness import Vault5
+    from tests.support.system.harness import Vault5
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(420)]
 

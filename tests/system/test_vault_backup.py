@@ -11,16 +11,16 @@ from contextlib import closing
 from uuid import UUID
 
 import pytest
-from accounts import Account
-from harness import wait_until
-from membership import until_linked
-from vault_backup_kit import result_of
 
 from cluster.backup.document import new_id, node_of
 from node.backup.calls import BY_PATH
 from quorumvault.backup.storage import Storage
 from quorumvault.cli.admin.client import AdminClient
 from quorumvault.cli.vault_backup.repository import Repository
+from tests.support.admin.vault_backup_kit import result_of
+from tests.support.system.accounts import Account
+from tests.support.system.harness import wait_until
+from tests.support.system.membership import until_linked
 
 pytestmark = pytest.mark.system
 

@@ -8,15 +8,15 @@ from contextlib import closing
 
 import pytest
 import requests
-from accounts import Account
-from harness import vault5, wait_until
-from membership import ended, patiently, statuses, until_linked
 from prometheus_client.parser import text_string_to_metric_families
-from subscriptions import subscribed
-from vault_backup_kit import result_of
 
 from node.audit.lines import decode_line
 from quorumvault.cli.admin.client import AdminClient
+from tests.support.admin.vault_backup_kit import result_of
+from tests.support.system.accounts import Account
+from tests.support.system.harness import vault5, wait_until
+from tests.support.system.membership import ended, patiently, statuses, until_linked
+from tests.support.system.subscriptions import subscribed
 
 pytestmark = pytest.mark.system
 WORKERS = [3, 2, 1, 1, 1]

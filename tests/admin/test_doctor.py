@@ -1,0 +1,356 @@
+"""`quorumvault doctor` reports each fault with its next step.
+
+A node is provisioned on a real SoftHSM token and has run once. Each test puts a fault into a copy
+of its folder, and runs the real command there.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import socket
+import urllib.request
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from chaos.process import clock, disk, disk_shim
+from chaos.process.clock import WallClock
+from chaos.process.disk_shim import DiskShim
+from cluster.membership import cluster_file
+from cluster.transport import certificates
+from node.config import node_toml
+from quorumvault.cli.doctor import hsm
+from tests.support.node import node_ground
+from tests.support.node.node_toml import SOFTHSM
+
+pytestmark = pytest.mark.slow
+
+HERE = Path(__file__).parent
+OF_THE_MACHINE = {"file system", "fsync", "time synchronisation", "memory"}
+"""Checks whose results depend on the machine that runs the tests."""
+LEFT_BYTES = 3 << 20
+
+
+@pytest.fixture(scope="module")
+def healthy(tmp_path_factory):
+    """A node that was provisioned and has run once."""
+    made = node_ground.make(tmp_path_factory.mktemp("doctor"))
+    running(made, lambda: stamped(made, 1))
+    return made
+
+
+@dataclass
+class SecondLife:
+    """A copy of the node that has run a second time, and the findings while it ran."""
+
+    ground: node_ground.NodeGround
+    found: tuple[int, dict[str, dict[str, str]]]
+    ended: int
+
+
+@pytest.fixture(scope="module")
+def second_life(healthy, tmp_path_factory):
+    ground = healthy.copy(tmp_path_factory.mktemp("second") / "node")
+    found, ended = running(ground, lambda: stamped(ground, 2))
+    return SecondLife(ground, found, ended)
+
+
+@pytest.fixture
+def copy(healthy, tmp_path):
+    return healthy.copy(tmp_path / "node")
+
+
+def running(ground, check):
+    """The result of `check` while the real node runs, and its exit code."""
+    with ground.start("node", "run", "--config", str(ground.config)) as node:
+        try:
+            node_ground.until(lambda: answers(ground, node))
+            result = check()
+        finally:
+            node.terminate()
+        node.communicate(timeout=60)
+    return result, node.returncode
+
+
+def answers(ground, node) -> bool:
+    if node.poll() is not None:
+        pytest.fail(f"the node ended: {node.stderr.read()}")
+    try:
+        with urllib.request.urlopen(f"http://{ground.entry.ops}/livez", timeout=1) as answer:
+            return answer.status == 200
+    except OSError:
+        return False
+
+
+def examined(ground) -> tuple[int, dict[str, dict[str, str]]]:
+    """Exit code, and the findings by name."""
+    code, out, err = ground.run("doctor", "--config", str(ground.config), "-o", "json")
+    assert not err
+    return code, {each["check"]: each for each in json.loads(out)["findings"]}
+
+
+def stamped(ground, life: int) -> tuple[int, dict[str, dict[str, str]]]:
+    """The findings once the running node has updated its stamp, which is after /livez."""
+    seen = []
+
+    def now() -> bool:
+        seen.append(examined(ground))
+        return f"start {life};" in seen[-1][1]["HSM stamp"]["found"]
+
+    node_ground.until(now)
+    return seen[-1]
+
+
+def bad(findings, level="fail") -> set[str]:
+    return {name for name, each in findings.items() if each["level"] == level} - OF_THE_MACHINE
+
+
+def diagnosed(ground, check: str) -> str:
+    """The only failed finding."""
+    code, findings = examined(ground)
+    assert bad(findings) == {check}
+    assert code == 2
+    assert findings[check]["next_step"]
+    return f"{findings[check]['found']}; {findings[check]['next_step']}"
+
+
+def contents(folder) -> dict[str, tuple[int, int]]:
+    """Every file below, with its size and time of change."""
+    return {
+        str(path): (path.stat().st_size, path.stat().st_mtime_ns) for path in folder.rglob("*")
+    } | {"": (0, folder.stat().st_mtime_ns)}
+
+
+def test_a_healthy_node_has_no_problem_and_is_not_changed(copy):
+    before = contents(copy.data)
+    code, findings = examined(copy)
+    assert contents(copy.data) == before
+    assert bad(findings) == set()
+    assert bad(findings, "warn") == set()
+    expected = 0 if all(each["level"] == "ok" for each in findings.values()) else 4
+    assert code == expected or findings["fsync"]["level"] == "fail"
+    assert "start 1; the data directory is up to date" in findings["HSM stamp"]["found"]
+    assert "9 keys are present and correct" in findings["HSM"]["found"]
+
+
+def test_it_recognises_the_running_node(second_life):
+    _, findings = second_life.found
+    assert bad(findings) | bad(findings, "warn") == {"readiness"}, "it has no peers"
+    assert "the node runs as process" in findings["data directory"]["found"]
+    assert "used by the running node" in findings["port client"]["found"]
+    assert "not compared" in findings["HSM stamp"]["found"]
+    assert second_life.ended == 0
+
+
+def reissue(ground, *, hosts, days=398):
+    """Issue another certificate for the node with its own CA."""
+    authority = certificates.Authority(
+        (ground.authority / "ca.pem").read_bytes(),
+        (ground.authority / "offline" / "ca.key").read_bytes(),
+    )
+    cluster_id = json.loads((ground.root / "cluster.json").read_text())["cluster_id"]
+    issued = certificates.issue(
+        authority,
+        uri=certificates.node_uri(cluster_id, 1),
+        hosts=hosts,
+        days=days,
+        server=True,
+        client=True,
+    )
+    (ground.root / "cert.pem").write_bytes(issued.cert_pem)
+    (ground.root / "key.pem").write_bytes(issued.key_pem)
+
+
+def test_an_expired_certificate(copy, monkeypatch):
+    past = certificates.dt.timedelta(days=-2)
+    real = certificates._validity
+    monkeypatch.setattr(certificates, "_validity", lambda days: tuple(t + past for t in real(days)))
+    reissue(copy, hosts=["127.0.0.1"], days=1)
+    said = diagnosed(copy, "certificate dates")
+    assert "expired" in said
+    assert "certs renew" in said
+
+
+def test_a_missing_certificate(copy):
+    (copy.root / "cert.pem").unlink()
+    findings = examined(copy)[1]
+    assert bad(findings) == {"file tls.cert_file", "certificate"}
+    assert "nodes/1" in findings["certificate"]["next_step"]
+
+
+def test_a_certificate_without_the_address(copy):
+    reissue(copy, hosts=["vault.example"])
+    said = diagnosed(copy, "certificate names")
+    assert "lacks 127.0.0.1" in said
+    assert "certs renew DIR --node 1" in said
+
+
+def test_the_key_of_another_node(copy):
+    shutil.copy2(copy.authority / "nodes" / "2" / "key.pem", copy.root / "key.pem")
+    said = diagnosed(copy, "certificate key")
+    assert "is not the key of tls.cert_file" in said
+    assert "nodes/1" in said
+
+
+def test_a_key_and_a_pin_with_open_permissions(copy):
+    (copy.root / "key.pem").chmod(0o604)
+    (copy.root / "pin").chmod(0o640)
+    code, out, _ = copy.run("doctor", "--config", str(copy.config))
+    assert code == 2
+    assert f"[FAIL] file tls.key_file: {copy.root}/key.pem, mode 0604: everybody" in out
+    assert f"; chmod 0600 {copy.root}/key.pem\n" in out
+    assert f"[warn] file hsm.pin_file: {copy.root}/pin, mode 0640: its group" in out
+    assert "[ok]   cluster file: demo" in out
+    assert (copy.root / "pin").read_text().strip() not in out
+
+
+def test_a_wrong_pin_is_tried_once(copy):
+    (copy.root / "pin").write_text("4321-wrong\n")
+    said = diagnosed(copy, "HSM")
+    assert "refused the PIN" in said
+    assert "hsm.pin_file" in said
+    assert "4321" not in said
+
+
+def test_a_missing_token(copy):
+    shutil.rmtree(copy.root / "tokens")
+    (copy.root / "tokens").mkdir()
+    said = diagnosed(copy, "HSM")
+    assert "no token labelled 'seat-1'" in said
+    assert "SOFTHSM2_CONF" in said
+
+
+def test_an_unknown_key_of_the_configuration(copy):
+    copy.edit("[hsm]", "[hsm]\nslot = 1")
+    said = diagnosed(copy, "configuration")
+    assert "unknown field `slot` - at `$.hsm`" in said
+    assert "docs/node.md" in said
+
+
+def test_the_data_directory_of_another_node(copy):
+    identity = copy.data / "identity.json"
+    identity.write_text(identity.read_text().replace('"node_id":1', '"node_id":3'))
+    said = diagnosed(copy, "data directory")
+    assert "belongs to node 3" in said
+    assert "do not delete" in said
+
+
+def test_an_old_copy_of_the_data_directory(healthy, second_life, tmp_path):
+    copy = second_life.ground.copy(tmp_path / "node")
+    shutil.rmtree(copy.data)
+    shutil.copytree(healthy.data, copy.data)
+    said = diagnosed(copy, "HSM stamp")
+    assert "is from start 1, the stamp from 2" in said
+    assert "restore the newest one" in said
+
+
+def test_a_lost_disk(copy):
+    shutil.rmtree(copy.data)
+    assert "member replace" in diagnosed(copy, "HSM stamp")
+
+
+def test_a_disk_that_is_nearly_full(copy, tmp_path):
+    if (why := disk.why_no_mount()) is not None:
+        pytest.fail(f"this test fills a small disk of its own: {why}")
+    small = disk.NodeDisk(copy.root / "small", tmp_path)
+    small.mount()
+    try:
+        shutil.copytree(copy.data, small.path / "data")
+        with (small.path / "ballast").open("wb") as ballast:
+            os.posix_fallocate(ballast.fileno(), 0, disk.SIZE_BYTES - LEFT_BYTES)
+        copy.edit('data_dir = "data"', 'data_dir = "small/data"')
+        code, findings = examined(copy)
+    finally:
+        small.unmount()
+    assert bad(findings) == {"disk space"}
+    assert code == 2
+    assert "the node would not start" in findings["disk space"]["found"]
+    assert "free at least" in findings["disk space"]["next_step"]
+    assert findings["file system"]["level"] == "warn"
+
+
+def test_a_slow_disk(copy, tmp_path):
+    shim = DiskShim(disk_shim.build(tmp_path), tmp_path / "rules", copy.data)
+    copy.environment |= shim.environment
+    shim.set("sync", delay_s=0.6)
+    _, findings = examined(copy)
+    assert shim.hits("sync") > 2
+    shim.close()
+    assert findings["fsync"]["level"] == "fail"
+    assert "faster disk" in findings["fsync"]["next_step"]
+
+
+def test_a_clock_that_is_behind(copy, tmp_path):
+    library = disk_shim.build(tmp_path, clock.SOURCE)
+    wall = WallClock(library, tmp_path / "offset")
+    copy.environment |= {"LD_PRELOAD": str(library), **wall.environment}
+    assert examined(copy)[1]["clock"]["level"] == "ok"  # the shim alone causes no finding
+    wall.jump(-86_400_000)
+    _, findings = examined(copy)
+    wall.close()
+    assert "before the node's certificate" in findings["clock"]["found"]
+    assert "correct the clock" in findings["clock"]["next_step"]
+    assert bad(findings) == {"clock", "certificate dates"}
+
+
+def test_a_clock_that_is_years_ahead(copy, tmp_path):
+    library = disk_shim.build(tmp_path, clock.SOURCE)
+    wall = WallClock(library, tmp_path / "offset")
+    copy.environment |= {"LD_PRELOAD": str(library), **wall.environment}
+    wall.jump(11 * 366 * 86_400_000)
+    _, findings = examined(copy)
+    wall.close()
+    assert "after the CA certificate expired" in findings["clock"]["found"]
+    assert "correct the clock" in findings["clock"]["next_step"]
+    assert "(now: " in findings["certificate dates"]["found"]
+    assert bad(findings) == {"clock", "certificate dates", "authority dates"}
+
+
+def bad_library(copy, tmp_path, does: str) -> str:
+    library = disk_shim.build(tmp_path, HERE / "bad_module.c")
+    copy.edit(SOFTHSM, str(library))
+    copy.environment |= {"BAD_MODULE": does}
+    return str(library)
+
+
+@pytest.mark.parametrize(
+    ("does", "words"),
+    [
+        ("crash", "ended the process that loaded it (SIGSEGV); reinstall the PKCS#11 library"),
+        ("exit", "ended the process that loaded it (exit code 7); reinstall"),
+    ],
+)
+def test_a_pkcs11_library_that_ends_its_process(copy, tmp_path, does, words):
+    bad_library(copy, tmp_path, does)
+    assert words in diagnosed(copy, "HSM")
+
+
+def test_a_pkcs11_library_that_hangs(copy, tmp_path, monkeypatch):
+    library = bad_library(copy, tmp_path, "hang")
+    monkeypatch.setenv("BAD_MODULE", "hang")
+    monkeypatch.setattr(hsm, "TIMEOUT_S", 1.0)
+    config = node_toml.load(copy.config)
+    cluster = cluster_file.load(config.cluster_file)
+    found = hsm.round_trip(config, cluster, cluster.node(1), 0)
+    assert "did not answer within 1 s" in found.error
+    assert "its network and its daemon" in found.next_step
+    mapped = [path for path in Path("/proc").glob("[0-9]*/maps") if library in read(path)]
+    assert mapped == [], "the process that loaded it is gone"
+
+
+def read(path: Path) -> str:
+    try:
+        return path.read_text()
+    except OSError:  # the process has ended, or belongs to another user
+        return ""
+
+
+def test_a_port_in_use(copy):
+    host, _, port = copy.entry.client.rpartition(":")
+    with socket.create_server((host, int(port))):
+        said = diagnosed(copy, "port client")
+    assert f"{copy.entry.client} is in use" in said
+    assert "ss -ltnp" in said

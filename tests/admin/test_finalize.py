@@ -1,0 +1,168 @@
+"""`cluster finalize` against admin listeners that keep real cluster files."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import shutil
+
+import pytest
+from typer.testing import CliRunner
+
+from cluster.membership.cluster_file import ClusterFile, at_level, encode, load, replaced, save
+from node.config.cluster_updates import RunningClusterFile
+from quorumvault.cli import app, cluster_directory
+from quorumvault.cli.exits import Exit, Failure
+from tests.support.admin.admin_servers import CLUSTER, AdminServers, problem
+from tests.support.cluster.table_cluster import FOUNDING, place, restored
+from tests.support.node.five_reports import changed
+
+pytestmark = pytest.mark.slow
+
+NODES = [1, 2, 3, 4, 5]
+
+
+class Nodes(AdminServers):
+    """Five upgraded nodes at level 1; `folder` is the operator's directory."""
+
+    def __init__(self, folder) -> None:
+        super().__init__(folder)
+        (folder / "operator").mkdir()
+        shutil.copy(folder / "operator.pem", folder / "operator" / "cert.pem")
+        shutil.copy(folder / "operator.key", folder / "operator" / "key.pem")
+        entries = tuple(self.entry(node, node) for node in NODES)
+        self.first = changed(FOUNDING, cluster_id=CLUSTER, nodes=entries)
+        self.final = at_level(self.first, 4)
+        self.files: dict[int, RunningClusterFile] = {}
+        self.give(self.first, *NODES)
+        save(folder / "cluster.json", self.first)
+
+    def entry(self, node: int, seat: int):
+        return changed(place(node, seat), admin=self.urls[node].removeprefix("https://"))
+
+    def give(self, cluster: ClusterFile, *nodes: int) -> None:
+        for node in nodes:
+            self.files[node] = RunningClusterFile(cluster, self.folder / f"{node}.json", id)
+            self.reports[node] = changed(
+                self.reports[node], level=cluster.level, levels=[1, 2, 3, 4]
+            )
+
+    def downgrade(self, node: int) -> None:
+        self.reports[node] = changed(self.reports[node], levels=[1])
+
+    def answer(self, node, call, body):
+        if call in self.answers[node] or not call.endswith("/v1/cluster"):
+            return super().answer(node, call, body)
+        if body:
+            asyncio.run(self.files[node].store(body))
+            self.give(self.files[node].current, node)
+        return 200, encode(self.files[node].current)
+
+    def state(self) -> list[ClusterFile]:
+        return [load(self.folder / "cluster.json"), *(f.current for f in self.files.values())]
+
+    def run(self, words: str = "cluster finalize") -> str:
+        argv = [*words.split(), "--cluster", str(self.folder)]
+        return CliRunner().invoke(app, argv, catch_exceptions=False).stdout
+
+    def refuses(self, code: Exit, line: str, words: str = "cluster finalize") -> None:
+        before = self.state()
+        with pytest.raises(Failure, match=line) as failed:
+            self.run(words)
+        assert failed.value.exit_code == code
+        assert self.state() == before
+
+
+@pytest.fixture
+def nodes(tmp_path):
+    made = Nodes(tmp_path)
+    yield made
+    made.close()
+
+
+def test_a_dry_run_and_a_second_run_change_nothing(nodes):
+    assert "nodes 1, 2, 3, 4, 5 would take it" in nodes.run("cluster finalize --dry-run")
+    assert nodes.state() == [nodes.first] * 6
+    assert "is at level 4" in nodes.run()
+    assert "already at level 4" in nodes.run()
+    assert nodes.state() == [nodes.final] * 6
+
+
+@pytest.mark.parametrize("reached", range(6))
+def test_a_run_that_ended_after_any_node_is_completed(nodes, monkeypatch, reached):
+    hand_out = cluster_directory.hand_out
+
+    def dying(client, cluster, to, news):
+        hand_out(client, cluster, to[:reached], news)
+        raise SystemExit
+
+    with monkeypatch.context() as patch:
+        patch.setattr(cluster_directory, "hand_out", dying)
+        nodes.run()
+    told = json.loads(nodes.run("cluster finalize -o json"))
+    assert told == {"level": 4, "dry_run": False, "changed": NODES[reached:], "away": []}
+    assert nodes.state() == [nodes.final] * 6
+
+
+@pytest.mark.parametrize("interrupted", [False, True])
+def test_nodes_that_are_away_or_too_old_are_named(nodes, interrupted):
+    if interrupted:
+        save(nodes.folder / "cluster.json", nodes.final)
+    nodes.stop(2)
+    nodes.refuses(Exit.DEGRADED, r"node 2 \(dc2\) does not answer")
+    nodes.start(2)
+    nodes.downgrade(4)
+    nodes.refuses(Exit.DEGRADED, r"node 4 \(dc4\) runs a release without level 4")
+
+
+def test_no_answer_at_all(nodes):
+    nodes.close()
+    nodes.refuses(Exit.CONNECTION, "no node answers")
+
+
+def test_a_node_that_only_claims_the_level_does_not_end_the_way_back(nodes):
+    nodes.reports[1] = changed(nodes.reports[1], level=4)
+    nodes.downgrade(4)
+    nodes.refuses(Exit.DEGRADED, "nothing was changed")
+
+
+def test_once_a_node_has_the_level_all_that_can_take_it_get_it(nodes):
+    save(nodes.folder / "cluster.json", nodes.final)
+    nodes.give(nodes.final, 1)
+    nodes.stop(5)
+    nodes.set("PUT /v1/cluster", problem(503, "disk", "cannot be written"), 4)
+    with pytest.raises(Failure, match="not confirmed by nodes 4, 5"):
+        nodes.run()
+    assert [each.level for each in nodes.state()] == [4, 4, 4, 4, 1, 1]
+
+
+def test_an_outdated_directory_is_refused(nodes):
+    for newer, line in (
+        (nodes.final, "finalized from another copy"),
+        (replaced(nodes.first, 5, place(6, 5)), "replaced from another copy"),
+        (restored(nodes.first), "another life"),
+    ):
+        nodes.give(newer, 3)
+        nodes.refuses(Exit.CONFLICT, line)
+
+
+def test_it_does_not_run_beside_a_replacement(nodes):
+    with cluster_directory.exclusive(nodes.folder):
+        nodes.refuses(Exit.CONFLICT, "another quorumvault command")
+
+
+@pytest.mark.parametrize("words", ["member sync", "member replace 5"])
+def test_member_commands_do_not_finalize_over_a_node_that_went_back(nodes, words):
+    save(nodes.folder / "cluster.json", nodes.final)
+    nodes.downgrade(4)
+    nodes.refuses(Exit.DEGRADED, "the release of node 4 does not know", words)
+
+
+@pytest.mark.parametrize("words", ["cluster finalize", "member sync"])
+def test_the_newest_replacement_gets_the_level_too(nodes, words):
+    nodes.add(6)
+    after = replaced(nodes.first, 5, nodes.entry(6, 5))
+    nodes.give(after, 1, 2, 3, 4, 6)
+    save(nodes.folder / "cluster.json", at_level(after, 4))
+    nodes.run(words)
+    assert nodes.files[6].current == at_level(after, 4)

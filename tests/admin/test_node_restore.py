@@ -1,0 +1,212 @@
+"""A restore in one data center, on a real token: `hsm provision`, `node restore`, rehearsals."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from pathlib import Path
+
+import pytest
+
+from cluster.raft.hsm_stamp import encode_stamp, encode_workers
+from cluster.storage.data_dir import DataDir
+from hsm import HsmSettings, Pin, stamps
+from hsm.provisioning import with_token
+from quorumvault.cli import terminal
+from tests.support.admin.lost_vault import ADA, BOB, cut, flip
+from tests.support.admin.vault_backup_kit import NOON
+from tests.support.node.node_toml import SOFTHSM
+
+pytestmark = pytest.mark.slow
+
+ONE_DELETED = {"none": 1, "active": 1, "exhausted": 0, "locked": 0}
+
+
+@pytest.fixture
+def prepared(lost):
+    """After `cluster restore`; one of two accounts was deleted after the newer of two backups."""
+    lost.older, lost.newer = lost.backup(2, -1, 5, [ADA]), lost.backup()
+    lost.deleted(ADA)
+    lost.prepare()
+    return lost
+
+
+def test_custodians_see_the_time_of_the_backup_and_decide(prepared, monkeypatch):
+    assert prepared.run(*prepared.provision()).exit_code == 2  # nobody can be asked
+    monkeypatch.setattr(terminal, "can_ask", lambda: True)
+    asked = prepared.refuses(130, "nothing was changed", *prepared.provision(), typed="n\n")
+    assert "as of 2023-11-14 22:13:20 UTC" in asked.stderr
+    assert not list((prepared.root / "tokens").iterdir())
+    assert "node restore" in prepared.run(*prepared.provision(), typed="y\n").stderr
+
+
+def test_wrong_words_and_those_of_another_seat_enrol_nothing(prepared):
+    prepared.refuses(6, "do not open the package", *prepared.provision(seat=2), "--yes")
+    (prepared.root / "words-1-0").write_text("academic " * 33)
+    prepared.refuses(6, "mistyped", *prepared.provision(), "--yes")
+
+
+def test_words_are_checked_without_a_token(lost):
+    before = lost.files()
+    assert "open the package of seat 1" in lost.run(*lost.custodians(), "--check").stderr
+    assert "no token was touched" in lost.run(*lost.provision(), "--check").stderr
+    assert lost.files() == before
+    lost.refuses(6, "do not open the package", *lost.custodians(seat=2), "--check")
+    lost.refuses(2, "--module", *lost.custodians())
+
+
+@pytest.mark.parametrize(
+    ("edit", "text"),
+    [
+        ({"limit": 100}, "has limit 100"),
+        ({"grace_s": 9999}, "has grace_s 9999"),
+        ({"shards": 1}, "has shards 1"),
+        ({"name": "other"}, "another name"),
+        ({"restore": {"guesses": 2}}, "leaves 2 of 10"),
+        ({"restore": {"files": []}}, "other files"),
+        ({"restore": {"backups": []}}, "other files"),
+        ({"restore": {"backups": ["e30="]}}, "false backup"),
+    ],
+)
+def test_an_edited_cluster_file_enrols_nothing(prepared, edit, text):
+    prepared.edit(**edit)
+    prepared.refuses(8, text, *prepared.provision(), "--yes")
+
+
+def test_the_authority_key_is_not_enough_to_make_a_backup(lost):
+    (lost.root / "backup.key").write_bytes(bytes(32))
+    lost.backup()
+    lost.prepare()
+    lost.refuses(8, "not sealed with the keys of this vault", *lost.provision(), "--yes")
+
+
+def test_a_survivors_token_loads_nothing(lost):
+    lost.enrol()
+    lost.backup()
+    lost.refuses(2, "names no restore", *lost.load)
+    lost.prepare()
+    lost.refuses(6, "not enrolled for restore", *lost.load)
+    lost.refuses(8, "provisioned already", *lost.provision()[:-1], "--yes")
+    assert not (lost.root / "data").exists()
+
+
+def test_backup_and_lists_cannot_be_swapped_after_the_custodians_agreed(prepared):
+    prepared.enrol()
+    agreed = json.loads((prepared.root / "cluster.json").read_text())["restore"]
+    prepared.refuses(2, "needs --check", *prepared.load, "--backup", prepared.older)
+    prepared.edit({"ended": [], "ended_until": None})
+    prepared.refuses(6, "not enrolled", *prepared.load)
+    prepared.prepare("--backup", prepared.older)
+    prepared.edit({"epoch": agreed["epoch"], "nonce": agreed["nonce"]})
+    prepared.refuses(6, "not enrolled", *prepared.load)
+
+
+def test_custodians_cannot_be_misled_about_the_lists(prepared):
+    prepared.edit({"ended": []})
+    prepared.enrol()
+    prepared.refuses(8, "misstates", *prepared.load)
+
+
+def test_a_node_loads_until_it_has_run(prepared):
+    prepared.enrol()
+    assert prepared.json(*prepared.load)["states"] == ONE_DELETED
+    assert "1 active" in prepared.run(*prepared.load).stdout
+    started = encode_stamp(prepared.cluster.life_id.bytes, 1, 1, ())
+    token = HsmSettings(Path(SOFTHSM), "seat-1", Pin("123456"))
+    with_token(token, lambda opened: stamps.write(opened, started))
+    prepared.refuses(8, "second load", *prepared.load)
+    shutil.rmtree(prepared.root / "data")
+    prepared.refuses(8, "second load", *prepared.load)
+
+
+def test_a_node_that_had_several_workers_loads_nothing(prepared):
+    prepared.enrol()
+    prepared.run(*prepared.load)
+    (prepared.root / "data/store-2").mkdir()
+    (prepared.root / "data/store").rename(prepared.root / "data/store-2/0")
+    prepared.refuses(8, "store of another token", *prepared.load)
+
+    def divide(token):
+        for index in range(2):
+            stamps.write(token, stamps.read(token), stamps.label_of(index, 2))
+        stamps.write(token, encode_workers(2))
+
+    with_token(HsmSettings(Path(SOFTHSM), "seat-1", Pin("123456")), divide)
+    shutil.rmtree(prepared.root / "data")
+    prepared.refuses(8, "second load", *prepared.load)
+
+
+def test_a_directory_in_use_or_with_another_store_stays(prepared):
+    prepared.enrol()
+    prepared.run(*prepared.load)
+    running = DataDir.claim(prepared.root / "data", prepared.cluster.cluster_id, 1)
+    prepared.refuses(8, "in use", *prepared.load)
+    running.release()
+    prepared.remove_token()
+    prepared.enrol()
+    prepared.refuses(8, "store of another token", *prepared.load)
+
+
+def test_storage_that_changes_a_pinned_file_loads_nothing(prepared):
+    prepared.enrol()
+    shard, older = prepared.shard_file(prepared.newer), prepared.shard_file(prepared.older)
+    pinned = next(prepared.storage.glob("*/pinned/*-n1.json"))
+    emptied = prepared.writer.ended(prepared.repository, 1, NOON + 3600).data
+    for path, other in ((shard, older.read_bytes()), (pinned, emptied)):
+        whole = path.read_bytes()
+        for damage in (flip, cut, Path.unlink, lambda path, data=other: path.write_bytes(data)):
+            damage(path)
+            prepared.refuses(4, "nothing was loaded", *prepared.load)
+            path.write_bytes(whole)
+    prepared.refuses(3, "no such folder", *prepared.load, "--from", prepared.root / "away")
+    assert prepared.json(*prepared.load)["states"] == ONE_DELETED
+
+
+def test_a_node_that_omits_an_account_is_left_out(lost):
+    lost.backup()
+    lost.backup(2, 1, 20, [BOB])
+    lost.prepare()
+    lost.enrol()
+    lost.refuses(8, "node 2 or 1 is faulty", *lost.load, "--check")
+    lost.refuses(8, "--without", *lost.load)
+    lost.prepare("--without", 2)
+    lost.remove_token()
+    lost.enrol()
+    assert lost.json(*lost.load)["states"]["active"] == 2
+
+
+def test_a_rehearsal_reads_everything_and_writes_nothing(lost):
+    lost.enrol()
+    lost.refuses(7, "no usable backup", *lost.load, "--check")
+    older, newer = lost.backup(2, -1, 5, [ADA]), lost.backup()
+    lost.deleted(ADA)
+    before = lost.files()
+    assert lost.json(*lost.load, "--check")["states"] == ONE_DELETED
+    assert lost.json(*lost.load, "--check", "--backup", older)["states"]["active"] == 0
+    assert lost.files() == before
+    flip(lost.shard_file(newer))
+    lost.refuses(4, "is damaged", *lost.load, "--check")
+
+
+def test_members_must_have_the_seats_that_the_backup_names(prepared):
+    nodes = json.loads((prepared.root / "cluster.json").read_text())["nodes"]
+    nodes[3]["seat"], nodes[4]["seat"] = 5, 4
+    prepared.edit(nodes=nodes)
+    prepared.refuses(8, "other members", *prepared.provision(), "--yes")
+
+
+def test_a_copy_of_the_storage_from_before_the_restore_will_do(prepared):
+    shutil.rmtree(prepared.storage / prepared.repository.root / "pinned")
+    prepared.enrol()
+    assert prepared.json(*prepared.load)["states"] == ONE_DELETED
+
+
+def test_a_backup_outlives_its_authority_even_if_that_key_is_lost(lost):
+    lost.backup()
+    lost.deleted(ADA)
+    (lost.directory / "offline/ca.key").unlink()
+    for step in (["--next"], ["--switch", "--offline"], ["--finish", "--offline"]):
+        assert lost.run("certs", "authority", lost.directory, *step).exit_code == 0
+    lost.prepare()
+    lost.enrol()
+    assert lost.json(*lost.load)["states"] == ONE_DELETED

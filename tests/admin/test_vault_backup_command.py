@@ -1,0 +1,305 @@
+"""`cluster backup` over TLS, against the nodes' own code on simulated Raft hosts."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+import threading
+from concurrent.futures import Future, ThreadPoolExecutor
+from functools import partial
+from queue import SimpleQueue
+from types import SimpleNamespace
+
+import msgspec
+import pytest
+import structlog
+
+from chaos.sim import Account, World
+from cluster.backup.document import Author, new_id
+from cluster.backup.ended_list import open_ended
+from cluster.host import Host
+from cluster.storage.disk_space import Space
+from node.backup import calls
+from node.backup.reader import ShardReader
+from node.backup.source import BackupSource
+from node.monitoring.events import EventLog
+from node.workers.group import WorkerGroup
+from quorumvault.backup.storage import Storage
+from quorumvault.cli.admin.https import StreamLimits
+from quorumvault.cli.exits import Exit
+from quorumvault.cli.vault_backup import fetch
+from quorumvault.cli.vault_backup.repository import Repository
+from tests.support.admin.admin_servers import CLUSTER, NO_HTTP, AdminServers, problem
+from tests.support.admin.vault_backup_kit import KEY, ROOMY, Writer, refusal_of, result_of
+
+pytestmark = pytest.mark.slow
+
+SHARD = f"POST {calls.FetchShard.PATH}"
+HEAD = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
+
+
+class Vault:
+    def __init__(self, folder, cluster):
+        self.world = World(shards=2, limit=3, grace_s=1).start()
+        self.space = ROOMY
+        self.servers = AdminServers(folder)
+        self.repository = Repository(Storage(str(folder / "storage")), CLUSTER)
+        self.command = [
+            "backup",
+            folder / "storage",
+            "--connection",
+            self.servers.connection_file(),
+        ]
+        self._cluster, self._asked, self._sources = cluster, SimpleQueue(), {}
+        self._readers = []
+        self._loop = asyncio.new_event_loop()
+        for node in self.world.nodes:
+            for kind in (calls.Begin, calls.FetchShard, calls.Finish, calls.FetchEnded):
+                self.servers.set(f"POST {kind.PATH}", partial(self._answer, node, kind), node)
+
+    def close(self):
+        self._loop.close()
+        self.servers.close()
+        self.repository.storage.close()
+        for reader in self._readers:
+            reader.close()
+
+    def run(self, outcome_of, *options):
+        """Run the command on another thread; only this one may call the Raft hosts."""
+        with ThreadPoolExecutor(1) as thread:
+            command = thread.submit(outcome_of, *self.command, *options)
+            command.add_done_callback(lambda _: self._asked.put(None))
+            for node, call, answer in iter(self._asked.get, None):
+                try:
+                    answer.set_result((200, self.ask(node, call)))
+                except calls.BackupRefused as refused:
+                    answer.set_result(problem(refused.status, refused.code, str(refused)))
+        return command.result()
+
+    def ask(self, node, call):
+        return self._loop.run_until_complete(_serve(self._source(node), call))
+
+    def ended(self, node=1):
+        """Store a list of the node; returns the entries of all its lists, oldest first."""
+        self.run(result_of, "--ended-only", "--node", node)
+        ids = reversed(self.repository.ended_ids())
+        return [dict(open_ended(KEY, self.repository.ended_list(each))) for each in ids]
+
+    def deleted(self, name, shard=0):
+        account = Account(name, shard).enrol(self.world, 2)
+        self.world.applied(2, account.delete(1))
+        return account
+
+    def _source(self, node):
+        async def propose(command, shard):
+            result = self.world.outcome(node, command, shard=shard, timeout_s=2)
+            self.world.run(0.15)  # until the store has it
+            return result
+
+        machine = self.world.nodes[node]
+        pair = [self.servers.folder / f"node-{node}.{end}" for end in ("pem", "key")]
+        if machine.host not in self._sources:
+            reader = ShardReader(
+                host=machine.host,
+                replica=SimpleNamespace(propose=propose),
+                store=machine.store,
+                space=lambda: self.space,
+                scratch=self.servers.folder,
+                key=lambda: KEY,
+                fatal=pytest.fail,
+            )
+            self._readers.append(reader)
+            workers = WorkerGroup()
+            workers.provide(Host, machine.host)
+            workers.provide(ShardReader, reader)
+            self._sources[machine.host] = BackupSource(
+                workers=workers,
+                cluster_file=SimpleNamespace(current=self._cluster),
+                author=lambda: Author(KEY, *(path.read_bytes() for path in pair)),
+                events=EventLog(structlog.wrap_logger(structlog.ReturnLogger())),
+            )
+        return self._sources[machine.host]
+
+    def _answer(self, node, kind, _call, body):
+        answer = Future()
+        self._asked.put((node, msgspec.json.decode(body, type=kind), answer))
+        return answer.result(30)
+
+
+async def _serve(source, call):
+    match call:
+        case calls.Begin():
+            return msgspec.json.encode(await source.begin(call, "ada"))
+        case calls.Finish():
+            return await source.finish(call, "ada")
+        case calls.FetchEnded():
+            return await source.ended(call)
+    pieces = asyncio.Queue()
+    await source.send_shard(call, pieces.put)
+    return b"".join(pieces.get_nowait() for _ in range(pieces.qsize()))
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    made = Writer.create(tmp_path_factory.mktemp("cluster")).cluster
+    return msgspec.structs.replace(made, cluster_id=CLUSTER)
+
+
+@pytest.fixture
+def vault(tmp_path, cluster, monkeypatch):
+    monkeypatch.setattr("node.backup.source.LIST_BARRIER_S", 60)  # the hosts have virtual time
+    monkeypatch.setattr(fetch, "LIST", StreamLimits(read_s=60, total_s=60, size=fetch.LIST.size))
+    made = Vault(tmp_path, cluster)
+    yield made
+    made.close()
+
+
+def files(vault):
+    return sorted(path for path in vault.repository.storage.folder.rglob("*") if path.is_file())
+
+
+def test_nodes_that_fail_in_any_way_are_passed_over_and_leave_nothing(vault):
+    alice = Account("alice").enrol(vault.world, 5)
+    vault.servers.stop(1)
+    vault.servers.set(SHARD, (NO_HTTP, HEAD + b"9\r\ncut"), 2)
+    vault.servers.set(SHARD, (200, b"not what the manifest names"), 3)
+    vault.servers.set(f"POST {calls.Finish.PATH}", (200, {"format": 1}), 4)
+    assert vault.run(result_of)["node"] == 5
+    (backup,) = vault.repository.backups()
+    assert list(dict(vault.repository.read_shard(KEY, backup.manifest, 0))) == [alice.record_id]
+
+
+def test_without_a_quorum_only_a_named_node_gives_a_backup(vault):
+    vault.world.run(0.2)
+    for node in (2, 3, 4, 5):
+        vault.world.nodes[node].crash()
+        vault.servers.stop(node)
+    code, line = vault.run(refusal_of)
+    assert code == Exit.NO_QUORUM
+    assert line.endswith("back up each survivor with --node N")
+    assert files(vault) == []
+    assert vault.run(result_of, "--node", 1)["barrier"] is False
+    assert vault.run(refusal_of, "--node", 2)[0] == Exit.CONNECTION
+    assert vault.run(refusal_of, "--ended-only")[0] == Exit.DEGRADED
+
+
+def test_the_backup_of_a_survivor_removes_others_only_on_request(vault, monkeypatch):
+    monkeypatch.setattr("quorumvault.cli.vault_backup.KEEP", 1)
+    vault.run(result_of)
+    vault.world.run(0.2)
+    assert vault.run(result_of, "--node", 1)["removed"] == []
+    assert len(vault.run(result_of, "--node", 1, "--keep", 1)["removed"]) == 2
+
+
+def test_a_replacement_that_has_no_records_yet_gives_no_backup(vault):
+    world = vault.world
+    world.nodes[5].crash()
+    world.machines[new := world.replace(5)].start()
+    with pytest.raises(calls.BackupRefused, match="still joining"):
+        vault.ask(new, calls.Begin(new_id(0, new), barrier=False))
+
+
+def test_a_node_that_is_short_of_disk_or_of_the_former_release_says_so(vault):
+    vault.space = Space(0, 100, 9, 100)
+    vault.servers.answers[2].clear()
+    for node, words in ((1, "short of disk space"), (2, "upgrade the node first")):
+        code, line = vault.run(refusal_of, "--node", node)
+        assert code == Exit.DEGRADED
+        assert words in line
+
+
+def test_a_node_that_stalls_or_sends_too_much_is_given_up(vault, monkeypatch):
+    over = threading.Event()
+
+    def stalling():
+        yield HEAD
+        over.wait()
+
+    vault.world.run(0.2)
+    monkeypatch.setattr(fetch, "SHARD", StreamLimits(read_s=60, total_s=60, size=10))
+    assert "more than 10 bytes" in vault.run(refusal_of, "--node", 1)[1]
+    monkeypatch.setattr(fetch, "SHARD", StreamLimits(read_s=600, total_s=0.05, size=10))
+    vault.servers.set(SHARD, (NO_HTTP, stalling()))
+    assert vault.run(refusal_of, "--node", 1)[0] == Exit.CONNECTION
+    over.set()
+
+
+def test_a_full_storage_changes_nothing_until_keep_is_lowered(vault, monkeypatch):
+    vault.world.run(0.2)
+    for _ in range(2):
+        vault.run(result_of, "--node", 1)
+    before, link = files(vault), os.link
+
+    def full(source, target, **more):
+        if str(target).endswith("shard-001") and before[0].exists():
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+        link(source, target, **more)
+
+    monkeypatch.setattr(os, "link", full)
+    assert vault.run(refusal_of, "--keep", 2)[0] == Exit.DEGRADED
+    assert files(vault) == before
+    vault.run(result_of, "--node", 1, "--keep", 1)
+
+
+def test_one_node_cannot_fill_the_storage_with_lists(vault, monkeypatch):
+    monkeypatch.setattr(fetch, "MAX_NODE_LIST_BYTES", 100)
+    vault.ended(1)
+    assert vault.run(result_of, "--ended-only")["ended_nodes"] == [2, 3, 4, 5]
+
+
+@pytest.mark.parametrize("options", [["--service", "--node", 1], ["--every", 5], ["--service"]])
+def test_wrong_options_end_the_command_and_the_service_at_once(tmp_path, options):
+    assert (
+        refusal_of("backup", tmp_path, "--connection", tmp_path / "no", *options)[0] == Exit.USAGE
+    )
+
+
+# ---------------------------------------------------------------- ended registrations
+
+
+def test_a_list_has_locks_and_deletions_and_replaces_the_one_before(vault):
+    world = vault.world
+    locked, changed = (Account(name).enrol(world, 2) for name in ("locked", "changed"))
+    for command in (*map(locked.charge, range(3)), changed.register(1), changed.activate(1)):
+        world.applied(2, command)
+    world.run(3)
+    assert vault.ended() == [{locked.record_id: (2, True)}]
+    gone = vault.deleted("gone")
+    assert vault.ended() == [{locked.record_id: (2, True), gone.record_id: (2, False)}]
+
+
+def test_a_restart_loses_no_ending(vault):
+    world, again = vault.world, vault.deleted("registers again")
+    for command in (again.register(2), again.activate(2), Account("only begun").register()):
+        world.applied(2, command)
+    vault.ended()
+    unfetched = vault.deleted("not fetched yet")
+    world.run(1)
+    world.nodes[1].crash()
+    world.nodes[1].start()
+    world.until(world.settled)
+    assert vault.ended() == [{again.record_id: (2, False)}, {unfetched.record_id: (2, False)}]
+
+
+def test_a_snapshot_brings_what_ended_while_the_node_was_away(vault, monkeypatch):
+    monkeypatch.setattr("cluster.snapshots.compaction.LOG_CUT_ENTRIES", 10)
+    monkeypatch.setattr("cluster.snapshots.compaction.LOG_KEEP_ENTRIES", 2)
+    world = vault.world
+    world.nodes[5].crash()
+    gone = {vault.deleted(f"user {number}").record_id for number in range(8)}
+    world.run(3)
+    world.nodes[5].start()
+    world.until(world.settled)
+    assert world.nodes[5].host.status().counters.snapshots_installed
+    assert vault.ended(5)[-1].keys() == gone
+
+
+def test_long_lists_are_split_and_not_fetched_again(vault, monkeypatch):
+    monkeypatch.setattr(fetch, "GROWING_ENTRIES", 1)
+    monkeypatch.setattr("node.backup.source.LIST_BYTES", 1)
+    first, second = vault.deleted("first", 0), vault.deleted("second", 1)
+    vault.ended()
+    assert vault.repository.ended_list(vault.repository.ended_ids()[0]).summary.complete_at == 0
+    vault.ended()
+    assert list(map(list, vault.ended())) == [[first.record_id], [second.record_id], []]

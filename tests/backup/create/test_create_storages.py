@@ -1,0 +1,36 @@
+"""Successive backups on each kind of storage."""
+
+from __future__ import annotations
+
+import random
+import shutil
+
+import pytest
+
+from quorumvault.backup.key_folders import delete_key_folder
+from tests.support.backup.stored_backup import (
+    KEYS,
+    back_up,
+    names,
+    on_disk,
+    phone,
+    read_backup,
+    remaining,
+)
+
+pytestmark = pytest.mark.slow
+
+
+def test_backups_follow_one_another_and_each_leaves_nothing_but_itself(storage, ground):
+    source = phone(ground / "phone")
+    first = back_up(storage, KEYS, [source])
+    assert read_backup(storage).files == on_disk(source)
+    shutil.rmtree(source / "photos")
+    (source / "messages.db").write_bytes(random.Random(9).randbytes(700_000))
+    second = back_up(storage, KEYS, [source])
+    assert read_backup(storage).files == on_disk(source)
+    assert read_backup(storage).names == remaining(storage)
+    assert (first.generation, second.generation) == (1, 2)
+    count = len(names(storage))
+    assert delete_key_folder(storage, KEYS.folder) == count
+    assert not names(storage)

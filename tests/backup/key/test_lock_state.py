@@ -1,0 +1,142 @@
+"""Whether the vault still has the key is asked, saved and reported with the next step."""
+
+from __future__ import annotations
+
+import time
+
+import pytest
+
+from quorumvault import errors as vault_errors
+from quorumvault.backup import errors
+from tests.support.backup.phones import OTHER_PASSWORD, PASSWORD, World
+
+
+@pytest.fixture
+def world(ground):
+    return World(ground)
+
+
+def enabled(world: World):
+    phone = world.phone()
+    phone.enable_with_password(PASSWORD)
+    phone.create([world.data])
+    return phone
+
+
+def deleted_elsewhere(world: World) -> None:
+    tablet = world.phone("tablet")
+    tablet.recover_with_password(PASSWORD)
+    tablet.confirm_digits(tablet.switch_to_digits())
+
+
+def guessed_ten_times(world: World) -> None:
+    thief = world.phone("thief")
+    for _ in range(10):
+        with pytest.raises(vault_errors.WrongPassword):
+            thief.recover_with_password(OTHER_PASSWORD)
+
+
+def guessed_and_destroyed(world: World) -> None:
+    guessed_ten_times(world)
+    world.vault.expire()
+
+
+def changed_elsewhere(world: World) -> None:
+    tablet = world.phone("tablet")
+    tablet.recover_with_password(PASSWORD)
+    tablet.change_password(OTHER_PASSWORD)
+
+
+LOST = {
+    "gone": deleted_elsewhere,
+    "exhausted": guessed_ten_times,
+    "destroyed": guessed_and_destroyed,
+    "replaced": changed_elsewhere,
+}
+
+
+@pytest.mark.parametrize("how", LOST)
+def test_a_key_that_the_vault_no_longer_has_is_reported_with_the_next_step(world, how):
+    phone = enabled(world)
+    assert phone.status(ask_vault=True).lock.code == "held"
+    LOST[how](world)
+    code = "exhausted" if how == "destroyed" else how
+    lock = phone.status(ask_vault=True).lock
+    assert lock.code == code
+    assert "hange the password on this device" in lock.warning
+    made = phone.create([world.data])
+    assert (made.generation, made.lock.code, made.lock.warning) == (2, code, lock.warning)
+    assert phone.verify().files == 2
+    # It is not forgotten while the vault is away.
+    world.vault.down = {1, 2, 3, 4, 5}
+    assert world.phone().status().lock.code == code
+    assert world.phone().status(ask_vault=True).lock.warning == lock.warning
+
+
+@pytest.mark.parametrize("how", ["gone", "exhausted", "destroyed"])
+def test_changing_the_password_locks_the_key_again(world, how):
+    phone = enabled(world)
+    LOST[how](world)
+    phone.change_password(OTHER_PASSWORD)
+    assert phone.status(ask_vault=True).lock.code == "held"
+    assert phone.create([world.data]).lock.warning is None
+    assert world.phone("new").recover_with_password(OTHER_PASSWORD).generation == 2
+
+
+def test_a_vault_that_is_away_leaves_the_time_of_its_last_answer(world, monkeypatch):
+    phone = enabled(world)
+    known_s = phone.create([world.data]).lock.known_s
+    assert abs(known_s - time.time()) < 60
+    world.vault.down = {1, 2, 3, 4, 5}
+    with monkeypatch.context() as patch:
+        patch.setattr(time, "time", lambda: known_s + 90_000.0)
+        lock = phone.create([world.data]).lock
+    assert (lock.code, lock.known_s, lock.warning) == ("unknown", known_s, None)
+    assert "cannot be reached" in lock.no_answer
+    assert phone.status(ask_vault=True).lock == lock
+
+
+@pytest.mark.parametrize("broken", ["no vault", "a token that cannot be renewed"])
+def test_a_complete_backup_is_reported_whatever_the_question_to_the_vault_raises(world, broken):
+    enabled(world)
+
+    def fail(path):
+        raise RuntimeError("canary")
+
+    phone = world.phone(vault=None if broken == "no vault" else fail)
+    made = phone.create([world.data])
+    assert (made.generation, made.lock.code) == (2, "unknown")
+    assert made.lock.no_answer == (None if broken == "no vault" else "RuntimeError")
+
+
+def test_only_a_key_under_a_password_is_asked_for(world):
+    def unwanted(path):
+        raise AssertionError("the vault was opened")
+
+    phone = world.phone(vault=unwanted)
+    assert phone.status(ask_vault=True).lock is None
+    phone.enable_with_digits(phone.make_digits())
+    assert phone.create([world.data]).lock is None
+    assert phone.status(ask_vault=True).lock is None
+
+
+def test_asking_costs_no_guess_and_one_request(world):
+    phone = enabled(world)
+    with pytest.raises(vault_errors.WrongPassword):
+        world.phone("new").recover_with_password(OTHER_PASSWORD)
+    before = len(world.requests())
+    phone.status(ask_vault=True)
+    assert world.requests()[before:] == ["GET /v1/record"]
+    assert phone.guesses() == 9
+
+
+def test_a_new_key_is_known_to_be_locked(world):
+    phone = enabled(world)
+    assert phone.new_key([world.data], password=OTHER_PASSWORD).lock.code == "held"
+    phone.confirm_digits(phone.switch_to_digits())
+    assert phone.status().lock is None
+    phone.switch_to_password(PASSWORD)
+    status = world.phone().status()
+    assert (status.lock.code, status.lock.known_s is None) == ("unknown", False)
+    with pytest.raises(errors.NotEnabled):
+        world.phone("off").create([world.data])

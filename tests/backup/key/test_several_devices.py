@@ -1,0 +1,285 @@
+"""What one device does to the key or the storage costs no other device its backups."""
+
+from __future__ import annotations
+
+import shutil
+import threading
+import time
+
+import pytest
+
+from quorumvault import errors as vault_errors
+from quorumvault.backup import client_create, errors
+from quorumvault.backup.format.keys import Keys
+from tests.support.backup.phones import MESSAGES, OTHER_PASSWORD, PASSWORD, World, restored, whole
+from tests.support.backup.storage_servers import s3_options
+
+
+@pytest.fixture
+def world(ground):
+    return World(ground)
+
+
+@pytest.fixture
+def phone(world):
+    phone = world.phone()
+    phone.enable_with_password(PASSWORD)
+    phone.create([world.data])
+    return phone
+
+
+@pytest.fixture
+def tablet(world, phone):
+    tablet = joined(world, "tablet")
+    tablet.create([world.data])
+    return tablet
+
+
+def joined(world, name="new", password=PASSWORD):
+    device = world.phone(name)
+    device.recover_with_password(password)
+    return device
+
+
+def codes(result):
+    return [notice.code for notice in result.notices]
+
+
+def counts(device):
+    return {each.name: each.backups for each in device.devices()}
+
+
+def swap_sticks(world):
+    drawer = world.root / "drawer"
+    drawer.mkdir(exist_ok=True)
+    hand = world.storage.rename(world.root / "hand")
+    drawer.rename(world.storage)
+    hand.rename(drawer)
+
+
+# ---------------------------------------------------------------- forget and disable
+
+
+def test_a_forgotten_device_loses_its_backups_and_can_back_up_again(world, phone, tablet):
+    phone.verify(device="tablet")
+    with pytest.raises(ValueError, match="phone is this device"):
+        phone.forget("phone")
+    with pytest.raises(errors.NoBackup, match="tablet, phone"):
+        phone.forget("laptop")
+    assert phone.forget("Tablet").backups == 1
+    assert (counts(phone), whole(phone)) == ({"phone": 1}, True)
+    assert codes(tablet.create([world.data])) == ["last-backup-missing"]
+    assert whole(tablet)
+
+
+@pytest.mark.parametrize("delete", [False, True])
+def test_turning_off_leaves_other_devices_their_backups_and_the_password(
+    world, phone, tablet, delete
+):
+    ended = tablet.disable(delete_copies=delete)
+    assert (ended.record_deleted, ended.others, world.key("tablet")) == (False, ("phone",), None)
+    assert set(counts(phone)) == ({"phone"} if delete else {"phone", "tablet"})
+    assert whole(joined(world))
+    assert phone.disable(delete_copies=True).record_deleted is delete
+    assert (world.key_folders() == []) is delete
+
+
+def test_turning_off_without_the_key_still_notices_other_devices(world, phone, tablet):
+    (world.root / "phone" / "key.current").unlink()
+    assert not phone.disable(delete_copies=True).record_deleted
+    assert (counts(tablet), whole(tablet)) == ({"tablet": 1}, True)
+
+
+def test_an_older_copy_of_a_profile_deletes_nothing_of_the_device(world, phone):
+    shutil.copytree(world.root / "phone", world.root / "copy")
+    phone.create([world.data])
+    ended = world.phone("copy").disable(delete_copies=True)
+    assert (ended.record_deleted, counts(phone)) == (False, {"phone": 2})
+
+
+@pytest.mark.parametrize("how", ["stick away", "another storage"])
+def test_the_record_stays_if_the_storage_cannot_be_asked(world, phone, how, caplog):
+    if how == "stick away":
+        swap_sticks(world)
+    else:
+        phone = world.phone(storage=str(world.root / "elsewhere"))
+    with pytest.raises(errors.StorageUnreachable):
+        phone.disable(delete_copies=True)
+    assert codes(phone.disable(delete_copies=False)) == ["record-kept"]
+    assert "The vault keeps the key" in caplog.text
+    assert (world.key(), world.vault.record.active is None) == (None, False)
+
+
+def test_no_copy_is_deleted_while_the_vault_is_away(world, phone):
+    world.vault.down = {1, 2, 3, 4, 5}
+    with pytest.raises(vault_errors.Unavailable):
+        phone.disable(delete_copies=True)
+    assert whole(phone)
+
+
+class Meanwhile(threading.Event):
+    def __init__(self, happen):
+        super().__init__()
+        self.wait = lambda _: happen()
+
+
+def test_a_folder_is_not_waited_for(phone):
+    assert phone.disable(delete_copies=True, stop=Meanwhile(pytest.fail)).record_deleted
+
+
+@pytest.mark.slow
+def test_a_device_that_a_provider_lists_late_keeps_its_backup(world, s3_server):
+    options = {**s3_options(s3_server), "session": None}
+    where = {"storage": "s3://phones/late", "storage_options": options}
+    with world.phone(**where) as phone, world.phone("tablet", **where) as tablet:
+        phone.enable_with_password(PASSWORD)
+        phone.create([world.data])
+        tablet.recover_with_password(PASSWORD)
+        ended = phone.disable(
+            delete_copies=True, stop=Meanwhile(lambda: tablet.create([world.data]))
+        )
+        assert (ended.others, ended.record_deleted, whole(tablet)) == (("tablet",), False, True)
+
+
+# ---------------------------------------------------------------- the password
+
+
+def test_a_new_password_is_recognised_by_the_next_backup_of_its_device(world, phone, tablet):
+    tablet.change_password(OTHER_PASSWORD)
+    assert phone.create([world.data]).lock.code == "replaced"
+    tablet.create([world.data])
+    assert phone.status(ask_vault=True).lock.code == "held"
+    assert codes(phone.create([world.data])) == ["password-changed"]
+    assert codes(phone.create([world.data])) == []
+    with pytest.raises(errors.NoVerifier, match="was changed"):
+        phone.check_password(PASSWORD)
+    phone.change_password(PASSWORD)
+
+
+def test_a_password_of_the_old_key_does_not_count_for_the_new_one(world, phone, tablet):
+    phone.new_key([world.data], password=OTHER_PASSWORD)
+    world.vault.serve(1, "DELETE", f"/v1/record?era={world.vault.era}", None)
+    tablet.change_password(PASSWORD)
+    tablet.create([world.data])
+    assert phone.create([world.data]).lock.code == "replaced"
+    phone.change_password(OTHER_PASSWORD)  # nothing is lost: the new key opens the old one
+    assert counts(joined(world, password=OTHER_PASSWORD)) == {"phone": 3, "tablet": 2}
+
+
+def test_the_password_is_tested_without_the_vault(world, phone, tablet):
+    phone.change_password(OTHER_PASSWORD)
+    alone = world.phone(vault=None)
+    tried = (OTHER_PASSWORD, PASSWORD, f"{OTHER_PASSWORD}\0")
+    assert [alone.check_password(each) for each in tried] == [True, False, False]
+    assert tablet.check_password(PASSWORD)  # it has not heard of the change yet
+    assert not phone._device.load().verifier.accepts(bytes(32), OTHER_PASSWORD.encode())
+    phone.confirm_digits(phone.switch_to_digits())
+    assert phone._device.load().verifier is None
+
+
+def test_spare_digits_open_the_backup_until_there_is_a_new_key(world, phone):
+    spare = phone.show_digits()
+    (world.root / "phone" / "key.current").unlink()
+    assert phone.recover_with_digits(spare).mode == "password"
+    assert "spare-digits-outdated" in codes(phone.new_key([world.data], password=PASSWORD))
+    new = world.phone("new", vault=None)
+    assert new.recover_with_digits(spare).key_replaced
+    assert codes(new.restore(world.fresh("back"))) == ["key-replaced"]
+    assert not new.recover_with_digits(phone.show_digits()).key_replaced
+    assert (phone.status().spare_digits, new.verify().generation) == ("valid", 2)
+
+
+# ---------------------------------------------------------------- a new key
+
+
+def test_other_devices_go_on_and_take_a_new_key_with_their_series(world, phone, tablet):
+    for _ in range(2):
+        assert codes(phone.new_key([world.data], password=OTHER_PASSWORD)) == ["old-backups-stay"]
+    assert codes(tablet.create([world.data])) == ["key-replaced"]
+    assert joined(world, password=OTHER_PASSWORD).verify(device="tablet").files == 2
+    with pytest.raises(errors.KeyReplaced, match="backup recover"):
+        tablet.new_key([world.data], password=PASSWORD)
+    assert not tablet.recover_with_password(OTHER_PASSWORD).key_replaced
+    assert codes(tablet.create([world.data])) == []
+    assert counts(phone) == {"phone": 3, "tablet": 3}
+
+
+def test_a_device_with_a_replaced_key_deletes_only_its_own_backups(world, phone):
+    joined(world).new_key([world.data], password=OTHER_PASSWORD)
+    assert not phone.disable(delete_copies=True).record_deleted
+    assert counts(joined(world, "third", OTHER_PASSWORD)) == {"new": 1}
+
+
+def test_the_backups_under_an_old_key_expire(world, phone, monkeypatch):
+    phone.new_key([world.data], password=PASSWORD)
+    start = time.time()
+    for day in range(0, 10, 2):
+        monkeypatch.setattr(time, "time", lambda day=day: start + day * 86_400)
+        phone.create([world.data], keep_days=3)
+    assert world.folders_in_use() == [Keys.of(world.key()).folder]
+
+
+def test_a_leaked_key_and_its_former_ones_open_nothing_and_stop_other_devices(world, phone, tablet):
+    first = world.key()
+    phone.new_key([world.data], password=PASSWORD)
+    new = joined(world)  # it knows the first key only from the storage
+    [notice] = new.new_key([world.data], password=OTHER_PASSWORD, leaked=True).notices
+    assert "snapshots of the disk" in notice.message
+    with pytest.raises(errors.KeyReplaced):
+        world.phone("third").recover_with_digits(first.hex())
+    for device in (phone, tablet):
+        with pytest.raises(errors.KeyReplaced, match="backup recover"):
+            device.create([world.data])
+        with pytest.raises(errors.KeyReplaced):
+            device.change_password(PASSWORD)
+        device.recover_with_password(OTHER_PASSWORD)
+        device.create([world.data])
+        assert whole(device)
+    assert counts(new) == {"phone": 1, "tablet": 1, "new": 1}
+    assert world.folders_in_use() == [Keys.of(world.key()).folder]
+    assert not [*world.storage.glob("*/former")]
+
+
+def test_what_is_stored_under_a_leaked_key_later_is_erased_too(world, phone, tablet, monkeypatch):
+    create = client_create.create
+
+    def overtaken(*args, **options):
+        monkeypatch.setattr(client_create, "create", create)
+        phone.new_key([world.data], password=OTHER_PASSWORD, leaked=True)
+        return create(*args, **options)
+
+    monkeypatch.setattr(client_create, "create", overtaken)
+    with pytest.raises(errors.KeyReplaced):
+        tablet.create([world.data])
+    next(world.storage.glob("*/moved")).unlink()
+    with pytest.raises(errors.KeyReplaced):
+        tablet.create([world.data])
+    assert len(world.folders_in_use()) == 2
+    assert codes(phone.create([world.data])) == ["leaked-key-erased"]
+    assert len(world.folders_in_use()) == 1
+    assert codes(phone.create([world.data])) == []
+
+
+@pytest.mark.parametrize("leaked", [False, True])
+def test_a_new_key_reaches_the_second_stick(world, phone, leaked):
+    swap_sticks(world)
+    phone.create([world.data], new_disk=True)
+    phone.new_key([world.data], password=OTHER_PASSWORD, leaked=leaked)
+    swap_sticks(world)
+    assert phone.verify(generation=1).files == 2
+    phone.create([world.data])
+    new = joined(world, password=OTHER_PASSWORD)
+    assert [each.generation for each in new.list()] == ([4] if leaked else [4, 1])
+    assert len(world.folders_in_use()) == (1 if leaked else 2)
+    assert restored(new, world.fresh("back")) == MESSAGES
+
+
+def test_a_partial_backup_is_logged_without_its_paths(world, phone, caplog):
+    extra = world.root / "canary"
+    extra.write_text("text")
+    phone.create([world.data, extra])
+    assert not caplog.text
+    extra.unlink()
+    assert phone.create([world.data, extra]).partial
+    assert "backup 3 is partial" in caplog.text
+    assert "canary" not in caplog.text

@@ -1,0 +1,108 @@
+"""One storage is one storage, however its URL is written, and only while its disk is there."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from quorumvault.backup import Backup, errors
+from quorumvault.backup.storage.urls import same_storage
+from tests.support.backup.phones import PASSWORD, World
+
+
+@pytest.fixture
+def world(ground: Path) -> World:
+    return World(ground)
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        ("/mnt/x", "file:///mnt/x"),
+        ("/mnt/x", "FILE:///mnt/x/"),
+        ("/mnt/x/", "/mnt/../mnt/x"),
+        ("/mnt/with space", "file:///mnt/with%20space"),
+        (os.path.relpath("/mnt/x"), "/mnt/x"),
+        ("~/copies", str(Path.home() / "copies")),
+        ("s3://bucket/phone", "S3://bucket/phone/"),
+        ("s3://bucket", "s3a://bucket/"),
+        ("webdavs://cloud.example/dav/My%20Copies", "davs://Cloud.Example:443/dav/My Copies/"),
+        ("sftp://anna:a-password@Host/home/anna", "ssh://host/home/anna/"),
+        ("gs://bucket/phone", "gcs://bucket/phone"),
+    ],
+)
+def test_one_storage_written_in_two_ways(first: str, second: str) -> None:
+    assert same_storage(first, second)
+    assert same_storage(second, first)
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        ("/mnt/x", "/mnt/y"),
+        ("/mnt/x", "/mnt/X"),
+        ("s3://bucket/phone", "s3://bucket/Phone"),
+        ("s3://bucket/phone", "s3://bucket/phone/2"),
+        ("s3://bucket/phone", "gs://bucket/phone"),
+        ("webdavs://cloud.example/dav", "webdavs://cloud.example:8443/dav"),
+        ("webdavs://anna:p@cloud.example/dav", "webdavs://berta:p@cloud.example/dav"),
+        ("gdrive://phone", "gdrive://Phone"),
+        ("nonsense", "http://nonsense"),
+    ],
+)
+def test_two_storages(first: str, second: str) -> None:
+    assert not same_storage(first, second)
+
+
+def test_options_that_choose_a_server_count_and_credentials_do_not() -> None:
+    url, minio = "s3://bucket/phone", {"endpoint_url": "https://minio.example"}
+    assert same_storage(url, url, minio, {"endpoint_url": "https://minio.example/", "key": "new"})
+    assert same_storage(url, url, minio, {"client_kwargs": minio})
+    assert not same_storage(url, url, minio, {})
+
+
+def test_a_symlink_to_a_storage_is_that_storage(tmp_path: Path) -> None:
+    (tmp_path / "link").symlink_to(tmp_path / "stick")
+    assert same_storage(str(tmp_path / "link"), str(tmp_path / "stick"))
+
+
+def test_the_profile_knows_its_storage_by_any_name(world: World) -> None:
+    phone = world.phone()
+    phone.enable_with_password(PASSWORD)
+    phone.create([world.data])
+    shutil.copytree(world.storage, world.root / "old")
+    phone.create([world.data])
+    shutil.rmtree(world.storage)
+    (world.root / "old").rename(world.storage)
+    for url in (f"file://{world.storage}", f"{world.storage}/", os.path.relpath(world.storage)):
+        with Backup(url, world.root / "phone") as same, pytest.raises(errors.RolledBack):
+            same.verify()
+
+
+def unmounted(storage: Path) -> None:
+    storage.rename(storage.with_name("away"))
+    storage.mkdir()
+
+
+def another_stick(storage: Path) -> None:
+    unmounted(storage)
+    (storage / "Photos").mkdir()
+
+
+@pytest.mark.parametrize("away", [unmounted, another_stick])
+def test_copies_on_a_disk_that_is_away_are_not_reported_as_removed(world: World, away: Any) -> None:
+    phone = world.phone()
+    phone.enable_with_password(PASSWORD)
+    phone.create([world.data])
+    away(world.storage)
+    with pytest.raises(errors.StorageUnreachable, match="is the disk connected"):
+        phone.disable(delete_copies=True)
+    assert phone.status().mode == "password"
+    shutil.rmtree(world.storage)
+    world.storage.with_name("away").rename(world.storage)
+    assert phone.disable(delete_copies=True).removed_objects > 0
+    assert world.key_folders() == []

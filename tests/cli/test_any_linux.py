@@ -1,0 +1,123 @@
+"""What differs between systems: the kernel, the version of Rust, and Python's TLS."""
+
+from __future__ import annotations
+
+import os
+import platform
+import socket
+import ssl
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+
+import pytest
+import trustme
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from typer.testing import CliRunner
+
+from cluster.transport.certificates import Issued, to_pem
+from quorumvault.cli import app
+from quorumvault.cli.doctor import key_exchange
+from quorumvault.cli.exits import Exit
+from quorumvault_engines.tls import trusting
+from tests.support import ROOT
+
+COMPOSE = "cd deploy && docker compose up -d"
+AUTHORITY = trustme.CA()
+LEAF = AUTHORITY.issue_cert("127.0.0.1")
+
+
+def beside(folder, program, says, *command):
+    """Run `command` where `program` prints `says`."""
+    (folder / program).write_text(f"#!/bin/sh\necho {says}\n")
+    (folder / program).chmod(0o755)
+    environment = {"PATH": f"{folder}:{os.environ['PATH']}", "PYTHON": sys.executable}
+    return subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+
+
+@pytest.mark.parametrize("target", ["demo", "test", "package"])
+def test_on_another_system_make_points_to_compose_and_builds_nothing(tmp_path, target):
+    venv = tmp_path / "venv"
+    done = beside(tmp_path, "uname", "Darwin", "make", "-C", ROOT, target, f"VENV={venv}")
+    assert done.returncode != 0
+    assert COMPOSE in done.stderr
+    assert not venv.exists()
+
+
+@pytest.mark.parametrize("words", [["demo"], ["node", "run", "--config", __file__]])
+def test_on_another_system_a_node_points_to_compose(monkeypatch, words):
+    monkeypatch.setattr(platform, "system", lambda: "Darwin")
+    failure = CliRunner().invoke(app, words).exception
+    assert COMPOSE in str(failure)
+    assert failure.exit_code == Exit.USAGE
+
+
+@pytest.mark.parametrize(("rust", "code"), [("1.85.0", 1), ("1.89.0", 0), ("1.100.0-nightly", 0)])
+def test_the_set_up_refuses_a_rust_that_is_too_old(tmp_path, rust, code):
+    done = beside(tmp_path, "cargo", f"cargo {rust}", ROOT / "deploy/system-packages.sh", "--build")
+    assert done.returncode == code
+    assert (f"Rust 1.89 or newer is needed, and this system has {rust}" in done.stderr) == code
+
+
+def against_server(ask, curve=None):
+    """The result of `ask(port)`, while a TLS server accepts one connection there."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    LEAF.configure_cert(context)
+    context.num_tickets = 0
+    if curve:
+        context.set_ecdh_curve(curve)
+    with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor() as pool:
+        listener.settimeout(30)
+        result = pool.submit(ask, listener.getsockname()[1])
+        with listener.accept()[0] as channel, suppress(OSError):
+            context.wrap_socket(channel, server_side=True).close()
+        return result.result()
+
+
+def test_an_authority_without_key_usage_is_trusted_on_every_python():
+    old = x509.load_pem_x509_certificate(AUTHORITY.cert_pem.bytes())
+    key = serialization.load_pem_private_key(AUTHORITY.private_key_pem.bytes(), None)
+    kept = [each for each in old.extensions if each.oid != x509.KeyUsage.oid]
+    dates = old.not_valid_before_utc, old.not_valid_after_utc
+    builder = x509.CertificateBuilder(
+        old.issuer, old.subject, old.public_key(), old.serial_number, *dates, kept
+    )
+    context = trusting(to_pem([builder.sign(key, hashes.SHA256())]).decode())
+
+    def version(port):
+        channel = socket.create_connection(("127.0.0.1", port))
+        with context.wrap_socket(channel, server_hostname="127.0.0.1") as tls:
+            return tls.version()
+
+    assert against_server(version) == "TLSv1.3"
+
+
+@pytest.mark.parametrize(("curve", "name"), [("prime256v1", "P-256"), ("secp384r1", "P-384")])
+def test_doctor_names_the_group_that_the_server_chose(curve, name):
+    def ask(port):
+        return key_exchange.with_listener(f"https://127.0.0.1:{port}")
+
+    assert against_server(ask, curve) == name
+
+
+@pytest.mark.slow
+def test_doctor_names_the_hybrid_exchange_where_openssl_has_it():
+    pair = Issued(LEAF.cert_chain_pems[0].bytes(), LEAF.private_key_pem.bytes())
+    program = (
+        "from quorumvault.cli.doctor.key_exchange import on_this_machine\n"
+        "from cluster.transport.certificates import Issued\n"
+        f"print(on_this_machine(Issued({pair.cert_pem}, {pair.key_pem}))[0].found)"
+    )
+    # A system's openssl.cnf may choose other groups, and OpenSSL reads it once in a process.
+    environment = {"OPENSSL_CONF": os.devnull}
+    found = subprocess.check_output([sys.executable, "-c", program], env=environment, text=True)
+    hybrid = ssl.OPENSSL_VERSION_INFO >= (3, 5)
+    assert found.startswith("X25519MLKEM768 with" if hybrid else "X25519 with")
+    assert ("needs OpenSSL 3.5 on both sides" in found) != hybrid
+
+
+@pytest.mark.parametrize("answer", [b"", b"\x02\x28", b"HTTP/1.1 400" * 9, b"\x02" + bytes(99)])
+def test_an_answer_that_is_no_server_hello_names_no_group(answer):
+    assert key_exchange._group(answer) is None

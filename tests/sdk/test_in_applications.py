@@ -1,0 +1,578 @@
+"""What applications do to the SDK: abandon calls, fork, pickle, share it, and run out of disk."""
+
+from __future__ import annotations
+
+import asyncio
+import copy
+import errno
+import gc
+import logging
+import pickle
+import subprocess
+import sys
+import threading
+import unicodedata
+import weakref
+
+import pytest
+
+from chaos.conformance.vault import HonestVault
+from chaos.conformance.wire import problem
+from quorumvault import AsyncVault, Vault, _open_attempts, _state, _transport, errors
+from quorumvault._password import other_form, password_bytes
+from quorumvault.backup import errors as backup_errors
+from tests.support.sdk.client import Client
+
+KEY = b"k" * 32
+NFC, NFD = "st\u00e4ple", "sta\u0308ple"
+
+
+def open_vault(served, state="state.json", *, kind=Vault, token="a-token", **options):  # noqa: S107
+    return kind(
+        list(served.urls.values()),
+        ca_file=served.ca,
+        token=token,
+        state_file=state and served.folder / state,
+        hazmat_identity_ksf=True,
+        **options,
+    )
+
+
+def used(vault) -> int:
+    return len(vault.record.attempts)
+
+
+def lose_attempts(call, answer):
+    """The guess is counted, and the node asks to come back after the deadline."""
+    reply = answer()
+    return problem(503, "busy", "yes", retry_after=600) if call.path == "/v1/attempts" else reply
+
+
+@pytest.fixture
+def registered(served):
+    Client(served.vault, None).register()
+    return served
+
+
+@pytest.fixture
+def vault():
+    made = HonestVault()
+    Client(made, None).register()
+    return made
+
+
+# ---------------------------------------------------------------- abandoned calls
+
+
+def test_new_objects_without_a_state_file_continue_the_guess_of_their_process(registered):
+    registered.vault.interfere = lose_attempts
+    for _ in range(3):
+        with (
+            open_vault(registered, None) as phone,
+            pytest.raises(errors.Unavailable, match="in another process it costs another"),
+        ):
+            phone.recover("right")
+    assert used(registered.vault) == 1
+    registered.vault.interfere = None
+    with open_vault(registered, None) as phone:
+        assert phone.recover("right") == KEY
+
+
+@pytest.mark.slow
+def test_hasty_processes_without_a_state_file_leave_the_last_guesses(registered):
+    registered.vault.interfere = lose_attempts
+    for kind in [errors.Unavailable] * 7 + [errors.LastGuesses]:
+        with open_vault(registered, None, timeout_s=9) as phone, pytest.raises(kind) as caught:
+            phone.recover("right")
+        _open_attempts._attempts.clear()  # the process ends
+    assert (used(registered.vault), caught.value.charged) == (7, "no")
+    registered.vault.interfere = None
+    with open_vault(registered, None) as phone:
+        assert phone.recover("right") == KEY
+
+
+@pytest.mark.parametrize("state", [None, "state.json"])
+async def test_a_cancelled_call_is_continued_by_the_next_one(registered, state):
+    loop = asyncio.get_running_loop()
+
+    def cancel(call, answer):
+        if call.path == "/v1/attempts":
+            loop.call_soon_threadsafe(first.cancel)
+        return answer()
+
+    registered.vault.interfere = cancel
+    async with open_vault(registered, state, kind=AsyncVault) as phone:
+        first = asyncio.create_task(phone.recover("wrong"))
+        await asyncio.wait([first])
+        assert first.cancelled()
+        with pytest.raises(errors.WrongPassword):
+            await phone.recover("wrong")
+    assert used(registered.vault) == 1
+
+
+async def test_a_call_that_is_cancelled_while_it_saves_ends_after_the_write(
+    registered, monkeypatch
+):
+    writing, go_on, real = threading.Event(), threading.Event(), _state.replace_file
+
+    def slowly(path, data):
+        writing.set()
+        go_on.wait(20)
+        real(path, data)
+
+    monkeypatch.setattr(_state, "replace_file", slowly)
+    async with open_vault(registered, kind=AsyncVault) as phone:
+        first = asyncio.create_task(phone.recover("right"))
+        await asyncio.to_thread(writing.wait, 20)
+        first.cancel()
+        with pytest.raises(errors.Unavailable, match="earlier calls"):
+            await phone.status(timeout_s=0.05)
+        go_on.set()
+        assert await phone.recover("right") == KEY
+
+
+async def test_a_verdict_that_its_caller_never_got_is_not_paid_for_again(registered, monkeypatch):
+    loop, real = asyncio.get_running_loop(), _state.replace_file
+
+    def cancel_at_the_last_write(path, data):
+        real(path, data)
+        if used(registered.vault):
+            loop.call_soon_threadsafe(first.cancel)
+
+    monkeypatch.setattr(_state, "replace_file", cancel_at_the_last_write)
+    async with open_vault(registered, kind=AsyncVault) as phone:
+        first = asyncio.create_task(phone.recover("wrong"))
+        with pytest.raises(asyncio.CancelledError):
+            await first
+        with pytest.raises(errors.WrongPassword):
+            await phone.recover("wrong")
+    assert used(registered.vault) == 1
+
+
+async def test_two_objects_with_one_state_file_take_turns(registered):
+    async with (
+        open_vault(registered, kind=AsyncVault) as one,
+        open_vault(registered, kind=AsyncVault) as other,
+    ):
+        assert await asyncio.gather(one.recover("right"), other.recover("right")) == [KEY, KEY]
+
+
+# ---------------------------------------------------------------- disks
+
+
+def fill_disk_after(monkeypatch, writes):
+    left, real = iter(range(writes)), _state.replace_file
+
+    def write(path, data):
+        if next(left, None) is None:
+            raise OSError(errno.ENOSPC, "No space left on device")
+        real(path, data)
+
+    monkeypatch.setattr(_state, "replace_file", write)
+
+
+def test_a_registration_that_is_active_is_reported_although_the_disk_is_full(
+    vault, tmp_path, monkeypatch, caplog
+):
+    phone = Client(vault, tmp_path / "state")
+    fill_disk_after(monkeypatch, 1)
+    assert phone.register(b"new").confirmed
+    assert "No space left" in caplog.text
+    assert phone.status().mine
+
+
+@pytest.mark.parametrize(
+    ("writes", "charged", "says"), [(0, "no", "not sent"), (1, "yes", "was counted")]
+)
+def test_a_full_disk_tells_the_truth_about_the_guess(
+    vault, tmp_path, monkeypatch, writes, charged, says
+):
+    phone = Client(vault, tmp_path / "state")
+    fill_disk_after(monkeypatch, writes)
+    with pytest.raises(errors.StateFileError, match=says) as caught:
+        phone.recover()
+    assert (caught.value.charged, used(vault)) == (charged, writes)
+    monkeypatch.undo()
+    assert phone.recover() == KEY
+    assert len({attempt for attempt, _, _ in vault.evaluated}) == 1
+
+
+def test_status_works_on_a_read_only_disk(served, monkeypatch):
+    def refuse(path):
+        raise OSError(errno.EROFS, "Read-only file system")
+
+    with open_vault(served) as phone:
+        phone.register("right")
+        monkeypatch.setattr(_state, "take_lock", refuse)
+        assert phone.status().mine
+        with pytest.raises(errors.StateFileError, match="Read-only"):
+            phone.recover("right")
+
+
+# ---------------------------------------------------------------- replacing a key
+
+
+def test_the_key_of_another_device_is_replaced_only_when_asked(registered):
+    before = registered.vault.record
+    with open_vault(registered) as phone:
+        with pytest.raises(errors.AlreadyRegistered, match="replace=True") as caught:
+            phone.register("new")
+        assert registered.vault.record == before
+        assert caught.value.registration_id == before.active.registration_id
+        phone.register("new", replace=True)
+        assert phone.register("its own").confirmed
+
+
+def test_a_recovered_key_may_be_registered_again_but_not_be_replaced_by_a_new_one(registered):
+    with open_vault(registered) as phone:
+        key = phone.recover("right")
+        with pytest.raises(errors.AlreadyRegistered):
+            phone.register("new", b"another key")
+        assert phone.register("new", key).confirmed
+
+
+def test_without_a_state_file_a_key_is_replaced_with_a_warning(registered, caplog):
+    with open_vault(registered, None) as phone:
+        assert phone.register("new").confirmed
+    assert "replace=True" in caplog.text
+
+
+def test_change_password_keeps_the_key(registered):
+    with open_vault(registered, None) as phone:
+        assert phone.change_password("right", "new").backup_key == KEY
+        with pytest.raises(errors.WrongPassword):
+            phone.change_password("right", "newer")
+        assert phone.recover("new") == KEY
+
+
+# ---------------------------------------------------------------- other devices, clocks, networks
+
+
+def test_guesses_that_other_devices_hold_are_waited_for(vault):
+    others = [Client(vault, None) for _ in range(10)]
+    vault.interfere = lose_attempts
+    for other in others:
+        with pytest.raises(errors.Unavailable):
+            other.recover()
+    phone = Client(vault, None)
+
+    def one_of_them_returns(call, answer):
+        if len(phone.pauses) == 2:
+            vault.interfere = None
+            others[0].recover()
+        return answer()
+
+    vault.interfere = one_of_them_returns
+    assert phone.recover() == KEY
+
+
+def test_two_data_centers_that_deny_a_proof_get_no_second_one(vault):
+    def deny(call, answer):
+        reply = answer()
+        return problem(409, "superseded") if call.path.endswith("/proof") else reply
+
+    vault.interfere = deny
+    with pytest.raises(errors.Superseded):
+        Client(vault, None, nodes=(1, 2)).recover()
+    assert Client(vault, None).status().era == 2
+
+
+def test_a_proof_that_a_new_password_overtook_costs_no_guess_of_that_one(vault):
+    def overtake(call, answer):
+        if call.path.endswith("/proof"):
+            vault.interfere = None
+            Client(vault, None).register(b"new")
+        return answer()
+
+    vault.interfere = overtake
+    with pytest.raises(errors.Superseded):
+        Client(vault, None).recover()
+    assert used(vault) == 0
+
+
+def test_one_node_that_refuses_every_token_stops_no_call(vault):
+    vault.interfere = lambda call, answer: (
+        problem(401, "token") if call.node == 1 and call.path != "/v1/vault" else answer()
+    )
+    phone = Client(vault, None)
+    assert phone.register().confirmed
+    assert phone.recover() == KEY
+    phone.delete()
+
+
+def test_without_a_network_a_call_ends_soon(vault):
+    vault.down = {1, 2, 3, 4, 5}
+    phone = Client(vault, None)
+    with pytest.raises(errors.Unavailable, match="cannot be reached"):
+        phone.recover()
+    assert sum(phone.pauses) < 2
+
+
+def test_the_proxy_of_the_environment_is_used_for_other_machines(monkeypatch):
+    monkeypatch.setenv("https_proxy", "127.0.0.1:3128")
+    monkeypatch.setenv("no_proxy", "inside.test")
+    hosts = ["vault.test", "a.inside.test:8443", "127.0.0.1:1", "[::1]", "localhost"]
+    proxies = [_transport._proxy_for(f"https://{host}") for host in hosts]
+    assert proxies == ["http://127.0.0.1:3128", None, None, None, None]
+
+
+async def test_a_proxy_tunnels_tls_to_the_node(served, monkeypatch):
+    seen, tunnels = bytearray(), []
+
+    async def pipe(reader, writer):
+        try:
+            while data := await reader.read(65536):
+                seen.extend(data)
+                writer.write(data)
+        finally:
+            writer.close()
+
+    async def tunnel(reader, writer):
+        tunnels.append(asyncio.current_task())
+        target = (await reader.readuntil(b"\r\n\r\n")).split()[1]
+        node_reader, node_writer = await asyncio.open_connection(
+            "127.0.0.1", int(target.rpartition(b":")[2])
+        )
+        writer.write(b"HTTP/1.1 200 OK\r\n\r\n")
+        await asyncio.gather(
+            pipe(reader, node_writer), pipe(node_reader, writer), return_exceptions=True
+        )
+
+    async with await asyncio.start_server(tunnel, "127.0.0.1", 0) as proxy:
+        url = f"http://127.0.0.1:{proxy.sockets[0].getsockname()[1]}"
+        monkeypatch.setattr(_transport, "_proxy_for", lambda _: url)
+        async with AsyncVault(
+            [served.urls[1]], ca_file=served.ca, token="a-token", state_file=None
+        ) as phone:
+            assert (await phone.status()).state == "none"
+        await asyncio.gather(*tunnels)
+    assert seen
+    assert b"a-token" not in seen
+
+
+# ---------------------------------------------------------------- tokens
+
+
+@pytest.mark.parametrize("token", ["abc\r\n", " Bearer abc", "\ufeffabc"])
+def test_a_token_is_taken_as_files_and_headers_have_it(served, token):
+    with open_vault(served, token=token) as phone:
+        phone.status()
+    assert set(served.tokens) == {None, "Bearer abc"}
+
+
+@pytest.mark.parametrize("token", ["", "a\nb", "a\0b\0", lambda: None])
+def test_what_is_no_token_is_refused_at_once(served, token):
+    with (
+        open_vault(served, token=token) as phone,
+        pytest.raises(errors.Denied, match="the token is"),
+    ):
+        phone.status()
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+async def test_one_token_serves_a_call_and_never_blocks_the_loop(served, is_async):
+    in_loop = []
+
+    def plain():
+        in_loop.append(threading.current_thread() is loop_thread)
+        return "abc"
+
+    async def awaited():
+        return plain()
+
+    loop_thread = threading.current_thread()
+    async with open_vault(served, kind=AsyncVault, token=awaited if is_async else plain) as phone:
+        await phone.register("right")
+    assert in_loop == [is_async]
+
+
+# ---------------------------------------------------------------- processes and pools
+
+
+@pytest.mark.parametrize(
+    "error",
+    [
+        errors.WrongPassword(3, verified=True, counted=2),
+        errors.Unavailable("away", reason="busy", charged="unknown", retry_after=1.0),
+        errors.AlreadyRegistered(b"id"),
+        errors.Tampered("odd", charged="yes"),
+        backup_errors.WeakPassword("weak", score=1, advice=("longer",)),
+    ],
+)
+def test_errors_survive_pickling_and_copying(error):
+    for twin in (pickle.loads(pickle.dumps(error)), copy.copy(error), copy.deepcopy(error)):  # noqa: S301
+        assert (type(twin), str(twin), vars(twin)) == (type(error), str(error), vars(error))
+
+
+def test_an_error_and_the_log_name_the_request_and_the_node(served, caplog):
+    caplog.set_level(logging.DEBUG, "quorumvault")
+    with open_vault(served, token="canary") as phone, pytest.raises(errors.NotRegistered) as caught:
+        phone.recover("canary")
+    assert f"POST {served.urls[caught.value.node]}/v1/attempts: 404" in caplog.text
+    assert caught.value.request_id in caplog.text
+    assert "canary" not in caplog.text
+
+
+def test_accounts_share_connections_and_what_is_known_of_the_nodes(served):
+    with Vault([served.urls[1]], ca_file=served.ca, token="a", state_file=None) as first:
+        first.status()
+        sockets = first._vault._account.pool.transport._sockets
+        (connection,) = sockets
+        for token in "bc":
+            with first.for_account(token=token, state_file=None) as other:
+                other.status()
+        assert list(sockets) == [connection]
+    assert served.tokens == [None, "Bearer a", "Bearer b", "Bearer c"]
+
+
+FORKS = """
+import gc, os, sys, threading
+from quorumvault import Vault
+
+def make():
+    return Vault.from_connection(sys.argv[1], "alice", state_file=None, hazmat_identity_ksf=True)
+
+unclosed = [make() for _ in range(12)]
+for vault in unclosed:
+    vault.status()
+assert threading.active_count() < 8
+if not os.fork():
+    key = vault.recover("right")
+    vault.close()
+    del unclosed
+    gc.collect()
+    sys.exit(len(key))
+assert os.waitstatus_to_exitcode(os.wait()[1]) == 32
+assert all(each.status().state == "active" for each in unclosed)
+"""
+
+
+@pytest.mark.slow
+def test_a_vault_works_on_both_sides_of_a_fork_and_needs_no_closing(registered):
+    command = [sys.executable, "-c", FORKS, registered.connection_file()]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    assert (done.returncode, done.stderr) == (0, "")
+
+
+def test_help_says_what_a_call_does():
+    assert "replace" in Vault.register.__doc__
+    assert "state_file" in Vault.__doc__
+
+
+# ---------------------------------------------------------------- passwords
+
+
+@pytest.mark.parametrize(
+    ("typed", "first", "second"),
+    [
+        (" Plain ", " Plain ", None),
+        (NFC, NFC, NFD),
+        (NFD, NFC, NFD),
+        ("a\u00a0b", "a b", "a\u00a0b"),
+        ("\uff21\u2019", "\uff21\u2019", None),
+        (unicodedata.normalize("NFD", "\ud55c"), "\ud55c", "\u1112\u1161\u11ab"),
+        (f"{NFD}\t", f"{NFD}\t", None),
+        (f"{NFD}\u2764\ufe0f", f"{NFD}\u2764\ufe0f", None),
+        (NFD.encode(), NFD, None),
+    ],
+)
+def test_the_forms_of_a_password(typed, first, second):
+    assert password_bytes(typed) == first.encode()
+    assert other_form(typed) == (second and second.encode())
+
+
+@pytest.mark.parametrize("registered_as", [NFC, NFD, NFD.encode()])
+def test_a_password_opens_from_either_keyboard(served, registered_as):
+    with open_vault(served) as phone:
+        phone.register(registered_as, KEY)
+        assert phone.recover(NFC) == phone.recover(NFD) == KEY
+
+
+def test_the_other_form_is_counted_and_spares_the_last_guesses(vault):
+    phone, outcomes = Client(vault, None), []
+    for _ in range(6):
+        with pytest.raises(errors.WrongPassword) as caught:
+            phone.recover(b"one", b"other")
+        outcomes.append((caught.value.remaining, "two guesses were counted" in str(caught.value)))
+    assert outcomes == [(8, True), (6, True), (4, True), (2, True), (1, False), (0, False)]
+
+
+def test_an_interrupted_other_form_is_continued_without_the_first(vault):
+    def lose_the_second(call, answer):
+        reply = answer()
+        return None if used(vault) == 2 else reply
+
+    phone = Client(vault, None)
+    vault.interfere = lose_the_second
+    with pytest.raises(errors.Unavailable):
+        phone.recover(b"one", b"other")
+    vault.interfere = None
+    with pytest.raises(errors.WrongPassword, match="two guesses"):
+        phone.recover(b"one", b"other")
+    assert used(vault) == 2
+
+
+# ---------------------------------------------------------------- limits of the retries
+
+
+def test_two_nodes_that_name_a_future_era_get_one_proof_only(vault):
+    def lie(call, answer):
+        reply = answer()
+        lies = call.node <= 2 and call.path in {"/v1/attempts", "/v1/record"}
+        return reply.but(era=vault.era + 1) if lies else reply
+
+    vault.interfere = lie
+    with pytest.raises(errors.Superseded):
+        Client(vault, None).recover()
+    assert used(vault) == 1
+
+
+def test_a_node_that_withheld_the_answer_to_a_proof_does_not_get_the_next_one(vault):
+    def withhold(call, answer):
+        reply = answer()
+        if call.node == 1 and call.path.endswith("/proof"):
+            Client(vault, None, nodes=(4, 5)).recover()
+            return problem(409, "superseded")
+        return reply
+
+    vault.interfere = withhold
+    assert Client(vault, None).recover() == KEY
+    assert vault.era == 4
+
+
+def test_a_call_that_has_reached_the_vault_waits_for_the_network(vault):
+    def tunnel(call, answer):
+        reply = answer()
+        if call.path == "/v1/attempts":
+            vault.down = {1, 2, 3, 4, 5}
+        return reply
+
+    vault.interfere = tunnel
+    phone = Client(vault, None)
+    with pytest.raises(errors.Unavailable):
+        phone.recover()
+    assert sum(phone.pauses) > 25
+
+
+def test_a_token_that_expires_during_a_call_is_renewed(served):
+    tokens = iter(["old", "new"])
+    served.vault.interfere = lambda call, answer: (
+        problem(401, "token")
+        if call.path == "/v1/record" and served.tokens[-1] == "Bearer old"
+        else answer()
+    )
+    with Vault(
+        [served.urls[1]], ca_file=served.ca, token=lambda: next(tokens), state_file=None
+    ) as phone:
+        assert phone.status().state == "none"
+
+
+def test_a_vault_that_is_dropped_is_freed(served):
+    phone = open_vault(served)
+    phone.status()
+    freed = threading.Event()
+    weakref.finalize(phone._vault._account.pool.transport, freed.set)
+    del phone
+    open_vault(served).close()  # the loop has finished with the first call now
+    gc.collect()
+    assert freed.is_set()

@@ -1,0 +1,51 @@
+"""What the SDK does when nodes ask for a new sign-in."""
+
+import pytest
+
+from chaos.conformance.vault import HonestVault
+from chaos.conformance.wire import problem
+from quorumvault import SignInRequired
+from quorumvault.cli.backup import errors
+from tests.support.sdk.client import Client
+
+KEY = b"k" * 32
+
+
+@pytest.fixture
+def phone(tmp_path):
+    made = Client(HonestVault(), tmp_path / "state.json")
+    made.register()
+    return made
+
+
+def refuse(phone, when):
+    phone.vault.interfere = lambda call, answer: (
+        problem(401, "sign-in-required") if when(call) else answer()
+    )
+
+
+def test_the_refusal_costs_nothing_and_the_same_call_goes_on(phone):
+    refuse(phone, lambda call: call.step == "attempt")
+    with pytest.raises(SignInRequired, match="sign in again") as raised:
+        phone.recover()
+    assert errors.message(raised.value).endswith("No guess was counted.")
+    assert errors.exit_code(raised.value) == 6
+    phone.vault.interfere = None
+    assert (phone.recover(), phone.pauses) == (KEY, [])
+
+
+def test_one_node_with_a_wrong_clock_is_not_believed(phone):
+    refuse(phone, lambda call: call.node == 1 and call.step != "vault")
+    phone.register()
+    assert phone.recover() == KEY
+
+
+def test_the_second_unicode_form_goes_on_without_another_guess_for_the_first(phone):
+    vault = phone.vault
+    refuse(phone, lambda call: call.step == "attempt" and len(vault.evaluated) == 2)
+    with pytest.raises(SignInRequired, match="only the other form") as raised:
+        phone.recover(b"wrong", b"right")
+    assert raised.value.charged == "yes"
+    vault.interfere = None
+    assert phone.recover(b"wrong", b"right") == KEY
+    assert len({attempt for attempt, *_ in vault.evaluated}) == 2

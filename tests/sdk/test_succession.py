@@ -1,0 +1,405 @@
+"""A key moves from the previous vault to the current one, whatever happens on the way."""
+
+from __future__ import annotations
+
+import itertools
+import json
+from uuid import uuid4
+
+import pytest
+
+from chaos.conformance.vault import SEATS, HonestVault
+from chaos.conformance.wire import ok, problem
+from quorumvault import errors
+from tests.support.sdk.client import Client, Killed, restore
+
+KEY, OTHER_KEY = b"k" * 32, b"o" * 32
+
+
+class Vaults:
+    """`phone` has registered KEY in the old vault, and was then updated to know both."""
+
+    def __init__(self):
+        self.old, self.new = HonestVault(), HonestVault(cluster_id=uuid4())
+        self.phone = self.old_app()
+        self.phone.register()
+        self.phone.vault, self.phone.previous = self.new, self.old
+
+    def old_app(self):
+        return Client(self.old, None)
+
+    def device(self):
+        return Client(self.new, None, previous=self.old)
+
+    def holders(self):
+        return [name for name in ("old", "new") if getattr(self, name).active]
+
+    def kill_at(self, vault, step, call):
+        def die():
+            raise Killed
+
+        before(vault, step, die)
+        with pytest.raises(Killed):
+            call()
+
+    def leave_in_both(self):
+        self.kill_at(self.old, "delete", self.phone.recover)
+        assert self.holders() == ["old", "new"]
+
+
+def before(vault, step, event):
+    """Let something happen once, just before the vault performs this step."""
+
+    def interfere(call, answer):
+        if call.step == step:
+            vault.interfere = None
+            event()
+        return answer()
+
+    vault.interfere = interfere
+
+
+def lie(vault, step, change):
+    """The nearest node gives `change(its true answer to a read)`, and performs nothing."""
+
+    def interfere(call, answer):
+        if (call.node, call.step) != (1, step):
+            return answer()
+        return ok(**change(json.loads(vault._look(call).body)))
+
+    vault.interfere = interfere
+
+
+def empty(record):
+    return {"state": "none", "pending": None, "era": 0, "limit": 10, "receipt": record["receipt"]}
+
+
+def lock(vault):
+    for _ in range(vault.limit):
+        with pytest.raises(errors.WrongPassword):
+            Client(vault, None).recover(b"wrong")
+    vault.expire()
+
+
+def killed_everywhere(call):
+    """Yield vaults whose phone was killed after its first effect, then its second, and so on."""
+    for step in itertools.count():
+        both = Vaults()
+        both.phone.kill_at = step
+        try:
+            call(both.phone)
+        except Killed:
+            yield both
+        else:
+            assert step > 5
+            return
+
+
+@pytest.fixture
+def both():
+    return Vaults()
+
+
+def test_a_login_moves_the_key_and_later_ones_leave_the_old_vault_alone(both):
+    status = both.phone.status()
+    assert (status.move, status.mine, both.holders()) == ("due", True, ["old"])
+    assert both.phone.recover() == KEY
+    assert both.holders() == ["new"]
+    both.old.calls.clear()
+    assert both.phone.recover() == KEY
+    status = both.phone.status()
+    assert (status.move, status.mine, both.old.calls) == (None, True, [])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("phone_is_lost", [False, True])
+def test_after_a_kill_at_any_step_the_next_login_finishes_the_move(phone_is_lost):
+    seen = set()
+    for both in killed_everywhere(Client.recover):
+        seen.add(tuple(both.holders()))
+        assert (both.device() if phone_is_lost else both.phone).recover() == KEY
+        assert both.holders() == ["new"]
+        assert Client(both.new, None).recover() == KEY
+        if not phone_is_lost:
+            assert len({call.path for call in both.new.calls if call.step == "put"}) == 1
+    assert seen == {("old",), ("old", "new"), ("new",)}
+
+
+@pytest.mark.slow
+def test_a_killed_change_of_password_leaves_one_that_works():
+    for both in killed_everywhere(lambda phone: phone.change_password(b"right", b"new")):
+        both.phone.resume()
+        assert both.phone.recover(b"new" if both.new.active else b"right") == KEY
+        assert both.holders() == ["new"]
+
+
+def test_a_wrong_password_costs_one_guess_however_it_is_interrupted():
+    def guess(phone):
+        with pytest.raises(errors.WrongPassword):
+            phone.recover(b"wrong")
+
+    for both in killed_everywhere(guess):
+        if both.phone.state.has_open_attempt or not both.old.record.attempts:
+            guess(both.phone)
+        assert (len(both.old.record.attempts), both.new.record) == (1, None)
+
+
+@pytest.mark.parametrize("restored", [False, True])
+@pytest.mark.parametrize(
+    ("end", "error"),
+    [(lock, errors.Locked), (lambda vault: Client(vault, None).delete(), errors.NotRegistered)],
+)
+def test_a_key_that_ended_in_the_new_vault_does_not_come_back(both, end, error, restored):
+    both.leave_in_both()
+    end(both.new)
+    if restored:
+        restore(both.new, both.new.record)
+    lie(both.new, "record", empty)
+    both.old.calls.clear()
+    for device in (both.phone, both.device()):
+        with pytest.raises(error):
+            device.recover()
+    assert both.old.calls == []
+
+
+def test_a_phone_that_has_only_looked_at_the_new_vault_can_go_back(both):
+    both.phone.status()
+    both.phone.vault, both.phone.previous = both.old, None
+    assert both.phone.status().mine
+
+
+def test_a_restored_new_vault_still_takes_keys(both):
+    restore(both.new, None)
+    assert both.phone.recover() == KEY
+    assert both.holders() == ["new"]
+
+
+def test_a_key_that_was_locked_in_the_old_vault_is_not_activated_in_the_new_one(both):
+    both.kill_at(both.new, "activation", lambda: both.phone.change_password(b"right", b"new"))
+    lock(both.old)
+    with pytest.raises(errors.Superseded):
+        both.phone.resume()
+    assert both.phone.status().state == "locked"
+    both.phone.register(key=OTHER_KEY, replace=False)
+    assert both.device().recover() == OTHER_KEY
+
+
+@pytest.mark.parametrize("step", ["start", "put", "activation"])
+def test_a_deletion_during_the_move_holds(both, step):
+    before(both.new, step, both.device().delete)
+    both.phone.recover()
+    with pytest.raises(errors.NotRegistered):
+        both.phone.recover()
+    assert both.holders() == []
+
+
+@pytest.mark.parametrize("named", [False, True])
+def test_delete_erases_both_copies(both, named):
+    both.leave_in_both()
+    with pytest.raises(errors.Conflict):
+        both.phone.delete(bytes(32))
+    assert both.holders() == ["old", "new"]
+    both.phone.delete(both.phone.status().registration_id if named else None)
+    assert both.holders() == []
+
+
+def test_delete_also_erases_what_an_old_app_has_registered_after_the_move(both):
+    both.phone.recover()
+    both.old_app().register()
+    both.phone.delete()
+    assert both.holders() == []
+
+
+@pytest.mark.parametrize(
+    "where", ["old attempt", "old proof", "new start", "new put", "new activation", "old delete"]
+)
+def test_two_devices_move_at_once(both, where):
+    vault, step = where.split()
+    keys = []
+    before(getattr(both, vault), step, lambda: keys.append(both.device().recover()))
+    assert [both.phone.recover(), *keys] == [KEY, KEY]
+    assert both.holders() == ["new"]
+    assert both.phone.recover() == KEY
+
+
+def test_a_status_that_a_move_overtakes_finds_the_key(both):
+    before(both.old, "record", both.device().recover)
+    status = both.phone.status()
+    assert (status.state, status.move) == ("active", "elsewhere")
+
+
+def test_a_move_does_not_replace_a_key_that_has_just_arrived(both):
+    before(both.new, "start", lambda: Client(both.new, None).register(key=OTHER_KEY))
+    both.phone.recover()
+    assert both.phone.recover() == OTHER_KEY
+    assert both.old_app().recover() == KEY
+
+
+def test_the_password_that_an_old_app_has_set_before_the_activation_is_moved(both):
+    both.kill_at(both.new, "activation", both.phone.recover)
+    both.old_app().register(b"new")
+    assert both.phone.recover(b"new") == KEY
+    assert both.holders() == ["new"]
+    assert both.device().recover(b"new") == KEY
+
+
+@pytest.mark.parametrize("password", [b"right", b"new"])
+def test_what_an_old_app_has_registered_since_is_neither_deleted_nor_locked(both, password, caplog):
+    both.leave_in_both()
+    both.old_app().register(password, OTHER_KEY)
+    for device in (both.phone, both.device(), both.device()):
+        assert device.recover() == KEY
+    assert len(both.old.record.attempts) <= 1
+    assert both.old_app().recover(password) == OTHER_KEY
+    assert "also keeps a key" in caplog.text
+
+
+def test_register_replaces_the_old_vaults_key_only_with_consent(both):
+    lie(both.old, "record", empty)
+    with pytest.raises(errors.AlreadyRegistered):
+        both.device().register(key=OTHER_KEY, replace=False)
+    assert both.holders() == ["old"]
+    both.device().register(key=OTHER_KEY, replace=True)
+    assert both.holders() == ["new"]
+
+
+@pytest.mark.parametrize("resumes", [False, True])
+def test_a_registration_from_before_the_update_is_resumed_or_abandoned(both, resumes):
+    phone = both.old_app()
+    both.kill_at(both.old, "activation", lambda: phone.register(key=OTHER_KEY))
+    phone.vault, phone.previous = both.new, both.old
+    with pytest.raises(errors.Unfinished):
+        phone.register()
+    assert phone.resume() if resumes else phone.abandon()
+    assert phone.recover() == (OTHER_KEY if resumes else KEY)
+    assert both.holders() == ["new"]
+
+
+@pytest.mark.parametrize("away", ["old", "new"])
+@pytest.mark.parametrize("call", [Client.status, Client.recover, Client.register, Client.delete])
+def test_before_the_move_a_vault_that_is_away_is_not_taken_for_empty(both, away, call):
+    getattr(both, away).down = set(SEATS)
+    with pytest.raises(errors.Unavailable) as caught:
+        call(both.phone)
+    assert ("previous vault" in str(caught.value)) == (away == "old")
+    assert (caught.value.charged, both.holders()) == ("no", ["old"])
+
+
+@pytest.mark.parametrize("step", ["start", "put", "activation"])
+def test_the_key_is_returned_if_the_new_vault_fails_during_the_move(both, step):
+    before(both.new, step, lambda: both.new.down.update(SEATS))
+    assert both.phone.recover() == KEY
+    assert both.holders() == ["old"]
+    both.new.down.clear()
+    assert both.phone.recover() == KEY
+    assert both.holders() == ["new"]
+
+
+def test_a_moved_key_does_not_wait_long_for_the_old_vault(both):
+    both.leave_in_both()
+    both.old.down, started = {1, 2, 3}, both.phone.now
+    assert both.phone.recover() == KEY
+    assert both.phone.now - started < 10
+    assert both.phone.status().move == "unfinished"
+
+
+def test_the_old_copy_stays_until_an_unconfirmed_registration_has_opened(both):
+    both.new.down = {4, 5}
+    both.phone.recover()
+    assert both.holders() == ["old", "new"]
+    both.phone.recover()
+    assert both.holders() == ["new"]
+
+
+def test_a_node_that_only_pretends_to_activate_causes_no_deletion(both):
+    lie(both.new, "activation", lambda true: true | true["pending"] | {"state": "active"})
+    assert both.phone.recover() == KEY
+    assert both.holders() == ["old"]
+
+
+def test_a_node_that_claims_a_deletion_does_not_hide_the_old_vault(both):
+    lie(both.new, "record", lambda true: true | {"era": 2})
+    assert both.phone.recover() == KEY
+
+
+def test_a_node_that_only_pretends_to_delete_is_passed_over(both):
+    lie(both.old, "delete", empty)
+    both.phone.recover()
+    assert both.holders() == ["new"]
+
+
+@pytest.mark.parametrize("vault", ["old", "new"])
+def test_two_nodes_that_refuse_to_show_the_record_are_passed_over(both, vault):
+    def interfere(call, answer):
+        return problem(410, "locked") if call.node <= 2 and call.step == "record" else answer()
+
+    getattr(both, vault).interfere = interfere
+    assert both.phone.status().state == "active"
+    assert both.phone.recover() == KEY
+
+
+@pytest.mark.parametrize("killed", [False, True])
+def test_a_device_that_moves_the_key_of_another_does_not_own_it(both, killed):
+    device, source = both.device(), both.phone.status().registration_id
+    if killed:
+        both.kill_at(both.old, "delete", device.recover)
+    else:
+        device.recover()
+    with pytest.raises(errors.AlreadyRegistered):
+        device.register(key=OTHER_KEY, replace=False)
+    assert device.status().moved_from == source
+    device.register(b"new", KEY, replace=False)
+    assert (device.status().moved_from, both.holders()) == (None, ["new"])
+
+
+def test_a_first_attempt_from_before_the_update_is_continued(both):
+    device = both.old_app()
+    both.kill_at(both.old, "record", lambda: device.recover(b"wrong"))
+    device.vault, device.previous = both.new, both.old
+    with pytest.raises(errors.WrongPassword):
+        device.recover(b"wrong")
+    assert (len(both.old.record.attempts), device.state.has_open_attempt) == (1, False)
+
+
+def test_delete_erases_the_copy_that_a_restore_of_the_old_vault_brought_back(both):
+    backup = both.old.record
+    both.phone.recover()
+    restore(both.old, backup)
+    with pytest.raises(errors.Conflict):
+        both.phone.delete(bytes(32))
+    assert both.holders() == ["old", "new"]
+    both.phone.delete(both.phone.status().registration_id)
+    assert both.holders() == []
+
+
+def test_the_key_moves_again_after_both_vaults_were_restored(both):
+    backup = both.old.record
+    both.phone.recover()
+    restore(both.old, backup)
+    restore(both.new, None)
+    assert both.phone.recover() == KEY
+    assert both.holders() == ["new"]
+
+
+def test_a_new_password_ends_the_old_one_in_a_copy_that_another_device_has_left(both):
+    tablet = both.old_app()
+    tablet.recover()
+    tablet.vault, tablet.previous = both.new, both.old
+    both.leave_in_both()
+    tablet.register(b"new", KEY)
+    assert both.holders() == ["new"]
+
+
+def test_an_error_of_the_new_vault_reports_the_guess_in_the_old_one(both):
+    before(both.old, "proof", lambda: (both.old_app().register(), both.new.down.update(SEATS)))
+    with pytest.raises(errors.Unavailable) as caught:
+        both.phone.recover()
+    assert caught.value.charged == "yes"
+
+
+def test_no_attempt_stays_in_the_file_when_the_old_record_is_left_alone(both):
+    device = both.device()
+    both.kill_at(both.old, "attempt", device.recover)
+    both.leave_in_both()
+    device.register(key=OTHER_KEY)
+    assert not device.state.has_open_attempt

@@ -1,0 +1,10 @@
+"""What tests share: servers, clients, builders of data, and the data of released versions.
+
+The folders are named like the folders of the tests that use them most. Any test may import any of
+these modules, and no test imports from another test file.
+"""
+
+from pathlib import Path
+
+ROOT = Path(__file__).parents[2]
+"""The root of the repository."""

@@ -1,0 +1,172 @@
+"""Phones for the tests of key changes: a real client, a small vault, a folder, and kills.
+
+A phone is the folder of a profile. Each call of `World.phone` starts the app again: two starts
+share only the files on the disk. Calls to the vault run the SDK's own code in virtual time, without
+sockets. `Reaper` kills the app before any durable step: replacing or removing a file, a request to
+the vault, saving the SDK's state, making a backup, and changing the folder of an old key.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from chaos.conformance.vault import HonestVault
+from quorumvault import _files
+from quorumvault._effects import Save, Send
+from quorumvault._password import other_form, password_bytes
+from quorumvault.backup import client_create, client_devices, copies, replaced_keys
+from quorumvault.backup.client import Backup
+from quorumvault.backup.key.key_store import FileKeyStore
+from quorumvault.backup.storage import Storage
+from tests.support.sdk.client import Client, Killed
+
+PASSWORD = "cobalt ferry underneath nine"
+OTHER_PASSWORD = "amber violin seventeen harbours"
+MESSAGES = {"messages.db": b"SELECT 'hello'" * 100, "photos/one.jpg": b"\xff\xd8" * 3000}
+
+
+@dataclass
+class Reaper:
+    """Kills the app at step number `at`; None only records the steps."""
+
+    at: int | None = None
+    steps: list[str] = field(default_factory=list)
+
+    def step(self, name: str) -> None:
+        self.steps.append(name)
+        if self.at is not None and len(self.steps) > self.at:
+            self.at = None
+            raise Killed(name)
+
+    def wrap(self, name: str, call: Callable[..., Any]) -> Callable[..., Any]:
+        def wrapped(*args: Any, **options: Any) -> Any:
+            self.step(name)
+            return call(*args, **options)
+
+        return wrapped
+
+    def watch(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        monkeypatch.setattr(_files, "replace_file", self.wrap("write", _files.replace_file))
+        monkeypatch.setattr(_files, "remove_file", self.wrap("remove", _files.remove_file))
+        for module, name in (
+            (client_create, "create"),
+            (client_devices, "delete_key_folder"),
+            (copies, "delete_key_folder"),
+            (replaced_keys, "write_document"),
+            (Storage, "erase"),
+        ):
+            monkeypatch.setattr(module, name, self.wrap(name, getattr(module, name)))
+
+
+class MortalClient(Client):
+    """The SDK's flows; each request and each saved state is a step of the reaper."""
+
+    reaper: Reaper
+
+    def _perform(self, effect, deadline):
+        if not isinstance(effect, Send | Save):
+            return super()._perform(effect, deadline)
+        name = "state" if isinstance(effect, Save) else effect.request.path
+        self.reaper.step(name)
+        return super()._perform(effect, deadline)
+
+
+class FlowVault:
+    """The interface of `quorumvault.Vault` over `MortalClient`."""
+
+    def __init__(self, vault: HonestVault, path: Path, reaper: Reaper, previous=None) -> None:
+        path.parent.mkdir(mode=0o700, exist_ok=True)
+        self._client = MortalClient(vault, path, previous=previous)
+        self._client.reaper = reaper
+
+    def register(self, password, backup_key=None, *, replace=False):
+        return self._client.register(password, backup_key, replace=replace)
+
+    def resume_registration(self):
+        return self._client.resume()
+
+    def abandon_registration(self):
+        return self._client.abandon()
+
+    def recover(self, password):
+        return self._client.recover(password_bytes(password), other_form(password))
+
+    def status(self, *, timeout_s=None):
+        return self._client.status()
+
+    def delete(self, *, only=None):
+        self._client.delete(only)
+
+    def close(self):
+        pass
+
+
+@dataclass
+class World:
+    """A vault, a storage, and the phones of one account."""
+
+    root: Path
+    vault: HonestVault = field(default_factory=HonestVault)
+    reaper: Reaper = field(default_factory=Reaper)
+    previous: HonestVault | None = None
+
+    def __post_init__(self) -> None:
+        self._paths = 0
+        self.storage = self.root / "storage"
+        self.data = self.root / "data"
+        for name, content in MESSAGES.items():
+            path = self.data / name
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_bytes(content)
+
+    def phone(self, name: str = "phone", **options: Any) -> Backup:
+        """Start the app on this phone."""
+        folder = self.root / name
+        options.setdefault(
+            "vault", lambda path: FlowVault(self.vault, path, self.reaper, self.previous)
+        )
+        options.setdefault("device_name", name)
+        return Backup(options.pop("storage", str(self.storage)), folder, **options)
+
+    def fresh(self, what: str) -> Path:
+        """A new path."""
+        self._paths += 1
+        return self.root / f"{what}-{self._paths}"
+
+    def key(self, name: str = "phone") -> bytes | None:
+        return FileKeyStore(self.root / name).load("current")
+
+    def next_key(self, name: str = "phone") -> bytes | None:
+        return FileKeyStore(self.root / name).load("next")
+
+    def requests(self) -> list[str]:
+        """The requests to the vault, except for `GET /v1/vault`."""
+        return [f"{c.method} {c.path}" for c in self.vault.calls if c.path != "/v1/vault"]
+
+    def folders_in_use(self) -> list[str]:
+        """The folders of keys that hold more than the note `moved`."""
+        return sorted({path.parent.name for path in self.storage.glob("qv*/*") if path.is_dir()})
+
+    def key_folders(self) -> list[str]:
+        return sorted(path.name for path in self.storage.glob("qv*"))
+
+
+def whole(backup: Backup) -> bool:
+    """Whether this phone can read every byte of the backup of `MESSAGES`."""
+    files = {item.path: item.size for item in backup.files() if item.kind == "file"}
+    expected = {f"data/{name}": len(content) for name, content in MESSAGES.items()}
+    return backup.verify().files == len(MESSAGES) and files == expected
+
+
+def restored(backup: Backup, target: Path) -> dict[str, bytes]:
+    """The files after a restore, by path in the source folder."""
+    backup.restore(target)
+    root = target / "data"
+    return {
+        str(path.relative_to(root)): path.read_bytes() for path in root.rglob("*") if path.is_file()
+    }

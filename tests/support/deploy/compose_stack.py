@@ -1,0 +1,259 @@
+"""A compose stack of the tests' own: its project, ports and networks meet no other stack.
+
+Everything goes through Compose or the scripts behind `make up`, as a person would use them.
+Whatever a former run left behind is removed first, and `close` leaves nothing but images.
+"""
+
+from __future__ import annotations
+
+import functools
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import urllib.request
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from quorumvault import Vault
+from quorumvault.connection import load
+from stackctl.docker import compose_program
+from tests.support import ROOT
+from tests.support.system.harness import wait_until
+
+PROJECT = "quorumvault-test"
+NET = "172.29"
+PORTS = "2"
+IMAGE = "quorumvault:test"
+SEATS = (1, 2, 3, 4, 5)
+BUILD_TIMEOUT_S = 1200
+"""Base system, wheels and image from nothing on a busy machine."""
+READY_S = 300
+"""Five nodes that start at once while the machine is busy with other tests."""
+COMMAND_TIMEOUT_S = 240
+ENVIRONMENT = {
+    name: value
+    for name, value in os.environ.items()
+    if not name.startswith(("COMPOSE_", "QUORUMVAULT_"))
+}
+"""Without the variables by which a developer's shell may choose a real vault."""
+KEEPER = "keeper"
+KEEPERS_PASSWORD, KEEPERS_KEY = b"kept through all of it", os.urandom(32)
+
+
+def said(program: str, *arguments: str) -> subprocess.CompletedProcess[str]:
+    """Run a program to its end, whatever that is, and keep what it said."""
+    return subprocess.run(
+        [program, *arguments],
+        check=False,
+        capture_output=True,
+        text=True,
+        timeout=COMMAND_TIMEOUT_S,
+    )
+
+
+def docker(*arguments: str, check: bool = True) -> str:
+    """A docker command's standard output."""
+    done = said("docker", *arguments)
+    assert not check or done.returncode == 0, (arguments, done.stdout, done.stderr)
+    return done.stdout
+
+
+def need_docker() -> None:
+    """These tests never skip: a machine that cannot run them has to say so."""
+    if shutil.which("docker") is None:
+        pytest.fail("Docker is not installed, and these tests need it: apt-get install docker.io")
+    answer = said("docker", "info")
+    if answer.returncode != 0:
+        pytest.fail(f"the Docker daemon does not answer, and these tests need it: {answer.stderr}")
+
+
+@functools.cache
+def wheel() -> str:
+    """A wheel of this tree, from which images are built without compiling the crate again."""
+    argv = ["make", "--silent", "-C", ROOT, "dist/wheel"]
+    subprocess.run(argv, check=True, timeout=BUILD_TIMEOUT_S)
+    (found,) = (ROOT / "dist/wheel").glob("*.whl")
+    return str(found)
+
+
+class Stack:
+    """Five data centers in containers, of a project of their own."""
+
+    def __init__(self, folder: Path) -> None:
+        self.deploy = folder / "clone" / "deploy"
+        self.environment = ENVIRONMENT | {
+            "QUORUMVAULT_PROJECT": PROJECT,
+            "QUORUMVAULT_READY_S": str(READY_S),
+            "PREBUILT": IMAGE,
+            "XDG_STATE_HOME": str(folder / "state"),
+            "PYTHON": sys.executable,
+        }
+        """Of the `make` commands. Plain Compose knows only the files of the clone."""
+        self.check_out()
+
+    def check_out(self) -> None:
+        """Copy this tree's deploy/ into the stack's clone, which tests may edit and delete."""
+        ignored = shutil.ignore_patterns("run", "run-*", "exported")
+        shutil.copytree(ROOT / "deploy", self.deploy, ignore=ignored, dirs_exist_ok=True)
+        (self.deploy / ".env").write_text(
+            f"COMPOSE_PROJECT_NAME={PROJECT}\nQUORUMVAULT_IMAGE={IMAGE}\n"
+            f"QUORUMVAULT_PORTS={PORTS}\nQUORUMVAULT_NET={NET}\n"
+        )
+        (self.deploy / "docker-compose.override.yml").write_text(
+            "services: {create: {environment: {CLUSTER_OPTIONS: --shards 2}}}"
+        )
+
+    def build_image(self) -> None:
+        self.must(ROOT / "deploy/image/build.sh", IMAGE, WHEEL=wheel())
+
+    def compose(self, *arguments: str, typed: str = "", succeeds: bool = True) -> str:
+        """What plain Compose said on both streams."""
+        done = subprocess.run(
+            [*compose_program(), *arguments],
+            check=False,
+            cwd=self.deploy,
+            env=ENVIRONMENT,
+            input=typed,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            timeout=BUILD_TIMEOUT_S,
+        )
+        assert (done.returncode == 0) == succeeds, done.stdout
+        return done.stdout
+
+    def up_refused(self) -> str:
+        """Why a plain `up` fails."""
+        self.compose("up", "-d", succeeds=False)
+        return self.compose("logs", "create")
+
+    def _argv(self, command: str | Path) -> list[str | Path]:
+        return [command] if isinstance(command, Path) else [self.deploy / "compose.sh", command]
+
+    def script(
+        self, command: str | Path, *arguments: str, **environment: str
+    ) -> subprocess.CompletedProcess[str]:
+        """Run a command of compose.sh, or the script at a path, to its end."""
+        return subprocess.run(
+            [*self._argv(command), *arguments],
+            check=False,
+            env=self.environment | environment,
+            cwd=ROOT,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=BUILD_TIMEOUT_S,
+        )
+
+    def must(self, command: str | Path, *arguments: str, **environment: str) -> str:
+        """What a command that has to succeed said on both streams."""
+        done = self.script(command, *arguments, **environment)
+        assert done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
+        return done.stdout + done.stderr
+
+    def refused(
+        self, command: str | Path, *arguments: str, code: int = 1, **environment: str
+    ) -> str:
+        """The errors of a command that has to fail with this exit code."""
+        done = self.script(command, *arguments, **environment)
+        assert done.returncode == code, f"{command}: {done.stdout}{done.stderr}"
+        return done.stderr
+
+    def kill_at(self, words: str, command: str, **environment: str) -> None:
+        """Kill a command and its children when it says these words."""
+        with subprocess.Popen(
+            self._argv(command),
+            env=self.environment | environment,
+            stderr=subprocess.PIPE,
+            text=True,
+            start_new_session=True,
+        ) as process:
+            lines = []
+            for line in process.stderr:
+                lines.append(line)
+                if words in line:
+                    os.killpg(process.pid, signal.SIGKILL)
+                    return
+        pytest.fail("".join(lines))
+
+    def close(self) -> None:
+        """Remove everything of this project, also what is half there."""
+        self.must("down", CONFIRM="yes", ADOPT="yes")
+
+    @property
+    def run_dir(self) -> Path:
+        return self.deploy / f"run-{PROJECT}"
+
+    @property
+    def connection_file(self) -> Path:
+        """That of `make up`, or before it the exported one."""
+        folder = self.run_dir if self.run_dir.exists() else self.deploy / "exported" / PROJECT
+        return folder / "connection.json"
+
+    @property
+    def connection(self) -> dict[str, Any]:
+        return json.loads(self.connection_file.read_text())
+
+    def container(self, seat: int) -> str:
+        return f"{PROJECT}-node-{seat}"
+
+    @property
+    def containers(self) -> list[str]:
+        return [self.container(seat) for seat in SEATS]
+
+    def url(self, seat: int) -> str:
+        return f"https://127.0.0.1:{PORTS}{seat}443"
+
+    def ready(self, seat: int) -> bool:
+        """Does the node say on the host's loopback port that it is ready?"""
+        try:
+            with urllib.request.urlopen(f"http://127.0.0.1:{PORTS}{seat}090/readyz", timeout=3):
+                return True
+        except OSError:
+            return False
+
+    def all_ready(self) -> bool:
+        return all(self.ready(seat) for seat in SEATS)
+
+    def left(self) -> dict[str, str]:
+        """What is there of this project, by kind; empty texts when nothing is."""
+        label = f"label=com.docker.compose.project={PROJECT}"
+        return {
+            "containers": docker("ps", "--all", "--quiet", "--filter", label),
+            "volumes": docker("volume", "ls", "--quiet", "--filter", label),
+            "networks": docker("network", "ls", "--quiet", "--filter", label),
+        }
+
+
+def vault(stack: Stack, *seats: int, account: str = KEEPER) -> Vault:
+    """A client that knows the nodes of these seats, or all."""
+    reach = load(stack.connection_file)
+    return Vault(
+        [each for each in reach.endpoints if not seats or each.seat in seats],
+        ca_file=reach.ca_file,
+        token=lambda: reach.token(account),
+        state_file=None,
+        cluster_id=reach.cluster_id,
+        timeout_s=60,
+        hazmat_identity_ksf=True,
+    )
+
+
+def kept(stack: Stack) -> None:
+    """The keeper's key comes back through every node, and no guess was spent on it."""
+    wait_until(stack.all_ready, "all five are ready", READY_S)
+    for seat in SEATS:
+        with vault(stack, seat) as one:
+            assert one.status().guesses_remaining == one.status().limit
+            assert one.recover(KEEPERS_PASSWORD) == KEEPERS_KEY
+
+
+def processes(stack: Stack) -> str:
+    """Differs after any stop or restart. Readiness would also differ while leadership moves."""
+    state = "{{.Id}} {{.State.Status}} {{.State.StartedAt}}"
+    return docker("inspect", "--format", state, *stack.containers)

@@ -1,0 +1,23 @@
+"""The metrics in docs/metrics.md; tests/system/test_metrics_page.py compares it with real nodes."""
+
+from __future__ import annotations
+
+import re
+
+from node.monitoring import metrics_page
+from quorumvault.cli.probe.exporter import ProbeMetrics
+from tests.support import ROOT
+
+PAGE = ROOT / "docs" / "metrics.md"
+PARTS = {"histogram": ("_bucket", "_sum", "_count"), "summary": ("_sum", "_count")}
+"""Suffixes of the names that a query uses, by type; other types have one name."""
+
+
+def names() -> set[str]:
+    """Every name that a query may use, with those of the probe."""
+    text = PAGE.read_text()
+    rows = re.findall(r"^\| `(\w+)` \| (\w+) \|", text, re.MULTILINE)
+    assert len(rows) > 50
+    found = {name + part for name, kind in rows for part in PARTS.get(kind, ("",))}
+    found = found.union(*map(metrics_page.names, ProbeMetrics().registry.collect()))
+    return found | set(re.findall(r"`(process_\w+)`", text))

@@ -1,0 +1,57 @@
+"""Injects every fault of health_faults.py and writes its row of the table in docs/health.md.
+
+It takes several minutes, so pytest collects it only by name. test_health.py has the short form.
+"""
+
+from __future__ import annotations
+
+import pytest
+
+from node.monitoring.verdict import ranges
+from tests.deploy.test_health import leader
+from tests.support.deploy.health_faults import FAULTS, FaultyVault
+from tests.support.deploy.health_views import examine
+from tests.support.deploy.watch import DEPLOY
+from tests.support.system.harness import wait_until
+
+pytestmark = [pytest.mark.system, pytest.mark.timeout(180)]
+
+PAGE = DEPLOY.parent / "docs" / "health.md"
+RULE = "|---|---|---|---|---|---|---|\n"
+DOCTOR = {0: "ok", 4: "warns", 2: "fails"}
+
+
+@pytest.fixture(scope="module")
+def vault(tmp_path_factory):
+    vault = FaultyVault(tmp_path_factory.mktemp("health"), wan="lan", shards=1)
+    yield vault
+    vault.close()
+
+
+def write_row(*cells: str) -> None:
+    """The table is the end of the page."""
+    head, table = PAGE.read_text().split(RULE)
+    rows = {line.split("|")[1].strip(): line for line in table.splitlines(keepends=True)}
+    rows[cells[0]] = f"| {' | '.join(cells)} |\n"
+    PAGE.write_text(head + RULE + "".join(rows.get(each.text, "") for each in FAULTS.values()))
+
+
+@pytest.mark.parametrize("fault", FAULTS.values(), ids=FAULTS)
+def test_no_tool_says_healthy_while_clients_are_refused(vault, fault):
+    wait_until(lambda: vault.command("leader", "balance") and leader(vault) == 1, "node 1 leads")
+    try:
+        views, alerts = examine(vault, fault)
+    finally:
+        vault.heal()
+    by_cause: dict[str, list[int]] = {}
+    for node, checks in views.not_ready.items():
+        by_cause.setdefault(", ".join(checks), []).append(node)
+    write_row(
+        fault.text,
+        ranges(views.refusing) or "none",
+        "; ".join(f"{ranges(nodes)}: {cause}" for cause, nodes in by_cause.items()) or "ready",
+        views.status,
+        views.console,
+        DOCTOR[views.doctor],
+        ", ".join(alerts) or "none",
+    )

@@ -1,0 +1,94 @@
+"""An upgrade from the program of commit 1f5a4ab under load, with real processes.
+
+The suite does not collect it, because it needs that commit installed:
+
+    FORMER=CHECKOUT .venv/bin/pytest -s tests/trials/upgrade_trial.py
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import subprocess
+import sys
+
+import pytest
+
+from chaos.process.cluster import ClusterError
+from tests.support.deploy.customers import Crowd, crowd
+from tests.support.system.released_vault import PROGRAM, ReleasedVault, killed_at, released_vault
+
+FORMER = ("env", "-u", "PYTHONPATH", os.environ["FORMER"] + "/.venv/bin/quorumvault")
+KILLED = -signal.SIGKILL
+
+
+async def shown(*argv: object) -> int:
+    done = await asyncio.to_thread(subprocess.run, argv, check=False)
+    sys.stdout.write(f"-> {done.returncode}\n")
+    return done.returncode
+
+
+async def finalize(vault: ReleasedVault, *options: str, program=PROGRAM) -> int:
+    directory = vault.root / "cluster"
+    return await shown(*program, "cluster", "finalize", "--cluster", directory, *options)
+
+
+async def roll(vault: ReleasedVault, clients: Crowd, program, *numbers: int) -> None:
+    for number in numbers or vault.nodes:
+        await vault.terminate(number)
+        vault.nodes[number].program = program
+        await vault.start([number])
+        await clients.served()
+
+
+async def refuses_the_downgrade(vault: ReleasedVault, released_file: bytes) -> None:
+    await vault.terminate(1)
+    node = vault.nodes[1]
+    node.program = FORMER
+    finalized_file = node.cluster_file.read_bytes()
+    for content, line in ((released_file, "has format 6"), (finalized_file, "field `level`")):
+        node.cluster_file.write_bytes(content)
+        with pytest.raises(ClusterError, match=line) as refused:
+            await vault.start([1])
+        sys.stdout.write(f"{refused.value}\n")
+
+
+@pytest.mark.timeout(1200)
+async def test_forward_back_forward_and_a_finalize_killed_at_each_step(tmp_path):
+    async with released_vault(tmp_path / "vault") as vault:
+        released_file = vault.nodes[1].cluster_file.read_bytes()
+        status = ("cluster", "status", "--connection", vault.connection_file)
+        for node in vault.nodes.values():
+            node.program = FORMER
+        await vault.start()
+        async with crowd(vault.connection_file, tmp_path) as clients:
+            await roll(vault, clients, PROGRAM)
+            assert await finalize(vault, "--dry-run") == 0
+            for step in ("written", "renamed"):
+                assert await finalize(vault, program=killed_at(step)) == KILLED
+            await roll(vault, clients, FORMER)  # no node has the file, so the way back is open
+
+            for number, step in enumerate(("written", "renamed", "stored"), start=1):
+                await roll(vault, clients, killed_at(step), number)
+            await roll(vault, clients, PROGRAM, 4)
+            await shown(*PROGRAM, *status)
+            await shown(*FORMER, *status)
+            assert await finalize(vault) == 4  # node 6 is too old
+            await vault.terminate(6)
+            assert await finalize(vault) == 4  # and now away
+            await roll(vault, clients, PROGRAM, 6)
+            assert {node.stored() for node in vault.nodes.values()} == {(1, 3)}
+
+            for number in (1, 1, 2, 3, 4, 6):  # node 1 dies the first time before it has the file
+                assert await finalize(vault, program=killed_at("sent")) == KILLED
+                if vault.nodes[number].program != PROGRAM:
+                    assert await vault.nodes[number].process.wait() == KILLED
+                    await roll(vault, clients, PROGRAM, number)
+                await clients.served()
+            assert await finalize(vault) == 0
+            assert {node.stored() for node in vault.nodes.values()} == {(4, 6)}
+
+            await refuses_the_downgrade(vault, released_file)
+            await roll(vault, clients, PROGRAM, 1)
+        sys.stdout.write(f"{sum(each.calls for each in clients.customers)} calls, none failed\n")
