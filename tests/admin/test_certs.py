@@ -15,8 +15,8 @@ from cluster.membership.cluster_file import NodeEntry
 from cluster.transport import certificates
 from cluster.transport.certificates import NodeIdentity, OperatorIdentity, peer_identity
 from node import creation
+from quorumvault.admin.certs import key_pair
 from quorumvault.cli import certs
-from quorumvault.cli.certs import key_pair
 from quorumvault.cli.exits import Failure
 from tests.support.cluster.link_mesh import free_ports
 

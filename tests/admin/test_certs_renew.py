@@ -15,8 +15,8 @@ from cluster.transport.certificates import Authority
 from cluster.transport.chains import authorities_of
 from node import creation
 from node.config import tls_files
+from quorumvault.admin.certs import key_pair, sign_command
 from quorumvault.cli.admin.client import AdminClient
-from quorumvault.cli.certs import key_pair, sign_command
 from quorumvault.cli.vault_access import _default_state
 from tests.admin.test_rotation_commands import (
     STEPS,

@@ -20,9 +20,9 @@ from cluster.membership import cluster_file
 from cluster.transport import certificates
 from cluster.types import EPOCH_SPAN
 from node import creation
+from quorumvault.admin.certs import key_pair
 from quorumvault.cli import cluster_directory
 from quorumvault.cli.admin.client import AdminClient
-from quorumvault.cli.certs import key_pair
 from quorumvault.cli.exits import Failure
 from quorumvault.cli.vault_restore import choice
 from tests.support.admin.admin_servers import AdminServers

@@ -22,7 +22,7 @@ from chaos.process.disk_shim import DiskShim
 from cluster.membership import cluster_file
 from cluster.transport import certificates
 from node.config import node_toml
-from quorumvault.cli.doctor import hsm
+from quorumvault.admin.doctor import hsm
 from tests.support.node import node_ground
 from tests.support.node.node_toml import SOFTHSM
 

@@ -9,9 +9,9 @@ import pytest
 
 from cluster.storage import layout
 from cluster.storage.format import DATA_FILE
+from quorumvault.admin.doctor import gather
+from quorumvault.admin.doctor.facts import Level, SyncFacts
 from quorumvault.cli import doctor
-from quorumvault.cli.doctor import gather
-from quorumvault.cli.doctor.facts import Level, SyncFacts
 
 MIB = 1 << 20
 

@@ -23,8 +23,8 @@ from hsm.package import open_package
 from node import creation, replacement
 from node.config import tls_files
 from node.config.files import ConfigError
+from quorumvault.admin.certs import key_pair
 from quorumvault.cli import app
-from quorumvault.cli.certs import key_pair
 from quorumvault.cli.exits import Failure
 from quorumvault.cli.member.plan import change_of
 from quorumvault.cli.vault_access import _default_state

@@ -18,8 +18,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from typer.testing import CliRunner
 
 from cluster.transport.certificates import Issued, to_pem
+from quorumvault.admin.doctor import key_exchange
 from quorumvault.cli import app
-from quorumvault.cli.doctor import key_exchange
 from quorumvault.cli.exits import Exit
 from quorumvault_engines.tls import trusting
 from tests.support import ROOT
@@ -106,7 +106,7 @@ def test_doctor_names_the_group_that_the_server_chose(curve, name):
 def test_doctor_names_the_hybrid_exchange_where_openssl_has_it():
     pair = Issued(LEAF.cert_chain_pems[0].bytes(), LEAF.private_key_pem.bytes())
     program = (
-        "from quorumvault.cli.doctor.key_exchange import on_this_machine\n"
+        "from quorumvault.admin.doctor.key_exchange import on_this_machine\n"
         "from cluster.transport.certificates import Issued\n"
         f"print(on_this_machine(Issued({pair.cert_pem}, {pair.key_pem}))[0].found)"
     )

@@ -12,7 +12,7 @@ import hsm
 from hsm import calls, errors, stamps
 from hsm.key_templates import CIPHER_USES
 from hsm.probe import Seat
-from quorumvault.cli.doctor.hsm import _round_trip
+from quorumvault.admin.doctor.hsm import _round_trip
 from tests.support.hsm.other_modules import (
     ALWAYS,
     BUSY,

@@ -38,7 +38,7 @@ from node.monitoring.events import MAX_TEXT, EventLog, Query
 from node.monitoring.untrusted import cut
 from node.workers.group import WorkerGroup
 from node.workers.pickling import dumps
-from quorumvault.cli.doctor import clients
+from quorumvault.admin.doctor import clients
 from tests.support.cluster.link_mesh import CLUSTER_ID, HOSTS, cluster_file, write_tls
 from tests.support.cluster.reissue import reissue
 from tests.support.node.node_toml import node_toml

@@ -19,7 +19,7 @@ from node.api.tokens import Scope, Tokens
 from node.config.node_toml import ConfigError, load
 from node.config.public_keys import MAX_SET_BYTES
 from node.monitoring.events import EventLog, Query
-from quorumvault.cli.doctor import clients
+from quorumvault.admin.doctor import clients
 from tests.support import ROOT
 from tests.support.node.issuer import Issuer, jwk
 from tests.support.node.node_toml import node_toml

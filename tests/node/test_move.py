@@ -18,7 +18,7 @@ from hsm.provisioning import with_token
 from hsm.token import OpenToken
 from node import move
 from node.start import EXIT_CONFIGURATION, EXIT_CONFLICT, EXIT_UNEXPECTED, StartRefused
-from quorumvault.cli.doctor.facts import Level
+from quorumvault.admin.doctor.facts import Level
 from tests.support.node.stopped_node import StoppedNode, put
 
 pytestmark = pytest.mark.slow

@@ -15,9 +15,9 @@ from node.monitoring.alarms import MAX_LINE
 from node.monitoring.judge import judge
 from node.monitoring.status_report import TenantLine
 from node.monitoring.verdict import Silent
+from quorumvault.admin.doctor import judge_online
+from quorumvault.admin.doctor.gather_online import NodeFacts
 from quorumvault.cli.cluster import status_table
-from quorumvault.cli.doctor import judge_online
-from quorumvault.cli.doctor.gather_online import NodeFacts
 from tests.support.node import five_reports as f
 
 

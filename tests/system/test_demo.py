@@ -20,8 +20,8 @@ from typer.testing import CliRunner
 
 from cluster.transport.certificates import node_uri
 from quorumvault import Vault, connection, errors
+from quorumvault.admin.certs import key_pair
 from quorumvault.cli import app
-from quorumvault.cli.certs import key_pair
 from quorumvault.cli.demo import _exec, folder
 from tests.support.cluster.reissue import DAY, reissue
 

@@ -19,10 +19,10 @@ from typer.testing import CliRunner
 
 from chaos.process import replacement
 from cluster.transport.certificates import client_context
+from quorumvault.admin.doctor import gather_online
 from quorumvault.cli import app
 from quorumvault.cli.admin import https
 from quorumvault.cli.admin.client import AdminClient
-from quorumvault.cli.doctor import gather_online
 from tests.support import ROOT
 from tests.support.admin.external_ca import ExternalCa, age
 from tests.support.system.harness import vault5, wait_until

@@ -39,7 +39,7 @@ def issue(
     from cluster.membership.cluster_file import load
     from cluster.transport.certificates import OPERATOR_NAME
     from node import creation
-    from quorumvault.cli.certs import holders, key_pair
+    from quorumvault.admin.certs import holders, key_pair
 
     if (node is None) == (operator is None):
         raise Failure("give either --node or --operator", Exit.USAGE)
@@ -130,7 +130,7 @@ def show(files: Annotated[list[Path], typer.Argument(help="PEM files.")]) -> Non
     """Print subject, names and days left of certificates, one JSON object per line."""
     from cryptography import x509
 
-    from quorumvault.cli.certs import key_pair
+    from quorumvault.admin.certs import key_pair
 
     for path in files:
         certificate = key_pair.certificate(path)

@@ -17,7 +17,7 @@ from quorumvault.cli.options import Format, Output, Yes
 from quorumvault.cli.output import print_json
 
 if TYPE_CHECKING:
-    from quorumvault.cli.certs.rotation import Rotation, Step
+    from quorumvault.admin.certs.rotation import Rotation, Step
 
 _RELOAD: Final = "then 'quorumvault node reload N', one node after the other"
 _INSTRUCTIONS: Final = {
@@ -90,7 +90,7 @@ def authority(
     """
     from cluster.membership.cluster_file import ClusterFileError, load
     from cluster.transport.certificates import CertificateError
-    from quorumvault.cli.certs.rotation import Rotation
+    from quorumvault.admin.certs.rotation import Rotation
     from quorumvault.cli.cluster_directory import exclusive
 
     flags: dict[Step, bool] = {"next": publish, "switch": switch, "finish": finish}

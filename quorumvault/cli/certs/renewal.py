@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from cluster.transport.certificates import Issued
-    from quorumvault.cli.certs.holders import Holder
+    from quorumvault.admin.certs.holders import Holder
 
     Signer = Callable[[Holder, int], Issued]
 
@@ -85,7 +85,7 @@ def renew(
     A node whose certificate is due loads new files by itself; earlier, run 'quorumvault node
     reload'. Exit code 3 when --sign-command fails, 124 when it takes over 60 s.
     """
-    from quorumvault.cli.certs import holders
+    from quorumvault.admin.certs import holders
 
     chosen = [node is not None, operator is not None, every].count(True)
     sources = [each for each in (directory, config, connection) if each is not None]
@@ -118,8 +118,8 @@ def renew(
 
 def _signer(directory: Path | None, ca: Path, key: Path | None, command: str | None) -> Signer:
     """Checked even if nothing is due, so that a timer with a wrong path fails on its first day."""
-    from quorumvault.cli.certs import key_pair
-    from quorumvault.cli.certs.sign_command import SignCommand
+    from quorumvault.admin.certs import key_pair
+    from quorumvault.admin.certs.sign_command import SignCommand
     from quorumvault_engines.inputs.keys import read_certificates
 
     if command is not None and key is None:
@@ -141,7 +141,7 @@ def _sign_and_record(directory: Path, sign: Signer, holder: Holder, days: int) -
 
 def _renew(holder: Holder, sign: Signer, days: int, *, if_due: bool) -> dict[str, object]:
     from node.config.tls_files import due_at
-    from quorumvault.cli.certs import key_pair
+    from quorumvault.admin.certs import key_pair
     from quorumvault_engines.inputs.keys import read_certificates
 
     key_pair.complete(holder.cert, holder.key)

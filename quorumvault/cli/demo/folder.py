@@ -15,8 +15,8 @@ from chaos.process.workers import parse_workers
 from cluster.levels import WORKERS_LEVEL
 from cluster.membership.cluster_file import ClusterFileError, load
 from node import creation
+from quorumvault.admin.certs import key_pair
 from quorumvault.cli import certs
-from quorumvault.cli.certs import key_pair
 from quorumvault.cli.certs.renewal import renew
 from quorumvault.cli.exits import Exit, Failure, failing
 

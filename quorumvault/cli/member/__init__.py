@@ -218,7 +218,7 @@ def _write(directory: Path, change: Change, authority_key: Path | None) -> None:
     from cluster.membership.cluster_file import ClusterFileError
     from cluster.transport.certificates import CertificateError
     from node import replacement
-    from quorumvault.cli.certs import key_pair
+    from quorumvault.admin.certs import key_pair
 
     authority = key_pair.authority(directory, authority_key)
     record_command(directory, "member replace", old=change.old, new=change.new)

@@ -65,7 +65,7 @@ def update(
     quorum, 7 when there is no such node, 8 when the vault is not finalized.
     """
     from node.creation import hosts_of
-    from quorumvault.cli.certs import key_pair
+    from quorumvault.admin.certs import key_pair
 
     given = parse_addresses(peer=peer, client=client, admin=admin, ops=ops)
     with exclusive(directory):
@@ -161,7 +161,7 @@ def _write(
     from cluster.membership.cluster_file import save
     from node.creation import hosts_of, issue_for_node
     from node.replacement import save_directory
-    from quorumvault.cli.certs import key_pair
+    from quorumvault.admin.certs import key_pair
     from quorumvault.cli.certs.renewal import exit_codes
 
     with failing(exit_codes()):

@@ -61,7 +61,7 @@ def cluster_restore(
     is no whole backup, 8 when the vault still has a quorum, a survivor is not backed up, or
     cluster.json is older than the backup.
     """
-    from quorumvault.cli.certs import key_pair
+    from quorumvault.admin.certs import key_pair
     from quorumvault.cli.vault_backup.repository import Repository, open_storage
     from quorumvault.cli.vault_restore import choice, next_life, old_life, report
 

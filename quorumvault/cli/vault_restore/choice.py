@@ -21,8 +21,8 @@ from cluster.levels import HIGHEST_LEVEL, unknown_level
 from cluster.limits import MAX_SNAPSHOT_BYTES
 from cluster.state_machine.restore import guesses_after_restore
 from cluster.transport.certificates import restore_mark
+from quorumvault.admin.certs.rotation import FORMER_NAME
 from quorumvault.cli.backup.output import Bars
-from quorumvault.cli.certs.rotation import FORMER_NAME
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.output import size
 from quorumvault.cli.terminal import console

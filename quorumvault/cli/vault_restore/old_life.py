@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING
 import typer
 
 from node.monitoring.verdict import Silent
+from quorumvault.admin.certs import key_pair
 from quorumvault.cli.admin.client import AdminClient
 from quorumvault.cli.admin.https import Rejected
-from quorumvault.cli.certs import key_pair
 from quorumvault.cli.exits import Exit, Failure
 
 if TYPE_CHECKING:

@@ -25,8 +25,8 @@ from hsm.provisioning import with_token
 from node.config import node_toml
 from node.config.hsm_settings import hsm_settings
 from node.start import OpenedNode, claim_node, open_worker, prepare_node
-from quorumvault.cli.doctor import gather, hsm, judge
-from quorumvault.cli.doctor.facts import Finding
+from quorumvault.admin.doctor import gather, hsm, judge
+from quorumvault.admin.doctor.facts import Finding
 from quorumvault.cli.hsm import seat_of
 from quorumvault_engines.identifiers import shard_of
 from tests.support.cluster.link_mesh import free_ports

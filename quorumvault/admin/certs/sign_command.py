@@ -41,7 +41,7 @@ from quorumvault_engines.inputs.keys import parse_certificates, private_pem
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from quorumvault.cli.certs.holders import Holder
+    from quorumvault.admin.certs.holders import Holder
 
 TIMEOUT_S: Final = 60.0
 MAX_OUTPUT_BYTES: Final = 64 << 10

@@ -28,7 +28,7 @@ from cluster.storage.layout import data_files, layouts
 from node.hardening import open_files
 from node.move import check_room
 from quorumvault._constants import VERSION
-from quorumvault.cli.doctor.facts import (
+from quorumvault.admin.doctor.facts import (
     ClockFacts,
     DirectoryFacts,
     DiskFacts,

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from cluster.membership.cluster_file import ClusterFile
     from node.config.node_toml import NodeConfig
-    from quorumvault.cli.doctor.facts import Finding
+    from quorumvault.admin.doctor.facts import Finding
 
 LISTENERS: Final = ("client", "peer", "admin", "ops")
 
@@ -90,8 +90,8 @@ def _examine_online(connection: Path | None) -> list[Finding]:
 
     if connection is None:
         raise Failure("--online needs the cluster's connection file: --connection", Exit.USAGE)
+    from quorumvault.admin.doctor import gather_online, judge_online
     from quorumvault.cli.admin.client import AdminClient
-    from quorumvault.cli.doctor import gather_online, judge_online
 
     nodes = gather_online.gather(AdminClient.from_connection(connection))
     return judge_online.judge(nodes, dt.datetime.now(dt.UTC))
@@ -102,7 +102,7 @@ def examine(path: Path) -> list[Finding]:
     from cluster.membership import cluster_file
     from node.config import node_toml
     from node.hardening import files_needed
-    from quorumvault.cli.doctor import gather, judge
+    from quorumvault.admin.doctor import gather, judge
 
     try:
         config = node_toml.load(path)
@@ -139,7 +139,7 @@ def _examine_member(config: NodeConfig, cluster: ClusterFile) -> Sequence[Findin
     from cluster.transport.certificates import Issued, TlsFiles
     from node.config import tls_files
     from node.config.node_toml import ConfigError
-    from quorumvault.cli.doctor import clients, gather, hsm, judge, key_exchange
+    from quorumvault.admin.doctor import clients, gather, hsm, judge, key_exchange
 
     entry = cluster.node(config.node_id)
     wanted = f"node {entry.id} of cluster {cluster.cluster_id}"
@@ -170,7 +170,7 @@ def _examine_member(config: NodeConfig, cluster: ClusterFile) -> Sequence[Findin
 
 def _examine_disk(config: NodeConfig, shards: int) -> Sequence[Finding]:
     from cluster.storage.disk_space import SpaceLevel, space_level
-    from quorumvault.cli.doctor import gather, judge
+    from quorumvault.admin.doctor import gather, judge
 
     try:
         disk = gather.disk(config.data_dir, config.map_bytes)

@@ -14,15 +14,15 @@ import msgspec
 
 from cluster.membership.cluster_file import split_address
 from node.monitoring.untrusted import cut
-from quorumvault.cli.deploy.inventory import HOME
-from quorumvault.cli.deploy.plan import Facts
+from quorumvault.admin.deploy.inventory import HOME
+from quorumvault.admin.deploy.plan import Facts
 from quorumvault.cli.exits import Exit, Failure
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from quorumvault.cli.deploy.inventory import Machine
-    from quorumvault.cli.deploy.plan import Change
+    from quorumvault.admin.deploy.inventory import Machine
+    from quorumvault.admin.deploy.plan import Change
 
 OPTIONS: Final = (
     *("-T", "-a", "-x"),  # no terminal; a machine gets neither the operator's agent nor display

@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING, Final
 from urllib.parse import urlsplit
 
 from cluster.transport.certificates import CertificateError, replace_certificate
-from quorumvault.cli.doctor.judge import ok
+from quorumvault.admin.doctor.judge import ok
 
 if TYPE_CHECKING:
     from cluster.transport.certificates import Issued
-    from quorumvault.cli.doctor.facts import Finding
+    from quorumvault.admin.doctor.facts import Finding
 
 HYBRID: Final = {
     0x11EB: "SecP256r1MLKEM768",

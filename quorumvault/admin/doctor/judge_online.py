@@ -6,7 +6,6 @@ it has its own.
 
 from __future__ import annotations
 
-import datetime as dt
 import statistics
 from typing import TYPE_CHECKING, Final
 
@@ -15,17 +14,18 @@ from cluster.types import NodeId, Seat, ShardId
 from node.monitoring.alarms import unequal_settings
 from node.monitoring.judge import judge as judge_cluster
 from node.monitoring.verdict import NodeLocation, Silent, ranges
-from quorumvault.cli.doctor import key_exchange
-from quorumvault.cli.doctor.judge import CERTIFICATE_WARN_DAYS, fail, ok, warn
+from quorumvault.admin.doctor import key_exchange
+from quorumvault.admin.doctor.judge import CERTIFICATE_WARN_DAYS, fail, ok, warn
 from quorumvault_engines.version import describe
 
 if TYPE_CHECKING:
+    import datetime as dt
     from collections.abc import Sequence
 
     from node.monitoring.status_report import StatusReport
     from node.monitoring.verdict import Overview
-    from quorumvault.cli.doctor.facts import Finding
-    from quorumvault.cli.doctor.gather_online import NodeFacts
+    from quorumvault.admin.doctor.facts import Finding
+    from quorumvault.admin.doctor.gather_online import NodeFacts
 
     Reports = Sequence[tuple[NodeFacts, StatusReport]]
 

@@ -6,21 +6,22 @@ the answers.
 
 from __future__ import annotations
 
-import datetime as dt
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Final
 
 from cryptography import x509
 from msgspec import Struct
 
-from node.monitoring.status_report import StatusReport
 from node.monitoring.untrusted import Unintelligible, decode
 from node.monitoring.verdict import Silent
+from quorumvault.admin.doctor.key_exchange import with_listener
 from quorumvault.cli.admin import https
 from quorumvault.cli.admin.client import status_of
-from quorumvault.cli.doctor.key_exchange import with_listener
 
 if TYPE_CHECKING:
+    import datetime as dt
+
+    from node.monitoring.status_report import StatusReport
     from quorumvault.cli.admin.client import AdminClient, ClusterNode
     from quorumvault.cli.admin.https import HttpResponse
 

@@ -18,13 +18,13 @@ from cluster.storage.disk_space import SpaceLevel, bytes_to_start, space_level
 from cluster.transport.chains import authorities_of
 from node.config import tls_files
 from node.config.node_toml import ConfigError
-from quorumvault.cli.doctor.facts import Finding, Level
+from quorumvault.admin.doctor.facts import Finding, Level
 from quorumvault.cli.output import size
 
 if TYPE_CHECKING:
     from cluster.membership.cluster_file import ClusterFile, NodeEntry
     from node.config.tls_files import TlsPair
-    from quorumvault.cli.doctor.facts import (
+    from quorumvault.admin.doctor.facts import (
         ClockFacts,
         DirectoryFacts,
         DiskFacts,

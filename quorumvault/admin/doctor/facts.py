@@ -6,12 +6,15 @@ a PIN or any part of a record (I11).
 
 from __future__ import annotations
 
-import datetime as dt
 from enum import StrEnum
+from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-from cluster.storage.disk_space import Space
+if TYPE_CHECKING:
+    import datetime as dt
+
+    from cluster.storage.disk_space import Space
 
 
 class Level(StrEnum):

@@ -15,6 +15,7 @@ import signal
 import statistics
 import time
 from typing import TYPE_CHECKING, Final, NamedTuple
+from uuid import UUID
 
 import msgspec
 from msgspec.structs import replace
@@ -43,13 +44,12 @@ from hsm.probe import Seat, check_device, open_keys
 from hsm.token import open_token
 from node.config.hsm_settings import hsm_settings
 from node.stores import check_layout, check_shards, read_stamps
-from quorumvault.cli.doctor.facts import HsmFacts
+from quorumvault.admin.doctor.facts import HsmFacts
 from quorumvault_engines._engines import StoreDamage, StoreFile
 
 if TYPE_CHECKING:
     from multiprocessing.connection import Connection
     from pathlib import Path
-    from uuid import UUID
 
     from cluster.membership.cluster_file import ClusterFile, NodeEntry
     from hsm.module import Module
@@ -201,7 +201,6 @@ def _compare(facts: HsmFacts, stamped: list[Stamp], stores: _Stores, state_key: 
 
 
 def _uuid(data: bytes) -> UUID | str:
-    from uuid import UUID
 
     return UUID(bytes=data) if len(data) == 16 else data.hex()
 

@@ -23,7 +23,7 @@ from cluster.transport.certificates import (
 )
 from node.creation import issue_for_node, issue_for_operator
 from quorumvault import _files
-from quorumvault.cli.certs import key_pair
+from quorumvault.admin.certs import key_pair
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.keys import read_certificates, read_private_key
 

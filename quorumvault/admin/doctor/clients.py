@@ -16,9 +16,9 @@ from node.config.tenants import KeySetUrl
 from node.monitoring.alarms import PAGE_DAYS
 from node.monitoring.untrusted import cut
 from node.monitoring.verdict import Silent
+from quorumvault.admin.doctor import gather
+from quorumvault.admin.doctor.judge import fail, file, ok, warn
 from quorumvault.cli.admin import https
-from quorumvault.cli.doctor import gather
-from quorumvault.cli.doctor.judge import fail, file, ok, warn
 
 if TYPE_CHECKING:
     import datetime as dt
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
     from cluster.membership.cluster_file import NodeEntry
     from node.config.node_toml import NodeConfig
-    from quorumvault.cli.doctor.facts import Finding
+    from quorumvault.admin.doctor.facts import Finding
 
 
 def addresses(config: NodeConfig, entry: NodeEntry) -> list[Finding]:

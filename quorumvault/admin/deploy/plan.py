@@ -16,7 +16,7 @@ from cluster.membership import cluster_file
 from cluster.transport.certificates import CLOCK_SKEW, CertificateError, NodeIdentity, peer_identity
 from node.config import node_toml, preflight
 from node.config.files import ConfigError
-from quorumvault.cli.deploy.inventory import HOME
+from quorumvault.admin.deploy.inventory import HOME
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.probe import ISSUER
 from quorumvault_engines.inputs.files import read_bytes
@@ -25,7 +25,7 @@ from quorumvault_engines.inputs.keys import read_certificates, read_private_key
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from quorumvault.cli.deploy.inventory import Inventory, Machine, Package
+    from quorumvault.admin.deploy.inventory import Inventory, Machine, Package
 
 PIN_FILE: Final = "/run/credentials/quorumvault.service/pin"
 LOGS: Final = "/var/log/quorumvault"

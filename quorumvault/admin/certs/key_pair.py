@@ -11,7 +11,6 @@ import contextlib
 import datetime as dt
 import os
 import stat
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 from cryptography import x509
@@ -29,6 +28,7 @@ from quorumvault_engines.inputs.keys import (
 )
 
 if TYPE_CHECKING:
+    from pathlib import Path
     from uuid import UUID
 
     from cluster.transport.certificates import Issued

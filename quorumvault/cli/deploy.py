@@ -36,9 +36,9 @@ def deploy(
     invalid, 3 when a machine is unreachable, 4 when a node is not ready or serves no client, 8 when
     a machine belongs to another node.
     """
-    from quorumvault.cli.deploy import plan, ssh
-    from quorumvault.cli.deploy.inventory import load
-    from quorumvault.cli.deploy.rollout import Rollout
+    from quorumvault.admin.deploy import plan, ssh
+    from quorumvault.admin.deploy.inventory import load
+    from quorumvault.admin.deploy.rollout import Rollout
 
     wanted = load(inventory)
     machines = [each for each in wanted.machines if not seat or each.entry.seat in seat]

@@ -9,16 +9,16 @@ from typing import TYPE_CHECKING, Final
 
 import typer
 
+from quorumvault.admin.deploy import ssh
 from quorumvault.cli.admin.answers import Reloaded
 from quorumvault.cli.admin.client import AdminClient
-from quorumvault.cli.deploy import ssh
 from quorumvault.cli.exits import Exit, Failure
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from quorumvault.cli.deploy.inventory import Inventory, Machine
-    from quorumvault.cli.deploy.plan import Change
+    from quorumvault.admin.deploy.inventory import Inventory, Machine
+    from quorumvault.admin.deploy.plan import Change
 
 POLL_S: Final = 2.0
 SETTLE_S: Final = 30

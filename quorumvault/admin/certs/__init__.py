@@ -1,0 +1,1 @@
+"""Issuing and renewing certificates, and replacing the certificate authority."""

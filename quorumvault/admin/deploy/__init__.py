@@ -1,0 +1,1 @@
+"""Installs and updates the machines of an inventory, over SSH."""

@@ -1,0 +1,1 @@
+"""Checks of one node on its machine, and of a running cluster."""
