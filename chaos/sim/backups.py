@@ -15,10 +15,10 @@ from chaos.sim.units import CLUSTER, MS
 from cluster.backup.ended_list import WITNESSES, vote
 from cluster.backup.endings import ENTRY
 from cluster.backup.shard_file import ShardFile, open_shard, seal_shard
-from cluster.snapshots.restoring import RestoreSource, contradiction
 from cluster.state_machine.restore import Ending, guesses_after_restore
 from cluster.storage.state_hash import decode_hash
 from cluster.types import EPOCH_SPAN, RecordId, ShardId
+from quorumvault.admin.restore.founder_store import RestoreSource, contradiction
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence

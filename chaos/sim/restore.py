@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING
 
 from chaos.checkers.model import ModelState
 from cluster.raft.boot import BootRefused, boot
-from cluster.snapshots.restoring import restored_batches
 from cluster.state_machine import ledger
 from cluster.state_machine.record import decode_record
 from cluster.types import ShardId
+from quorumvault.admin.restore.founder_store import restored_batches
 from quorumvault_engines.encoding import b64u_encode
 from quorumvault_engines.identifiers import shard_of
 
@@ -27,9 +27,9 @@ if TYPE_CHECKING:
     from chaos.sim.node import SimNode
     from chaos.sim.reference import Reset
     from chaos.sim.world import World
-    from cluster.snapshots.restoring import RestoreSource
     from cluster.state_machine.record import Record, Rules
     from cluster.types import RecordId, RegistrationId
+    from quorumvault.admin.restore.founder_store import RestoreSource
 
 
 @dataclass(frozen=True, slots=True)

@@ -271,7 +271,7 @@ def _show_restore(cluster: ClusterFile, key: bytes, *, ask: bool) -> None:
     if restore is UNSET:
         return
     from cluster.backup.document import BackupDamagedError
-    from cluster.backup.restore_set import RestoreMismatchError, open_pinned
+    from quorumvault.admin.restore.restore_set import RestoreMismatchError, open_pinned
     from quorumvault.cli.terminal import confirm_or_cancel
     from quorumvault.cli.vault_restore.report import describe
 

@@ -15,10 +15,10 @@ from cluster.backup.ended_list import agreed_endings, complete_until
 from cluster.backup.manifest import open_manifest, read_manifest
 from cluster.backup.shard_file import open_shard
 from cluster.membership.cluster_file import Retired
+from quorumvault.admin.vault_backup.repository import Repository
+from quorumvault.admin.vault_backup.retention import MAX_BACKUP_S, prune, remove_leftovers
 from quorumvault.backup.storage import Storage
 from quorumvault.cli.exits import Exit
-from quorumvault.cli.vault_backup.repository import Repository
-from quorumvault.cli.vault_backup.retention import MAX_BACKUP_S, prune, remove_leftovers
 from tests.support.admin.vault_backup_kit import KEY, NOON, Writer, refusal_of, result_of, run
 from tests.support.cluster.record_kit import h
 

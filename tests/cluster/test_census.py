@@ -21,8 +21,8 @@ from cluster.storage.store import LmdbStore
 from cluster.types import EPOCH_SPAN, MAX_COUNTER
 from cluster.workers import WorkerSlot
 from quorumvault_engines.encoding import u32
-from tests.cluster.test_restoring import CONFIG as RESTORED
-from tests.cluster.test_restoring import ENROLLED
+from tests.admin.test_founder_store import CONFIG as RESTORED
+from tests.admin.test_founder_store import ENROLLED
 
 KEY = bytes(32)
 LIMIT = RESTORED.limit

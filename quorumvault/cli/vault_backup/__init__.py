@@ -81,9 +81,9 @@ def backup(
         raise Failure("--every and --ended-every are for the service: add --service", Exit.USAGE)
 
     from node.log_writer import unblocked_output
+    from quorumvault.admin.vault_backup import service as work
     from quorumvault.cli.backup.output import stoppable
     from quorumvault.cli.terminal import console
-    from quorumvault.cli.vault_backup import work
 
     with stoppable(console) as stop:
         job = work.Job(
@@ -128,8 +128,8 @@ def backups(
     if max_age is not None and not max_age >= 0:  # also NaN
         raise Failure(f"--max-age {max_age:g}: give a number of hours, such as 2", Exit.USAGE)
 
+    from quorumvault.admin.vault_backup.repository import open_storage
     from quorumvault.cli.vault_backup import listing
-    from quorumvault.cli.vault_backup.repository import open_storage
 
     with open_storage(url, storage_option) as storage:
         listing.show(storage, vault, max_age, output, verify=verify)

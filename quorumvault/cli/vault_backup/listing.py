@@ -9,12 +9,17 @@ from typing import TYPE_CHECKING, Final
 import typer
 
 from cluster.backup.document import BackupDamagedError, node_of, time_of
+from quorumvault.admin.vault_backup.repository import (
+    BackupState,
+    Repository,
+    VaultBackup,
+    vaults_in,
+)
 from quorumvault.cli.backup.output import Bars
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.options import Format
 from quorumvault.cli.output import one_line, print_json, size, table
 from quorumvault.cli.terminal import console
-from quorumvault.cli.vault_backup.repository import BackupState, Repository, VaultBackup, vaults_in
 
 if TYPE_CHECKING:
     from uuid import UUID

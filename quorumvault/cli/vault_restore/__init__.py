@@ -62,8 +62,9 @@ def cluster_restore(
     cluster.json is older than the backup.
     """
     from quorumvault.admin.certs import key_pair
-    from quorumvault.cli.vault_backup.repository import Repository, open_storage
-    from quorumvault.cli.vault_restore import choice, next_life, old_life, report
+    from quorumvault.admin.restore import choice, next_life, old_life
+    from quorumvault.admin.vault_backup.repository import Repository, open_storage
+    from quorumvault.cli.vault_restore import report
 
     with (
         cluster_directory.exclusive(directory),
@@ -112,9 +113,10 @@ def node_restore(
     """
     from cluster.membership import cluster_file
     from node.config import node_toml
+    from quorumvault.admin.restore import loading
+    from quorumvault.admin.vault_backup.repository import Repository, open_storage
     from quorumvault.cli.vault_access import disable_core_dumps
-    from quorumvault.cli.vault_backup.repository import Repository, open_storage
-    from quorumvault.cli.vault_restore import loading, report
+    from quorumvault.cli.vault_restore import report
 
     if backup and not check:
         raise Failure(

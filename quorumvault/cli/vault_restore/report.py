@@ -18,10 +18,10 @@ if TYPE_CHECKING:
     from collections.abc import Collection
     from pathlib import Path
 
-    from cluster.backup.restore_set import RestoreSet
     from cluster.membership.cluster_file import ClusterFile
-    from quorumvault.cli.vault_restore.choice import Choice
-    from quorumvault.cli.vault_restore.loading import LoadedBackup
+    from quorumvault.admin.restore.choice import Choice
+    from quorumvault.admin.restore.loading import LoadedBackup
+    from quorumvault.admin.restore.restore_set import RestoreSet
 
 
 def describe(cluster: ClusterFile, backups: RestoreSet, ended_until: int | None) -> str:

@@ -2,8 +2,8 @@
 
 import pytest
 
-from quorumvault.cli.vault_backup.repository import Repository, vaults_in
-from quorumvault.cli.vault_backup.retention import prune
+from quorumvault.admin.vault_backup.repository import Repository, vaults_in
+from quorumvault.admin.vault_backup.retention import prune
 from tests.support.admin.vault_backup_kit import KEY, NOON, Writer
 
 

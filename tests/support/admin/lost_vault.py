@@ -16,10 +16,10 @@ from hsm.ceremony import join_seat_key
 from hsm.package import open_package
 from hsm.prf import backup_key
 from node import creation
+from quorumvault.admin.vault_backup.repository import Repository
 from quorumvault.backup.storage import Storage
 from quorumvault.cli import app
 from quorumvault.cli.exits import Failure
-from quorumvault.cli.vault_backup.repository import Repository
 from tests.support.admin.vault_backup_kit import NOON, Writer
 from tests.support.cluster import record_kit
 from tests.support.node.node_toml import SOFTHSM, node_toml

@@ -14,7 +14,6 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from cluster.backup.document import time_of
-from cluster.backup.restore_set import DAY_S, next_epoch
 from cluster.levels import HIGHEST_LEVEL
 from cluster.membership.cluster_file import (
     ClusterFileError,
@@ -28,6 +27,7 @@ from cluster.transport.certificates import CertificateError
 from node.creation import issue_for_node
 from node.replacement import save_directory
 from quorumvault.admin.certs import key_pair
+from quorumvault.admin.restore.restore_set import DAY_S, next_epoch
 from quorumvault.cli.audit.directory import record_command
 from quorumvault.cli.exits import Exit, Failure, failing
 from quorumvault_engines.inputs import InputError
@@ -39,8 +39,8 @@ if TYPE_CHECKING:
 
     from cluster.membership.cluster_file import ClusterFile, NodeEntry
     from cluster.transport.certificates import Authority
-    from quorumvault.cli.vault_backup.repository import Repository
-    from quorumvault.cli.vault_restore.choice import Choice
+    from quorumvault.admin.restore.choice import Choice
+    from quorumvault.admin.vault_backup.repository import Repository
 
 LISTENERS: Final = ("peer", "client", "admin", "ops")
 MAX_TAKEN_EPOCHS: Final = 50

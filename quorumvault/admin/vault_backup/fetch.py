@@ -21,10 +21,10 @@ from cluster.backup.manifest import MAX_MANIFEST_BYTES, read_manifest
 from cluster.backup.shard_file import MAX_FILE_BYTES
 from node.backup import calls
 from node.monitoring.untrusted import Unintelligible, decode
+from quorumvault.admin.vault_backup.retention import MAX_BACKUP_S, remove_leftovers
 from quorumvault.backup.errors import StorageError
 from quorumvault.cli.admin.https import StreamLimits
 from quorumvault.cli.exits import CallFailed, Exit, Failure
-from quorumvault.cli.vault_backup.retention import MAX_BACKUP_S, remove_leftovers
 
 if TYPE_CHECKING:
     import threading
@@ -33,9 +33,9 @@ if TYPE_CHECKING:
     from cluster.backup.document import Document, S
     from cluster.backup.ended_list import EndedList, EndedSummary
     from cluster.backup.manifest import Manifest
+    from quorumvault.admin.vault_backup.repository import Repository
     from quorumvault.backup.progress import Progress
     from quorumvault.cli.admin.client import AdminClient
-    from quorumvault.cli.vault_backup.repository import Repository
 
 CALL: Final = StreamLimits(read_s=20.0, total_s=40.0, size=MAX_MANIFEST_BYTES)
 SHARD: Final = StreamLimits(read_s=300.0, total_s=calls.SHARD_S, size=MAX_FILE_BYTES)

@@ -13,13 +13,13 @@ from cluster.backup.document import BackupDamagedError, BackupFormatError, node_
 from cluster.backup.ended_list import WITNESSES
 from cluster.backup.manifest import reaches
 from cluster.transport.certificates import CLOCK_SKEW
-from quorumvault.cli.vault_backup.repository import BackupState
+from quorumvault.admin.vault_backup.repository import BackupState
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from cluster.backup.manifest import BackupSummary
-    from quorumvault.cli.vault_backup.repository import Repository, VaultBackup
+    from quorumvault.admin.vault_backup.repository import Repository, VaultBackup
 
 MAX_BACKUP_S: Final = 4 * 3600
 """A backup that takes longer is given up, so nobody is writing an older unfinished one."""

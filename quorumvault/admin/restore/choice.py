@@ -16,17 +16,17 @@ from msgspec import UNSET
 from cluster.backup.document import BackupDamagedError, node_of
 from cluster.backup.ended_list import complete_until
 from cluster.backup.manifest import reaches
-from cluster.backup.restore_set import RestoreSet, same_seats
 from cluster.levels import HIGHEST_LEVEL, unknown_level
 from cluster.limits import MAX_SNAPSHOT_BYTES
 from cluster.state_machine.restore import guesses_after_restore
 from cluster.transport.certificates import restore_mark
 from quorumvault.admin.certs.rotation import FORMER_NAME
+from quorumvault.admin.restore.restore_set import RestoreSet, same_seats
+from quorumvault.admin.vault_backup.repository import BackupState, vaults_in
 from quorumvault.cli.backup.output import Bars
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.output import size
 from quorumvault.cli.terminal import console
-from quorumvault.cli.vault_backup.repository import BackupState, vaults_in
 from quorumvault_engines.inputs.keys import read_certificates
 
 if TYPE_CHECKING:
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from cluster.backup.ended_list import EndedList
     from cluster.backup.manifest import Manifest
     from cluster.membership.cluster_file import ClusterFile
-    from quorumvault.cli.vault_backup.repository import Repository
+    from quorumvault.admin.vault_backup.repository import Repository
 
 LISTED_ID_BYTES: Final = 34
 """The size of one attempt id in an encoded record."""

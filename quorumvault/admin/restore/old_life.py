@@ -22,9 +22,9 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
     from pathlib import Path
 
-    from cluster.backup.restore_set import RestoreSet
     from cluster.membership.cluster_file import ClusterFile
     from node.monitoring.status_report import StatusReport
+    from quorumvault.admin.restore.restore_set import RestoreSet
 
 
 def survivors(

@@ -12,11 +12,9 @@ from msgspec import UNSET
 
 from cluster.backup.document import BackupDamagedError
 from cluster.backup.ended_list import agreed_endings, complete_until
-from cluster.backup.restore_set import RestoreMismatchError, check_same_vault, open_pinned
 from cluster.membership.config import ClusterConfig
 from cluster.next_step import replace_node
 from cluster.raft.boot import BootRefused, own_stamp
-from cluster.snapshots.restoring import RestoreSource, checked_records, contradiction, load_store
 from cluster.snapshots.snapshot_file import SnapshotDamagedError
 from cluster.state_machine.record import state_of
 from cluster.state_machine.restore import ended
@@ -29,24 +27,35 @@ from hsm.provisioning import with_token
 from node.config.hsm_settings import hsm_settings
 from node.start import EXIT_CODES
 from node.stores import read_stamps
+from quorumvault.admin.restore.choice import Choice, Trust, choose, require_storage
+from quorumvault.admin.restore.founder_store import (
+    RestoreSource,
+    checked_records,
+    contradiction,
+    load_store,
+)
+from quorumvault.admin.restore.restore_set import (
+    RestoreMismatchError,
+    check_same_vault,
+    open_pinned,
+)
 from quorumvault.cli import hsm
 from quorumvault.cli.backup.output import Bars
 from quorumvault.cli.exits import Exit, Failure, failing
 from quorumvault.cli.terminal import console
-from quorumvault.cli.vault_restore.choice import Choice, Trust, choose, require_storage
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
 
     from cluster.backup.ended_list import EndedList
-    from cluster.backup.restore_set import RestoreSet
     from cluster.membership.cluster_file import ClusterFile
     from cluster.membership.restore_point import PinnedFile, Restore
-    from cluster.snapshots.restoring import Pairs
     from hsm.probe import SeatKeys
     from hsm.settings import HsmSettings
     from node.config.node_toml import NodeConfig
-    from quorumvault.cli.vault_backup.repository import Repository
+    from quorumvault.admin.restore.founder_store import Pairs
+    from quorumvault.admin.restore.restore_set import RestoreSet
+    from quorumvault.admin.vault_backup.repository import Repository
     from quorumvault_engines.api import RecordState
 
 

@@ -12,6 +12,9 @@ from uuid import UUID
 
 import typer
 
+from quorumvault.admin.vault_backup.fetch import BackupFetcher, all_failed
+from quorumvault.admin.vault_backup.repository import Repository, open_storage
+from quorumvault.admin.vault_backup.retention import prune
 from quorumvault.backup.errors import StorageFull
 from quorumvault.backup.progress import SILENT, Progress
 from quorumvault.cli.admin.client import AdminClient
@@ -21,18 +24,15 @@ from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.options import Format
 from quorumvault.cli.output import one_line, print_json, size
 from quorumvault.cli.terminal import console, say
-from quorumvault.cli.vault_backup.fetch import BackupFetcher, all_failed
 from quorumvault.cli.vault_backup.listing import facts_of
-from quorumvault.cli.vault_backup.repository import Repository, open_storage
-from quorumvault.cli.vault_backup.retention import prune
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
     from pathlib import Path
 
     from cluster.backup.manifest import BackupSummary, Manifest
-    from quorumvault.cli.vault_backup.fetch import EndedRound
-    from quorumvault.cli.vault_backup.retention import Pruned
+    from quorumvault.admin.vault_backup.fetch import EndedRound
+    from quorumvault.admin.vault_backup.retention import Pruned
 
 RETRY_S: Final = 5.0
 """The pause after a failure; it doubles up to MAX_RETRY_S, or the job's interval."""

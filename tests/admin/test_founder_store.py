@@ -11,14 +11,15 @@ from chaos.sim.restore import load_founders
 from cluster.api import ShareRefused
 from cluster.raft.boot import BootRefused, boot
 from cluster.raft.hsm_stamp import decode_stamp, encode_stamp, enrolment
-from cluster.snapshots import compaction, contents, restoring
-from cluster.snapshots.restoring import RestoreSource, contradiction, load_store
+from cluster.snapshots import compaction, contents
 from cluster.snapshots.snapshot_file import SnapshotDamagedError
 from cluster.state_machine.record import Rules, decode_record, encode_record
 from cluster.state_machine.restore import Ending, restored
 from cluster.storage.format import DATA_FILE, StoreWrongKeyError
 from cluster.storage.store import LmdbStore
 from cluster.types import MAX_EPOCH
+from quorumvault.admin.restore import founder_store
+from quorumvault.admin.restore.founder_store import RestoreSource, contradiction, load_store
 from tests.support.cluster.record_kit import run
 from tests.support.cluster.replace_kit import busy, finish, gives, groups, join
 
@@ -53,14 +54,14 @@ def restored_world(*started):
 
 @pytest.mark.slow
 def test_a_load_replaces_the_empty_store_of_a_refused_start(tmp_path, monkeypatch):
-    monkeypatch.setattr(restoring, "STAGE_RECORDS_PER_BATCH", 3)
+    monkeypatch.setattr(founder_store, "STAGE_RECORDS_PER_BATCH", 3)
     with (
         closing(LmdbStore.open(tmp_path, KEY)) as store,
         pytest.raises(BootRefused, match="node restore"),
     ):
         boot(store, ENROLLED, CONFIG)
-    (tmp_path / restoring.ASIDE).mkdir()
-    (tmp_path / restoring.ASIDE / DATA_FILE).write_bytes(b"left by a crash")
+    (tmp_path / founder_store.ASIDE).mkdir()
+    (tmp_path / founder_store.ASIDE / DATA_FILE).write_bytes(b"left by a crash")
 
     counts = load_store(tmp_path, KEY, ENROLLED, CONFIG, source())
 

@@ -1,0 +1,1 @@
+"""Restores a lost vault from its backups (docs/spec/restore.md)."""
