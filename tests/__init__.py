@@ -1,0 +1,1 @@
+"""All tests. The folders are named like the packages that they test."""

@@ -1,0 +1,1 @@
+"""Tests of the operator's library: certificates, members, doctor, deployment and restores."""

@@ -1,0 +1,1 @@
+"""Tests of the Rust crate: Raft, OPAQUE, the threshold OPRF and signatures."""

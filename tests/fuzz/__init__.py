@@ -1,0 +1,1 @@
+"""Tests that give random and damaged input to each decoder."""

@@ -1,0 +1,1 @@
+"""Tests of the HSM layer on real PKCS#11 tokens."""

@@ -1,0 +1,1 @@
+"""Tests of one node: its APIs, configuration, monitoring and worker processes."""

@@ -1,0 +1,1 @@
+"""Tests with five real node processes."""

@@ -1,0 +1,1 @@
+"""Tests of restoring files from a backup."""

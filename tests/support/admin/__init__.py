@@ -1,0 +1,1 @@
+"""Helpers for tests of the operator's library: admin servers, authorities and lost vaults."""

@@ -1,0 +1,1 @@
+"""Helpers for tests of backups: storage servers, devices, and a second implementation."""

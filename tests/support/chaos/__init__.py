@@ -1,0 +1,1 @@
+"""Helpers for scripted scenarios in the simulator, and for tests of the checkers."""

@@ -1,0 +1,1 @@
+"""Helpers for tests of the cluster package: records, cluster files, links and forged state."""

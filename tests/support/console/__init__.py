@@ -1,0 +1,1 @@
+"""Helpers that open the web console in a browser and inspect the page."""

@@ -1,0 +1,1 @@
+"""Helpers for tests of deployments: the Compose stack, Prometheus and injected faults."""

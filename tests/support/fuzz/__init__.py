@@ -1,0 +1,1 @@
+"""Helpers that generate and mutate input for the fuzz tests."""

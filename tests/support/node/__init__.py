@@ -1,0 +1,1 @@
+"""Helpers for tests of one node: in-process nodes, configurations and status reports."""

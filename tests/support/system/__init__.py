@@ -1,0 +1,1 @@
+"""Helpers that run five real nodes, and the data of released versions."""
