@@ -230,7 +230,6 @@ def test_a_conflict_below_the_commit_index_changes_nothing():
 # ---------------------------------------------------------------- what ends the process
 
 SETUP = """
-    import sys
     from tests.support.engines.raft_world import *
     import threading
     world = World()

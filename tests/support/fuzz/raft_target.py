@@ -1,4 +1,4 @@
-"""A Raft core in a separate process, for fuzzing with messages: `python raft_target.py`.
+"""A program that runs a Raft core in a separate process, so that its messages can be fuzzed.
 
 A panic in the core ends its process on purpose, so it is fuzzed from outside. Each case (msgpack
 with a length prefix) selects a node of a new small cluster, and has messages from `sender`. The

@@ -1,7 +1,7 @@
 """One SDK call in a process that kills itself at a given step.
 
-    python killed_client.py '{"connection": …, "account": …, "state_file": …, "call": "register",
-                              "password": …, "backup_key": hex, "die_after": 3}'
+    python -m tests.support.system.killed_client '{"connection": …, "account": …, "state_file": …,
+        "call": "register", "password": …, "backup_key": hex, "die_after": 3}'
 
 A step is one effect of the SDK's core (requests sent and answered, a file saved, Argon2 done); the
 process ends when the step is done, before the core gets the result. When the call ends before, the
