@@ -27,7 +27,6 @@ from cluster.raft.hsm_stamp import encode_workers, next_incarnation
 from cluster.storage import layout
 from cluster.storage.data_dir import DataDirError
 from cluster.storage.disk_space import Space, bytes_to_start
-from cluster.storage.durable_file import sync_directory
 from cluster.storage.format import REPLACE_NODE, StoreError
 from cluster.storage.regroup import regroup, regrouped_stamps, same_contents
 from cluster.storage.store import LmdbStore
@@ -35,6 +34,7 @@ from cluster.workers import WorkerSlot
 from hsm import HsmError, stamps
 from node import systemd
 from node.stores import check_layout, open_store, read_stamps
+from quorumvault_engines.durable_file import sync_directory
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

@@ -19,6 +19,7 @@ from quorumvault.errors import (
     VaultError,
 )
 from quorumvault_engines.api import Code
+from quorumvault_engines.text import printable
 
 if TYPE_CHECKING:
     from quorumvault._effects import Answer
@@ -75,17 +76,16 @@ _NEXT_STEPS: Final[dict[type[VaultError], str]] = {
 def error_of(problem: ProblemAnswer, answer: Answer, who: str, charged: Charged) -> VaultError:
     """The error for a final refusal by the node named `who`."""
     kind = _ERRORS.get(problem.code, Denied if answer.status in {401, 403} else Refused)
-    detail = printable(problem.detail) or f"HTTP {answer.status}"
+    detail = excerpt(problem.detail) or f"HTTP {answer.status}"
     step = _NEXT_STEPS[kind]
     # Do not repeat the advice if the node's message already has it.
     next_step = "" if step in detail else f". Next: {step}"
-    code = printable(problem.code) or answer.status
+    code = excerpt(problem.code) or answer.status
     error = kind(f"{who} refused ({code}): {detail}{next_step}", charged=charged)
     error.node = answer.node
     return error
 
 
-def printable(text: str) -> str:
-    """A text from a node, cut and without control characters."""
-    clean = "".join(letter if letter.isprintable() else "?" for letter in text)
-    return clean[:MAX_DETAIL_CHARS]
+def excerpt(text: str) -> str:
+    """Shorten a text from a node, and replace its control characters."""
+    return printable(text[:MAX_DETAIL_CHARS])

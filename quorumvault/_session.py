@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 import msgspec
 
 from quorumvault._effects import Answer, Flow, NoAnswer, Reply, Request, Save
-from quorumvault._refusals import ABOUT_THE_TOKEN, REASON_ORDER, REASONS, error_of, printable
+from quorumvault._refusals import ABOUT_THE_TOKEN, REASON_ORDER, REASONS, error_of, excerpt
 from quorumvault._wire import decode_answer, decode_problem
 from quorumvault.errors import (
     Charged,
@@ -295,8 +295,8 @@ class Session:
         problem = decode_problem(reply.body)
         if request.charges:
             self.charged = combined(self.charged, problem.charged)
-        code = printable(problem.code) or f"HTTP {reply.status}"
-        each.last_error = f"{code}: {printable(problem.detail)}"
+        code = excerpt(problem.code) or f"HTTP {reply.status}"
+        each.last_error = f"{code}: {excerpt(problem.detail)}"
         if reply.status == 429 or reply.status >= 500:
             each.retry_at = reply.now + (reply.retry_after or 0.0)
             self._unavailable(REASONS.get(problem.code, "unreachable"), reply.endpoint)

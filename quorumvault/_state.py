@@ -6,7 +6,7 @@ a password, the proof key's seed, export_key or the backup key (I11). A thief of
 passwords against the KE1 of an open attempt, so its mode is 0600 and a finished attempt is removed
 at once.
 
-There is one file per account, replaced whole at each step (`_files`). While accounts move to
+There is one file per account, replaced atomically at each step. While accounts move to
 another vault, it also holds the state for the previous one.
 """
 
@@ -20,9 +20,10 @@ from uuid import UUID  # noqa: TC003 - msgspec reads the annotations
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
-from quorumvault._files import release_lock, replace_file, take_lock
+from quorumvault._files import release_lock, take_lock
 from quorumvault.errors import Charged, StateFileError
 from quorumvault_engines.api import Binary, Bytes32, Ke1, Ke2, Receipt, decode, encode
+from quorumvault_engines.durable_file import replace_file
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -36,6 +36,7 @@ from chaos.wan import DATA_CENTERS, Wan
 from cluster.membership.cluster_file import NodeEntry, split_address
 from cluster.types import NodeId, Seat
 from node import creation
+from quorumvault_engines.durable_file import replace_file
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Sequence
@@ -472,9 +473,8 @@ class ProcessCluster:
 
     def write_connection(self) -> None:
         """Update the connection file."""
-        temporary = self.connection_file.with_suffix(".new")
-        temporary.write_text(json.dumps(self.connection(), indent=2) + "\n")
-        temporary.replace(self.connection_file)
+        text = json.dumps(self.connection(), indent=2) + "\n"
+        replace_file(self.connection_file, text.encode(), mode=None)
 
     async def start(self, which: Iterable[int] | None = None) -> None:
         """Start nodes (by default all) and wait until they are ready.

@@ -28,7 +28,7 @@ from chaos.process.cluster import (
 from chaos.wan import DATA_CENTERS
 from cluster.membership.cluster_file import split_address
 from cluster.storage.data_dir import LOCK_NAME
-from cluster.storage.durable_file import replace_file
+from quorumvault_engines.durable_file import replace_file
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.files import read_text
 

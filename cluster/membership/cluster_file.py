@@ -26,8 +26,8 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from cluster.levels import ADDRESS_LEVEL, FIRST_LEVEL, HIGHEST_LEVEL, RESTORE_LEVEL, unknown_level
 from cluster.membership.restore_point import Restore  # noqa: TC001 - msgspec reads annotations
-from cluster.storage.durable_file import replace_file
 from cluster.types import NodeId, Seat, ShardId
+from quorumvault_engines.durable_file import replace_file
 from quorumvault_engines.encoding import b64u_decode
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.files import decode_text, parse_json, read_bytes
@@ -416,7 +416,7 @@ def save(path: Path, cluster: ClusterFile) -> None:
     data = encode(cluster)
     parse(data, str(path))
     try:
-        replace_file(path, data, 0o644)
+        replace_file(path, data, 0o644, concurrent=True)
     except OSError as error:
         raise ClusterFileError(
             f"cluster file {path} cannot be written ({error.strerror}): check the directory",

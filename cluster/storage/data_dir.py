@@ -21,9 +21,9 @@ import msgspec
 from msgspec import Struct
 
 from cluster.next_step import replace_node
-from cluster.storage.durable_file import replace_file
 from cluster.storage.layout import STORE_NAME
 from cluster.storage.snapshot_dir import SnapshotDirectory
+from quorumvault_engines.durable_file import replace_file
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -132,7 +132,7 @@ def snapshot_folders(path: Path) -> list[Path]:
 
 
 def _write_identity(path: Path, identity: DirectoryIdentity) -> None:
-    replace_file(path / IDENTITY_NAME, msgspec.json.encode(identity) + b"\n", 0o600)
+    replace_file(path / IDENTITY_NAME, msgspec.json.encode(identity) + b"\n")
 
 
 def _lock(path: Path) -> int:

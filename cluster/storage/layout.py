@@ -11,9 +11,9 @@ import shutil
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from cluster.storage.durable_file import sync_directory
 from cluster.storage.format import DATA_FILE
 from cluster.storage.snapshot_dir import STAT_BLOCK_BYTES
+from quorumvault_engines.durable_file import sync_directory
 
 if TYPE_CHECKING:
     from pathlib import Path

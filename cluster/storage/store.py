@@ -19,7 +19,6 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.levels import FIRST_LEVEL
 from cluster.storage.disk_space import Space
-from cluster.storage.durable_file import sync_directory
 from cluster.storage.format import (
     DATA_FILE,
     FORMAT_KEY,
@@ -34,6 +33,7 @@ from cluster.storage.format import (
 from cluster.storage.open_file import OpenFile
 from cluster.storage.scan import Scanned, scan
 from quorumvault_engines._engines import StoreDamage, StoreEnv
+from quorumvault_engines.durable_file import sync_directory
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

@@ -34,6 +34,7 @@ from cluster.transport.framing import (
 from cluster.transport.http_get import failure_reason, get_with_certificate, https_url
 from cluster.transport.server_name import server_name
 from cluster.types import InvariantError, check
+from quorumvault_engines.text import printable
 
 if TYPE_CHECKING:
     import ssl
@@ -317,7 +318,7 @@ class OutgoingLink:
             return f"no answer within {CONNECT_TIMEOUT_S:g} s"
         except (aiohttp.ClientError, OSError) as error:
             return f"cannot connect ({failure_reason(error)})"
-        line = "".join(letter for letter in " ".join(text.split()) if letter.isprintable())
+        line = printable(" ".join(text.split()), "")
         if response.status == GONE:
             self._on_replaced(self._peer, line)
         return f"refused by it: {line}"

@@ -15,6 +15,7 @@ from node.api.operations import OPERATIONS
 from node.api.problems import malformed
 from quorumvault_engines import api
 from quorumvault_engines._engines import ed25519_is_usable, element_is_valid
+from quorumvault_engines.text import printable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -74,7 +75,7 @@ _decoder = json.JSONDecoder(object_pairs_hook=_unique, parse_constant=_not_a_num
 
 
 def _echo(name: str) -> str:
-    clean = "".join(each if each.isprintable() and each.isascii() else "?" for each in name)
+    clean = printable(name.encode("ascii", "replace").decode())
     return clean[:MAX_ECHOED_NAME] or "(empty name)"
 
 

@@ -24,12 +24,12 @@ import aiohttp
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
-from cluster.storage.durable_file import replace_file
 from cluster.transport.http_get import failure_reason, get_with_certificate
 from node.config.public_keys import MAX_SET_BYTES, NO_USABLE_KEY, parse_key_set
 from node.config.tenants import KeySetUrl
 from node.monitoring.status_report import TenantLine
 from node.monitoring.untrusted import cut
+from quorumvault_engines.durable_file import replace_file
 from quorumvault_engines.tls import trusting
 
 if TYPE_CHECKING:
@@ -90,7 +90,7 @@ class _SavedSet:
 
     def write(self, fetched_at: float, document: bytes) -> None:
         data = _TIME.pack(fetched_at) + document
-        replace_file(self.path, hmac.digest(self._key, data, "sha256") + data, 0o600)
+        replace_file(self.path, hmac.digest(self._key, data, "sha256") + data, concurrent=True)
 
     def read(self) -> tuple[float, tuple[TokenKey, ...]]:
         with self.path.open("rb") as file:

@@ -17,8 +17,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from cluster.state_machine.outbox import Position  # noqa: TC001 - msgspec reads it at run time
-from cluster.storage.durable_file import sync_directory
 from node.audit.lines import FIRST_PREV, Line, decode_line, encode_line, timestamp
+from quorumvault_engines.durable_file import sync_directory
 from quorumvault_engines.encoding import enc
 
 if TYPE_CHECKING:

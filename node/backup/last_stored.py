@@ -15,7 +15,7 @@ import msgspec
 from msgspec import Struct
 
 from cluster.backup.document import UnixTime  # noqa: TC001 - msgspec reads the annotations
-from cluster.storage.durable_file import replace_file
+from quorumvault_engines.durable_file import replace_file
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -63,4 +63,4 @@ class LastStored:
         )
         data = msgspec.json.encode(self._times)
         with suppress(OSError):  # a full disk has its own alert
-            await asyncio.to_thread(replace_file, self._path, data, 0o600)
+            await asyncio.to_thread(replace_file, self._path, data, concurrent=True)

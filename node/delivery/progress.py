@@ -11,9 +11,9 @@ import msgspec
 from msgspec import Struct
 
 from cluster.decoding import Decoder
-from cluster.storage.durable_file import replace_file
 from node.delivery.feed import Position  # noqa: TC001 - msgspec reads the annotations
 from quorumvault_engines.api import Counter  # noqa: TC001 - msgspec reads the annotations
+from quorumvault_engines.durable_file import replace_file
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -85,7 +85,7 @@ class ProgressFiles:
     async def save(self, tenant: str, progress: dict[int, Progress]) -> None:
         """Replace the file durably."""
         path, data = self._path(tenant), msgspec.json.encode(progress)
-        await asyncio.wrap_future(self._thread.submit(replace_file, path, data, 0o600))
+        await asyncio.wrap_future(self._thread.submit(replace_file, path, data))
 
     async def keep_only(self, tenants: Iterable[str]) -> None:
         """Delete the files of webhooks that were removed."""

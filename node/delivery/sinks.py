@@ -20,11 +20,11 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from cluster.storage.durable_file import sync_directory
 from node.audit.lines import Line, decode_line
 from node.config.delivery import Http, LogFile, Syslog
 from node.delivery.http import SEND_S, HttpClient, tls_context
 from node.delivery.loop import DeliveryError, deliver
+from quorumvault_engines.durable_file import sync_directory
 from quorumvault_engines.inputs.values import join_address
 
 if TYPE_CHECKING:

@@ -11,6 +11,8 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 import msgspec
 
+from quorumvault_engines.text import printable
+
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
@@ -66,9 +68,7 @@ def decode(data: bytes, kind: type[T]) -> T:
 
 def cut(text: str, most: int = MAX_TEXT) -> str:
     """The text as one printable line of at most `most` characters."""
-    line = text[: most + 1]
-    if not line.isprintable():
-        line = "".join(each if each.isprintable() else " " for each in line)
+    line = printable(text[: most + 1], " ")
     return line if len(line) <= most else line[: most - 1] + "…"
 
 

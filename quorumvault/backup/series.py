@@ -23,6 +23,7 @@ from quorumvault.backup.catalog import StoredBackup
 from quorumvault.backup.errors import Damaged, DeviceStateError
 from quorumvault.backup.format.documents import Id, Manifest, open_document
 from quorumvault.backup.stored import parse_manifest_name
+from quorumvault_engines import durable_file
 
 if TYPE_CHECKING:
     from collections.abc import Collection
@@ -92,7 +93,7 @@ def erase_series(profile: Path) -> None:
     """Forget the series; the next backup starts a new one."""
     shutil.rmtree(profile / "cache", ignore_errors=True)
     try:
-        _files.remove_file(profile / "series.json")
+        durable_file.remove_file(profile / "series.json")
     except OSError as error:
         raise DeviceStateError(f"cannot remove {error.filename}: {error.strerror}") from error
 
@@ -131,7 +132,7 @@ class Series:
         """Write the series; it is durable on return."""
         try:
             self.profile.mkdir(mode=0o700, parents=True, exist_ok=True)
-            _files.replace_file(self._path, msgspec.json.encode(self.state))
+            durable_file.replace_file(self._path, msgspec.json.encode(self.state))
         except OSError as error:
             raise DeviceStateError(f"cannot write {self._path}: {error.strerror}") from error
 

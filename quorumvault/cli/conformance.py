@@ -199,7 +199,7 @@ def _run(options: Options, scenarios: list[Scenario], selected: list[Scenario]) 
 def _authority(folder: Path | None) -> Authority:
     """The files have names of their own, so that a real vault's authority is never used."""
     from cluster.transport.certificates import Authority, CertificateError, create_authority
-    from quorumvault._files import write_new
+    from quorumvault_engines.durable_file import write_new
     from quorumvault_engines.inputs.files import read_text
 
     new = create_authority("conformance")

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 import typer
 
+from quorumvault_engines.text import printable
+
 if TYPE_CHECKING:
     from collections.abc import Sequence
-
-UNITS: Final = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
 
 
 def print_json(value: object, indent: int | None = None) -> None:
@@ -33,13 +33,4 @@ def table(
 
 def one_line(text: str) -> str:
     """Text that is safe for a terminal: one line, no control characters."""
-    return "".join(each if each.isprintable() else "?" for each in text.replace("\n", " "))
-
-
-def size(count: float) -> str:
-    """A number of bytes: 512 B, 1.5 MiB."""
-    unit = 0
-    while count >= 1024 and unit < len(UNITS) - 1:
-        count /= 1024
-        unit += 1
-    return f"{count:.0f} {UNITS[unit]}" if unit == 0 else f"{count:.1f} {UNITS[unit]}"
+    return printable(text.replace("\n", " "))

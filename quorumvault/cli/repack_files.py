@@ -11,9 +11,8 @@ from typing import TYPE_CHECKING
 
 from hsm.ceremony import CUSTODIANS
 from node.creation import words_file
-from quorumvault._files import replace_file, write_new
-from quorumvault._platform import sync_folder
 from quorumvault.cli.exits import Exit, Failure
+from quorumvault_engines.durable_file import replace_file, sync_directory, write_new
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -50,8 +49,8 @@ class RepackFiles:
             for path, mnemonic in zip(self._words, mnemonics, strict=True):
                 write_new(path, mnemonic.encode() + b"\n")
                 undo.callback(path.unlink)
-            sync_folder(self._shares_dir)
-            sync_folder(self._shares_dir.parent)
+            sync_directory(self._shares_dir)
+            sync_directory(self._shares_dir.parent)
             undo.callback(self._out.unlink, missing_ok=True)
             replace_file(self._out, package)
             undo.pop_all()

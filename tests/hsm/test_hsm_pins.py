@@ -7,11 +7,11 @@ from dataclasses import replace
 import pytest
 from typer.testing import CliRunner
 
-from cluster.storage.durable_file import replace_file
 from hsm import Pin, errors, login
 from hsm.pin_change import change_pin
 from hsm.settings import PinSource
 from quorumvault.cli.hsm import app
+from quorumvault_engines.durable_file import replace_file
 from tests.support.hsm.other_modules import BUSY, DEVICE_ERROR
 
 pytestmark = pytest.mark.slow
@@ -25,7 +25,7 @@ def log_in(ground, settings):
 
 def with_pin_file(ground, settings, pin):
     source = PinSource(ground.root / "pin", ground.root / "pin-refused", records_refusal=True)
-    replace_file(source.file, pin.encode(), 0o600)
+    replace_file(source.file, pin.encode())
     return replace(settings, pin_source=source)
 
 

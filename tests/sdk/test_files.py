@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from quorumvault._files import read_file, remove_file, replace_file, write_new
+from quorumvault._files import read_file
+from quorumvault_engines.durable_file import remove_file, replace_file, write_new
 
 KEY = bytes(range(32))
 
@@ -76,3 +77,26 @@ def test_nothing_is_left_of_a_new_file_for_which_the_disk_had_no_room(tmp_path, 
     with pytest.raises(OSError, match="No space left"):
         write_new(tmp_path / "digits", b"new")
     assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.parametrize(("mode", "expected"), [(0o600, 0o600), (0o644, 0o644), (None, 0o640)])
+def test_the_umask_decides_only_if_no_mode_is_given(tmp_path, mode, expected):
+    before = os.umask(0o027)
+    try:
+        replace_file(tmp_path / "x", b"new", mode)
+    finally:
+        os.umask(before)
+    assert stat.S_IMODE((tmp_path / "x").stat().st_mode) == expected
+
+
+def test_concurrent_writers_do_not_share_a_temporary_file(tmp_path, monkeypatch):
+    path, fsync = tmp_path / "x", os.fsync
+
+    def write_in_between(descriptor: int) -> None:
+        monkeypatch.setattr(os, "fsync", fsync)
+        replace_file(path, b"second", concurrent=True)
+        fsync(descriptor)
+
+    monkeypatch.setattr(os, "fsync", write_in_between)
+    replace_file(path, b"first", concurrent=True)
+    assert [(each.name, each.read_bytes()) for each in tmp_path.iterdir()] == [("x", b"first")]

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from quorumvault import _platform
 from quorumvault.backup.restorer import safe_moves
+from quorumvault_engines import durable_file
 from tests.support import ROOT
 
 OURS = ("chaos", "cluster", "deploy", "engines", "hsm", "node")
@@ -166,14 +166,14 @@ def macos(monkeypatch):
 
 def test_macos_flushes_the_drives_own_cache(macos):
     calls, _ = macos
-    _platform.fsync(0)
+    durable_file.fsync(0)
     assert calls == ["F_FULLFSYNC"]
 
 
 def test_macos_on_a_network_disk_falls_back_to_fsync(macos):
     calls, fails = macos
     fails.append(errno.ENOTSUP)
-    _platform.fsync(0)
+    durable_file.fsync(0)
     assert calls == ["F_FULLFSYNC", "fsync"]
 
 
@@ -181,7 +181,7 @@ def test_macos_reports_a_disk_that_failed(macos):
     calls, fails = macos
     fails.append(errno.EIO)
     with pytest.raises(OSError, match="Input/output error"):
-        _platform.fsync(0)
+        durable_file.fsync(0)
     assert calls == ["F_FULLFSYNC"]
 
 

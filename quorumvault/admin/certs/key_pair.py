@@ -17,8 +17,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from cluster.transport.certificates import Authority, OperatorIdentity, peer_identity
-from quorumvault._platform import sync_folder
 from quorumvault.cli.exits import Exit, Failure
+from quorumvault_engines.durable_file import sync_directory
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.keys import (
     certificate_file,
@@ -118,18 +118,18 @@ def exchange_files(cert: Path, key: Path, issued: Issued) -> None:
             old = path.with_name(f"{path.name}.old")
             old.unlink(missing_ok=True)
             old.hardlink_to(path)
-    sync_folder(cert.parent)
+    sync_directory(cert.parent)
     new_key.replace(key)
-    sync_folder(key.parent)
+    sync_directory(key.parent)
     new_cert.replace(cert)
-    sync_folder(cert.parent)
+    sync_directory(cert.parent)
 
 
 def complete(cert: Path, key: Path) -> None:
     """Do the last rename of an interrupted exchange."""
     if (found := certificate_file(cert, key)) != cert:
         found.replace(cert)
-        sync_folder(cert.parent)
+        sync_directory(cert.parent)
 
 
 def _write_new(path: Path, data: bytes, mode: int) -> Path:

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, Literal
 
-from cluster.storage.durable_file import replace_file, sync_directory
 from cluster.transport.certificates import (
     create_authority,
     generation,
@@ -22,8 +21,8 @@ from cluster.transport.certificates import (
     to_pem,
 )
 from node.creation import issue_for_node, issue_for_operator
-from quorumvault import _files
 from quorumvault.admin.certs import key_pair
+from quorumvault_engines.durable_file import replace_file, sync_directory
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.keys import read_certificates, read_private_key
 
@@ -80,7 +79,7 @@ class Rotation:
         new = create_authority(self.cluster.name, after=self._newest)
         self.key_file.parent.mkdir(mode=0o700, exist_ok=True)
         sync_directory(self.key_file.parent.parent)
-        _files.replace_file(self.next_key_file, new.key_pem)
+        replace_file(self.next_key_file, new.key_pem)
         self._trust(to_pem(self._trusted) + new.cert_pem)
 
     def switch(self) -> None:
@@ -123,10 +122,10 @@ class Rotation:
         """Move the older authorities from ca.pem to former-ca.pem."""
         path = self.directory / FORMER_NAME
         former = read_certificates(path, "former CA certificates") if path.exists() else []
-        replace_file(path, to_pem(dict.fromkeys([*former, *self._older])), 0o644)
+        replace_file(path, to_pem(dict.fromkeys([*former, *self._older])), 0o644, concurrent=True)
         self._trust(to_pem(each for each in self._trusted if each not in self._older))
 
     def _trust(self, pem: bytes) -> None:
         """Write ca.pem, after its copies in the folders of new nodes."""
         for path in (*self.directory.glob("nodes/*/ca.pem"), self.directory / "ca.pem"):
-            replace_file(path, pem, 0o644)
+            replace_file(path, pem, 0o644, concurrent=True)

@@ -19,7 +19,7 @@ from cluster.transport.chains import authorities_of
 from node.config import tls_files
 from node.config.node_toml import ConfigError
 from quorumvault.admin.doctor.facts import Finding, Level
-from quorumvault.cli.output import size
+from quorumvault_engines.text import size
 
 if TYPE_CHECKING:
     from cluster.membership.cluster_file import ClusterFile, NodeEntry

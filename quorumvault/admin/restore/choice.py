@@ -25,9 +25,9 @@ from quorumvault.admin.restore.restore_set import RestoreSet, same_seats
 from quorumvault.admin.vault_backup.repository import BackupState, vaults_in
 from quorumvault.cli.backup.output import Bars
 from quorumvault.cli.exits import Exit, Failure
-from quorumvault.cli.output import size
 from quorumvault.cli.terminal import console
 from quorumvault_engines.inputs.keys import read_certificates
+from quorumvault_engines.text import size
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Sequence

@@ -24,11 +24,11 @@ from cluster.snapshots.snapshot_file import SnapshotDamagedError
 from cluster.state_machine import ledger, restore
 from cluster.state_machine.record import Record, decode_record, encode_record, ids_match
 from cluster.storage import schema, state_hash
-from cluster.storage.durable_file import sync_directory
 from cluster.storage.format import DATA_FILE, StoreError
 from cluster.storage.store import DEFAULT_MAP_BYTES, LmdbStore
 from cluster.types import RecordId, ShardId
 from quorumvault_engines.api import RecordState
+from quorumvault_engines.durable_file import sync_directory
 from quorumvault_engines.identifiers import shard_of
 
 if TYPE_CHECKING:

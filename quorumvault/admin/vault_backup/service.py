@@ -22,9 +22,10 @@ from quorumvault.cli.backup import saved_settings
 from quorumvault.cli.backup.output import Bars, plural
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.options import Format
-from quorumvault.cli.output import one_line, print_json, size
+from quorumvault.cli.output import one_line, print_json
 from quorumvault.cli.terminal import console, say
 from quorumvault.cli.vault_backup.listing import facts_of
+from quorumvault_engines.text import size
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator

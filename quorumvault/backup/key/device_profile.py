@@ -27,6 +27,7 @@ from quorumvault.backup.key.changes import Change, Mode  # noqa: TC001 - msgspec
 from quorumvault.backup.key.former_keys import Link  # noqa: TC001 - the same
 from quorumvault.backup.key.lock_state import LastAnswer  # noqa: TC001 - the same
 from quorumvault.backup.key.verifier import Verifier  # noqa: TC001 - the same
+from quorumvault_engines import durable_file
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -135,7 +136,7 @@ class DeviceProfile:
 
         """
         try:
-            _files.replace_file(self._profile, msgspec.json.encode(profile))
+            durable_file.replace_file(self._profile, msgspec.json.encode(profile))
         except OSError as error:
             raise DeviceStateError(
                 f"cannot write the profile {self._profile}: {error.strerror}; it is unchanged"

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final, Literal, Protocol, TypeAlias
 
 from quorumvault import _files
 from quorumvault.backup.errors import DeviceStateError
+from quorumvault_engines import durable_file
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -71,7 +72,7 @@ class FileKeyStore:
         """See `KeyStore`."""
         path = self._path(slot)
         try:
-            _files.replace_file(path, _checked(key))
+            durable_file.replace_file(path, _checked(key))
         except OSError as error:
             raise DeviceStateError(f"cannot write the key file {path}: {error.strerror}") from error
 
@@ -79,7 +80,7 @@ class FileKeyStore:
         """See `KeyStore`."""
         path = self._path(slot)
         try:
-            _files.remove_file(path)
+            durable_file.remove_file(path)
         except OSError as error:
             raise DeviceStateError(
                 f"cannot remove the key file {path}: {error.strerror}"

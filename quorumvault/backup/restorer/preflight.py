@@ -31,6 +31,7 @@ from quorumvault.backup.restorer.notices import MAX_NAMED, Difference, Differenc
 from quorumvault.backup.restorer.safe_moves import Parents, target_error
 from quorumvault.backup.restorer.tickets import Totals
 from quorumvault.backup.restorer.tree import data_bytes
+from quorumvault_engines.text import size
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -123,9 +124,10 @@ class Preflight:
         free = (disk.f_bavail if os.geteuid() else disk.f_bfree) * disk.f_frsize
         needed = self._disk_bytes - present
         if needed > free:
+            units = ("bytes", "KiB", "MiB", "GiB", "TiB")
             raise NoSpace(
-                f"the files need {_human_bytes(needed)}, the disk of the target has"
-                f" {_human_bytes(free)} free: free some space or restore a part with --only"
+                f"the files need {size(needed, units)}, the disk of the target has"
+                f" {size(free, units)} free: free some space or restore a part with --only"
             )
         entries = self._files + self._folders - self._hard_links
         inodes = disk.f_favail if os.geteuid() else disk.f_ffree
@@ -232,12 +234,3 @@ class Preflight:
             return None
         except OSError as error:
             raise target_error(error, path_text(path)) from error
-
-
-def _human_bytes(count: int) -> str:
-    amount = float(count)
-    for unit in ("bytes", "KiB", "MiB", "GiB"):
-        if amount < 1024:
-            return f"{amount:.0f} {unit}" if unit == "bytes" else f"{amount:.1f} {unit}"
-        amount /= 1024
-    return f"{amount:.1f} TiB"

@@ -38,6 +38,7 @@ from quorumvault.backup.restorer.safe_moves import (
     target_error,
 )
 from quorumvault.backup.restorer.tickets import PREFIX, Request, Ticket, TicketFile, Totals
+from quorumvault_engines import durable_file
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -170,7 +171,7 @@ class Staging:
         try:
             with contextlib.suppress(FileNotFoundError):
                 os.unlink("ticket", dir_fd=self._folder)
-                _platform.fsync(self._folder)
+                durable_file.fsync(self._folder)
             with contextlib.suppress(FileNotFoundError):
                 remove_tree(self._folder, b"tree")
             with contextlib.suppress(FileNotFoundError):
@@ -302,7 +303,7 @@ class Staging:
                     _set_mode(self._target, path, mode)
         sync_disk(self._target)
         os.rename("moves", "done", src_dir_fd=self._folder, dst_dir_fd=self._folder)
-        _platform.fsync(self._folder)
+        durable_file.fsync(self._folder)
 
     def _move_back(self, tree: int) -> None:
         log = self._log("moves")
@@ -351,9 +352,9 @@ class Staging:
         with os.fdopen(self._open_file(f"{name}.new", _FILE | os.O_TRUNC), "wb") as file:
             file.write(data)
             file.flush()
-            _platform.fsync(file.fileno())
+            durable_file.fsync(file.fileno())
         os.rename(f"{name}.new", name, src_dir_fd=self._folder, dst_dir_fd=self._folder)
-        _platform.fsync(self._folder)
+        durable_file.fsync(self._folder)
 
 
 def _is_private(status: os.stat_result) -> bool:

@@ -39,6 +39,7 @@ from quorumvault.backup.storage.part_files import (
     write_part,
 )
 from quorumvault.backup.storage.urls import is_name
+from quorumvault_engines import durable_file
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Sequence
@@ -318,7 +319,7 @@ class FolderStore:
             self._disk_errors("sync", name),
             self._open_file(name) as (descriptor, _),
         ):
-            _platform.fsync(descriptor)
+            durable_file.fsync(descriptor)
 
     def _sync_folder(self, folder: str) -> None:
         with (
@@ -326,14 +327,14 @@ class FolderStore:
             self._disk_errors("sync", folder),
             self._open_folder(folder) as descriptor,
         ):
-            _platform.fsync(descriptor)
+            durable_file.fsync(descriptor)
         if folder:
             return
         # Also sync the root's entry in its parent folder, if that can be opened.
         with contextlib.suppress(OSError):
             descriptor = os.open(os.path.dirname(self._root), _FOLDER)  # noqa: PTH120 - a str
             try:
-                _platform.fsync(descriptor)
+                durable_file.fsync(descriptor)
             finally:
                 os.close(descriptor)
 

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Final
 
 from quorumvault import _platform
 from quorumvault.backup.page_cache import drop_cache
+from quorumvault_engines import durable_file
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -52,7 +53,7 @@ def write_part(
         fill(descriptor)
         drop_cache(descriptor)  # the disk starts writing now, so that `sync` waits less
         if not _link(folder, part, last):
-            _platform.fsync(descriptor)
+            durable_file.fsync(descriptor)
             os.rename(part, last, src_dir_fd=folder, dst_dir_fd=folder)
     except BaseException:
         with contextlib.suppress(OSError):

@@ -18,6 +18,7 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 from quorumvault.backup.errors import StorageError
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.values import parse_bool
+from quorumvault_engines.text import printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -98,8 +99,7 @@ class StorageUrl:
         for secret in self.secrets:
             text = text.replace(secret, "…")
         text = re.sub(r"(://)[^/@\s]*@", r"\1…@", text)
-        text = "".join(char if char.isprintable() else " " for char in text)
-        text = " ".join(text.split())
+        text = " ".join(printable(text, " ").split())
         return text if len(text) <= 200 else text[:199] + "…"
 
 

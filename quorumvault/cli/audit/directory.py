@@ -21,9 +21,9 @@ _FLAGS: Final = os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW
 
 def record_command(directory: Path, call: str, **details: str | int | list[int]) -> None:
     """Record a command durably. Call it after the checks, and before the first change."""
-    from cluster.storage.durable_file import sync_directory
     from node.audit.lines import FIRST_PREV, Line, encode_line, timestamp
     from quorumvault.cli.audit.sources import parsed
+    from quorumvault_engines.durable_file import sync_directory
 
     path = directory / FILE_NAME
     try:

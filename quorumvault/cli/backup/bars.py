@@ -16,7 +16,7 @@ from rich.progress import (
 )
 from rich.text import Text
 
-from quorumvault.cli.output import size
+from quorumvault_engines.text import size
 
 if TYPE_CHECKING:
     from rich.console import Console

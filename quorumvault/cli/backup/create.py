@@ -14,8 +14,9 @@ from quorumvault.cli.backup.errors import Reported
 from quorumvault.cli.backup.output import Bars, as_dict, plural, say_some, speed, stoppable
 from quorumvault.cli.backup.session import absolute, display_url, run
 from quorumvault.cli.exits import Exit
-from quorumvault.cli.output import one_line, size
+from quorumvault.cli.output import one_line
 from quorumvault.cli.terminal import console, say
+from quorumvault_engines.text import size
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

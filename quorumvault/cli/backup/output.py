@@ -20,8 +20,9 @@ from typing import TYPE_CHECKING, Final, Self
 from quorumvault.backup.errors import BackupError
 from quorumvault.cli.backup.errors import Reported, exit_code, facts
 from quorumvault.cli.exits import Exit
-from quorumvault.cli.output import one_line, size
+from quorumvault.cli.output import one_line
 from quorumvault.cli.terminal import say
+from quorumvault_engines.text import size
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence

@@ -14,8 +14,6 @@ from typing import TYPE_CHECKING, Final
 
 import typer
 
-from quorumvault._files import write_new
-from quorumvault._platform import sync_folder
 from quorumvault.backup.errors import MistypedDigits, WeakPassword
 from quorumvault.cli.backup.errors import Refused
 from quorumvault.cli.exits import Exit, Failure
@@ -30,6 +28,7 @@ from quorumvault.cli.terminal import (
     say,
     source_path,
 )
+from quorumvault_engines.durable_file import sync_directory, write_new
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.files import decode_text, read_bytes, read_password
 
@@ -186,7 +185,7 @@ def _write_digits(file: Path, shown: str) -> str:
     if not os.path.lexists(file):
         try:
             write_new(file, shown.rstrip("\n").encode("ascii") + b"\n")
-            sync_folder(file.parent)
+            sync_directory(file.parent)
         except OSError as error:
             raise typer.BadParameter(
                 f"--digits-file {file}: {error.strerror}; the key was not changed"

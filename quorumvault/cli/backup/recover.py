@@ -30,9 +30,10 @@ from quorumvault.cli.backup.output import (
 )
 from quorumvault.cli.backup.session import check_vault_options, run, storage_folder
 from quorumvault.cli.exits import Exit
-from quorumvault.cli.output import one_line, size
+from quorumvault.cli.output import one_line
 from quorumvault.cli.terminal import can_ask, choose, console, say
 from quorumvault.errors import Exhausted, NotRegistered, WrongPassword
+from quorumvault_engines.text import size
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -24,6 +24,7 @@ from quorumvault import _files
 from quorumvault.backup.errors import DeviceStateError, StorageError
 from quorumvault.backup.storage import urls
 from quorumvault.backup.storage.urls import parse_options
+from quorumvault_engines import durable_file
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.files import read_text
 
@@ -112,7 +113,7 @@ def save(profile: Path, settings: Settings) -> None:
     text = json.dumps(msgspec.to_builtins(settings), indent=1) + "\n"
     try:
         profile.mkdir(mode=0o700, parents=True, exist_ok=True)
-        _files.replace_file(path, text.encode("ascii"))
+        durable_file.replace_file(path, text.encode("ascii"))
     except OSError as error:
         raise DeviceStateError(f"cannot write {path}: {error.strerror}; it is unchanged") from error
 

@@ -24,8 +24,9 @@ from quorumvault.cli.backup.output import (
 )
 from quorumvault.cli.backup.session import display_url, run
 from quorumvault.cli.options import TextFormat
-from quorumvault.cli.output import print_json, size, table
+from quorumvault.cli.output import print_json, table
 from quorumvault.cli.terminal import console
+from quorumvault_engines.text import size
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

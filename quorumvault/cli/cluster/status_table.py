@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from node.monitoring.untrusted import cut
 from node.monitoring.verdict import NodeLine, Silent
 from quorumvault.cli import output
+from quorumvault_engines.text import size
 from quorumvault_engines.version import describe
 
 if TYPE_CHECKING:
@@ -84,10 +85,10 @@ def duration(ms: float | None) -> str:
     """A duration with two digits: 20ms, 1.5s, 3m, 2h, 5d."""
     if ms is None:
         return "-"
-    for limit, size, unit in ((1e3, 1, "ms"), (12e4, 1e3, "s"), (72e5, 6e4, "m"),
-                              (1728e5, 36e5, "h")):  # fmt: skip
+    for limit, unit_ms, unit in ((1e3, 1, "ms"), (12e4, 1e3, "s"), (72e5, 6e4, "m"),
+                                 (1728e5, 36e5, "h")):  # fmt: skip
         if ms < limit:
-            value = ms / size
+            value = ms / unit_ms
             return f"{value:.1f}{unit}" if unit == "s" and value < 10 else f"{value:.0f}{unit}"
     return f"{ms / 864e5:.0f}d"
 
@@ -121,7 +122,7 @@ COLUMNS: Final = (
     Column("alarm", 4, lambda row: str(len(row.alarms)) if row.version else "-"),
     Column("seat", 13, lambda row: str(row.seat)),
     Column("hash", 9, lambda row: row.state_hash if row.version else "-"),
-    Column("disk free", 10, lambda r: "-" if r.disk_free is None else output.size(r.disk_free)),
+    Column("disk free", 10, lambda r: "-" if r.disk_free is None else size(r.disk_free)),
     Column("room", 14, lambda row: row.room if row.version else "-"),
     Column("up", 11, lambda r: duration(None if r.uptime_s is None else r.uptime_s * 1000)),
     Column("version", 12, lambda row: describe(row.version, row.commit) or "-"),

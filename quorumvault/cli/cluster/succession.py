@@ -28,7 +28,7 @@ def succession(
     Exit code 2 when a connection file cannot be used, 8 when FILE exists.
     """
     from quorumvault import connection
-    from quorumvault._files import write_new
+    from quorumvault_engines.durable_file import write_new
 
     def relative(path: Path) -> str:
         if not path.is_file():

@@ -20,6 +20,7 @@ import typer
 
 from quorumvault.cli.cluster_directory import exclusive
 from quorumvault.cli.exits import Exit, Failure, require_linux
+from quorumvault_engines.durable_file import replace_file
 
 if TYPE_CHECKING:
     from chaos.process.cluster import ProcessCluster
@@ -138,14 +139,15 @@ async def _demo(
         _say("  starting five nodes")
         await cluster.start()
         if connection_file is not None:
-            _publish(cluster, connection_file)
+            replace_file(connection_file, cluster.connection_file.read_bytes(), mode=None)
         if command is not None:
             return await _exec(command, cluster, connection_file)
         if not continues:  # the story uses up Alice's guesses
             await story.tell(cluster)
         finished = True
         if connection_file is not None:
-            _publish(cluster, connection_file)  # two nodes were killed and have new process ids
+            # Two nodes were killed and have new process ids.
+            replace_file(connection_file, cluster.connection_file.read_bytes(), mode=None)
         if stay or sys.stdout.isatty():
             story.say_where(cluster)
             await asyncio.Event().wait()
@@ -183,13 +185,6 @@ def _signals_cancel() -> list[int]:
 
 def _say(text: str) -> None:
     typer.echo(text, err=True)
-
-
-def _publish(cluster: ProcessCluster, path: Path) -> None:
-    """Copy the connection file atomically."""
-    temporary = path.with_name(f".{path.name}.new")
-    shutil.copyfile(cluster.connection_file, temporary)
-    temporary.replace(path)
 
 
 async def _exec(command: str, cluster: ProcessCluster, connection_file: Path | None) -> int:

@@ -18,8 +18,9 @@ from quorumvault.admin.vault_backup.repository import (
 from quorumvault.cli.backup.output import Bars
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.options import Format
-from quorumvault.cli.output import one_line, print_json, size, table
+from quorumvault.cli.output import one_line, print_json, table
 from quorumvault.cli.terminal import console
+from quorumvault_engines.text import size
 
 if TYPE_CHECKING:
     from uuid import UUID

@@ -11,8 +11,9 @@ import typer
 from cluster.state_machine.restore import guesses_after_restore
 from quorumvault.cli.cluster.status_table import duration
 from quorumvault.cli.options import Format
-from quorumvault.cli.output import one_line, print_json, size, table
+from quorumvault.cli.output import one_line, print_json, table
 from quorumvault_engines.api import RecordState
+from quorumvault_engines.text import size
 
 if TYPE_CHECKING:
     from collections.abc import Collection

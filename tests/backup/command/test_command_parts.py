@@ -24,7 +24,8 @@ from quorumvault.cli.backup import errors as command_errors
 from quorumvault.cli.backup import output, prompts, qr, saved_settings
 from quorumvault.cli.backup.saved_settings import Settings
 from quorumvault.cli.exits import Exit
-from quorumvault.cli.output import one_line, size
+from quorumvault.cli.output import one_line
+from quorumvault_engines.text import size
 
 DIGITS = "0123 4567 89ab cdef\n" * 3 + "fedc ba98 7654 3210"
 

@@ -16,13 +16,13 @@ from typing import Any
 import pytest
 
 from chaos.conformance.vault import HonestVault
-from quorumvault import _files
 from quorumvault._effects import Save, Send
 from quorumvault._password import other_form, password_bytes
 from quorumvault.backup import client_create, client_devices, copies, replaced_keys
 from quorumvault.backup.client import Backup
 from quorumvault.backup.key.key_store import FileKeyStore
 from quorumvault.backup.storage import Storage
+from quorumvault_engines import durable_file
 from tests.support.sdk.client import Client, Killed
 
 PASSWORD = "cobalt ferry underneath nine"
@@ -51,8 +51,12 @@ class Reaper:
         return wrapped
 
     def watch(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        monkeypatch.setattr(_files, "replace_file", self.wrap("write", _files.replace_file))
-        monkeypatch.setattr(_files, "remove_file", self.wrap("remove", _files.remove_file))
+        monkeypatch.setattr(
+            durable_file, "replace_file", self.wrap("write", durable_file.replace_file)
+        )
+        monkeypatch.setattr(
+            durable_file, "remove_file", self.wrap("remove", durable_file.remove_file)
+        )
         for module, name in (
             (client_create, "create"),
             (client_devices, "delete_key_folder"),
