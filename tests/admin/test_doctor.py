@@ -25,6 +25,7 @@ from node.config import node_toml
 from quorumvault.admin.doctor import hsm
 from tests.support.node import node_ground
 from tests.support.node.node_toml import SOFTHSM
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -67,7 +68,7 @@ def running(ground, check):
     """The result of `check` while the real node runs, and its exit code."""
     with ground.start("node", "run", "--config", str(ground.config)) as node:
         try:
-            node_ground.until(lambda: answers(ground, node))
+            wait_until(lambda: answers(ground, node), timeout_s=120)
             result = check()
         finally:
             node.terminate()
@@ -100,7 +101,7 @@ def stamped(ground, life: int) -> tuple[int, dict[str, dict[str, str]]]:
         seen.append(examined(ground))
         return f"start {life};" in seen[-1][1]["HSM stamp"]["found"]
 
-    node_ground.until(now)
+    wait_until(now, timeout_s=120)
     return seen[-1]
 
 

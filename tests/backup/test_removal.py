@@ -28,7 +28,7 @@ def about_to_delete(home: Home) -> Running:
         home.laptop.back_up("letter")
         home.tablet.back_up("book")
         home.wait(1)
-    return home.laptop.start("letter").until("delete", "chunks")
+    return home.laptop.start("letter").pause_before("delete", "chunks")
 
 
 def codes(made) -> list[str]:
@@ -54,7 +54,7 @@ def test_devices_share_chunks(home):
 
 
 def test_a_late_delete_misses_a_chunk_that_was_uploaded_again(home):
-    home.phone.start("photo").until("put", "manifests").kill()
+    home.phone.start("photo").pause_before("put", "manifests").kill()
     remover = about_to_delete(home)
     home.tablet.back_up("book")
     assert not home.provider.has("photo")
@@ -64,14 +64,14 @@ def test_a_late_delete_misses_a_chunk_that_was_uploaded_again(home):
 
 
 def test_chunks_that_were_deleted_before_the_manifest_was_stored_are_uploaded_again(home):
-    writer = home.phone.start("photo").until("put", "manifests")
+    writer = home.phone.start("photo").pause_before("put", "manifests")
     about_to_delete(home).finish()
     writer.finish()
     assert home.contents("phone") == ["photo"]
 
 
 def test_chunks_that_were_named_for_removal_meanwhile_get_new_copies(home):
-    writer = home.phone.start("photo").until("put", "manifests")
+    writer = home.phone.start("photo").pause_before("put", "manifests")
     remover = about_to_delete(home)
     writer.finish()
     remover.finish()
@@ -79,9 +79,9 @@ def test_chunks_that_were_named_for_removal_meanwhile_get_new_copies(home):
 
 
 def test_chunks_are_asked_for_after_the_removal_lists(home):
-    writer = home.phone.start("photo").until("put", "manifests")
+    writer = home.phone.start("photo").pause_before("put", "manifests")
     remover = about_to_delete(home)
-    writer.until("list", "removals")
+    writer.pause_before("list", "removals")
     remover.finish()
     writer.finish()
     assert home.contents("phone") == ["photo"]
@@ -89,7 +89,7 @@ def test_chunks_are_asked_for_after_the_removal_lists(home):
 
 def test_chunks_of_the_last_backup_are_trusted_only_while_it_is_there(home):
     home.phone.back_up("photo")
-    writer = home.phone.start("photo").until("put", "manifests")
+    writer = home.phone.start("photo").pause_before("put", "manifests")
     home.forget(home.phone)
     about_to_delete(home).finish()
     writer.finish()
@@ -98,7 +98,7 @@ def test_chunks_of_the_last_backup_are_trusted_only_while_it_is_there(home):
 
 def confirming_unaware(home: Home) -> Running:
     """The phone is about to store a manifest, and won't see the list that names its chunks."""
-    writer = home.phone.start("photo").until("put", "manifests")
+    writer = home.phone.start("photo").pause_before("put", "manifests")
     home.provider.late_days = lambda: LATE_DAYS
     home.laptop.back_up("letter")
     home.wait(LATE_DAYS - 0.01)
@@ -115,7 +115,11 @@ def test_removal_waits_for_a_late_removal_list_and_then_for_a_late_manifest(home
 
 def test_manifests_are_listed_after_the_wait_is_over(home):
     writer = confirming_unaware(home)
-    remover = home.laptop.start("letter").until("delete", "manifests").until("list", "removals")
+    remover = (
+        home.laptop.start("letter")
+        .pause_before("delete", "manifests")
+        .pause_before("list", "removals")
+    )
     writer.finish()
     home.wait(2)
     remover.finish()
@@ -123,9 +127,9 @@ def test_manifests_are_listed_after_the_wait_is_over(home):
 
 
 def test_a_removal_list_stays_while_one_of_its_chunks_does(home):
-    writer = home.phone.start("photo").until("put", "manifests")
+    writer = home.phone.start("photo").pause_before("put", "manifests")
     remover = about_to_delete(home)
-    writer.until("list", "removals")
+    writer.pause_before("list", "removals")
     home.tablet.back_up("book")
     writer.finish()
     remover.finish()
@@ -133,7 +137,7 @@ def test_a_removal_list_stays_while_one_of_its_chunks_does(home):
 
 
 def test_a_removal_list_that_is_once_read_wrongly_stays(home):
-    home.phone.start("photo").until("put", "manifests").kill()
+    home.phone.start("photo").pause_before("put", "manifests").kill()
     remover = about_to_delete(home)
     objects = home.provider.objects
     whole = {name: objects[name] for name in home.provider.names("removals")}
@@ -155,15 +159,15 @@ def test_a_removal_list_that_stays_damaged_goes(home):
 
 def test_a_backup_that_was_never_confirmed_replaces_nothing_and_goes_if_it_has_gaps(home):
     home.phone.back_up("old")
-    writer = home.phone.start("photo").until("put", "manifests")
+    writer = home.phone.start("photo").pause_before("put", "manifests")
     about_to_delete(home).finish()
-    writer.until("list", "removals").kill()
+    writer.pause_before("list", "removals").kill()
     home.phone.back_up("new", keep_days=30)
     assert home.contents("phone") == ["new", "old"]
 
 
 def test_a_carried_over_file_that_is_named_for_removal_is_copied(home):
-    writer = home.phone.start("photo", stick="song").until("put", "manifests")
+    writer = home.phone.start("photo", stick="song").pause_before("put", "manifests")
     home.provider.late_days = lambda: 1
     home.laptop.back_up("letter")
     writer.finish()
@@ -187,9 +191,9 @@ def test_a_manifest_that_does_not_open_stops_removal_until_it_is_gone(home):
 
 
 def test_a_backup_that_expires_while_it_is_read_does_not_stop_removal(home):
-    remover = home.laptop.start("letter").until("get", "manifests")
+    remover = home.laptop.start("letter").pause_before("get", "manifests")
     home.phone.back_up("photo")
-    remover.until("list", "manifests").until("get", "chunks")
+    remover.pause_before("list", "manifests").pause_before("get", "chunks")
     home.phone.nights(4, "other")
     assert codes(remover.finish()) == []
 
@@ -228,7 +232,9 @@ def test_a_full_storage_never_costs_the_last_backup(home):
 def test_half_a_manifest_of_this_device_does_not_keep_a_storage_full(home):
     home.phone.back_up("old")
     home.phone.nights(3, "photo")
-    home.phone.start("photo").until("put", "manifests").until("get", "manifests").kill()
+    home.phone.start("photo").pause_before("put", "manifests").pause_before(
+        "get", "manifests"
+    ).kill()
     home.provider.objects[home.provider.names("manifests")[-1]] = b"half"
     home.provider.quota = 0
     with pytest.raises(StorageFull):

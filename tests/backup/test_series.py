@@ -154,7 +154,7 @@ def test_a_device_misses_its_newest_backup_although_another_has_a_higher_number(
 
 def test_a_manifest_that_was_never_stored_is_not_missed(home):
     home.phone.back_up("one")
-    home.phone.start("two").until("put", "manifests").kill()
+    home.phone.start("two").pause_before("put", "manifests").kill()
     home.laptop.nights(3, "letter")
     assert newest(home.phone, known_generation=4).generation == 1
 

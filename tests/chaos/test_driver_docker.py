@@ -31,9 +31,10 @@ from chaos.scenarios import EVERYBODY, WHOLE
 from quorumvault.cli import app
 from quorumvault.cli.exits import Exit, Failure
 from tests.support.deploy.compose_stack import wheel
+from tests.support.waiting import until
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Iterable
     from pathlib import Path
 
     from chaos.driver import Death
@@ -89,12 +90,6 @@ async def docker(*words: str) -> str:
     return await run(["docker", *words])
 
 
-async def until(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(SEEN_S):
-        while not condition():  # noqa: ASYNC110 - nothing signals these conditions
-            await asyncio.sleep(0.05)
-
-
 def is_new_attempt(event: Event) -> bool:
     return (event.op, event.phase, event.replayed) == ("attempt", "ok", False)
 
@@ -103,7 +98,7 @@ class StepByStep(Run):
     """Each step waits for the effect of the one before, however long Docker takes for it."""
 
     async def _play(self, began: int) -> None:
-        await until(lambda: sum(map(is_new_attempt, self.crowd.history.events)) > 10)
+        await until(lambda: sum(map(is_new_attempt, self.crowd.history.events)) > 10, SEEN_S)
         last_ms = 0
         for at_ms, step in groupby(SCHEDULE, lambda planned: planned.at_ms):
             await asyncio.sleep((at_ms - last_ms) / 1000)
@@ -124,7 +119,7 @@ async def killed_by_a_stranger(driver: DockerDriver) -> list[Death]:
     """Kill a node without the driver; returns the deaths that the driver reports."""
     before = len(driver.deaths)
     await docker("kill", driver.stack.name(BEHIND_OUR_BACK))
-    await until(lambda: len(driver.deaths) > before)
+    await until(lambda: len(driver.deaths) > before, SEEN_S)
     return list(driver.deaths)[before:]
 
 

@@ -220,24 +220,24 @@ def test_follow_continues_when_a_node_restarts(rings):
         watchdog.start()
         assert running.stdout is not None
 
-        def until(text: str) -> None:
+        def read_up_to(text: str) -> None:
             for row in running.stdout or ():
                 if text in row:
                     return
             raise AssertionError(f"the output ended without {text!r}")
 
         try:
-            until("before 2")
+            read_up_to("before 2")
             rings.tell(4, "meanwhile")
-            until("meanwhile")
+            read_up_to("meanwhile")
             rings.servers.stop(1)
-            until("node 1 (frankfurt) does not answer")
+            read_up_to("node 1 (frankfurt) does not answer")
             rings.kept[1].clear()
             rings.tell(1, "a new life")
             rings.servers.start(1)
-            until("node 1 (frankfurt) answers again")
-            until("has restarted")
-            until("a new life")
+            read_up_to("node 1 (frankfurt) answers again")
+            read_up_to("has restarted")
+            read_up_to("a new life")
             running.send_signal(SIGINT)
             assert running.wait(timeout=30) == Exit.OK
         finally:

@@ -43,6 +43,7 @@ from cluster.transport.outgoing import DEAD_AFTER_S, OutgoingLink
 from cluster.types import InvariantError
 from tests.support import ROOT
 from tests.support.cluster.link_mesh import CLUSTER_ID, LinkNode, Mesh, write_tls
+from tests.support.waiting import until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -58,8 +59,8 @@ async def pair(mesh: Mesh) -> tuple[LinkNode, LinkNode]:
     one, two = mesh.node(1), mesh.node(2)
     await one.start()
     await two.start()
-    await one.heard.until(lambda: 2 in one.heard.up)
-    await two.heard.until(lambda: 1 in two.heard.up)
+    await one.heard.wait_for(lambda: 2 in one.heard.up)
+    await two.heard.wait_for(lambda: 1 in two.heard.up)
     return one, two
 
 
@@ -98,7 +99,7 @@ async def test_frames_arrive_in_order_on_both_channels(pair: tuple[LinkNode, Lin
     sent = [(1 + n % 2, bytes((n % 256,)) * (n * 37 % 5000)) for n in range(500)]
     for channel, payload in sent:
         assert one.links.send(2, channel, payload)
-    await two.heard.until(lambda: len(two.heard.frames) == 500)
+    await two.heard.wait_for(lambda: len(two.heard.frames) == 500)
     assert two.heard.frames == [(1, channel, payload) for channel, payload in sent]
     assert one.heard.frames == []
 
@@ -116,7 +117,7 @@ async def test_frames_queued_in_one_turn_of_the_loop_share_messages(
     monkeypatch.setattr("cluster.transport.incoming.frames", counted)
     for n in range(100):
         assert one.links.send(2, 1, bytes((n,)))
-    await two.heard.until(lambda: len(two.heard.frames) == 100)
+    await two.heard.wait_for(lambda: len(two.heard.frames) == 100)
     assert len(messages) <= 3
 
 
@@ -125,7 +126,7 @@ async def test_the_largest_frame_passes_and_a_larger_one_is_never_sent(
 ) -> None:
     one, two = pair
     assert one.links.send(2, 1, bytes(MAX_FRAME_BYTES))
-    await two.heard.until(lambda: len(two.heard.frames) == 1)
+    await two.heard.wait_for(lambda: len(two.heard.frames) == 1)
     assert len(two.heard.frames[0][2]) == MAX_FRAME_BYTES
     with pytest.raises(InvariantError, match="a frame of 8388609 bytes"):
         one.links.send(2, 1, bytes(MAX_FRAME_BYTES + 1))
@@ -150,7 +151,7 @@ async def test_a_full_buffer_drops_whole_frames_and_says_so(
     assert MIB * count <= LINK_BUFFER_BYTES < MIB * (count + 1) + 5 * (count + 1)
     assert not any(taken[count:])
     assert one.links.report()[0].drops == 64 - count
-    await two.heard.until(lambda: len(two.heard.frames) == count)
+    await two.heard.wait_for(lambda: len(two.heard.frames) == count)
     assert all(len(payload) == MIB for _, _, payload in two.heard.frames)
     assert one.links.send(2, 1, b"again")
 
@@ -158,23 +159,23 @@ async def test_a_full_buffer_drops_whole_frames_and_says_so(
 async def test_a_peer_that_returns_is_linked_again(mesh: Mesh, pair) -> None:
     one, two = pair
     await two.stop()
-    await one.heard.until(lambda: one.heard.down == [2])
+    await one.heard.wait_for(lambda: one.heard.down == [2])
     assert not one.links.send(2, 1, b"lost")
     again = mesh.node(2)
     await again.start()
-    await one.heard.until(lambda: one.heard.up == [2, 2])
+    await one.heard.wait_for(lambda: one.heard.up == [2, 2])
     assert one.links.send(2, 1, b"found")
-    await again.heard.until(lambda: again.heard.frames == [(1, 1, b"found")])
+    await again.heard.wait_for(lambda: again.heard.frames == [(1, 1, b"found")])
 
 
 async def test_a_cut_link_is_dialled_again(pair: tuple[LinkNode, LinkNode]) -> None:
     one, two = pair
     one.links.cut(2, "it sent nonsense")
-    await one.heard.until(lambda: one.heard.up == [2, 2])
-    await two.heard.until(lambda: two.heard.up == [1, 1])
+    await one.heard.wait_for(lambda: one.heard.up == [2, 2])
+    await two.heard.wait_for(lambda: two.heard.up == [1, 1])
     assert one.heard.down == [2]
     assert two.links.send(1, 2, b"on")
-    await one.heard.until(lambda: one.heard.frames == [(2, 2, b"on")])
+    await one.heard.wait_for(lambda: one.heard.frames == [(2, 2, b"on")])
 
 
 async def test_renewed_certificates_are_used_for_new_links(
@@ -184,8 +185,8 @@ async def test_renewed_certificates_are_used_for_new_links(
     tls = write_tls(mesh.root / "tls1", mesh.authority, node_uri(CLUSTER_ID, 1))
     replace_certificate(one.links.contexts, tls.cert.read_bytes(), tls.key.read_bytes())
     one.links.cut(2, "use the new certificate")
-    await one.heard.until(lambda: one.heard.up == [2, 2])
-    await two.heard.until(lambda: two.heard.up == [1, 1])
+    await one.heard.wait_for(lambda: one.heard.up == [2, 2])
+    await two.heard.wait_for(lambda: two.heard.up == [1, 1])
 
 
 # ---- who may not
@@ -206,9 +207,7 @@ async def dialled(node: LinkNode, tls: TlsFiles, path: str = LINK_PATH, **option
 
 async def logged(caplog: pytest.LogCaptureFixture, words: str, times: int = 1) -> None:
     """Wait until the log contains `words` this many times."""
-    async with asyncio.timeout(20):
-        while caplog.text.count(words) < times:  # noqa: ASYNC110 - the log is the witness
-            await asyncio.sleep(0.01)
+    await until(lambda: caplog.text.count(words) >= times, 20)
 
 
 REFUSED = [
@@ -274,7 +273,7 @@ async def test_a_peer_that_answers_as_another_node_gets_no_frame(
     await three.start()
     one = mesh.node(1, addresses={2: mesh.cluster.node(3).peer})
     await one.start()
-    await one.heard.until(lambda: 3 in one.heard.up)
+    await one.heard.wait_for(lambda: 3 in one.heard.up)
     await logged(caplog, "answers as node 3")
     assert 2 not in one.heard.up
 
@@ -312,7 +311,7 @@ async def test_garbage_cuts_the_link_and_is_logged(
     await one.start()
     async with dialled(one, mesh.tls(2), autoclose=False) as websocket:
         await websocket.send_bytes(head(1, b"good") + b"good")
-        await one.heard.until(lambda: one.heard.frames == [(2, 1, b"good")])
+        await one.heard.wait_for(lambda: one.heard.frames == [(2, 1, b"good")])
         if kind == "bytes":
             await websocket.send_bytes(message)
         elif kind == "text":
@@ -333,12 +332,12 @@ async def test_a_newer_link_of_a_peer_replaces_its_older_one(mesh: Mesh) -> None
     await one.start()
     async with dialled(one, mesh.tls(2), autoclose=False) as older:
         await older.send_bytes(head(1, b"a") + b"a")
-        await one.heard.until(lambda: len(one.heard.frames) == 1)
+        await one.heard.wait_for(lambda: len(one.heard.frames) == 1)
         async with dialled(one, mesh.tls(2)) as newer:
             async with asyncio.timeout(5):
                 assert (await older.receive()).type in (WSMsgType.CLOSED, WSMsgType.ERROR)
             await newer.send_bytes(head(1, b"b") + b"b")
-            await one.heard.until(lambda: len(one.heard.frames) == 2)
+            await one.heard.wait_for(lambda: len(one.heard.frames) == 2)
 
 
 # ---- dead peers
@@ -373,16 +372,16 @@ async def test_a_stopped_process_is_noticed_and_taken_back(mesh: Mesh) -> None:
     arguments = [sys.executable, "-c", STOPPABLE, str(mesh.root)]
     with subprocess.Popen(arguments, cwd=ROOT) as process:  # noqa: ASYNC220
         try:
-            await one.heard.until(lambda: one.heard.up == [2])
+            await one.heard.wait_for(lambda: one.heard.up == [2])
             process.send_signal(signal.SIGSTOP)
             stopped = loop.time()
-            await one.heard.until(lambda: one.heard.down == [2])
+            await one.heard.wait_for(lambda: one.heard.down == [2])
             assert loop.time() - stopped < DEAD_AFTER_S + 1.0
             process.send_signal(signal.SIGCONT)
-            await one.heard.until(lambda: one.heard.up == [2, 2])
+            await one.heard.wait_for(lambda: one.heard.up == [2, 2])
         finally:
             process.kill()
-    await one.heard.until(lambda: one.heard.down == [2, 2])
+    await one.heard.wait_for(lambda: one.heard.down == [2, 2])
 
 
 class Wire:
@@ -434,17 +433,17 @@ async def test_a_line_that_falls_silent_is_noticed_without_a_storm(mesh: Mesh) -
     async with Wire(mesh.cluster.node(2).peer) as wire:
         one = mesh.node(1, addresses={2: wire.address})
         await one.start()
-        await one.heard.until(lambda: one.heard.up == [2])
+        await one.heard.wait_for(lambda: one.heard.up == [2])
         wire.silent = True
         silent = loop.time()
-        await one.heard.until(lambda: one.heard.down == [2])
+        await one.heard.wait_for(lambda: one.heard.down == [2])
         # The additional seconds are for a busy machine.
         assert loop.time() - silent < DEAD_AFTER_S + 5.0
         before = wire.connections
         await asyncio.sleep(1.0)  # the duration of the observation
         assert wire.connections - before <= 1
         wire.silent = False
-        await one.heard.until(lambda: one.heard.up == [2, 2])
+        await one.heard.wait_for(lambda: one.heard.up == [2, 2])
         await one.links.stop()
 
 
@@ -588,6 +587,6 @@ async def test_a_link_that_ends_in_a_way_nobody_thought_of_is_dialled_again(
     one, two = mesh.node(1), mesh.node(2)
     await one.start()
     await two.start()
-    await one.heard.until(lambda: 2 in one.heard.up)
-    await two.heard.until(lambda: 1 in two.heard.up)
+    await one.heard.wait_for(lambda: 2 in one.heard.up)
+    await two.heard.wait_for(lambda: 1 in two.heard.up)
     assert "the socket is gone already" in caplog.text

@@ -4,7 +4,6 @@ connects.
 
 from __future__ import annotations
 
-import asyncio
 import socket
 from typing import TYPE_CHECKING
 
@@ -18,6 +17,7 @@ from cluster.transport.certificates import client_context
 from cluster.transport.framing import LINK_PATH, SNAPSHOT_PATH
 from cluster.types import InvariantError
 from tests.support.cluster.link_mesh import LinkNode, Mesh, free_ports
+from tests.support.waiting import until
 
 if TYPE_CHECKING:
     pass
@@ -32,7 +32,7 @@ async def three(mesh: Mesh) -> list[LinkNode]:
     for node in nodes:
         await node.start()
     for node in nodes:
-        await node.heard.until(lambda node=node: len(node.heard.up) == 2)
+        await node.heard.wait_for(lambda node=node: len(node.heard.up) == 2)
     return nodes
 
 
@@ -43,9 +43,7 @@ def with_four(cluster: ClusterFile, *, old: int = 3, new: int = 4) -> ClusterFil
 
 
 async def logged(caplog: pytest.LogCaptureFixture, what: str) -> None:
-    async with asyncio.timeout(10):
-        while what not in caplog.text:  # noqa: ASYNC110 - the log is the witness
-            await asyncio.sleep(0.01)
+    await until(lambda: what in caplog.text, 10)
 
 
 async def test_the_replaced_node_is_cut_at_once_and_never_heard_again(
@@ -78,7 +76,7 @@ async def test_a_link_with_the_replaced_node_gives_no_frame_after_the_adoption(
         old.links.send(1, 1, bytes([number]))
     one.links.adopt(with_four(mesh.cluster))
     before = len(one.heard.frames)
-    await old.heard.until(lambda: 1 in old.heard.down)
+    await old.heard.wait_for(lambda: 1 in old.heard.down)
     assert len(one.heard.frames) == before
 
 
@@ -97,9 +95,9 @@ async def test_a_link_that_is_just_being_made_is_not_kept_over_the_adoption(
     monkeypatch.setattr(web.WebSocketResponse, "prepare", and_adopt)
     await one.start()
     await old.start()
-    await old.heard.until(lambda: 1 in old.heard.up)
+    await old.heard.wait_for(lambda: 1 in old.heard.up)
     old.links.send(1, 1, b"an ask")
-    await old.heard.until(lambda: 1 in old.heard.down)
+    await old.heard.wait_for(lambda: 1 in old.heard.down)
     assert one.heard.frames == []
 
 
@@ -111,12 +109,12 @@ async def test_the_new_node_is_dialled_and_heard(three: list[LinkNode], mesh: Me
     two.links.adopt(newer)
     four = mesh.node(4)
     await four.start()
-    await four.heard.until(lambda: set(four.heard.up) == {1, 2})
-    await one.heard.until(lambda: 4 in one.heard.up)
+    await four.heard.wait_for(lambda: set(four.heard.up) == {1, 2})
+    await one.heard.wait_for(lambda: 4 in one.heard.up)
     assert four.links.send(1, 1, b"hello")
-    await one.heard.until(lambda: (4, 1, b"hello") in one.heard.frames)
+    await one.heard.wait_for(lambda: (4, 1, b"hello") in one.heard.frames)
     assert one.links.send(4, 1, b"welcome")
-    await four.heard.until(lambda: (1, 1, b"welcome") in four.heard.frames)
+    await four.heard.wait_for(lambda: (1, 1, b"welcome") in four.heard.frames)
 
 
 async def test_a_moved_node_is_dialled_by_a_name_that_is_resolved_each_time(
@@ -135,7 +133,7 @@ async def test_a_moved_node_is_dialled_by_a_name_that_is_resolved_each_time(
         records["three.test"] = address
         node = mesh.node(3)
         await node.start()
-        await one.heard.until(lambda links=links: one.heard.up.count(3) == links)
+        await one.heard.wait_for(lambda links=links: one.heard.up.count(3) == links)
 
 
 async def test_both_sides_say_why_a_node_is_not_known_yet(
@@ -148,7 +146,7 @@ async def test_both_sides_say_why_a_node_is_not_known_yet(
     two.links.adopt(mesh.cluster)
     four = mesh.node(4)
     await four.start()
-    await four.heard.until(lambda: 2 in four.heard.up)
+    await four.heard.wait_for(lambda: 2 in four.heard.up)
     why = "node 4 is no peer of node 1, which has revision 0 of the cluster file"
     await logged(caplog, f"link to node 1: refused by it: {why}")
     await logged(caplog, f"peer listener: refused 127.0.0.1: {why}")
@@ -165,7 +163,7 @@ async def test_a_replaced_node_hears_it_from_as_many_as_cannot_all_lie(
     await logged(caplog, "link to node 1: refused by it: node 3 was replaced by node 4")
     assert old.heard.replaced == []  # one of three nodes (threshold two) may be compromised
     two.links.adopt(newer)
-    await old.heard.until(lambda: bool(old.heard.replaced))
+    await old.heard.wait_for(lambda: bool(old.heard.replaced))
     assert "shut this one down, or correct its node_id" in old.heard.replaced[0]
 
 

@@ -11,6 +11,7 @@ from cluster.transport.framing import LINK_1, LINK_PATH, SNAPSHOT_PATH
 from cluster.transport.http_get import get_with_certificate, https_url
 from tests.support.cluster.link_mesh import CLUSTER_ID, LinkNode, Mesh, write_tls
 from tests.support.cluster.table_cluster import restored
+from tests.support.waiting import until
 
 
 def node_of(mesh: Mesh, number: int, epoch: int = 0, nonce: str = "0") -> LinkNode:
@@ -36,9 +37,7 @@ async def fetches(node: LinkNode, source: LinkNode) -> bool:
 
 
 async def refused(node: LinkNode, words: str) -> None:
-    async with asyncio.timeout(10):
-        while not any(words in link.last_error for link in node.links.report()):  # noqa: ASYNC110
-            await asyncio.sleep(0.01)
+    await until(lambda: any(words in link.last_error for link in node.links.report()), 10)
 
 
 @pytest.mark.parametrize("epoch", [0, 7], ids=["with the first release", "restored"])
@@ -48,9 +47,9 @@ async def test_nodes_of_one_life_exchange_frames_and_snapshots(mesh, epoch):
         speak_link_1(two)
     await asyncio.gather(one.start(), two.start())
     for sender, receiver in ((one, two), (two, one)):
-        await sender.heard.until(lambda node=sender: node.heard.up)
+        await sender.heard.wait_for(lambda node=sender: node.heard.up)
         sender.links.send(receiver.node_id, 1, b"frame")
-        await receiver.heard.until(lambda node=receiver: node.heard.frames)
+        await receiver.heard.wait_for(lambda node=receiver: node.heard.frames)
         assert await fetches(sender, receiver)
 
 
@@ -86,6 +85,6 @@ async def test_one_higher_mark_ends_a_node_on_either_side(mesh, epoch, old_dials
     dialling, listening = (old, new) if old_dials else (new, old)
     await listening.start()
     dialling.links.start(dialling.heard)
-    await old.heard.until(lambda: old.heard.replaced)
+    await old.heard.wait_for(lambda: old.heard.replaced)
     assert "node 2 is from before the restore" in old.heard.replaced[0]
     assert old.heard.up == new.heard.up == new.heard.replaced == []

@@ -23,9 +23,10 @@ from cluster.storage.store import LmdbStore
 from cluster.types import HostStopped, InvariantError
 from quorumvault_engines._engines import ed25519_public_key
 from tests.support.cluster.link_mesh import Mesh, free_ports
+from tests.support.waiting import until
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable
+    from collections.abc import AsyncIterator
     from pathlib import Path
 
 pytestmark = pytest.mark.slow
@@ -111,11 +112,6 @@ class Vault:
         for node in nodes or self.nodes:
             assert self.nodes[node].fatal == []
 
-    async def until(self, condition: Callable[[], bool], timeout: float = 20.0) -> None:
-        async with asyncio.timeout(timeout):
-            while not condition():  # noqa: ASYNC110 - what is waited for lives in five hosts
-                await asyncio.sleep(0.02)
-
     def led(self) -> bool:
         """Whether every shard has a leader that all running nodes know."""
         running = [node for node in self.nodes.values() if node.running]
@@ -154,7 +150,7 @@ def done(result: object) -> bool:
 async def test_five_nodes_agree_and_survive_one_two_and_all_of_them(tmp_path: Path) -> None:
     vault = Vault(tmp_path)
     await vault.start()
-    await vault.until(vault.led)
+    await until(vault.led)
     names = [f"first{n}" for n in range(50)]
     results = await asyncio.gather(
         *(vault.register(1 + n % 5, name) for n, name in enumerate(names))
@@ -175,7 +171,7 @@ async def test_five_nodes_agree_and_survive_one_two_and_all_of_them(tmp_path: Pa
 
     await vault.stop()
     await vault.start()
-    await vault.until(vault.led)
+    await until(vault.led)
     everything = [*names, *more, "third", "fourth"]
     for node in vault.nodes:
         barriers = [
@@ -188,7 +184,7 @@ async def test_five_nodes_agree_and_survive_one_two_and_all_of_them(tmp_path: Pa
             record, _ = host.view(hashlib.sha256(name.encode()).digest())
             assert record is not None
             assert record.pending is not None
-    await vault.until(
+    await until(
         lambda: all(
             len({group.applied for group in groups}) == 1
             for groups in zip(
@@ -205,7 +201,7 @@ async def test_a_node_away_until_the_log_was_cut_comes_back_by_snapshot(
 ) -> None:
     monkeypatch.setattr("cluster.snapshots.compaction.LOG_CUT_ENTRIES", 20)
     monkeypatch.setattr("cluster.snapshots.compaction.LOG_KEEP_ENTRIES", 5)
-    await vault.until(vault.led)
+    await until(vault.led)
     assert done(await vault.register(5, "before"))
     await vault.stop(5)
     names = [f"missed{n}" for n in range(120)]
@@ -213,22 +209,22 @@ async def test_a_node_away_until_the_log_was_cut_comes_back_by_snapshot(
         group = [vault.register(1, name) for name in names[start : start + 3]]
         assert all(done(result) for result in await asyncio.gather(*group))
     host = vault.nodes[1].runtime.host
-    await vault.until(lambda: all(group.first_index > 5 for group in host.status().groups))
+    await until(lambda: all(group.first_index > 5 for group in host.status().groups))
     await vault.start(5)
     returned = vault.nodes[5].runtime.host
-    await vault.until(
+    await until(
         lambda: all(
             returned.view(hashlib.sha256(name.encode()).digest())[0] is not None for name in names
         )
     )
     assert returned.status().counters.snapshots_installed >= 1
     assert done(await vault.register(5, "after"))
-    await vault.until(lambda: vault.nodes[5].mesh_node.links.connected(1))
+    await until(lambda: vault.nodes[5].mesh_node.links.connected(1))
     assert returned.status().hash_agreement
 
 
 async def test_without_a_quorum_nothing_is_acknowledged(vault: Vault) -> None:
-    await vault.until(vault.led)
+    await until(vault.led)
     await vault.stop(3, 4, 5)
     result = await vault.register(1, "lonely", timeout_s=1.0)
     assert isinstance(result, NotAppended | Unknown)
@@ -237,7 +233,7 @@ async def test_without_a_quorum_nothing_is_acknowledged(vault: Vault) -> None:
 
 
 async def test_a_node_whose_hsm_is_away_follows_and_leads_nothing_new(vault: Vault) -> None:
-    await vault.until(vault.led)
+    await until(vault.led)
     vault.nodes[1].hsm_away = True
     await vault.stop(2)
     await vault.start(2)
@@ -248,23 +244,23 @@ async def test_a_node_whose_hsm_is_away_follows_and_leads_nothing_new(vault: Vau
 
 async def test_nodes_ask_each_other_over_the_service_channel(vault: Vault) -> None:
     one, two = vault.nodes[1], vault.nodes[2]
-    await vault.until(lambda: one.mesh_node.links.connected(2) and two.mesh_node.links.connected(1))
+    await until(lambda: one.mesh_node.links.connected(2) and two.mesh_node.links.connected(1))
     assert one.runtime.send_service(2, b"ask")
-    await vault.until(lambda: one.service == [(2, b"answer")])
+    await until(lambda: one.service == [(2, b"answer")])
     assert two.service == [(1, b"ask")]
 
 
 async def test_a_service_frame_that_cannot_be_taken_cuts_the_link_only(vault: Vault) -> None:
     one, two = vault.nodes[1], vault.nodes[2]
-    await vault.until(lambda: one.mesh_node.links.connected(2))
+    await until(lambda: one.mesh_node.links.connected(2))
     connects = one.mesh_node.links.report()[0].connects
     assert one.runtime.send_service(2, b"break")
-    await vault.until(lambda: one.mesh_node.links.report()[0].connects > connects)
+    await until(lambda: one.mesh_node.links.report()[0].connects > connects)
     assert two.fatal == []
 
 
 async def test_a_cancelled_proposal_has_no_effect_on_the_next(vault: Vault) -> None:
-    await vault.until(vault.led)
+    await until(vault.led)
     task = asyncio.create_task(vault.register(1, "dropped"))
     await asyncio.sleep(0)
     task.cancel()
@@ -274,10 +270,10 @@ async def test_a_cancelled_proposal_has_no_effect_on_the_next(vault: Vault) -> N
 
 
 async def test_a_drained_node_leads_nothing_and_takes_nothing(vault: Vault) -> None:
-    await vault.until(vault.led)
+    await until(vault.led)
     leader = vault.nodes[1].runtime.host.status().groups[0].leader
     await vault.nodes[leader].runtime.drain()
-    await vault.until(lambda: vault.led() and not leads(vault.nodes[leader]))
+    await until(lambda: vault.led() and not leads(vault.nodes[leader]))
     assert isinstance(await vault.register(leader, "late"), NotAppended)
     assert done(await vault.register(1 + leader % 5, "elsewhere"))
 
@@ -318,7 +314,7 @@ async def test_a_store_that_cannot_tell_its_space_ends_the_node(vault: Vault, mo
         raise OSError(errno.EIO, "Input/output error")
 
     monkeypatch.setattr("os.fstatvfs", broken)
-    await vault.until(lambda: all(node.fatal for node in vault.nodes.values()))
+    await until(lambda: all(node.fatal for node in vault.nodes.values()))
     for node in vault.nodes.values():
         assert node.fatal == [
             "store: cannot read the free space ([Errno 5] Input/output error): check the disk"
@@ -338,13 +334,13 @@ async def test_the_loops_stall_is_measured_and_missed_ticks_are_dropped(vault: V
         on_tick()
 
     host.on_tick = counted
-    await vault.until(lambda: len(ticks) >= 2)
+    await until(lambda: len(ticks) >= 2)
     node.tick_delays.clear()
     stall_until = loop.time() + 0.4
     while loop.time() < stall_until:
         pass
     before = len(ticks)
-    await vault.until(lambda: len(ticks) >= before + 3)
+    await until(lambda: len(ticks) >= before + 3)
     assert max(node.tick_delays) > 0.3
     on_time = (loop.time() - stall_until) / TICK_S
     assert len(ticks) - before <= on_time + 2, "missed ticks must not be made up for"
@@ -355,7 +351,7 @@ async def test_a_replaced_node_s_successor_gets_log_ledger_and_vote_over_real_li
 ) -> None:
     vault = Vault(tmp_path)
     await vault.start()
-    await vault.until(vault.led)
+    await until(vault.led)
     for number in range(12):
         assert done(await vault.register(1 + number % 5, f"before{number}"))
     await vault.stop(4)
@@ -375,7 +371,7 @@ async def test_a_replaced_node_s_successor_gets_log_ledger_and_vote_over_real_li
         voters = {group.voters for group in reports}
         return voters == {(1, 2, 3, 5, 6)} and all(group.ledger_complete for group in reports)
 
-    await vault.until(fulfilled, timeout=40)
+    await until(fulfilled, timeout_s=40)
     await vault.stop(1, 2)
     assert done(await vault.register(6, "after"))
     await vault.stop(6)
@@ -388,7 +384,7 @@ async def test_a_replaced_node_s_successor_gets_log_ledger_and_vote_over_real_li
 @pytest.mark.parametrize("loss", ["deleted", "replaced", "folder moved"])
 async def test_a_write_to_a_store_that_is_gone_is_not_acknowledged(vault: Vault, loss: str) -> None:
     """The store goes between two ticks, so only the check after the commit can notice it."""
-    await vault.until(vault.led)
+    await until(vault.led)
     assert done(await vault.register(4, "before"))
     for node in (1, 2, 3):
         vault.nodes[node].runtime._tick.cancel()

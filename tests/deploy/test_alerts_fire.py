@@ -14,7 +14,7 @@ from tests.support.deploy import dashboards
 from tests.support.deploy.watch import PROBE_TENANT, Watch
 from tests.support.system.accounts import Account
 from tests.support.system.disk_vault import DiskVault
-from tests.support.system.harness import wait_until
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(180)]
 

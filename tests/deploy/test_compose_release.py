@@ -32,7 +32,7 @@ from tests.support.deploy.compose_stack import (
     vault,
 )
 from tests.support.deploy.customers import crowd
-from tests.support.system.harness import wait_until
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(3000)]
 

@@ -12,7 +12,7 @@ from quorumvault import AsyncVault
 from quorumvault.cli import app
 from tests.support.deploy.health_faults import FAULTS, FaultyVault
 from tests.support.deploy.health_views import examine, failed_checks
-from tests.support.system.harness import wait_until
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(180)]
 

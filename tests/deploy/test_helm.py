@@ -21,7 +21,7 @@ from cluster.membership.cluster_file import NodeEntry
 from node import creation
 from tests.support import ROOT
 from tests.support.cluster.link_mesh import free_ports
-from tests.support.system.harness import wait_until
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import secrets
 import tempfile
-import time
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -108,13 +107,6 @@ class Ground:
 
     def module(self) -> Module:
         return get_module(SOFTHSM)
-
-    def wait(self, condition: Callable[[], bool], seconds: float = 15.0) -> None:
-        """Wait until the condition holds; the test fails if it never does."""
-        until = time.monotonic() + seconds
-        while not condition():
-            assert time.monotonic() < until, "the condition never held"
-            time.sleep(0.005)
 
 
 @pytest.fixture(scope="session")

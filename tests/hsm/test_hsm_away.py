@@ -11,6 +11,7 @@ from pkcs11.constants import TokenFlag
 
 import hsm
 from hsm import device, errors, requests, stamps
+from tests.support.waiting import wait_until
 
 REGISTRATION_ID = b"r" * 32
 C_CLOSE_ALL_SESSIONS = 14
@@ -34,20 +35,20 @@ async def test_a_token_away_is_noticed_and_comes_back_without_a_restart(ground):
     record_key = made.record_key
     for round_number in (1, 2):
         take_away(ground)
-        ground.wait(lambda: not made.healthy)
+        wait_until(lambda: not made.healthy)
         with pytest.raises(errors.HsmAway, match="reopens it automatically"):
             await made.subset_prfs(REGISTRATION_ID)
         with pytest.raises(errors.HsmAway):
             made.read_stamp()
-        ground.wait(lambda: "cannot be initialised" in made.reason)
+        wait_until(lambda: "cannot be initialised" in made.reason)
         assert made.record_key == record_key
         bring_back(ground)
-        ground.wait(lambda: made.healthy)
+        wait_until(lambda: made.healthy)
         assert made.reason == ""
         assert await made.subset_prfs(REGISTRATION_ID) == before
         assert made.read_stamp() == b"node 2, incarnation 0"
         assert made.stats.lost == made.stats.reopened == round_number
-    ground.wait(lambda: seen == [False, True, False, True])
+    wait_until(lambda: seen == [False, True, False, True])
 
 
 async def test_a_token_gone_is_noticed_under_steady_load(ground):
@@ -65,7 +66,7 @@ async def test_a_token_gone_is_noticed_under_steady_load(ground):
         ended = await asyncio.gather(remove(), *(load() for _ in range(64)), return_exceptions=True)
     assert all(end is None or isinstance(end, errors.HsmAway) for end in ended)
     bring_back(ground)
-    ground.wait(lambda: made.healthy)
+    wait_until(lambda: made.healthy)
 
 
 def test_a_listener_that_raises_harms_nothing(ground, monkeypatch):
@@ -79,10 +80,10 @@ def test_a_listener_that_raises_harms_nothing(ground, monkeypatch):
     made.on_health(broken)
     for _ in range(2):
         take_away(ground)
-        ground.wait(lambda: not made.healthy)
+        wait_until(lambda: not made.healthy)
         bring_back(ground)
-        ground.wait(lambda: made.healthy)
-    ground.wait(lambda: len(reported) == 4)
+        wait_until(lambda: made.healthy)
+    wait_until(lambda: len(reported) == 4)
     assert all(report.exc_type is ZeroDivisionError for report in reported)
 
 
@@ -98,10 +99,10 @@ def test_a_health_check_that_breaks_counts_as_away(ground, monkeypatch):
     with monkeypatch.context() as patched:
         patched.setattr(device, "check_health", broken)
         patched.setattr(device, "open_keys", broken)
-        ground.wait(lambda: not made.healthy)
+        wait_until(lambda: not made.healthy)
         assert "ZeroDivisionError" in made.reason
-        ground.wait(lambda: len(reported) >= 2)
-    ground.wait(lambda: made.healthy)
+        wait_until(lambda: len(reported) >= 2)
+    wait_until(lambda: made.healthy)
 
 
 @pytest.mark.slow
@@ -153,10 +154,10 @@ async def test_one_token_of_several_may_go_and_come_back(ground):
     label = goes.token_label.encode()
     token = next(d for d in ground.tokens.iterdir() if label in (d / "token.object").read_bytes())
     token.rename(moved)
-    ground.wait(lambda: "no token labelled" in going.reason)
+    wait_until(lambda: "no token labelled" in going.reason)
     assert len(await staying.subset_prfs(REGISTRATION_ID)) == 6
     moved.rename(token)
-    ground.wait(lambda: going.healthy)
+    wait_until(lambda: going.healthy)
     assert len(await going.subset_prfs(REGISTRATION_ID)) == 6
     assert len(await staying.subset_prfs(REGISTRATION_ID)) == 6
     assert staying.stats.lost == 0
@@ -176,7 +177,7 @@ async def test_a_lost_session_is_opened_again(ground):
     ground.module().call(lose_all_sessions)
     with pytest.raises(errors.HsmAway):
         await made.subset_prfs(REGISTRATION_ID)
-    ground.wait(lambda: made.healthy)
+    wait_until(lambda: made.healthy)
     assert await made.subset_prfs(REGISTRATION_ID) == before
     assert made.stats.reopened == 1
 
@@ -189,7 +190,7 @@ async def test_waiting_requests_fail_when_the_token_goes(ground):
         await made.write_stamp(b"lost")
     assert not made.healthy
     bring_back(ground)
-    ground.wait(lambda: made.healthy)
+    wait_until(lambda: made.healthy)
     assert made.read_stamp() in {b"node 2, incarnation 0", b"lost"}
 
 
@@ -198,8 +199,8 @@ def test_keys_destroyed_behind_its_back_are_noticed(ground):
     made = ground.hsm(settings)
     made.start()
     ground.on_token(settings, lambda token: token.destroy(token.find_key("oprf/245")))
-    ground.wait(lambda: not made.healthy)
-    ground.wait(lambda: "key oprf/245 is not on token" in made.reason)
+    wait_until(lambda: not made.healthy)
+    wait_until(lambda: "key oprf/245 is not on token" in made.reason)
 
 
 def test_an_exchanged_token_of_the_same_label_is_not_accepted(ground):
@@ -215,10 +216,10 @@ def test_an_exchanged_token_of_the_same_label_is_not_accepted(ground):
         pin=settings.pin,
     )
     ground.provision(settings, ceremony=hsm.run_ceremony(made.cluster_id))
-    ground.wait(lambda: "key oprf/123 " in made.reason)
+    wait_until(lambda: "key oprf/123 " in made.reason)
     assert not made.healthy
     bring_back(ground)
-    ground.wait(lambda: made.healthy)
+    wait_until(lambda: made.healthy)
 
 
 def test_the_same_seat_with_another_node_key_is_not_accepted(ground):
@@ -227,7 +228,7 @@ def test_the_same_seat_with_another_node_key_is_not_accepted(ground):
     made.start()
     hsm.destroy(settings)
     ground.provision(settings)
-    ground.wait(lambda: "key node " in made.reason)
+    wait_until(lambda: "key node " in made.reason)
     assert not made.healthy
 
 
@@ -236,7 +237,7 @@ def test_a_pin_that_became_wrong_is_tried_once_and_then_never(ground):
     made = ground.hsm(settings)
     made.start()
     take_away(ground)
-    ground.wait(lambda: not made.healthy)
+    wait_until(lambda: not made.healthy)
     ground.configure()
     hsm.init_token(
         settings.module,
@@ -244,7 +245,7 @@ def test_a_pin_that_became_wrong_is_tried_once_and_then_never(ground):
         so_pin=hsm.Pin("12345678"),
         pin=hsm.Pin("another-pin"),
     )
-    ground.wait(lambda: "refused the PIN" in made.reason)
+    wait_until(lambda: "refused the PIN" in made.reason)
     other = hsm.HsmSettings(settings.module, settings.token_label, hsm.Pin("another-pin"))
     # After a successful login, the token resets its count of failures.
     ground.on_token(other, lambda _: None)
@@ -264,5 +265,5 @@ def test_a_stamp_gone_is_noticed(ground):
     made = ground.hsm(settings)
     made.start()
     ground.on_token(settings, stamps.destroy)
-    ground.wait(lambda: not made.healthy)
-    ground.wait(lambda: "has no stamp" in made.reason)
+    wait_until(lambda: not made.healthy)
+    wait_until(lambda: "has no stamp" in made.reason)

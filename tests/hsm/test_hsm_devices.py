@@ -20,6 +20,7 @@ from tests.support.hsm.other_modules import (
     NOT_PERMITTED,
     WRITE_PROTECTED,
 )
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -121,7 +122,7 @@ async def test_a_device_that_stays_busy_is_away(ground, blank, vendor, monkeypat
         await made.subset_prfs(REGISTRATION_ID)
     assert not made.healthy
     vendor.heal()
-    ground.wait(lambda: made.healthy)
+    wait_until(lambda: made.healthy)
 
 
 @pytest.mark.parametrize(
@@ -143,7 +144,7 @@ async def test_a_permanent_refusal_is_reported_until_it_ends(ground, blank, vend
         assert made.reason.startswith(f"the HSM refuses permanently ({function} answered CKR_")
     assert len(ground.on_token(made._settings, stamp_objects)) <= 2
     vendor.heal()
-    ground.wait(lambda: made.healthy)
+    wait_until(lambda: made.healthy)
 
 
 @pytest.mark.parametrize(

@@ -13,6 +13,7 @@ from hsm.settings import PinSource
 from quorumvault.cli.hsm import app
 from quorumvault_engines.durable_file import replace_file
 from tests.support.hsm.other_modules import BUSY, DEVICE_ERROR
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -62,11 +63,11 @@ def test_a_running_node_tries_its_old_pin_once_and_then_follows_its_file(ground,
     made = ground.start_on(with_pin_file(ground, settings, settings.pin.reveal()))
     change_pin(settings, Pin(NEW))
     vendor.fail("C_Sign", DEVICE_ERROR)
-    ground.wait(lambda: "refused the PIN" in made.reason)
+    wait_until(lambda: "refused the PIN" in made.reason)
     made._module.call(made._reopen)
     assert vendor["wrong_pins"] == 1
     with_pin_file(ground, settings, NEW)
-    ground.wait(lambda: made.healthy)
+    wait_until(lambda: made.healthy)
 
 
 @pytest.mark.parametrize("name", ["softhsm", "nss"])

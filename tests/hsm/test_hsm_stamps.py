@@ -16,6 +16,7 @@ from pkcs11.constants import Attribute
 
 from hsm import errors, softhsm_sync, stamps
 from tests.support import ROOT
+from tests.support.waiting import wait_until
 
 ROUNDS = 40
 PER_ROUND = 12
@@ -82,7 +83,7 @@ async def test_a_stamp_that_cannot_be_synced_is_not_acknowledged(ground, monkeyp
         patched.setattr(os, "fsync", fails)
         with pytest.raises(errors.HsmAway, match="Input/output error"):
             await made.write_stamp(b"new")
-    ground.wait(lambda: made.healthy)
+    wait_until(lambda: made.healthy)
     assert made.read_stamp() in {b"new", b"node 2, incarnation 0"}
 
 

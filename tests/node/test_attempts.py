@@ -12,8 +12,9 @@ from cluster.types import Index, ShardId
 from node.api.problems import Charged, Code, Problem
 from node.evaluation import combine
 from quorumvault_engines._engines import OpaqueOpenError
-from tests.support.node.node_world import LIMIT, until
+from tests.support.node.node_world import LIMIT
 from tests.support.node.phone import KEY
+from tests.support.waiting import until
 
 
 async def refused(awaitable) -> Problem:

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from node.workers.channel import Channel, ChannelError, NotSentError
-from tests.node.test_listener import until
+from tests.support.waiting import until
 
 MOST = 1 << 20
 

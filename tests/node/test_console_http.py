@@ -15,7 +15,7 @@ from node.console import files, stream
 from node.console.stream import MAX_STREAMS, Streams
 from node.monitoring.events import EventLog
 from node.ops import OpsListener
-from tests.support.node.node_world import until
+from tests.support.waiting import until
 
 POLICY = (
     "default-src 'self'; img-src 'self' data:; frame-ancestors 'none'; base-uri 'none'; "

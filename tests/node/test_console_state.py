@@ -15,7 +15,8 @@ import pytest
 from node.console import state
 from node.console.state import MAX_ANSWER_BYTES, ClusterSurvey, Counts, NodeView
 from tests.support.node import five_reports as f
-from tests.support.node.node_world import World, until
+from tests.support.node.node_world import World
+from tests.support.waiting import until
 
 NOTHING = Counts(attempts=0, lockouts=0, requests=0, errors=0)
 

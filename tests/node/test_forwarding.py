@@ -21,9 +21,9 @@ from node.workers.mesh import Mesh
 from quorumvault_engines.encoding import b64u_encode
 from quorumvault_engines.identifiers import shard_of
 from tests.node.test_api import Edge
-from tests.node.test_listener import until
 from tests.support.node.node_world import LIMIT, SHARDS
 from tests.support.node.phone import Phone
+from tests.support.waiting import until
 
 
 @pytest.fixture

@@ -19,6 +19,7 @@ from aiohttp import web
 
 from node import listeners
 from node.listeners import Listener, track_request
+from tests.support.waiting import until
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -100,12 +101,6 @@ async def ended(reader: asyncio.StreamReader) -> bool:
 
 def highest_file() -> int:
     return max(int(each.name) for each in Path("/proc/self/fd").iterdir())
-
-
-async def until(condition) -> None:
-    async with asyncio.timeout(20):
-        while not condition():  # noqa: ASYNC110 - of another task, at a socket
-            await asyncio.sleep(0.01)
 
 
 @asynccontextmanager

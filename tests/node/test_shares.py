@@ -23,7 +23,8 @@ from node.evaluation.messages import (
     encode_frame,
 )
 from quorumvault_engines import _engines, identifiers
-from tests.support.node.node_world import LIMIT, until
+from tests.support.node.node_world import LIMIT
+from tests.support.waiting import until
 
 EVIL = NodeId(2)
 """A peer with a valid certificate."""

@@ -11,8 +11,9 @@ from node.api.problems import Problem
 from node.api.tokens import Scope, Tokens
 from node.config.node_toml import Limits
 from node.config.tenants import SignInLimits
-from tests.support.node.node_world import LIMIT, NAME, until
+from tests.support.node.node_world import LIMIT, NAME
 from tests.support.node.phone import KEY, Phone
+from tests.support.waiting import until
 
 AGE, GUESSES = SignInLimits(max_auth_age_s=600), SignInLimits(guesses_per_sign_in=3)
 

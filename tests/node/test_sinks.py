@@ -17,8 +17,9 @@ from node.audit.lines import encode_line
 from node.config.delivery import Http, LogFile, Sink, Syslog, Tls
 from node.delivery import http, sinks
 from node.delivery.loop import DeliveryError
-from tests.support.node.delivery_kit import event, trail_nodes, until
+from tests.support.node.delivery_kit import event, trail_nodes
 from tests.support.node.receiver import receiving
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 HEADER = re.compile(rb"<109>1 \d{4}-\S+Z \S+ quorumvault - [a-z-]+ - (.*)")

@@ -10,6 +10,7 @@ import pytest
 
 from node import systemd
 from tests.support.node import node_ground
+from tests.support.waiting import wait_until
 
 
 @pytest.fixture(params=["path", "abstract"])
@@ -70,10 +71,10 @@ def test_a_node_without_peers_reports_its_start_and_reopens_its_log(manager, tmp
             log.rename(rotated)
             log.mkdir()
             node.send_signal(signal.SIGHUP)
-            node_ground.until(lambda: "log.file was not reopened" in rotated.read_text())
+            wait_until(lambda: "log.file was not reopened" in rotated.read_text(), timeout_s=120)
             log.rmdir()
             node.send_signal(signal.SIGHUP)
-            node_ground.until(lambda: log.exists() and "by SIGHUP" in log.read_text())
+            wait_until(lambda: log.exists() and "by SIGHUP" in log.read_text(), timeout_s=120)
             node.terminate()
             expect(b"STOPPING=1")
         finally:

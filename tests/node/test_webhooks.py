@@ -10,8 +10,9 @@ from node.config.delivery import Http, Subscription
 from node.delivery.progress import FRAME_PREFIX, decode_report
 from quorumvault import events
 from quorumvault_engines.events import parse_secret, signature
-from tests.support.node.delivery_kit import event, gap, summary, trail_nodes, until
+from tests.support.node.delivery_kit import event, gap, summary, trail_nodes
 from tests.support.node.receiver import SECRET, receiving
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 

@@ -28,9 +28,10 @@ from node.listeners import Listeners
 from node.workers import dealer
 from node.workers.mesh import Mesh
 from tests.cluster.test_links_lives import refused, speak_link_1
-from tests.node.test_listener import ended, until
+from tests.node.test_listener import ended
 from tests.support.cluster import link_mesh
 from tests.support.cluster.client_hello import client_hello
+from tests.support.waiting import until
 
 SHARDS = 8
 

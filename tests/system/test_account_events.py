@@ -14,8 +14,8 @@ from tests.support import ROOT
 from tests.support.fuzz.fuzz_kit import fuzz
 from tests.support.system.accounts import Account
 from tests.support.system.disk_vault import SMALL_LIMIT
-from tests.support.system.harness import wait_until
 from tests.support.system.subscriptions import subscribed, token_of
+from tests.support.waiting import wait_until
 from tests.system.test_openapi_fuzzed import TENANT_CALLS, conforms
 from tests.system.test_operator import Desk
 

@@ -19,11 +19,12 @@ from node.evaluation.messages import AttemptAsk, AttemptShare, RegistrationAsk, 
 from tests.support.engines import sodium_client as opaque
 from tests.support.system import two_seats
 from tests.support.system.accounts import Account, Guess
-from tests.support.system.harness import vault5, wait_until
+from tests.support.system.harness import vault5
 from tests.support.system.judgement import metric
 from tests.support.system.owned import HONEST, Scene, lines, seat_state, server_key, status
 from tests.support.system.plain_client import Answer, b64, unb64
 from tests.support.system.puppeteer import LyingGiver, Puppeteer
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

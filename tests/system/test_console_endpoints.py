@@ -13,7 +13,8 @@ from typing import Any
 import pytest
 import requests
 
-from tests.support.system.harness import Vault5, wait_until
+from tests.support.system.harness import Vault5
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.system
 
@@ -67,7 +68,7 @@ class Reader:
         finally:
             self.ended.set()
 
-    def until(self, kind: str, begin: int = 0, **facts: Any) -> dict[str, Any]:
+    def wait_for_event(self, kind: str, begin: int = 0, **facts: Any) -> dict[str, Any]:
         """Wait for an event of this kind, from number `begin` on."""
         wanted = (facts | {"kind": kind}).items()
         return wait_until(
@@ -100,13 +101,13 @@ def test_a_killed_node_and_its_return_are_in_the_state_and_the_event_stream(vaul
     victim = shards[0]["leader"]
     asked = next(node for node in vault.ids if node != victim)
     reader = Reader(vault, asked)
-    reader.until("ready")
+    reader.wait_for_event("ready")
     assert reader.seen[0]["seq"] == 1
     before = len(reader.seen)
     vault.kill(victim)
-    down = reader.until("peer-down", before, peer=victim)
+    down = reader.wait_for_event("peer-down", before, peer=victim)
     assert (down["level"], str(victim) in down["text"]) == ("warning", True)
-    reader.until("leader", before, shard=0)
+    reader.wait_for_event("leader", before, shard=0)
     ill = wait_until(
         lambda: (s := state(vault, asked))["failures_tolerated"] == 1 and s, "one loss is counted"
     )
@@ -121,12 +122,12 @@ def test_a_killed_node_and_its_return_are_in_the_state_and_the_event_stream(vaul
     newest = get(vault, asked, "/console/node.json").json()["status"]["events"]
     vault.restart(victim)
     resumed = Reader(vault, asked, **{"Last-Event-ID": str(newest)})
-    resumed.until("peer-up", peer=victim)
+    resumed.wait_for_event("peer-up", peer=victim)
     numbers = [event["seq"] for event in resumed.seen]
     assert numbers == list(range(newest + 1, newest + 1 + len(numbers)))
     resumed.close()
     again = Reader(vault, victim, **{"Last-Event-ID": "100000"})
-    again.until("started")
+    again.wait_for_event("started")
     assert again.seen[0]["seq"] == 1  # the numbers begin again when the node restarts
     again.close()
     wait_until(lambda: state(vault, victim)["failures_tolerated"] == 2, "all five are counted")
@@ -134,7 +135,7 @@ def test_a_killed_node_and_its_return_are_in_the_state_and_the_event_stream(vaul
 
 def test_an_open_event_stream_does_not_delay_the_shutdown(vault: Vault5):
     reader = Reader(vault, 4)
-    reader.until("started")
+    reader.wait_for_event("started")
     begin = time.monotonic()
     vault.terminate(4)
     took = time.monotonic() - begin

@@ -18,9 +18,9 @@ from chaos.clients.client import Endpoints
 from chaos.history import History
 from tests.support.system.background_load import Load
 from tests.support.system.disk_vault import SMALL_GRACE_S, SMALL_LIMIT, DiskVault, silence_s
-from tests.support.system.harness import wait_until
 from tests.support.system.judgement import judge, leader
 from tests.support.system.membership import until_linked
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     import random

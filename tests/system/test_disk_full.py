@@ -15,8 +15,8 @@ from chaos.history import History
 from chaos.process.disk import why_no_mount
 from tests.support.system.background_load import Load
 from tests.support.system.disk_vault import MIB, SMALL_LIMIT, silence_s
-from tests.support.system.harness import wait_until
 from tests.support.system.judgement import judge, leader, metric
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     import random

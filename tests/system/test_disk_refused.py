@@ -19,7 +19,7 @@ import pytest
 from chaos.process.disk import PAGE_BYTES, STORE_FILE, why_no_mount
 from cluster.storage.data_dir import DataDir
 from tests.support.system.disk_vault import mount, unmount
-from tests.support.system.harness import wait_until
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -14,8 +14,9 @@ import pytest
 from cluster.transport.certificates import Authority, node_uri
 from tests.support import forked
 from tests.support.cluster.reissue import reissue
-from tests.support.system.harness import Vault5, wait_until
+from tests.support.system.harness import Vault5
 from tests.support.system.membership import until_linked
+from tests.support.waiting import wait_until
 from tests.system.test_operator import Desk
 
 if TYPE_CHECKING:

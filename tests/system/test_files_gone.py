@@ -12,7 +12,7 @@ import pytest
 from quorumvault.cli.admin.client import AdminClient
 from tests.support import ROOT
 from tests.support.system.disk_vault import DiskVault
-from tests.support.system.harness import wait_until
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(180)]
 

@@ -9,7 +9,7 @@ import urllib.request
 import pytest
 
 from quorumvault import NotRegistered, Vault, WrongPassword
-from tests.support.system.harness import wait_until
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 

@@ -17,9 +17,9 @@ from chaos import witness
 from tests.support.engines import sodium_client as opaque
 from tests.support.system.accounts import Account, Guess, Look
 from tests.support.system.disk_vault import SMALL_LIMIT
-from tests.support.system.harness import wait_until
 from tests.support.system.losing import LOSSES, swallow
 from tests.support.system.plain_client import b64
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     import random

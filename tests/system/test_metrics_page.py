@@ -15,7 +15,7 @@ import pytest
 from node.monitoring import metrics_page
 from tests.support import ROOT
 from tests.support.system.accounts import Account
-from tests.support.system.harness import wait_until
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from tests.support.system.harness import Vault5

@@ -14,8 +14,8 @@ from chaos.clients.client import Client, Endpoints
 from chaos.history import History
 from quorumvault_engines.encoding import b64u_decode
 from quorumvault_engines.identifiers import shard_of
-from tests.support.system.harness import wait_until
 from tests.support.system.judgement import judge, leader
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     import random

@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from tests.support import forked
-from tests.support.system.harness import Vault5, wait_until
+from tests.support.system.harness import Vault5
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -56,7 +56,7 @@ from tests.support.engines import sodium_client as opaque
 from tests.support.system import two_seats
 from tests.support.system.accounts import Account
 from tests.support.system.forged_leader import ForgedLeader, raft_message
-from tests.support.system.harness import vault5, wait_until
+from tests.support.system.harness import vault5
 from tests.support.system.intruder import Intruder
 from tests.support.system.owned import (
     HONEST,
@@ -74,6 +74,7 @@ from tests.support.system.owned import (
     status,
 )
 from tests.support.system.plain_client import Registration, unb64
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping

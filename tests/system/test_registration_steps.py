@@ -20,9 +20,9 @@ from tests.support import forked
 from tests.support.engines import sodium_client as opaque
 from tests.support.system.accounts import Account, Guess, Look
 from tests.support.system.disk_vault import SMALL_LIMIT
-from tests.support.system.harness import wait_until
 from tests.support.system.losing import LOSSES
 from tests.support.system.plain_client import Registration, b64
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

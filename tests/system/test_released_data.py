@@ -17,7 +17,6 @@ from hsm.package import open_package
 from hsm.prf import check_value
 from quorumvault import Locked, NotRegistered, Vault, WrongPassword
 from quorumvault.cli.exits import Exit, Failure
-from tests.support.system.harness import wait_until
 from tests.support.system.released_vault import (
     PROGRAM,
     ReleasedVault,
@@ -26,6 +25,7 @@ from tests.support.system.released_vault import (
     killed_at,
     released_vault,
 )
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.system
 

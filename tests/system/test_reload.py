@@ -29,7 +29,8 @@ from cluster.transport.certificates import Authority, issue, node_uri, operator_
 from tests.support.cluster.reissue import reissue
 from tests.support.node.issuer import Issuer, jwk
 from tests.support.system.accounts import Account
-from tests.support.system.harness import Vault5, wait_until
+from tests.support.system.harness import Vault5
+from tests.support.waiting import wait_until
 from tests.system.test_operator import Desk
 
 if TYPE_CHECKING:

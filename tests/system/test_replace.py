@@ -17,7 +17,6 @@ from tests.support.engines import sodium_client as opaque
 from tests.support.system.accounts import Account, Guess
 from tests.support.system.background_load import Load
 from tests.support.system.disk_vault import SMALL_LIMIT
-from tests.support.system.harness import wait_until
 from tests.support.system.judgement import judge, metric
 from tests.support.system.long_log import cut_a_log
 from tests.support.system.membership import (
@@ -33,6 +32,7 @@ from tests.support.system.membership import (
     until_whole,
 )
 from tests.support.system.plain_client import unb64
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     import random

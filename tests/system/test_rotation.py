@@ -25,8 +25,9 @@ from quorumvault.cli.admin import https
 from quorumvault.cli.admin.client import AdminClient
 from tests.support import ROOT
 from tests.support.admin.external_ca import ExternalCa, age
-from tests.support.system.harness import vault5, wait_until
+from tests.support.system.harness import vault5
 from tests.support.system.membership import until_linked
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.system
 

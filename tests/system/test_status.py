@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from tests.support import forked
-from tests.support.system.harness import wait_until
 from tests.support.system.membership import until_linked
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from tests.support.system.harness import Vault5

@@ -14,8 +14,8 @@ import requests
 
 from chaos import witness
 from tests.support.system.accounts import Account
-from tests.support.system.harness import wait_until
 from tests.support.system.plain_client import RefusedError
+from tests.support.waiting import wait_until
 from tests.system.test_operator import Desk
 
 if TYPE_CHECKING:

@@ -19,8 +19,8 @@ from quorumvault.backup.storage import Storage
 from quorumvault.cli.admin.client import AdminClient
 from tests.support.admin.vault_backup_kit import result_of
 from tests.support.system.accounts import Account
-from tests.support.system.harness import wait_until
 from tests.support.system.membership import until_linked
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.system
 

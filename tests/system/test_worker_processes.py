@@ -14,9 +14,10 @@ from node.audit.lines import decode_line
 from quorumvault.cli.admin.client import AdminClient
 from tests.support.admin.vault_backup_kit import result_of
 from tests.support.system.accounts import Account
-from tests.support.system.harness import vault5, wait_until
+from tests.support.system.harness import vault5
 from tests.support.system.membership import ended, patiently, statuses, until_linked
 from tests.support.system.subscriptions import subscribed
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.system
 WORKERS = [3, 2, 1, 1, 1]

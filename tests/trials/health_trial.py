@@ -12,7 +12,7 @@ from tests.deploy.test_health import leader
 from tests.support.deploy.health_faults import FAULTS, FaultyVault
 from tests.support.deploy.health_views import examine
 from tests.support.deploy.watch import DEPLOY
-from tests.support.system.harness import wait_until
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(180)]
 

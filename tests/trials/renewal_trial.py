@@ -18,7 +18,8 @@ from quorumvault.cli.admin.client import AdminClient
 from tests.support import ROOT
 from tests.support.admin.external_ca import age
 from tests.support.cluster.link_mesh import free_ports
-from tests.support.system.harness import vault5, wait_until
+from tests.support.system.harness import vault5
+from tests.support.waiting import wait_until
 from tests.system.test_rotation import OLD_PYTHON, Clients, reload, run
 
 PAGE = (ROOT / "docs/certificates.md").read_text()

@@ -19,8 +19,9 @@ import pytest
 
 from quorumvault import Vault, VaultError, WrongPassword
 from quorumvault.events import EventReader, account_hash
-from tests.support.system.harness import vault5, wait_until
+from tests.support.system.harness import vault5
 from tests.support.system.subscriptions import subscribed, token_of
+from tests.support.waiting import wait_until
 
 RUN_S = 60 * max(1, int(os.environ.get("MINUTES", "1")))
 PAUSE_S = 1.0

@@ -170,8 +170,8 @@ class Running:
         if self._error is not None and not isinstance(self._error, Killed):
             raise self._error
 
-    def until(self, operation: str, kind: str) -> Running:
-        """Stop before the next such request."""
+    def pause_before(self, operation: str, kind: str) -> Running:
+        """Run, and pause before the next request of this operation on this kind of object."""
         self.resume(lambda each, name: each == operation and f"/{kind}/" in name)
         assert not self.ended
         return self

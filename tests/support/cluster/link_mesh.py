@@ -117,7 +117,8 @@ class Heard:
         self.replaced.append(why)
         self.changed.set()
 
-    async def until(self, condition: Callable[[], bool], timeout: float = 10.0) -> None:
+    async def wait_for(self, condition: Callable[[], bool], timeout: float = 10.0) -> None:
+        """Check the condition after each report, because polling could miss a brief state."""
         async with asyncio.timeout(timeout):
             while not condition():
                 self.changed.clear()

@@ -23,7 +23,7 @@ from quorumvault import Vault
 from quorumvault.connection import load
 from stackctl.docker import compose_program
 from tests.support import ROOT
-from tests.support.system.harness import wait_until
+from tests.support.waiting import wait_until
 
 PROJECT = "quorumvault-test"
 NET = "172.29"

@@ -21,7 +21,7 @@ from quorumvault.cli.probe.rounds import Probe
 from quorumvault.connection import load
 from tests.support.deploy.health_faults import PUBLIC_NAME, SILENT, Fault, FaultyVault
 from tests.support.deploy.watch import DEPLOY, program
-from tests.support.system.harness import wait_until
+from tests.support.waiting import wait_until
 
 RULES = DEPLOY / "prometheus" / "rules.yml"
 MINUTES = 31

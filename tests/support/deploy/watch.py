@@ -26,7 +26,7 @@ import yaml
 from chaos.process.cluster import PortBlock
 from tests.support import ROOT
 from tests.support.deploy import quicker
-from tests.support.system.harness import wait_until
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from tests.support.system.harness import Vault5

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
 from uuid import UUID
@@ -16,6 +15,7 @@ from node.delivery import loop, webhooks
 from node.delivery.service import Deliveries
 from node.monitoring.events import EventLog
 from node.monitoring.metrics import Metrics
+from tests.support.waiting import until
 
 CLUSTER = SimpleNamespace(cluster_id=UUID(int=7), shards=2, epoch=0)
 
@@ -32,12 +32,6 @@ def gap(after, index, shard=0):
 
 def summary(events):
     return [each.data.version or each.data.reason for each in events]
-
-
-async def until(condition):
-    async with asyncio.timeout(30):
-        while not condition():  # noqa: ASYNC110
-            await asyncio.sleep(0.005)
 
 
 class TrailNode:

@@ -8,8 +8,6 @@ import os
 import shutil
 import subprocess
 import sys
-import time
-from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -87,14 +85,6 @@ class NodeGround:
         made = NodeGround(root, self.entry)
         made.write()
         return made
-
-
-def until(condition: Callable[[], bool], seconds: float = 120.0) -> None:
-    """Wait for the condition; the test fails if it never holds."""
-    end = time.monotonic() + seconds
-    while not condition():
-        assert time.monotonic() < end, "the condition never held"
-        time.sleep(0.02)
 
 
 def make(root: Path) -> NodeGround:

@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING, Any
 
 from chaos.process.disk import BALLAST, NodeDisk, why_no_mount
 from chaos.process.disk_shim import DiskShim, build
-from tests.support.system.harness import Vault5, wait_until
+from tests.support.system.harness import Vault5
 from tests.support.system.membership import until_linked
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -21,7 +21,7 @@ from cluster.storage import state_hash
 from cluster.transport.framing import HOST_CHANNEL
 from quorumvault_engines._engines import MultiRaft
 from quorumvault_engines.encoding import u32
-from tests.support.system.harness import wait_until
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

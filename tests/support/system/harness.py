@@ -129,15 +129,3 @@ def vault5(root: Path, **options: Any) -> Iterator[Vault5]:
         yield running
     finally:
         running.close()
-
-
-def wait_until(condition: Callable[[], Any], what: str, timeout_s: float = 30.0) -> Any:
-    """Wait until the condition is true and return its value; fail after the timeout."""
-    deadline = time.monotonic() + timeout_s
-    while True:
-        value = condition()
-        if value:
-            return value
-        if time.monotonic() > deadline:
-            raise AssertionError(f"after {timeout_s} s still not: {what}")
-        threading.Event().wait(0.05)

@@ -31,7 +31,7 @@ from cluster.transport.links import PeerLinks
 from node.evaluation import messages
 from node.evaluation.messages import AttemptAsk, RegistrationAsk
 from node.listeners import Listeners
-from tests.support.system.harness import wait_until
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING
 from cluster.raft.messages import Forward
 from cluster.state_machine.commands import Register, encode_command
 from quorumvault_engines.identifiers import shard_of
-from tests.support.system.harness import wait_until
 from tests.support.system.intruder import Intruder
 from tests.support.system.judgement import metric
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from pathlib import Path

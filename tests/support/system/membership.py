@@ -14,8 +14,8 @@ from quorumvault.cli.admin.client import AdminClient
 from tests.support import forked
 from tests.support.engines import sodium_client as opaque
 from tests.support.system.accounts import Guess
-from tests.support.system.harness import wait_until
 from tests.support.system.plain_client import RefusedError
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -25,9 +25,9 @@ from tests.support.engines.raft_world import (
     wire_message,
     wire_snapshot,
 )
-from tests.support.system.harness import wait_until
 from tests.support.system.intruder import Intruder
 from tests.support.system.owned import status
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
