@@ -18,19 +18,15 @@ from node.config import tls_files
 from quorumvault.admin.certs import key_pair, sign_command
 from quorumvault.cli.admin.client import AdminClient
 from quorumvault.cli.vault_access import _default_state
-from tests.admin.test_rotation_commands import (
-    STEPS,
-    content,
-    created,
-    directory,
+from tests.support.admin.directory_commands import (
+    ROTATION_STEPS,
     fail_at,
-    pair,
+    file_contents,
+    read_tls_files,
     run,
-    take,
+    take_rotation_steps,
 )
 from tests.support.admin.external_ca import ExternalCa, age
-
-__all__ = ["created", "directory"]
 
 
 @pytest.fixture
@@ -48,21 +44,21 @@ def renewed(*arguments):
 
 
 def refused(directory, command):
-    before = content(directory)
+    before = file_contents(directory)
     result = run("certs", "renew", directory, "--node", 2, "--sign-command", command)
-    assert content(directory) == before
+    assert file_contents(directory) == before
     return result
 
 
 def test_the_ends_are_a_week_apart_after_creation_renewal_and_rotation(directory):
     def days():
-        found = (pair(directory, f"nodes/{n}").own for n in range(1, 6))
+        found = (read_tls_files(directory, f"nodes/{n}").own for n in range(1, 6))
         return [(each.not_valid_after_utc - each.not_valid_before_utc).days for each in found]
 
     first = days()
     renewed(directory, "--all")
     second = days()
-    take(directory, *STEPS)
+    take_rotation_steps(directory, *ROTATION_STEPS)
     assert first == second == days() == [398, 391, 384, 377, 370]
 
 
@@ -73,9 +69,9 @@ def test_a_timer_renews_what_is_due_once(directory):
     path = directory / "cluster.json"
     cluster_file.save(path, cluster_file.moved(cluster_file.load(path), 4, {"client": "a.test:1"}))
     assert renewed(directory, "--all", "--if-due") == ["2", "3", "4", "operator"]
-    before = content(directory)
+    before = file_contents(directory)
     assert renewed(directory, "--all", "--if-due") == []
-    assert content(directory) == before
+    assert file_contents(directory) == before
 
 
 @pytest.mark.parametrize("rename", [0, 1])
@@ -84,7 +80,7 @@ def test_the_pair_is_usable_after_a_crash(directory, monkeypatch, rename):
         with monkeypatch.context() as patch:
             fail_at(patch, "replace", rename)
             assert run("certs", "renew", directory, *option) == (1, "interrupted")
-    tls_files.check_key(pair(directory, "nodes/1"))
+    tls_files.check_key(read_tls_files(directory, "nodes/1"))
     AdminClient.from_connection(directory / "operator/connection.json")
     assert renewed(directory, "--all", "--if-due") == []
     assert key_pair.match(*key_pair.files(directory / "nodes/1"))
@@ -95,7 +91,7 @@ def test_a_folder_is_renewed_only_for_its_owner_and_stays_readable(directory, tm
     (folder / "key.pem").chmod(0o640)
     assert run("certs", "renew", directory, "--node", 3, "--folder", folder)[0] == 8
     assert renewed(directory, "--node", 2, "--folder", folder) == ["2"]
-    assert pair(directory, folder).own != pair(directory, "nodes/2").own
+    assert read_tls_files(directory, folder).own != read_tls_files(directory, "nodes/2").own
     assert (folder / "key.pem").stat().st_mode & 0o777 == 0o640
 
 
@@ -145,7 +141,7 @@ def test_a_restored_vault_needs_the_mark(created, directory, external):
     command = external.command("-subj '/OU=seat 2/CN=2'")
     assert "lacks OU=restore 7" in refused(directory, command)[1]
     renewed(directory, "--node", 2, "--sign-command", external.command())
-    tls_files.check_identity(pair(directory, "nodes/2"), restored, restored.node(2))
+    tls_files.check_identity(read_tls_files(directory, "nodes/2"), restored, restored.node(2))
 
 
 @pytest.mark.parametrize(
@@ -170,7 +166,7 @@ def test_a_failing_command_changes_nothing(directory, monkeypatch, command, code
 
 def test_a_backup_leads_through_its_intermediate_to_the_root(created, directory, external):
     renewed(directory, "--node", 2, "--sign-command", external.command())
-    tls, cluster = pair(directory, "nodes/2"), created[1].cluster
+    tls, cluster = read_tls_files(directory, "nodes/2"), created[1].cluster
     summary = Summary(id=new_id(0, 2), cluster_id=cluster.cluster_id, epoch=0, node=2, time=0)
     data = Author(bytes(32), tls.cert_pem, tls.key_pem).write(summary, b"")
     document = read_document(data, Summary, "backup")
@@ -179,11 +175,11 @@ def test_a_backup_leads_through_its_intermediate_to_the_root(created, directory,
         Authority(tls.cert_pem, tls.key_pem), cluster, cluster.node(3)
     )
     key_pair.exchange(directory / "nodes/3", by_node)
-    assert not authorities_of(pair(directory, "nodes/3").own, tls.chain, tls.authorities)
+    assert not authorities_of(read_tls_files(directory, "nodes/3").own, tls.chain, tls.authorities)
 
 
 def test_an_external_root_outlasts_a_rotation_and_renames_no_state(created, directory, external):
     before, after = (_default_state(each / "ca.pem", "a", "b") for each in (created[0], directory))
     assert before == after
-    take(directory, *STEPS)
+    take_rotation_steps(directory, *ROTATION_STEPS)
     assert external.root.cert_pem.bytes() in (directory / "ca.pem").read_bytes()

@@ -6,7 +6,6 @@ import pytest
 from msgspec.structs import replace
 
 from chaos.sim import CLUSTER, Account, World
-from chaos.sim.members import SimMembers
 from chaos.sim.restore import load_founders
 from cluster.api import ShareRefused
 from cluster.raft.boot import BootRefused, boot
@@ -22,12 +21,10 @@ from quorumvault.admin.restore import founder_store
 from quorumvault.admin.restore.founder_store import RestoreSource, contradiction, load_store
 from tests.support.cluster.record_kit import run
 from tests.support.cluster.replace_kit import busy, finish, gives, groups, join
+from tests.support.cluster.restored_node import ENROLMENT_STAMP, RESTORED_CONFIG, RESTORED_MEMBERS
 
-MEMBERS = SimMembers.founded(5, 1, 10, 8.0).replaced(5)[0].restored(MAX_EPOCH)
-CONFIG = MEMBERS.config(1)
-ENROLLED = enrolment(CONFIG.life_id, 1)
 KEY = bytes(32)
-ERA = MEMBERS.rules.first_era + 1
+ERA = RESTORED_MEMBERS.rules.first_era + 1
 FRESH, LAST, FULL, GONE = (Account(name, shards=1) for name in ("fresh", "last", "full", "gone"))
 
 
@@ -44,7 +41,7 @@ def source(pairs=PAIRS):
 
 
 def restored_world(*started):
-    world = World(shards=1, members=MEMBERS)
+    world = World(shards=1, members=RESTORED_MEMBERS)
     assert load_founders(world, source()) == []
     for node in started:
         world.nodes[node].start()
@@ -59,30 +56,34 @@ def test_a_load_replaces_the_empty_store_of_a_refused_start(tmp_path, monkeypatc
         closing(LmdbStore.open(tmp_path, KEY)) as store,
         pytest.raises(BootRefused, match="node restore"),
     ):
-        boot(store, ENROLLED, CONFIG)
+        boot(store, ENROLMENT_STAMP, RESTORED_CONFIG)
     (tmp_path / founder_store.ASIDE).mkdir()
     (tmp_path / founder_store.ASIDE / DATA_FILE).write_bytes(b"left by a crash")
 
-    counts = load_store(tmp_path, KEY, ENROLLED, CONFIG, source())
+    counts = load_store(tmp_path, KEY, ENROLMENT_STAMP, RESTORED_CONFIG, source())
 
     assert counts == {"none": 0, "active": 1, "exhausted": 2, "locked": 1}
     with closing(LmdbStore.open(tmp_path, KEY)) as store:
-        (group,) = boot(store, ENROLLED, CONFIG).groups
+        (group,) = boot(store, ENROLMENT_STAMP, RESTORED_CONFIG).groups
     assert (group.row.applied, group.row.voters, group.row.revision) == (ERA, (1, 2, 3, 4, 6), 1)
     # Founders may load with different releases, so these bytes must never change.
     assert group.row.hash.hex()[:32] == "0679ef958188d00f95d77ea9aaaffd54"
     with pytest.raises(StoreWrongKeyError):
-        load_store(tmp_path, b"k" * 32, ENROLLED, CONFIG, source())
+        load_store(tmp_path, b"k" * 32, ENROLMENT_STAMP, RESTORED_CONFIG, source())
 
 
 @pytest.mark.parametrize(
     ("stamp", "config", "why"),
     [
-        (enrolment(CLUSTER, 1), CONFIG, "not enrolled for restore"),
-        (encode_stamp(CONFIG.life_id.bytes, 1, 1, ()), CONFIG, "has run since"),
-        (enrolment(CONFIG.life_id, 7), MEMBERS.replaced(1)[0].config(7), "joined after"),
-        (ENROLLED, MEMBERS.replaced(1)[0].config(1), "was replaced"),
-        (enrolment(CLUSTER, 1), MEMBERS.restored(0).config(1), "names no restore"),
+        (enrolment(CLUSTER, 1), RESTORED_CONFIG, "not enrolled for restore"),
+        (encode_stamp(RESTORED_CONFIG.life_id.bytes, 1, 1, ()), RESTORED_CONFIG, "has run since"),
+        (
+            enrolment(RESTORED_CONFIG.life_id, 7),
+            RESTORED_MEMBERS.replaced(1)[0].config(7),
+            "joined after",
+        ),
+        (ENROLMENT_STAMP, RESTORED_MEMBERS.replaced(1)[0].config(1), "was replaced"),
+        (enrolment(CLUSTER, 1), RESTORED_MEMBERS.restored(0).config(1), "names no restore"),
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )
@@ -104,7 +105,7 @@ def test_only_a_founder_that_never_ran_loads_a_backup(tmp_path, stamp, config, w
 )
 def test_one_impossible_record_loads_nothing(tmp_path, pairs):
     with pytest.raises(SnapshotDamagedError):
-        load_store(tmp_path, KEY, ENROLLED, CONFIG, source(pairs))
+        load_store(tmp_path, KEY, ENROLMENT_STAMP, RESTORED_CONFIG, source(pairs))
     assert not list(tmp_path.iterdir())
 
 
@@ -132,11 +133,13 @@ def test_three_founders_serve_and_a_late_one_and_a_replacement_keep_the_count():
 
 def test_a_full_list_gets_its_grace_for_the_last_attempt_and_then_locks():
     world = restored_world(1, 2, 3)
-    world.run(MEMBERS.grace_s / 2)
+    world.run(RESTORED_MEMBERS.grace_s / 2)
     assert world.applied(1, LAST.charge(9, ERA)).status == "replayed"
     assert gives(world, 1, LAST, 9, ERA)
     assert world.applied(1, LAST.prove(9, ERA)).guesses_remaining == 10
-    world.until(lambda: world.nodes[1].host.view(FULL.record_id)[0].locked, MEMBERS.grace_s)
+    world.until(
+        lambda: world.nodes[1].host.view(FULL.record_id)[0].locked, RESTORED_MEMBERS.grace_s
+    )
     assert not world.nodes[1].host.view(LAST.record_id)[0].locked
 
 
@@ -144,10 +147,10 @@ def test_the_stamp_stays_small_and_refuses_the_store_as_it_was_loaded():
     world = restored_world(1, 2, 3)
     stamp = world.nodes[1].stamp
     assert decode_stamp(stamp).shards[0].applied == 1
-    again = World(shards=1, members=MEMBERS)
+    again = World(shards=1, members=RESTORED_MEMBERS)
     load_founders(again, source())
     with pytest.raises(BootRefused, match="older than the HSM's stamp"):
-        boot(again.nodes[1].store, stamp, CONFIG)
+        boot(again.nodes[1].store, stamp, RESTORED_CONFIG)
 
 
 @pytest.fixture
@@ -158,7 +161,7 @@ def short_logs(monkeypatch):
 
 @pytest.mark.usefixtures("short_logs")
 def test_a_forged_snapshot_does_not_bring_back_a_key_that_the_restore_left_behind():
-    world, honest = restored_world(1, 2, 3), World(shards=1, members=MEMBERS)
+    world, honest = restored_world(1, 2, 3), World(shards=1, members=RESTORED_MEMBERS)
     load_founders(honest, source([]))
     victim = world.nodes[4]
     victim.store = honest.nodes[4].store

@@ -10,9 +10,7 @@ from msgspec.structs import replace
 from cluster.membership.cluster_file import ClusterFileError, at_level, load, moved, replaced, save
 from node.config import tls_files
 from node.config.cluster_updates import refusal
-from tests.admin.test_rotation_commands import content, created, directory, fail_at, pair, run
-
-__all__ = ["created", "directory"]
+from tests.support.admin.directory_commands import fail_at, file_contents, read_tls_files, run
 
 
 def update(directory, options):
@@ -33,9 +31,9 @@ def update(directory, options):
     ],
 )
 def test_nothing_changes(directory, options, code, message):
-    before = content(directory)
+    before = file_contents(directory)
     found, line = update(directory, options)
-    assert (found, message in line, content(directory)) == (code, True, before), line
+    assert (found, message in line, file_contents(directory)) == (code, True, before), line
 
 
 def test_a_name_must_resolve(directory, monkeypatch):
@@ -64,7 +62,7 @@ def test_an_interrupted_update_is_repeated(directory, monkeypatch, rename):
         assert update(directory, options)[0] == 4
     entry = load(directory / "cluster.json").node(3)
     assert entry.moves == 1
-    assert "127.0.0.2" in tls_files.hosts(pair(directory, "nodes/3").own)
+    assert "127.0.0.2" in tls_files.hosts(read_tls_files(directory, "nodes/3").own)
     assert entry.client in (directory / "operator/connection.json").read_text()
 
 

@@ -3,71 +3,35 @@
 from __future__ import annotations
 
 import datetime as dt
-import itertools
 import json
-import os
 import shutil
 
 import msgspec
 import pytest
-from typer.testing import CliRunner
 
 from cluster.membership import cluster_file
-from cluster.membership.cluster_file import NodeEntry
 from cluster.membership.restore_point import Restore
 from cluster.transport import certificates
-from cluster.transport.certificates import TlsFiles, generation, is_issued_by
+from cluster.transport.certificates import generation, is_issued_by
 from hsm.ceremony import join_seat_key
 from hsm.errors import WordsWrong
 from hsm.package import open_package
-from node import creation, replacement
+from node import replacement
 from node.config import tls_files
 from node.config.files import ConfigError
 from quorumvault.admin.certs import key_pair
-from quorumvault.cli import app
 from quorumvault.cli.exits import Failure
 from quorumvault.cli.member.plan import change_of
 from quorumvault.cli.vault_access import _default_state
 from quorumvault_engines.inputs.keys import read_certificates
-from tests.support.cluster.link_mesh import free_ports
-
-STEPS = ("--next", "--switch", "--finish")
-
-
-@pytest.fixture(scope="module")
-def created(tmp_path_factory):
-    ports = iter(free_ports(20))
-    nodes = [
-        NodeEntry(n, n, f"dc-{n}", *(f"127.0.0.1:{next(ports)}" for _ in range(4)))
-        for n in range(1, 6)
-    ]
-    root = tmp_path_factory.mktemp("rotation") / "cluster"
-    return root, creation.create(root, name="demo", nodes=nodes)
-
-
-@pytest.fixture
-def directory(created, tmp_path):
-    return shutil.copytree(created[0], tmp_path / "cluster")
-
-
-def run(*arguments, stdin=None):
-    result = CliRunner().invoke(app, [str(each) for each in arguments], input=stdin)
-    code = getattr(result.exception, "exit_code", result.exit_code)
-    return code, str(result.exception or result.stdout)
-
-
-def take(directory, *steps):
-    for step in steps:
-        assert run("certs", "authority", directory, step, "--offline") == (0, "")
-
-
-def content(folder):
-    return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
-
-
-def pair(directory, name):
-    folder = directory / name
-    return tls_files.read(TlsFiles(directory / "ca.pem", folder / "cert.pem", folder / "key.pem"))
+from tests.support.admin.directory_commands import (
+    ROTATION_STEPS,
+    fail_at,
+    file_contents,
+    read_tls_files,
+    run,
+    take_rotation_steps,
+)
 
 
 def check_rotated(directory):
@@ -75,8 +39,8 @@ def check_rotated(directory):
     assert (generation(old), generation(new)) == (1, 2)
     nodes = cluster_file.load(directory / "cluster.json").nodes
     for name in ("operator", *(f"nodes/{each.id}" for each in nodes)):
-        tls_files.check_key(pair(directory, name))
-        assert is_issued_by(pair(directory, name).own, new)
+        tls_files.check_key(read_tls_files(directory, name))
+        assert is_issued_by(read_tls_files(directory, name).own, new)
     assert is_issued_by(key_pair.certificate(directory / "nodes/1/cert.pem.old"), old)
     assert [path.name for path in (directory / "offline").iterdir()] == ["ca.key"]
 
@@ -88,27 +52,15 @@ def replace_node(directory, old, **options):
     return change.after
 
 
-def fail_at(patch, function, number):
-    """Let call `number` of a function of `os` fail, counted from 0."""
-    real, calls = getattr(os, function), itertools.count()
-
-    def call(*arguments, **options):
-        if next(calls) == number:
-            raise OSError("interrupted")
-        return real(*arguments, **options)
-
-    patch.setattr(os, function, call)
-
-
 def test_a_step_out_of_order_names_the_right_one_and_changes_nothing(directory):
-    for due in STEPS:
-        before = content(directory)
-        for step in set(STEPS) - {due}:
+    for due in ROTATION_STEPS:
+        before = file_contents(directory)
+        for step in set(ROTATION_STEPS) - {due}:
             code, said = run("certs", "authority", directory, step)
             assert (code, f"the next step is {due}" in said) == (8, True)
         assert json.loads(run("certs", "authority", directory, "-o", "json")[1])["due"] == due[2:]
-        assert content(directory) == before
-        take(directory, due)
+        assert file_contents(directory) == before
+        take_rotation_steps(directory, due)
     check_rotated(directory)
 
 
@@ -116,11 +68,14 @@ def test_a_step_out_of_order_names_the_right_one_and_changes_nothing(directory):
     ("step", "rename"), [(0, 0), (0, 1), *((1, n) for n in (0, 1, 2, 10, 11, 12)), (2, 0), (2, 1)]
 )
 def test_an_interrupted_step_is_repeated(directory, monkeypatch, step, rename):
-    take(directory, *STEPS[:step])
+    take_rotation_steps(directory, *ROTATION_STEPS[:step])
     with monkeypatch.context() as patch:
         fail_at(patch, "replace", rename)
-        assert run("certs", "authority", directory, STEPS[step], "--offline") == (1, "interrupted")
-    take(directory, *STEPS[step:])
+        assert run("certs", "authority", directory, ROTATION_STEPS[step], "--offline") == (
+            1,
+            "interrupted",
+        )
+    take_rotation_steps(directory, *ROTATION_STEPS[step:])
     check_rotated(directory)
 
 
@@ -132,19 +87,19 @@ def test_an_expired_authority_names_the_rotation_that_replaces_it(directory, mon
     (directory / "ca.pem").write_bytes(expired.cert_pem)
     (directory / "offline/ca.key").write_bytes(expired.key_pem)
     assert "certs authority" in run("certs", "renew", directory, "--all")[1]
-    take(directory, *STEPS)
+    take_rotation_steps(directory, *ROTATION_STEPS)
     assert run("certs", "renew", directory, "--all") == (0, "")
 
 
 def test_nothing_is_switched_when_no_node_answers(directory):
-    take(directory, "--next")
-    before = content(directory)
+    take_rotation_steps(directory, "--next")
+    before = file_contents(directory)
     assert run("certs", "authority", directory, "--switch")[0] == 3
-    assert content(directory) == before
+    assert file_contents(directory) == before
 
 
 def test_a_new_key_that_was_moved_away_does_not_look_like_a_finished_switch(directory):
-    take(directory, "--next")
+    take_rotation_steps(directory, "--next")
     (directory / "offline/ca.next.key").unlink()
     code, said = run("certs", "authority", directory, "--finish", "--offline")
     assert (code, "put it back" in said) == (2, True)
@@ -154,27 +109,27 @@ def test_a_lost_key_is_replaced_but_a_foreign_one_is_not_overwritten(directory):
     shutil.copy(directory / "operator/key.pem", directory / "offline/ca.key")
     assert run("certs", "authority", directory, "--next")[0] == 2
     shutil.rmtree(directory / "offline")
-    take(directory, *STEPS)
+    take_rotation_steps(directory, *ROTATION_STEPS)
     check_rotated(directory)
 
 
 def test_other_commands_work_between_the_steps(directory):
     for step, old, issuer in (("--next", 4, 0), ("--switch", 5, 1)):
-        take(directory, step)
+        take_rotation_steps(directory, step)
         replace_node(directory, old)
         assert run("certs", "renew", directory, "--node", 2)[0] == 0
-        renewed = pair(directory, "nodes/2")
+        renewed = read_tls_files(directory, "nodes/2")
         assert is_issued_by(renewed.own, renewed.authorities[issuer])
         assert "new authority" in run("certs", "list", directory)[1]
-    take(directory, "--finish")
+    take_rotation_steps(directory, "--finish")
     check_rotated(directory)
     assert (directory / "nodes/6/ca.pem").read_bytes() == (directory / "ca.pem").read_bytes()
 
 
 def test_the_record_commands_keep_their_state_file_through_two_rotations(directory):
     first = _default_state(directory / "ca.pem", "demo", "ada")
-    for step in STEPS * 2:
-        take(directory, step)
+    for step in ROTATION_STEPS * 2:
+        take_rotation_steps(directory, step)
         assert _default_state(directory / "ca.pem", "demo", "ada") == first
     assert len(read_certificates(directory / "former-ca.pem", "former")) == 2
 
@@ -185,28 +140,28 @@ def test_every_certificate_of_a_restored_vault_has_the_mark_and_no_other_passes(
     restored = msgspec.structs.replace(before, restore=point)
     cluster_file.save(directory / "cluster.json", restored)
     with pytest.raises(ConfigError, match="lacks the mark 'restore 7'"):
-        tls_files.check_identity(pair(directory, "nodes/1"), restored, restored.node(1))
+        tls_files.check_identity(read_tls_files(directory, "nodes/1"), restored, restored.node(1))
     run("certs", "renew", directory, "--node", 1)
     run("certs", "issue", directory, "--node", 2, "--out", directory / "issued")
     restored = replace_node(directory, 3)
     for name, node in (("nodes/1", 1), ("issued", 2), ("nodes/6", 6)):
-        tls_files.check_identity(pair(directory, name), restored, restored.node(node))
-    take(directory, *STEPS)
-    tls_files.check_identity(pair(directory, "nodes/4"), restored, restored.node(4))
+        tls_files.check_identity(read_tls_files(directory, name), restored, restored.node(node))
+    take_rotation_steps(directory, *ROTATION_STEPS)
+    tls_files.check_identity(read_tls_files(directory, "nodes/4"), restored, restored.node(4))
     with pytest.raises(ConfigError, match="from before that restore"):
-        tls_files.check_identity(pair(directory, "nodes/1"), before, before.node(1))
+        tls_files.check_identity(read_tls_files(directory, "nodes/1"), before, before.node(1))
 
 
 def test_the_id_for_clients_is_kept_only_on_request_and_needs_its_certificate(directory):
     replace_node(directory, 3, keep_client_id=True)
     cluster = replace_node(directory, 6, keep_client_id=True)
     assert cluster.node(7).public_id == 3
-    take(directory, *STEPS)
-    tls_files.check_identity(pair(directory, "nodes/7"), cluster, cluster.node(7))
+    take_rotation_steps(directory, *ROTATION_STEPS)
+    tls_files.check_identity(read_tls_files(directory, "nodes/7"), cluster, cluster.node(7))
     path = directory / "nodes/7/cert.pem"
     path.write_text(path.read_text().rpartition("-----BEGIN")[0])
     with pytest.raises(ConfigError, match="lacks the second certificate"):
-        tls_files.check_identity(pair(directory, "nodes/7"), cluster, cluster.node(7))
+        tls_files.check_identity(read_tls_files(directory, "nodes/7"), cluster, cluster.node(7))
     assert replace_node(directory, 7).node(8).public_id == 8
 
 
@@ -248,16 +203,16 @@ def test_the_new_package_has_the_same_keys_and_opens_only_with_the_new_words(cre
     ],
 )
 def test_a_refused_repack_writes_nothing(created, directory, seats, options, code, said):
-    before = content(directory)
+    before = file_contents(directory)
     words = [created[1].shares[seat][n] for n, seat in enumerate(seats)]
     result = repack(directory, words, **options)
     assert (result[0], said in result[1]) == (code, True)
-    assert content(directory) == before
+    assert file_contents(directory) == before
 
 
 @pytest.mark.parametrize("sync", [0, 4, 7, 8])
 def test_a_repack_that_the_disk_refuses_leaves_nothing(created, directory, monkeypatch, sync):
-    before = content(directory)
+    before = file_contents(directory)
     fail_at(monkeypatch, "fsync", sync)
     assert repack(directory, created[1].shares[2][:3]) == (1, "interrupted")
-    assert content(directory) == before
+    assert file_contents(directory) == before

@@ -28,7 +28,7 @@ from cluster.storage.store import LmdbStore
 from node.monitoring.verdict import Silent
 from quorumvault.cli.admin.client import AdminClient
 from quorumvault_engines.encoding import u64
-from tests.cluster.test_cluster_history import after
+from tests.support.cluster.cluster_files import after_replacements
 
 LOOK = """
 import sys, sysconfig, threading, time
@@ -179,7 +179,7 @@ def test_a_newcomer_counts_as_away_until_it_votes_in_every_shard(tmp_path, monke
 
 
 def test_only_successors_that_are_members_still_are_waited_for_at_the_end():
-    cluster_file = after((3, 6), (6, 7), (1, 8))
+    cluster_file = after_replacements((3, 6), (6, 7), (1, 8))
     assert still_joining(cluster_file) == [6, 1]
     assert cluster_file.successor(3) == 6
-    assert still_joining(after()) == []
+    assert still_joining(after_replacements()) == []

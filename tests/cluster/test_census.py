@@ -21,11 +21,10 @@ from cluster.storage.store import LmdbStore
 from cluster.types import EPOCH_SPAN, MAX_COUNTER
 from cluster.workers import WorkerSlot
 from quorumvault_engines.encoding import u32
-from tests.admin.test_founder_store import CONFIG as RESTORED
-from tests.admin.test_founder_store import ENROLLED
+from tests.support.cluster.restored_node import ENROLMENT_STAMP, RESTORED_CONFIG
 
 KEY = bytes(32)
-LIMIT = RESTORED.limit
+LIMIT = RESTORED_CONFIG.limit
 IDS = [hashlib.sha256(u32(n)).digest() for n in range(4000)]
 A, B, C = IDS[-3:]
 ACTIVE, PENDING = [A, 1, B, C, bytes(309)], [B, 3, B, C, bytes(309)]
@@ -134,7 +133,7 @@ def test_a_state_hash_follows_every_change():
 
 # ------------------------------------------------------------------ a start
 
-CONFIG = msgspec.structs.replace(RESTORED, shards=2, worker=WorkerSlot(0, 1, 2))
+CONFIG = msgspec.structs.replace(RESTORED_CONFIG, shards=2, worker=WorkerSlot(0, 1, 2))
 IN_SHARD = [[key for key in IDS if key[7] % 2 == shard] for shard in (0, 1)]
 SLOT, OWN, FOREIGN = schema.record_prefix(1, 0), IN_SHARD[1][0], IN_SHARD[0][0]
 
@@ -175,8 +174,12 @@ def test_a_start_reads_records_once_and_finds_what_the_simulator_finds(tmp_path,
     with reopened(tmp_path, batch) as store:
         with monkeypatch.context() as patched:
             patched.delattr(LmdbStore, "packed")
-            state = boot(store, ENROLLED, CONFIG)
-        assert state == boot(store, ENROLLED, CONFIG) == boot(simulated, ENROLLED, CONFIG)
+            state = boot(store, ENROLMENT_STAMP, CONFIG)
+        assert (
+            state
+            == boot(store, ENROLMENT_STAMP, CONFIG)
+            == boot(simulated, ENROLMENT_STAMP, CONFIG)
+        )
     for group, wanted in zip(state.groups, map(census_of, shards), strict=True):
         assert (group.states, group.full, group.ended) == (wanted.states, wanted.full, wanted.ended)
 
@@ -192,7 +195,7 @@ def test_a_start_reads_records_once_and_finds_what_the_simulator_finds(tmp_path,
 def test_an_invalid_row_refuses_the_start_though_all_sums_fit(tmp_path, rows, message):
     batch, _ = contents(**rows)
     with reopened(tmp_path, batch) as store, pytest.raises(BootRefused, match=message):
-        boot(store, ENROLLED, CONFIG)
+        boot(store, ENROLMENT_STAMP, CONFIG)
 
 
 @pytest.mark.parametrize("after_opening", [False, True])
@@ -215,4 +218,4 @@ def test_a_row_outside_the_state_hash_refuses_the_start(
         if after_opening:
             store.commit(later)
         with pytest.raises((BootRefused, StoreDamagedError), match=message):
-            boot(store, ENROLLED, CONFIG)
+            boot(store, ENROLMENT_STAMP, CONFIG)

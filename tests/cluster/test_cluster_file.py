@@ -18,37 +18,14 @@ from cluster.membership.cluster_file import (
     save,
     split_address,
 )
+from tests.support.cluster.cluster_files import VALID_DOCUMENT
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-GOOD: dict = {
-    "version": 1,
-    "cluster_id": "00112233-4455-6677-8899-aabbccddeeff",
-    "name": "demo",
-    "shards": 16,
-    "limit": 10,
-    "grace_s": 120,
-    "threshold": 3,
-    "nodes": [
-        {
-            "id": seat,
-            "seat": seat,
-            "dc": f"dc{seat}",
-            "peer": f"127.0.0.1:7{seat}43",
-            "client": f"127.0.0.1:8{seat}43",
-            "admin": f"127.0.0.1:9{seat}43",
-            "ops": f"[::1]:9{seat}90",
-        }
-        for seat in range(1, 6)
-    ],
-    "check_values": {"identity": "0011223344556677", "oprf/123": "8899aabbccddeeff"},
-    "opaque_public_key": "A" * 43,
-}
-
 
 def test_what_is_saved_is_loaded_again(tmp_path: Path) -> None:
-    cluster = parse(json.dumps(GOOD).encode())
+    cluster = parse(json.dumps(VALID_DOCUMENT).encode())
     path = tmp_path / "cluster.json"
     save(path, cluster)
     assert load(path) == cluster
@@ -57,8 +34,8 @@ def test_what_is_saved_is_loaded_again(tmp_path: Path) -> None:
 
 
 def test_it_finds_nodes_peers_and_shards() -> None:
-    cluster = parse(json.dumps(GOOD).encode())
-    assert cluster.cluster_id == UUID(GOOD["cluster_id"])
+    cluster = parse(json.dumps(VALID_DOCUMENT).encode())
+    assert cluster.cluster_id == UUID(VALID_DOCUMENT["cluster_id"])
     assert cluster.node(4).seat == 4
     assert [entry.id for entry in cluster.peers_of(2)] == [1, 3, 4, 5]
     assert cluster.shard_ids() == tuple(range(16))
@@ -68,7 +45,7 @@ def test_it_finds_nodes_peers_and_shards() -> None:
 
 
 def changed(*path: object, to: object) -> dict:
-    data = copy.deepcopy(GOOD)
+    data = copy.deepcopy(VALID_DOCUMENT)
     place: object = data
     for key in path[:-1]:
         place = place[key]
@@ -77,7 +54,7 @@ def changed(*path: object, to: object) -> dict:
 
 
 def without(*path: object) -> dict:
-    data = copy.deepcopy(GOOD)
+    data = copy.deepcopy(VALID_DOCUMENT)
     place: object = data
     for key in path[:-1]:
         place = place[key]
@@ -120,8 +97,11 @@ MISTAKES = [
     (changed("check_values", to={"X!": "00" * 8}), r"\$\.check_values: 'X!' is not"),
     (changed("opaque_public_key", to="AA"), r"\$\.opaque_public_key: must be 32 bytes"),
     (changed("opaque_public_key", to="A" * 42 + "B"), r"\$\.opaque_public_key: must be canonical"),
-    *[(without(key), rf"missing required field `{key}`") for key in GOOD],
-    *[(without("nodes", 0, key), rf"missing required field `{key}`") for key in GOOD["nodes"][0]],
+    *[(without(key), rf"missing required field `{key}`") for key in VALID_DOCUMENT],
+    *[
+        (without("nodes", 0, key), rf"missing required field `{key}`")
+        for key in VALID_DOCUMENT["nodes"][0]
+    ],
 ]
 
 
@@ -166,13 +146,13 @@ def test_a_missing_file_says_how_to_get_one(tmp_path: Path) -> None:
 def test_an_unreadable_file_and_directory_are_named(tmp_path: Path) -> None:
     with pytest.raises(ClusterFileError, match="cannot be read"):
         load(tmp_path)
-    cluster = parse(json.dumps(GOOD).encode())
+    cluster = parse(json.dumps(VALID_DOCUMENT).encode())
     with pytest.raises(ClusterFileError, match="cannot be written"):
         save(tmp_path / "absent" / "cluster.json", cluster)
 
 
 def test_what_would_not_load_is_not_saved(tmp_path: Path) -> None:
-    cluster = parse(json.dumps(GOOD).encode())
+    cluster = parse(json.dumps(VALID_DOCUMENT).encode())
     path = tmp_path / "cluster.json"
     with pytest.raises(ClusterFileError, match="threshold"):
         save(path, msgspec.structs.replace(cluster, threshold=1))
@@ -180,7 +160,7 @@ def test_what_would_not_load_is_not_saved(tmp_path: Path) -> None:
 
 
 def test_three_seats_with_threshold_two_are_a_test_cluster() -> None:
-    data = changed("nodes", to=GOOD["nodes"][:3])
+    data = changed("nodes", to=VALID_DOCUMENT["nodes"][:3])
     data["threshold"] = 2
     assert isinstance(parse(json.dumps(data).encode()), ClusterFile)
 

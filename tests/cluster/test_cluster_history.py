@@ -22,25 +22,14 @@ from cluster.membership.cluster_file import (
     same_cluster,
     save,
 )
-from tests.cluster.test_cluster_file import GOOD
+from tests.support.cluster.cluster_files import (
+    FOUNDING,
+    after_replacements,
+    newcomer,
+)
 
 if TYPE_CHECKING:
     from pathlib import Path
-
-FOUNDING = parse(json.dumps(GOOD).encode())
-
-
-def newcomer(node_id: int, seat: int) -> NodeEntry:
-    ports = [f"127.0.0.1:{1024 + 8 * node_id + offset}" for offset in range(4)]
-    return NodeEntry(node_id, seat, f"dc{seat}", *ports)
-
-
-def after(*replacements: tuple[int, int]) -> ClusterFile:
-    """The cluster file after these replacements, pairs of old id and new id."""
-    cluster = FOUNDING
-    for old, new in replacements:
-        cluster = replaced(cluster, old, newcomer(new, cluster.node(old).seat))
-    return cluster
 
 
 def test_a_file_without_history_is_a_founding_one() -> None:
@@ -51,7 +40,7 @@ def test_a_file_without_history_is_a_founding_one() -> None:
 
 
 def test_a_replacement_is_the_next_revision_with_one_node_out_and_one_in() -> None:
-    cluster = after((4, 6))
+    cluster = after_replacements((4, 6))
     assert cluster.revision == 1
     assert [entry.id for entry in cluster.nodes] == [1, 2, 3, 6, 5]
     assert (cluster.node(6).seat, cluster.node(6).joined) == (4, 1)
@@ -64,7 +53,7 @@ def test_a_replacement_is_the_next_revision_with_one_node_out_and_one_in() -> No
 
 
 def test_a_replacement_can_be_replaced_and_only_the_first_was_a_founder() -> None:
-    cluster = after((4, 6), (6, 9), (1, 10))
+    cluster = after_replacements((4, 6), (6, 9), (1, 10))
     assert [entry.id for entry in cluster.nodes] == [10, 2, 3, 9, 5]
     assert cluster.founders() == (1, 2, 3, 4, 5)
     assert (cluster.successor(4), cluster.successor(6), cluster.successor(1)) == (6, 9, 10)
@@ -74,11 +63,11 @@ def test_a_replaced_node_is_told_by_whom_and_what_to_do() -> None:
     with pytest.raises(
         ClusterFileError, match=r"node 4 was replaced by node 6 .*shut this one down"
     ):
-        after((4, 6)).node(4)
+        after_replacements((4, 6)).node(4)
 
 
 def test_what_is_saved_is_loaded_again_with_its_history(tmp_path: Path) -> None:
-    cluster = after((4, 6), (5, 7))
+    cluster = after_replacements((4, 6), (5, 7))
     save(tmp_path / "cluster.json", cluster)
     assert load(tmp_path / "cluster.json") == cluster
     assert (tmp_path / "cluster.json").read_bytes() == encode(cluster)
@@ -107,7 +96,7 @@ def test_a_replacement_that_cannot_be_is_refused(old: int, new: NodeEntry, messa
 
 
 def test_an_id_never_comes_back_and_never_goes_down() -> None:
-    cluster = after((4, 8))
+    cluster = after_replacements((4, 8))
     for used in (4, 6, 7, 8):
         with pytest.raises(ClusterFileError):
             replaced(cluster, 5, newcomer(used, 5))
@@ -124,7 +113,7 @@ def altered(cluster: ClusterFile, *path: object, to: object) -> bytes:
     return json.dumps(data).encode()
 
 
-TWO = after((4, 6), (5, 7))
+TWO = after_replacements((4, 6), (5, 7))
 
 
 @pytest.mark.parametrize(
@@ -154,7 +143,12 @@ def test_a_history_that_cannot_have_been_is_refused(data: bytes, message: str) -
 
 
 def test_later_revisions_extend_earlier_ones_and_nothing_else() -> None:
-    line = [FOUNDING, after((4, 6)), after((4, 6), (5, 7)), after((4, 6), (5, 7), (6, 8))]
+    line = [
+        FOUNDING,
+        after_replacements((4, 6)),
+        after_replacements((4, 6), (5, 7)),
+        after_replacements((4, 6), (5, 7), (6, 8)),
+    ]
     for late, newer in enumerate(line):
         for early, older in enumerate(line):
             assert extends(newer, older) == (late >= early)
@@ -163,20 +157,20 @@ def test_later_revisions_extend_earlier_ones_and_nothing_else() -> None:
 @pytest.mark.parametrize(
     "other",
     [
-        after((5, 6)),
-        after((4, 7)),
-        after((5, 6), (4, 7)),
-        after((4, 7), (7, 8)),
+        after_replacements((5, 6)),
+        after_replacements((4, 7)),
+        after_replacements((5, 6), (4, 7)),
+        after_replacements((4, 7), (7, 8)),
     ],
 )
 def test_two_histories_that_part_do_not_extend_each_other(other: ClusterFile) -> None:
-    ours = after((4, 6))
+    ours = after_replacements((4, 6))
     assert not extends(other, ours)
     assert not extends(ours, other)
 
 
 def test_a_member_that_moved_on_the_way_is_not_an_extension() -> None:
-    newer = json.loads(encode(after((4, 6))))
+    newer = json.loads(encode(after_replacements((4, 6))))
     newer["nodes"][0]["peer"] = "127.0.0.1:1"
     assert not extends(parse(json.dumps(newer).encode()), FOUNDING)
 
@@ -194,7 +188,7 @@ def test_a_member_that_moved_on_the_way_is_not_an_extension() -> None:
     ],
 )
 def test_another_vault_is_no_extension(change: dict) -> None:
-    other = msgspec.structs.replace(after((4, 6)), **change)
+    other = msgspec.structs.replace(after_replacements((4, 6)), **change)
     assert not same_cluster(other, FOUNDING)
     assert not extends(other, FOUNDING)
-    assert same_cluster(after((4, 6)), FOUNDING)
+    assert same_cluster(after_replacements((4, 6)), FOUNDING)

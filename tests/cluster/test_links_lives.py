@@ -9,9 +9,15 @@ import pytest
 from cluster.transport.certificates import client_context, node_uri
 from cluster.transport.framing import LINK_1, LINK_PATH, SNAPSHOT_PATH
 from cluster.transport.http_get import get_with_certificate, https_url
-from tests.support.cluster.link_mesh import CLUSTER_ID, LinkNode, Mesh, write_tls
+from tests.support.cluster.link_mesh import (
+    CLUSTER_ID,
+    LinkNode,
+    Mesh,
+    speak_link_1,
+    until_refused,
+    write_tls,
+)
 from tests.support.cluster.table_cluster import restored
-from tests.support.waiting import until
 
 
 def node_of(mesh: Mesh, number: int, epoch: int = 0, nonce: str = "0") -> LinkNode:
@@ -23,21 +29,10 @@ def node_of(mesh: Mesh, number: int, epoch: int = 0, nonce: str = "0") -> LinkNo
     return node
 
 
-def speak_link_1(node: LinkNode) -> None:
-    """As the first release: it neither names its life nor checks that of others."""
-    authorizer = node.links._authorizer
-    authorizer.protocols, authorizer.greeting = (LINK_1,), {}
-    authorizer.check_life = lambda *_: None
-
-
 async def fetches(node: LinkNode, source: LinkNode) -> bool:
     done = asyncio.get_running_loop().create_future()
     node.links.fetch_snapshot(source.node_id, "out-1", "in-1", size=5, done=done.set_result)
     return await done
-
-
-async def refused(node: LinkNode, words: str) -> None:
-    await until(lambda: any(words in link.last_error for link in node.links.report()), 10)
 
 
 @pytest.mark.parametrize("epoch", [0, 7], ids=["with the first release", "restored"])
@@ -59,8 +54,8 @@ async def test_two_lives_with_one_mark_refuse_each_other_and_go_on(mesh, first_r
     if first_release:
         speak_link_1(two)
     await asyncio.gather(one.start(), two.start())
-    await refused(one, f"speaks {LINK_1}" if first_release else "different lives")
-    await refused(two, "different lives")
+    await until_refused(one, f"speaks {LINK_1}" if first_release else "different lives")
+    await until_refused(two, "different lives")
     for node, other in ((one, two), (two, one)):
         assert not await fetches(node, other)
         assert node.heard.up == node.heard.replaced == []

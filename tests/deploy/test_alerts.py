@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 import shutil
-import subprocess
 from pathlib import Path
 
 import pytest
@@ -12,16 +11,19 @@ import yaml
 
 from tests.support import ROOT
 from tests.support.deploy import listed_metrics
+from tests.support.deploy.prometheus_rules import (
+    ALL_RULES,
+    METRIC,
+    PROMETHEUS,
+    RECORD,
+    RECORDED,
+    RULES,
+    run_tool,
+)
 
-PROMETHEUS = ROOT / "deploy" / "prometheus"
-RULES = PROMETHEUS / "rules.yml"
-EVERY = [rule for group in yaml.safe_load(RULES.read_text())["groups"] for rule in group["rules"]]
-ALERTS = [rule for rule in EVERY if "alert" in rule]
-RECORDED = [rule["record"] for rule in EVERY if "record" in rule]
+ALERTS = [rule for rule in ALL_RULES if "alert" in rule]
 ALERTMANAGER = ROOT / "deploy" / "alertmanager"
 SECTIONS = ["Meaning", "Impact", "Diagnosis", "Next steps", "Clears"]
-METRIC = re.compile(r"\b(?:quorumvault|process)_[a-z0-9_]+")
-RECORD = re.compile("|".join(map(re.escape, RECORDED)))
 
 
 def name(rule):
@@ -33,20 +35,11 @@ def alert(request):
     return request.param
 
 
-def run(tool, *arguments):
-    program = shutil.which(tool)
-    assert program, f"{tool} is missing: run deploy/system-packages.sh --test-all"
-    done = subprocess.run(
-        [program, *arguments], capture_output=True, text=True, timeout=240, check=False
-    )
-    assert done.returncode == 0, done.stdout + done.stderr
-
-
 @pytest.mark.slow
 def test_the_rules_and_the_configurations_are_well_formed():
-    run("promtool", "check", "rules", str(RULES))
-    run("promtool", "check", "config", str(PROMETHEUS / "prometheus.yml"))
-    run("amtool", "check-config", *map(str, ALERTMANAGER.glob("*.yml")))
+    run_tool("promtool", "check", "rules", str(RULES))
+    run_tool("promtool", "check", "config", str(PROMETHEUS / "prometheus.yml"))
+    run_tool("amtool", "check-config", *map(str, ALERTMANAGER.glob("*.yml")))
 
 
 def rules_for(stem):
@@ -54,7 +47,7 @@ def rules_for(stem):
     own = [rule for rule in ALERTS if name(rule) == stem]
     if own and not RECORD.search(own[0]["expr"]):
         return own
-    return [rule for rule in EVERY if "record" in rule] + own
+    return [rule for rule in ALL_RULES if "record" in rule] + own
 
 
 @pytest.mark.slow
@@ -69,7 +62,7 @@ def test_every_alert_fires_clears_and_ignores_a_near_miss(tmp_path, monkeypatch)
         (folder / RULES.name).write_text(yaml.safe_dump({"groups": [group]}))
     if Path("/dev/shm").is_dir():
         monkeypatch.setenv("TMPDIR", "/dev/shm")  # each case creates and syncs a database
-    run("promtool", "test", "rules", *map(str, tmp_path.glob("*/tests/*.yml")))
+    run_tool("promtool", "test", "rules", *map(str, tmp_path.glob("*/tests/*.yml")))
 
 
 def test_every_alert_has_its_three_tests(alert):
@@ -103,7 +96,7 @@ def test_every_alert_has_a_severity_annotations_and_a_runbook(alert):
 
 
 def test_recorded_series_are_used_and_follow_the_naming_convention():
-    used = " ".join(rule["expr"] for rule in EVERY)
+    used = " ".join(rule["expr"] for rule in ALL_RULES)
     used += " ".join(path.read_text() for path in (ROOT / "deploy" / "grafana").rglob("*.json"))
     for record in RECORDED:
         assert re.fullmatch(r"[a-z_]+:[a-z_]+:[a-z0-9_]+", record)

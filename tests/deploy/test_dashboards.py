@@ -14,8 +14,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.deploy.test_alerts import METRIC, RECORD, RECORDED, run
 from tests.support.deploy import dashboards, listed_metrics
+from tests.support.deploy.prometheus_rules import METRIC, RECORD, RECORDED, run_tool
 
 UNITS = {"short", "s", "ops", "reqps", "Bps", "bytes", "percentunit"}
 ALL = {path.stem: dashboards.load(path) for path in dashboards.FILES}
@@ -102,7 +102,7 @@ def test_prometheus_understands_every_query(page, tmp_path):
     ]
     path = tmp_path / "queries.yml"
     path.write_text(yaml.safe_dump({"groups": [{"name": "queries", "rules": rules}]}))
-    run("promtool", "check", "rules", "--lint=none", str(path))
+    run_tool("promtool", "check", "rules", "--lint=none", str(path))
 
 
 def test_every_metric_that_a_query_names_exists(page):

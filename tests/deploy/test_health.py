@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import json
 
 import pytest
 from typer.testing import CliRunner
 
 from quorumvault import AsyncVault
 from quorumvault.cli import app
-from tests.support.deploy.health_faults import FAULTS, FaultyVault
+from tests.support.deploy.health_faults import FAULTS, FaultyVault, current_leader, status_of
 from tests.support.deploy.health_views import examine, failed_checks
 from tests.support.waiting import wait_until
 
@@ -30,17 +29,9 @@ def vault(running):
     return running
 
 
-def status(vault, node):
-    return json.loads(vault.probe(node, "/console/node.json")[1])["status"]
-
-
 def validate(vault, node, *options):
     config = f"--config={vault.cluster.nodes[node].config}"
     return CliRunner().invoke(app, ["config", "validate", config, *options])
-
-
-def leader(vault):
-    return status(vault, 3)["groups"][0]["leader"]
 
 
 def test_two_wrong_clocks_make_only_their_own_nodes_unready(vault):
@@ -60,9 +51,9 @@ def test_other_sign_in_limits_at_one_node_are_reported(vault):
 
 
 def test_a_leader_whose_certificate_expires_hands_over(vault):
-    node = wait_until(lambda: leader(vault), "a leader")
+    node = wait_until(lambda: current_leader(vault), "a leader")
     vault.move_clock(500 * 86_400, node)
-    wait_until(lambda: leader(vault) not in (0, node), "another node leads")
+    wait_until(lambda: current_leader(vault) not in (0, node), "another node leads")
     wait_until(lambda: "certificate" in failed_checks(vault, node), "it is not ready")
 
 
@@ -96,5 +87,5 @@ def test_a_start_with_an_expired_certificate_is_logged_once_with_its_cause(vault
     lines = vault.cluster.nodes[5].log.read_bytes()[since:].decode().splitlines()
     assert sum("certificate expired" in line for line in lines) == 1, lines
     assert not [line for line in lines if "cannot connect" in line]
-    assert all("certificate expired" in peer["last_error"] for peer in status(vault, 5)["peers"])
+    assert all("certificate expired" in peer["last_error"] for peer in status_of(vault, 5)["peers"])
     assert "certificate expired" in str(validate(vault, 5, "--strict").exception)

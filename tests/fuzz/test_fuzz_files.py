@@ -22,11 +22,11 @@ from hsm.package import Header, close_package, open_package, read_header
 from node.config import node_toml
 from quorumvault import _state, connection
 from quorumvault_engines import api
-from tests.cluster.test_cluster_file import GOOD
+from tests.support.cluster.cluster_files import VALID_DOCUMENT
 from tests.support.fuzz.fuzz_kit import decoded, foreign_json, fuzz, judged, spoiled, twisted, valid
 
-NODES = st.permutations(GOOD["nodes"])
-CLUSTERS = NODES.map(lambda nodes: GOOD | {"nodes": nodes})
+NODES = st.permutations(VALID_DOCUMENT["nodes"])
+CLUSTERS = NODES.map(lambda nodes: VALID_DOCUMENT | {"nodes": nodes})
 
 
 @fuzz(60)
@@ -173,7 +173,7 @@ def test_an_environment_is_refused_in_one_line_or_taken(folder, environment):
 # ------------------------------------------------------------------ the SDK's files
 
 REACH: dict[str, Any] = {
-    "cluster_id": GOOD["cluster_id"],
+    "cluster_id": VALID_DOCUMENT["cluster_id"],
     "name": "demo",
     "endpoints": [{"node": 1, "seat": 1, "dc": "a", "url": "https://a:1", "ops_url": None}],
     "ca_file": "ca.pem",
@@ -215,7 +215,7 @@ def test_a_state_file_is_refused_without_quoting_it_or_saved_as_it_was_read(fold
 
 # ------------------------------------------------------------------ seat packages
 
-HEADER = Header(UUID(GOOD["cluster_id"]), 2, 5, 3)
+HEADER = Header(UUID(VALID_DOCUMENT["cluster_id"]), 2, 5, 3)
 SEAT_KEY = bytes(range(32))
 KEYS = {name: bytes([n]) * KEY_BYTES for n, name in enumerate(held_names(2, 5, 3))}
 PACKAGE = close_package(HEADER, SEAT_KEY, KEYS)

@@ -27,6 +27,7 @@ from quorumvault_engines.api import (
 )
 from quorumvault_engines.encoding import b64u_decode, b64u_encode
 from tests.support.cluster.table_cluster import restored
+from tests.support.node.api_client import ApiClient
 from tests.support.node.bad_keys import LOW_ORDER_KEY, NOT_AN_ELEMENT
 from tests.support.node.node_world import CLUSTER_ID, LIMIT, World
 from tests.support.node.phone import Phone
@@ -49,40 +50,10 @@ async def listening(world: World, node: int = 1):
     await runner.cleanup()
 
 
-class Edge:
-    """A client of one node; by default with a valid token."""
-
-    def __init__(self, world: World, session: aiohttp.ClientSession) -> None:
-        self.world = world
-        self.session = session
-        self.token = world.token(time.time())
-
-    async def ask(self, method, path, body=None, *, raw=None, token=..., headers=None):
-        sent = dict(headers or {})
-        token = self.token if token is ... else token
-        if token is not None:
-            sent["Authorization"] = f"Bearer {token}"
-        data = raw if raw is not None else None if body is None else json.dumps(body).encode()
-        from yarl import URL
-
-        url = URL(path, encoded=True)
-        async with self.session.request(method, url, data=data, headers=sent) as answer:
-            return answer.status, await answer.json(content_type=None), answer.headers
-
-    async def problem(self, *args, **kwargs):
-        status, body, headers = await self.ask(*args, **kwargs)
-        assert headers["Content-Type"] == "application/problem+json", body
-        assert body["status"] == status
-        assert body["type"] == f"urn:quorumvault:problem:{body['code']}"
-        assert headers["X-Vault-Node"] == "1"
-        assert "Traceback" not in json.dumps(body)
-        return body
-
-
 @pytest.fixture
 async def edge(world):
     async with listening(world) as session:
-        yield Edge(world, session)
+        yield ApiClient(world, session)
 
 
 def good_element() -> bytes:
@@ -470,7 +441,7 @@ async def test_a_node_with_a_disk_problem_refuses_and_charges_nothing(edge, trou
 async def test_an_account_over_its_rate_gets_retry_after(tmp_path):
     world = World(tmp_path, limits=Limits(account_per_minute=3))
     async with listening(world) as session:
-        edge = Edge(world, session)
+        edge = ApiClient(world, session)
         statuses = [(await edge.ask("GET", "/v1/record"))[0] for _ in range(4)]
         assert statuses == [200, 200, 200, 429]
         _, body, headers = await edge.ask("GET", "/v1/record")
@@ -484,7 +455,7 @@ async def test_an_account_over_its_rate_gets_retry_after(tmp_path):
 async def test_a_node_whose_slots_are_taken_answers_busy(tmp_path):
     world = World(tmp_path, limits=Limits(concurrent_requests=1, account_per_minute=0))
     async with listening(world) as session:
-        edge = Edge(world, session)
+        edge = ApiClient(world, session)
         with world.nodes[1].assembly.slots:
             body = await edge.problem("POST", "/v1/attempts", good_values(AttemptBody))
         assert (body["status"], body["code"], body["charged"]) == (429, "busy", "no")
@@ -495,7 +466,7 @@ async def test_a_node_whose_slots_are_taken_answers_busy(tmp_path):
 async def test_bodies_that_never_end_take_no_slot_from_others(tmp_path):
     world = World(tmp_path, limits=Limits(concurrent_requests=1, account_per_minute=0))
     async with listening(world) as session:
-        edge = Edge(world, session)
+        edge = ApiClient(world, session)
         sent, never = asyncio.Event(), asyncio.Event()
 
         async def endless():

@@ -13,14 +13,8 @@ from node.api.problems import Charged, Code, Problem
 from node.evaluation import combine
 from quorumvault_engines._engines import OpaqueOpenError
 from tests.support.node.node_world import LIMIT
-from tests.support.node.phone import KEY
+from tests.support.node.phone import KEY, refused
 from tests.support.waiting import until
-
-
-async def refused(awaitable) -> Problem:
-    with pytest.raises(Problem) as raised:
-        await awaitable
-    return raised.value
 
 
 async def test_the_right_password_gets_the_key_back_through_every_node(phone):

@@ -20,7 +20,7 @@ from node.listeners import Listeners
 from node.workers.mesh import Mesh
 from quorumvault_engines.encoding import b64u_encode
 from quorumvault_engines.identifiers import shard_of
-from tests.node.test_api import Edge
+from tests.support.node.api_client import ApiClient
 from tests.support.node.node_world import LIMIT, SHARDS
 from tests.support.node.phone import Phone
 from tests.support.waiting import until
@@ -40,7 +40,7 @@ async def two(world):
         await entry.api.join(closing, mesh.ends[1])
         await Listeners({"client": bound}, 8).listen(closing, "client", entry.api.serve, None)
         async with aiohttp.ClientSession(f"http://127.0.0.1:{port}") as session:
-            edge = Edge(world, session)
+            edge = ApiClient(world, session)
             edge.token = world.token(time.time(), sub=phone.caller.sub)
             attempt = ("POST", "/v1/attempts", {"ke1": b64u_encode(phone.guess()[1])})
             yield SimpleNamespace(

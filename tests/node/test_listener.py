@@ -19,6 +19,7 @@ from aiohttp import web
 
 from node import listeners
 from node.listeners import Listener, track_request
+from tests.support.node.api_client import until_closed
 from tests.support.waiting import until
 
 if TYPE_CHECKING:
@@ -89,16 +90,6 @@ async def answered(reader: asyncio.StreamReader) -> bytes:
     return await reader.readexactly(len(b"served"))
 
 
-async def ended(reader: asyncio.StreamReader) -> bool:
-    """Wait until the connection is closed, with or without an error."""
-    try:
-        while await reader.read(1 << 16):
-            pass
-    except OSError:
-        pass
-    return True
-
-
 def highest_file() -> int:
     return max(int(each.name) for each in Path("/proc/self/fd").iterdir())
 
@@ -141,7 +132,7 @@ def brief(monkeypatch: pytest.MonkeyPatch) -> None:
 async def test_a_connection_without_a_handshake_is_closed() -> None:
     async with ground(8) as here:
         reader, _ = await here.plain()
-        assert await ended(reader)
+        assert await until_closed(reader)
         await until(lambda: here.open == 0)
         assert here.closed == {"handshake": 1}
 
@@ -153,7 +144,7 @@ async def test_a_connection_without_a_request_is_closed(beginning: bytes) -> Non
     async with ground(8) as here:
         reader, writer = await here.tls()
         writer.write(beginning)
-        assert await ended(reader)
+        assert await until_closed(reader)
         assert here.closed == {"request": 1}
         assert here.open == 0
 
@@ -164,7 +155,7 @@ async def test_a_slow_request_head_has_the_same_time_limit() -> None:
     async with ground(8) as here:
         reader, writer = await here.tls()
         writer.write(b"GET / HTTP/1.1\r\n")
-        end = asyncio.ensure_future(ended(reader))
+        end = asyncio.ensure_future(until_closed(reader))
         lines = 0
         while not (await asyncio.wait([end], timeout=0.02))[0]:
             writer.write(b"X-More: yes\r\n")
@@ -183,7 +174,7 @@ async def test_a_connection_may_be_idle_longer_after_an_answer(
         reader, writer = await here.asks()
         await answered(reader)
         silent, _ = await here.tls()  # connects later and is closed earlier
-        assert await ended(silent)
+        assert await until_closed(silent)
         writer.write(GET % b"")
         assert await answered(reader) == b"served"
 
@@ -205,7 +196,7 @@ async def test_a_connection_stays_open_while_its_request_is_handled() -> None:
         reader, _ = await here.asks(b"hold")
         await until(lambda: here.held == 1)
         silent, _ = await here.tls()
-        assert await ended(silent)
+        assert await until_closed(silent)
         assert (here.open, here.closed) == (1, {"request": 1})
         here.release.set()
         assert await answered(reader) == b"served"
@@ -218,13 +209,13 @@ async def test_a_full_listener_closes_the_connection_idle_longest() -> None:
         await answered(idle)
         third, _ = await here.tls()
         assert await here.answer() == b"served"
-        assert await ended(first)
+        assert await until_closed(first)
         assert (here.open, here.closed) == (3, {"room": 1})
         assert here.listener.report().is_full
         again.write(GET % b"")  # a new request makes it the most recent one
         await answered(idle)
         assert await here.answer() == b"served"
-        assert await ended(third)
+        assert await until_closed(third)
         again.write(GET % b"")
         assert await answered(idle) == b"served"
 
@@ -248,7 +239,7 @@ async def test_a_body_that_does_not_come_keeps_nobody_out() -> None:
         writer.write(b"POST /body HTTP/1.1\r\nHost: vault\r\nContent-Length: 9\r\n\r\nh")
         await writer.drain()
         assert await here.answer() == b"served"
-        assert await ended(reader)
+        assert await until_closed(reader)
 
 
 async def test_a_client_is_served_while_many_idle_connections_come() -> None:
@@ -258,7 +249,7 @@ async def test_a_client_is_served_while_many_idle_connections_come() -> None:
         assert here.open <= 8
         assert here.closed["room"] >= 95
         for reader, _ in crowd[:90]:
-            assert await ended(reader)
+            assert await until_closed(reader)
 
 
 async def test_whoever_leaves_is_counted_no_more() -> None:
@@ -281,7 +272,7 @@ async def test_a_lower_limit_applies_from_the_next_connection() -> None:
         assert await here.answer() == b"served"
         assert here.open == 2
         for reader, _ in crowd[:5]:
-            assert await ended(reader)
+            assert await until_closed(reader)
 
 
 async def test_without_file_descriptors_an_idle_connection_is_closed_for_the_next() -> None:
@@ -300,7 +291,7 @@ async def test_without_file_descriptors_an_idle_connection_is_closed_for_the_nex
             resource.setrlimit(resource.RLIMIT_NOFILE, (max(spare) + 1, hard))
             undo.callback(resource.setrlimit, resource.RLIMIT_NOFILE, (soft, hard))
             await asyncio.get_running_loop().sock_connect(late, ("127.0.0.1", here.port))
-            assert await ended(silent)
+            assert await until_closed(silent)
             await until(lambda: here.open == 1)
             assert here.closed == {"room": 1}
             undo.close()
@@ -317,6 +308,6 @@ async def test_stopping_does_not_wait_for_handshakes() -> None:
         reader, _ = await here.plain()
         await until(lambda: here.open == 1)
         here.listener.stop()
-        assert await ended(reader)
+        assert await until_closed(reader)
         with pytest.raises(ConnectionRefusedError):
             await here.plain()

@@ -9,9 +9,8 @@ from node.api import proofs
 from node.api.problems import Charged, Code
 from quorumvault_engines import _engines, identifiers
 from quorumvault_engines.api import ProofBody
-from tests.node.test_attempts import refused
 from tests.support.node.node_world import CLUSTER_ID, LIMIT
-from tests.support.node.phone import Phone
+from tests.support.node.phone import Phone, refused
 
 
 @pytest.fixture

@@ -12,9 +12,8 @@ from node.api.problems import Charged, Code
 from node.evaluation import share_service
 from quorumvault_engines import _engines, identifiers
 from quorumvault_engines.api import ActivationBody, RegistrationStartBody
-from tests.node.test_attempts import refused
 from tests.support.node.node_world import LIMIT
-from tests.support.node.phone import KEY, Phone
+from tests.support.node.phone import KEY, Phone, refused
 
 
 async def test_a_start_at_every_node_gives_the_same_answer_and_stores_nothing(phone):

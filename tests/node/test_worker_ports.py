@@ -27,10 +27,10 @@ from cluster.workers import WorkerSlot
 from node.listeners import Listeners
 from node.workers import dealer
 from node.workers.mesh import Mesh
-from tests.cluster.test_links_lives import refused, speak_link_1
-from tests.node.test_listener import ended
 from tests.support.cluster import link_mesh
 from tests.support.cluster.client_hello import client_hello
+from tests.support.cluster.link_mesh import speak_link_1, until_refused
+from tests.support.node.api_client import until_closed
 from tests.support.waiting import until
 
 SHARDS = 8
@@ -142,7 +142,7 @@ async def test_workers_and_a_released_node_refuse_each_other(nodes):
     speak_link_1(old)
     workers = await nodes.start(2, 2)
     for each in (old, *workers):
-        await refused(each, "speaks")
+        await until_refused(each, "speaks")
         assert not each.heard.up
 
 
@@ -183,7 +183,7 @@ async def test_an_unfinished_hello_has_a_time_limit(nodes, monkeypatch, sent):
     reader, writer = await nodes.connect()
     with closing(writer):
         writer.write(client_hello(None)[:sent])
-        await ended(reader)
+        await until_closed(reader)
     assert (peer_listener(first).open, peer_listener(first).closed["handshake"]) == (0, 1)
 
 
@@ -197,7 +197,7 @@ async def test_an_unfinished_hello_makes_room_for_a_peer(nodes, monkeypatch):
         writer.write(client_hello(None)[:50])
         await until(lambda: peer_listener(first).open)
         await nodes.start(2, 1)
-        await ended(reader)
+        await until_closed(reader)
         await until(lambda: not listener._openings)
     assert peer_listener(first).closed["room"]
 

@@ -13,11 +13,11 @@ from quorumvault.events import EventReader, account_hash
 from tests.support import ROOT
 from tests.support.fuzz.fuzz_kit import fuzz
 from tests.support.system.accounts import Account
+from tests.support.system.admin_session import AdminSession
 from tests.support.system.disk_vault import SMALL_LIMIT
+from tests.support.system.openapi_checks import TENANT_CALLS, assert_conforms
 from tests.support.system.subscriptions import subscribed, token_of
 from tests.support.waiting import wait_until
-from tests.system.test_openapi_fuzzed import TENANT_CALLS, conforms
-from tests.system.test_operator import Desk
 
 pytestmark = pytest.mark.system
 EXAMPLE = ROOT / "docs/examples/watch_events.py"
@@ -28,7 +28,7 @@ def reader_with(vault, token):
 
 
 def test_no_event_is_lost_when_the_app_is_away_and_the_sender_dies(disk_vault, tmp_path, capsys):
-    vault, desk, user = disk_vault, Desk(disk_vault), Account(disk_vault, "alice")
+    vault, desk, user = disk_vault, AdminSession(disk_vault), Account(disk_vault, "alice")
     user.client.token = vault.token("alice", iss="app")
     with (
         desk.session,
@@ -84,6 +84,6 @@ def check_against_openapi(vault, path):
         case.headers = {"Authorization": f"Bearer {token_of(vault, 'app')}"}
         answer = case.call(base_url=url, verify=vault.ca_file, timeout=15)
         assert answer.status_code != 401
-        conforms(case, answer)
+        assert_conforms(case, answer)
 
     each()

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from chaos.phone_data import a_day_later, files_below, fingerprint, make_phone
-from tests.system.test_nothing_leaks import contents, disguises
+from tests.support.system.leaks import encodings_of, read_all_files
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -96,7 +96,7 @@ def test_a_lost_phones_backup_is_restored_with_a_data_center_down(
     assert fingerprint(target / "data") == kept
 
     canaries = {
-        name: disguises(secret)
+        name: encodings_of(secret)
         for name, secret in {
             "password": PASSWORD.encode(),
             "file name and contents": NAME.encode(),
@@ -104,7 +104,7 @@ def test_a_lost_phones_backup_is_restored_with_a_data_center_down(
         }.items()
     }
     places = {"what was said": new.said + old.said}
-    places |= contents(storage) | contents(stormy_vault.root)
+    places |= read_all_files(storage) | read_all_files(stormy_vault.root)
     places |= {str(path).lower(): str(path).encode() for path in files_below(storage)}
     leaks = {
         (where, name)

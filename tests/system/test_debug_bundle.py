@@ -21,9 +21,9 @@ from cryptography.hazmat.primitives.serialization import (
 from tests.support import forked
 from tests.support.system.accounts import Account
 from tests.support.system.harness import Vault5
+from tests.support.system.leaks import encodings_of
 from tests.support.system.membership import until_linked
 from tests.support.system.plain_client import unb64
-from tests.system.test_nothing_leaks import disguises
 
 pytestmark = pytest.mark.system
 
@@ -119,7 +119,7 @@ def leaks(files: dict[str, bytes], secrets: dict[str, list[bytes]]) -> set[tuple
         for value in values:
             assert len(value) >= 4, what
             for piece in pieces(value):
-                for form in disguises(piece):
+                for form in encodings_of(piece):
                     found |= {(what, name) for name, data in files.items() if form in data}
     return found
 

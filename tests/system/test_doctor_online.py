@@ -14,10 +14,10 @@ import pytest
 from cluster.transport.certificates import Authority, node_uri
 from tests.support import forked
 from tests.support.cluster.reissue import reissue
+from tests.support.system.admin_session import AdminSession
 from tests.support.system.harness import Vault5
 from tests.support.system.membership import until_linked
 from tests.support.waiting import wait_until
-from tests.system.test_operator import Desk
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -76,7 +76,7 @@ def kept(*paths: Path) -> Iterator[None]:
 
 def test_each_fault_is_reported_with_a_next_step(stormy_vault: Vault5):
     vault = stormy_vault
-    desk = Desk(vault)
+    desk = AdminSession(vault)
     folder = vault.root / "cluster"
     pair = [folder / "nodes" / "3" / name for name in ("cert.pem", "key.pem")]
     config = vault.cluster.nodes[1].config

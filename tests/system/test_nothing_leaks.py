@@ -11,14 +11,14 @@ import resource
 import socket
 import threading
 import urllib.request
-from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import psutil
 import pytest
 
 from quorumvault import Vault, WrongPassword
-from tests.system.test_operator import Desk
+from tests.support.system.admin_session import AdminSession
+from tests.support.system.leaks import encodings_of, read_all_files
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -35,19 +35,8 @@ KEY = b"canary-backup-key-32-bytes-long!"
 assert len(KEY) == 32
 
 
-def disguises(secret: bytes) -> set[bytes]:
-    """The possible encodings of a secret: raw, hex, and base64 at every alignment."""
-    forms = {secret, secret.hex().encode(), secret.hex().upper().encode()}
-    for shift in range(3):
-        # Keep only the characters that depend on the secret alone.
-        text = base64.b64encode(bytes(shift) + secret)
-        start, end = -(-shift * 8 // 6), (shift + len(secret)) * 8 // 6
-        forms |= {text[start:end], text[start:end].replace(b"+", b"-").replace(b"/", b"_")}
-    return forms
-
-
 CANARIES = {
-    name: disguises(secret)
+    name: encodings_of(secret)
     for name, secret in {
         "account": ACCOUNT.encode(),
         "password": PASSWORD.encode(),
@@ -59,16 +48,6 @@ CANARIES = {
 
 def found_in(haystack: bytes) -> list[str]:
     return [name for name, forms in CANARIES.items() if any(form in haystack for form in forms)]
-
-
-def contents(folder: Path) -> dict[str, bytes]:
-    """Every file below a folder in use, except those that a node deletes meanwhile."""
-    found = {}
-    for path in folder.rglob("*"):
-        with suppress(FileNotFoundError):  # a snapshot that was sent, the stamp before the last
-            if path.is_file():
-                found[str(path)] = path.read_bytes()
-    return found
 
 
 def test_the_search_finds_a_canary_in_every_encoding():
@@ -108,7 +87,7 @@ class Capture:
 
 @pytest.fixture(scope="module")
 def _debug_logs(shared_vault: Vault5) -> Iterator[None]:
-    desk, configs = Desk(shared_vault), {}
+    desk, configs = AdminSession(shared_vault), {}
     changed = (200, {"changed": ["log.level"], "needs_restart": []})
     for number, node in shared_vault.cluster.nodes.items():
         configs[number] = node.config.read_text()
@@ -162,7 +141,7 @@ def test_no_secret_is_found_after_register_recover_and_a_wrong_guess(vault: Vaul
         "metrics and health": b"\n".join(pages),
         "state file": state_file.read_bytes() if state_file.exists() else b"",
     }
-    files = contents(vault.root)
+    files = read_all_files(vault.root)
     assert len(files) > 100
     haystacks |= files
     logs = [haystacks[str(node.log)] for node in vault.cluster.nodes.values()]

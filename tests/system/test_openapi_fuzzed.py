@@ -17,6 +17,7 @@ from hypothesis import strategies as st
 
 from tests.support.fuzz.fuzz_kit import fuzz
 from tests.support.system.accounts import Account
+from tests.support.system.openapi_checks import TENANT_CALLS, assert_conforms
 from tests.support.system.plain_client import Answer, PlainClient
 
 if TYPE_CHECKING:
@@ -38,12 +39,6 @@ CALLS = {
     "getRecord": ("/v1/record", "GET"),
     "deleteRecord": ("/v1/record", "DELETE"),
 }
-TENANT_CALLS = {
-    "readEvents": ("/v1/events", "GET"),
-    "getAccountKey": ("/v1/events/account-key", "GET"),
-}
-"""They need a subscription; test_account_events.py fuzzes them."""
-PROBLEM = "application/problem+json"
 
 
 @pytest.fixture(scope="module")
@@ -78,32 +73,6 @@ def test_every_call_of_the_document_is_fuzzed(document: dict[str, Any]) -> None:
     assert said == CALLS | TENANT_CALLS
 
 
-CHECKS = (
-    "status_code_conformance",
-    "content_type_conformance",
-    "response_headers_conformance",
-    "response_schema_conformance",
-)
-
-
-def conforms(case: Any, answer: Any) -> None:
-    """Check the answer against the document."""
-    from schemathesis.specs.openapi import checks
-
-    case.validate_response(answer, checks=[getattr(checks, name) for name in CHECKS])
-    if answer.status_code == 200:
-        return
-    problem = json.loads(answer.content)
-    headers = {name.lower(): value for name, value in answer.headers.items()}
-    assert PROBLEM in str(headers["content-type"])
-    described = case.operation.definition.raw["responses"][str(answer.status_code)]["description"]
-    assert problem["code"] in described.split(", ")
-    assert problem["status"] == answer.status_code
-    if answer.status_code >= 500:
-        assert answer.status_code == 503
-        assert "retry-after" in headers
-
-
 TOKENS = st.sampled_from(["full", "full", "full", "full", "restore", "companion", "none", "noise"])
 
 
@@ -135,7 +104,7 @@ def test_a_fuzzed_call_gets_a_described_answer(
             base_url=vault.url(node), session=session, verify=vault.ca_file, timeout=15
         )
         statuses.add(answer.status_code)
-        conforms(case, answer)
+        assert_conforms(case, answer)
 
     each()
     assert statuses - {401, 403}
@@ -160,7 +129,7 @@ class Watched(PlainClient):
         )
         names = [part[1:-1] for part in CALLS[name][0].split("/") if part.startswith("{")]
         case = self.operations[name].Case(path_parameters=dict.fromkeys(names, "A" * 43))
-        conforms(
+        assert_conforms(
             case,
             Response(
                 status_code=answer.status,

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import subprocess
 import sys
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import pytest
 import requests
 
+from tests.support.system.admin_session import AdminSession
 from tests.support.system.harness import Vault5
 from tests.support.waiting import wait_until
 
@@ -20,48 +21,9 @@ pytestmark = pytest.mark.system
 POSTS = ["drain", "undrain", "leader/transfer", "leader/balance", "reload"]
 
 
-class Desk:
-    """A client of the admin listener, with the operator's certificate or a node's."""
-
-    def __init__(self, vault: Vault5, holder: str = "operator") -> None:
-        folder = vault.root / "cluster"
-        self.vault = vault
-        self.session = requests.Session()
-        self.session.trust_env = False
-        self.session.verify = vault.ca_file
-        held = folder / holder
-        self.session.cert = (str(held / "cert.pem"), str(held / "key.pem"))
-
-    def ask(self, method: str, node: int, call: str, **options: Any) -> tuple[int, dict[str, Any]]:
-        url = f"https://{self.vault.cluster.nodes[node].entry.admin}/v1/{call}"
-        answer = self.session.request(method, url, timeout=15, **options)
-        return answer.status_code, answer.json()
-
-    def post(self, node: int, call: str, **options: Any) -> tuple[int, dict[str, Any]]:
-        return self.ask("POST", node, call, **options)
-
-    def status(self, node: int) -> dict[str, Any]:
-        return self.ask("GET", node, "status")[1]
-
-    def leaders(self) -> dict[int, int]:
-        """Shard → the node that reports to lead it."""
-        return {
-            group["shard"]: node
-            for node in self.vault.ids
-            for group in self.status(node)["groups"]
-            if group["role"] == "leader"
-        }
-
-    def refuses(self, to: int) -> str:
-        """The problem code for a transfer of some shard to this node."""
-        shard, leader = next(iter(self.leaders().items()))
-        answer = self.post(leader, "leader/transfer", json={"shard": shard, "to": to})
-        return str(answer[1].get("code"))
-
-
 @pytest.fixture(scope="module")
-def desk(shared_vault: Vault5) -> Iterator[Desk]:
-    made = Desk(shared_vault)
+def desk(shared_vault: Vault5) -> Iterator[AdminSession]:
+    made = AdminSession(shared_vault)
     yield made
     for node in shared_vault.ids:
         assert made.post(node, "undrain") == (200, {"draining": False})
@@ -84,7 +46,7 @@ def readiness(vault: Vault5, node: int) -> tuple[int, str]:
     return answer.status_code, answer.text
 
 
-def test_the_status_has_what_an_operator_needs(desk: Desk):
+def test_the_status_has_what_an_operator_needs(desk: AdminSession):
     for node in desk.vault.ids:
         status = wait_until(
             lambda n=node: (s := desk.status(n))["fsync_p99_ms"] is not None and s, "a batch"
@@ -104,7 +66,7 @@ def test_the_status_has_what_an_operator_needs(desk: Desk):
             assert bool(group["lags"]) == (group["role"] == "leader")
 
 
-def test_a_shard_is_transferred_to_the_given_node(desk: Desk):
+def test_a_shard_is_transferred_to_the_given_node(desk: AdminSession):
     """Repeated, because the leader can change meanwhile."""
 
     def handed_over() -> bool:
@@ -119,7 +81,7 @@ def test_a_shard_is_transferred_to_the_given_node(desk: Desk):
     wait_until(handed_over, "a shard is handed over")
 
 
-def test_a_follower_names_the_leader(desk: Desk):
+def test_a_follower_names_the_leader(desk: AdminSession):
     def told() -> bool:
         shard, leader = next(iter(desk.leaders().items()))
         heir, third = [node for node in desk.vault.ids if node != leader][:2]
@@ -145,20 +107,20 @@ def test_a_follower_names_the_leader(desk: Desk):
         (b'{"shard": 0, "to": 1}' + b" " * 1024, 413, "too-large"),
     ],
 )
-def test_an_invalid_transfer_is_refused(desk: Desk, body, status, code):
+def test_an_invalid_transfer_is_refused(desk: AdminSession, body, status, code):
     got, problem = desk.post(1, "leader/transfer", data=body)
     assert (got, problem["code"]) == (status, code)
 
 
 @pytest.mark.parametrize("call", POSTS)
 def test_a_nodes_certificate_does_not_allow_operator_calls(shared_vault: Vault5, call: str):
-    peer = Desk(shared_vault, "nodes/2")
+    peer = AdminSession(shared_vault, "nodes/2")
     code, problem = peer.post(1, call, json={"shard": 0, "to": 1})
     assert (code, problem["code"]) == (403, "forbidden")
     shared_vault.until_ready(1)
 
 
-def test_a_drained_node_keeps_running_and_the_others_serve(desk: Desk):
+def test_a_drained_node_keeps_running_and_the_others_serve(desk: AdminSession):
     vault = desk.vault
     leader = next(iter(desk.leaders().values()))
     other = next(node for node in vault.ids if node != leader)
@@ -194,7 +156,7 @@ def test_a_drained_node_keeps_running_and_the_others_serve(desk: Desk):
         assert set(answer) == {"asked"}
 
 
-def test_with_all_five_drained_every_shard_keeps_a_leader(desk: Desk):
+def test_with_all_five_drained_every_shard_keeps_a_leader(desk: AdminSession):
     vault = desk.vault
     for node in vault.ids:
         assert desk.post(node, "drain")[0] == 200
@@ -215,7 +177,7 @@ def test_with_all_five_drained_every_shard_keeps_a_leader(desk: Desk):
     wait_until(lambda: client_sees(vault, 1)[0] in (200, 404), "it serves")
 
 
-def test_events_are_paged_and_name_the_operator(desk: Desk):
+def test_events_are_paged_and_name_the_operator(desk: AdminSession):
     before = desk.status(2)["events"]
     assert desk.post(2, "drain")[0] == 200
     assert desk.post(2, "undrain")[0] == 200
@@ -232,6 +194,6 @@ def test_events_are_paged_and_name_the_operator(desk: Desk):
     for query in ("limit=0", "limit=1001", "after=-1", "since=1"):
         code, problem = desk.ask("GET", 2, f"events?{query}")
         assert (code, problem["code"]) == (400, "malformed")
-    peer = Desk(desk.vault, "nodes/3")
+    peer = AdminSession(desk.vault, "nodes/3")
     assert peer.ask("GET", 2, "events")[0] == 403
     peer.session.close()

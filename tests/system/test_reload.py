@@ -29,9 +29,9 @@ from cluster.transport.certificates import Authority, issue, node_uri, operator_
 from tests.support.cluster.reissue import reissue
 from tests.support.node.issuer import Issuer, jwk
 from tests.support.system.accounts import Account
+from tests.support.system.admin_session import AdminSession
 from tests.support.system.harness import Vault5
 from tests.support.waiting import wait_until
-from tests.system.test_operator import Desk
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -43,7 +43,7 @@ DAY = dt.timedelta(days=1)
 NODE = 1
 
 
-class Reloaded(Desk):
+class Reloaded(AdminSession):
     """The files of node 1, its reloads, and its certificates in use."""
 
     def __init__(self, vault: Vault5) -> None:

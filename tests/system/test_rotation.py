@@ -7,70 +7,24 @@ second node is replaced, without --keep-client-id.
 from __future__ import annotations
 
 import http.client
-import os
 import shutil
-import subprocess
 import sys
 from contextlib import ExitStack, closing
-from pathlib import Path
 
 import pytest
-from typer.testing import CliRunner
 
 from chaos.process import replacement
 from cluster.transport.certificates import client_context
 from quorumvault.admin.doctor import gather_online
-from quorumvault.cli import app
 from quorumvault.cli.admin import https
 from quorumvault.cli.admin.client import AdminClient
-from tests.support import ROOT
 from tests.support.admin.external_ca import ExternalCa, age
 from tests.support.system.harness import vault5
 from tests.support.system.membership import until_linked
+from tests.support.system.rotation import OLD_PYTHON, SteadyClients, reload, run
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.system
-
-OLD_PYTHON = os.environ.get("QUORUMVAULT_OLD_PYTHON")
-
-
-class Clients(ExitStack):
-    """Processes of steady_client.py, all with the connection file of the beginning."""
-
-    def __init__(self, connection: Path) -> None:
-        super().__init__()
-        self.connection = connection
-        self.running = {}
-
-    def start(self, name, python):
-        script = ROOT / "tests/support/system/steady_client.py"
-        isolated = ["-I"] if python == OLD_PYTHON else []
-        argv = [python, *isolated, script, self.connection, name]
-        process = subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
-        self.running[name] = self.enter_context(process)
-
-    def work(self, step, seats="five"):
-        for name, process in self.running.items():
-            process.stdin.write(f"{seats}\n".encode())
-            calls = process.stdout.readline()
-            assert calls, f"{step}: a call of the {name} client failed"
-            sys.stdout.write(f"{step}: {int(calls)} calls of the {name} client\n")
-
-    def stop(self, name):
-        process = self.running.pop(name)
-        process.stdin.close()
-        assert process.wait() == 0
-
-
-def run(*arguments, code=0):
-    result = CliRunner().invoke(app, [str(each) for each in arguments])
-    assert getattr(result.exception, "exit_code", result.exit_code) == code, result.exception
-    return str(result.exception or result.output)
-
-
-def reload(vault, *nodes):
-    for node in nodes:
-        assert "restart" not in run("node", "reload", node, "--connection", vault.connection_file)
 
 
 def rotate_authority(vault, clients):
@@ -165,7 +119,7 @@ def move_and_revive(vault, number, sign):
 def test_no_call_fails_while_authority_custodians_and_a_node_change(tmp_path):
     with (
         vault5(tmp_path / "vault", shards=1) as vault,
-        Clients(shutil.copy(vault.connection_file, tmp_path)) as clients,
+        SteadyClients(shutil.copy(vault.connection_file, tmp_path)) as clients,
     ):
         clients.start("new", sys.executable)
         if OLD_PYTHON:

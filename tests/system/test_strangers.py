@@ -14,9 +14,9 @@ import requests
 
 from chaos import witness
 from tests.support.system.accounts import Account
+from tests.support.system.admin_session import AdminSession
 from tests.support.system.plain_client import RefusedError
 from tests.support.waiting import wait_until
-from tests.system.test_operator import Desk
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -40,10 +40,10 @@ def _few_clients(shared_vault: Vault5) -> Iterator[None]:
     text = config.read_text()
     config.write_text(text.replace("[limits]\n", f"[limits]\nclient_connections = {CLIENTS}\n"))
     changed = (200, {"changed": ["limits.client_connections"], "needs_restart": []})
-    assert Desk(shared_vault).post(NODE, "reload") == changed
+    assert AdminSession(shared_vault).post(NODE, "reload") == changed
     yield
     config.write_text(text)
-    assert Desk(shared_vault).post(NODE, "reload") == changed
+    assert AdminSession(shared_vault).post(NODE, "reload") == changed
 
 
 @pytest.fixture
@@ -97,11 +97,11 @@ def metric(vault: Vault5, name: str) -> int:
 
 
 def links(vault: Vault5, node: int) -> dict[int, bool]:
-    return {peer["node"]: peer["connected"] for peer in Desk(vault).status(node)["peers"]}
+    return {peer["node"]: peer["connected"] for peer in AdminSession(vault).status(node)["peers"]}
 
 
 def told_of_connections(vault: Vault5) -> list[dict[str, Any]]:
-    events = Desk(vault).ask("GET", NODE, "events?limit=1000")[1]["events"]
+    events = AdminSession(vault).ask("GET", NODE, "events?limit=1000")[1]["events"]
     return [each for each in events if each["kind"] == "connections"]
 
 
@@ -161,4 +161,4 @@ def test_a_node_without_free_file_descriptors_recovers(vault: Vault5, account: A
     guess = account.guess(NODE, b"wrong")
     assert guess.answer is not None
     assert account.recover(NODE, PASSWORD) == KEY
-    assert {Desk(vault).status(node)["hash_agreement"] for node in vault.ids} == {"agrees"}
+    assert {AdminSession(vault).status(node)["hash_agreement"] for node in vault.ids} == {"agrees"}

@@ -8,8 +8,7 @@ from __future__ import annotations
 import pytest
 
 from node.monitoring.verdict import ranges
-from tests.deploy.test_health import leader
-from tests.support.deploy.health_faults import FAULTS, FaultyVault
+from tests.support.deploy.health_faults import FAULTS, FaultyVault, current_leader
 from tests.support.deploy.health_views import examine
 from tests.support.deploy.watch import DEPLOY
 from tests.support.waiting import wait_until
@@ -38,7 +37,9 @@ def write_row(*cells: str) -> None:
 
 @pytest.mark.parametrize("fault", FAULTS.values(), ids=FAULTS)
 def test_no_tool_says_healthy_while_clients_are_refused(vault, fault):
-    wait_until(lambda: vault.command("leader", "balance") and leader(vault) == 1, "node 1 leads")
+    wait_until(
+        lambda: vault.command("leader", "balance") and current_leader(vault) == 1, "node 1 leads"
+    )
     try:
         views, alerts = examine(vault, fault)
     finally:

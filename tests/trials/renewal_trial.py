@@ -19,8 +19,8 @@ from tests.support import ROOT
 from tests.support.admin.external_ca import age
 from tests.support.cluster.link_mesh import free_ports
 from tests.support.system.harness import vault5
+from tests.support.system.rotation import OLD_PYTHON, SteadyClients, reload, run
 from tests.support.waiting import wait_until
-from tests.system.test_rotation import OLD_PYTHON, Clients, reload, run
 
 PAGE = (ROOT / "docs/certificates.md").read_text()
 NODE_ROLE, OPERATOR_ROLE, SIGN = re.findall(r"(?s)```sh\n(.*?)```", PAGE)[:3]
@@ -82,7 +82,7 @@ def test_all_expired_then_a_new_host(tmp_path, root_pem):
         said.append(f"all ready {time.monotonic() - began:.1f} s after the last renewal\n")
         (tmp_path / "backups").mkdir()
         said.append(run("cluster", "backup", tmp_path / "backups", "--connection", connection))
-        with Clients(shutil.copy(vault.connection_file, tmp_path)) as clients:
+        with SteadyClients(shutil.copy(vault.connection_file, tmp_path)) as clients:
             clients.start("new", sys.executable)
             if OLD_PYTHON:
                 clients.start("old", OLD_PYTHON)

@@ -16,7 +16,9 @@ from aiohttp import web
 from cluster.membership.cluster_file import ClusterFile, NodeEntry
 from cluster.storage.snapshot_dir import SnapshotDirectory
 from cluster.transport.certificates import Authority, TlsFiles, create_authority, issue, node_uri
+from cluster.transport.framing import LINK_1
 from cluster.transport.links import PeerLinks
+from tests.support.waiting import until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -211,3 +213,15 @@ class Mesh:
 
     async def stop(self) -> None:
         await asyncio.gather(*(node.stop() for node in self.nodes.values()))
+
+
+def speak_link_1(node: LinkNode) -> None:
+    """Behave like the first release, which neither sends its life id nor checks that of a peer."""
+    authorizer = node.links._authorizer
+    authorizer.protocols, authorizer.greeting = (LINK_1,), {}
+    authorizer.check_life = lambda *_: None
+
+
+async def until_refused(node: LinkNode, words: str) -> None:
+    """Wait until the last error of one of the node's links contains these words."""
+    await until(lambda: any(words in link.last_error for link in node.links.report()), 10)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime as dt
 import errno
+import json
 import os
 import shutil
 import signal
@@ -305,3 +306,11 @@ FAULTS = {
         "listener of node 5 full of idle connections", lambda v: v.fill_listener(5), (), ""
     ),
 }
+
+
+def status_of(vault, node):
+    return json.loads(vault.probe(node, "/console/node.json")[1])["status"]
+
+
+def current_leader(vault):
+    return status_of(vault, 3)["groups"][0]["leader"]

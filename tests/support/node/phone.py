@@ -5,8 +5,11 @@ from __future__ import annotations
 import os
 from dataclasses import dataclass
 
+import pytest
+
 from node.api import proofs, records, registrations
 from node.api.attempts import Attempt
+from node.api.problems import Problem
 from node.api.tokens import Caller
 from quorumvault import _sealing
 from quorumvault_engines import _engines, identifiers
@@ -117,3 +120,10 @@ class Phone:
 
     async def delete(self, era: int, node: int = 1):
         return await records.delete(self.parts(node), self.caller, era)
+
+
+async def refused(awaitable) -> Problem:
+    """The problem that a call of the API raises."""
+    with pytest.raises(Problem) as raised:
+        await awaitable
+    return raised.value

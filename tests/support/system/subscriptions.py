@@ -6,7 +6,7 @@ import os
 from contextlib import AsyncExitStack, contextmanager
 
 from tests.support.node.receiver import SECRET, receiving
-from tests.system.test_operator import Desk
+from tests.support.system.admin_session import AdminSession
 
 
 def token_of(vault, tenant):
@@ -33,7 +33,7 @@ secret_file = "{vault.root}/webhook.secret"
 @contextmanager
 def subscribed(vault, tenants: dict[str, str]):
     """Yields the receiver of all webhooks; `tenants` has further settings by name."""
-    desk, closing = Desk(vault), AsyncExitStack()
+    desk, closing = AdminSession(vault), AsyncExitStack()
     app = vault.call(closing.enter_async_context(receiving()))
     original = {node.id: node.config.read_text() for node in vault.cluster.nodes.values()}
 

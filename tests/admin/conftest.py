@@ -1,0 +1,27 @@
+"""A cluster directory for the tests that need no running nodes."""
+
+from __future__ import annotations
+
+import shutil
+
+import pytest
+
+from cluster.membership.cluster_file import NodeEntry
+from node import creation
+from tests.support.cluster.link_mesh import free_ports
+
+
+@pytest.fixture(scope="module")
+def created(tmp_path_factory):
+    ports = iter(free_ports(20))
+    nodes = [
+        NodeEntry(n, n, f"dc-{n}", *(f"127.0.0.1:{next(ports)}" for _ in range(4)))
+        for n in range(1, 6)
+    ]
+    root = tmp_path_factory.mktemp("rotation") / "cluster"
+    return root, creation.create(root, name="demo", nodes=nodes)
+
+
+@pytest.fixture
+def directory(created, tmp_path):
+    return shutil.copytree(created[0], tmp_path / "cluster")
