@@ -42,9 +42,9 @@ def _replacements() -> dict[str, object]:
         "format.keys.Keys.chunk_id": lambda keys, content: chunk_id(
             keys, content[:SALT_BYTES] if len(content) == PAGE_CONTENT_BYTES else content
         ),
-        "workers.WorkerPool.__enter__": lambda pool: pool,
-        "workers.WorkerPool.put": lambda pool, job: pool._work(job),  # noqa: SLF001 - its method
-        "workers.WorkerPool.__exit__": lambda *_: None,
+        "threads.ThreadPool.__enter__": lambda pool: pool,
+        "threads.ThreadPool.put": lambda pool, job: pool._work(job),  # noqa: SLF001 - its method
+        "threads.ThreadPool.__exit__": lambda *_: None,
         "storage.calls.with_timeout": lambda _, call: call(),
         # These would only take real time.
         "client_devices.LOOK_AGAIN_S": 0,

@@ -35,7 +35,7 @@ from quorumvault.backup.format.manifest_v1 import SERIES_V1, ReaderV1, gate_name
 from quorumvault.backup.format.objects import raise_damaged
 from quorumvault.backup.paths import path_text
 from quorumvault.backup.stored import parse_manifest_name, read_document
-from quorumvault.backup.workers import default_workers, run_all
+from quorumvault.backup.threads import default_threads, run_all
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -87,7 +87,7 @@ class Catalog:
         keys: derived from the backup key.
         former: replaced keys to include even if the storage has no link to them.
         expected: the newest manifests of this device, to ask for even if the listing lacks them.
-        workers: threads that read manifests.
+        threads: threads that read manifests.
 
     Attributes:
         all_keys: `keys`, then the former ones.
@@ -108,12 +108,12 @@ class Catalog:
         *,
         former: Sequence[Keys] = (),
         expected: Iterable[str] = (),
-        workers: int | None = None,
+        threads: int | None = None,
     ) -> None:
         self.storage = storage
         self.keys = keys
         self._expected = tuple(expected)
-        self._workers = workers or default_workers(storage)
+        self._threads = threads or default_threads(storage)
         # Backups share most pages, so intern them to save memory.
         self._pages: dict[Chunk, Chunk] = {}
         self._continued: dict[bytes, bytes] = {}
@@ -167,7 +167,7 @@ class Catalog:
         new = set(names).difference(
             (each.name for each in self.backups), (each.name for each in self.unreadable)
         )
-        run_all(sorted(new), self._read, min(self._workers, len(new)))
+        run_all(sorted(new), self._read, min(self._threads, len(new)))
         self.backups.sort(key=_age, reverse=True)
         self.unreadable.sort(key=lambda each: (each.generation, each.name), reverse=True)
         self._continued = {each.manifest.continues: each.manifest.series for each in self.backups}

@@ -14,11 +14,12 @@ import dataclasses
 from pathlib import Path
 from typing import TYPE_CHECKING, TypedDict
 
-from quorumvault.backup import replaced_keys, show
+from quorumvault.backup import show
 from quorumvault.backup.client_create import CreateClient
 from quorumvault.backup.client_devices import DevicesClient
 from quorumvault.backup.client_key import TAKE_NEW_KEY, KeyClient
 from quorumvault.backup.client_recovery import RecoveryClient
+from quorumvault.backup.key import replaced_keys
 from quorumvault.backup.progress import SILENT
 from quorumvault.backup.restore import restore
 from quorumvault.backup.results import Notice

@@ -6,12 +6,12 @@ import dataclasses
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypedDict
 
-from quorumvault.backup import replaced_keys
 from quorumvault.backup.client_key import TAKE_NEW_KEY, check_digits, password_bytes
 from quorumvault.backup.client_profile import ProfileClient, log
 from quorumvault.backup.create import Check, create
 from quorumvault.backup.errors import KeyReplaced, StorageError
 from quorumvault.backup.format.keys import Keys
+from quorumvault.backup.key import replaced_keys
 from quorumvault.backup.key.changes import NewKey, new_key_in_vault
 from quorumvault.backup.key.former_keys import follow
 from quorumvault.backup.progress import SILENT

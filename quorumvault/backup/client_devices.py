@@ -8,19 +8,19 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from quorumvault.backup import replaced_keys
 from quorumvault.backup.catalog import Catalog, list_folders
 from quorumvault.backup.client_profile import ProfileClient, log
 from quorumvault.backup.errors import FutureVersion, StorageError, StorageUnreachable
+from quorumvault.backup.key import replaced_keys
 from quorumvault.backup.key.changes import folders_of
-from quorumvault.backup.key_folders import delete_key_folder
+from quorumvault.backup.removal import delete_key_folder
 from quorumvault.backup.results import Notice
 from quorumvault.backup.series import Series
-from quorumvault.backup.workers import check_stop
+from quorumvault.backup.threads import check_stop
 
 if TYPE_CHECKING:
-    from quorumvault.backup.copies import Owners
     from quorumvault.backup.key.changes import Disable
+    from quorumvault.backup.key.copies import Owners
     from quorumvault.backup.key.device_profile import Profile
 
 LOOK_AGAIN_S: Final = 60.0

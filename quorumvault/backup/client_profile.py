@@ -11,11 +11,10 @@ from typing import TYPE_CHECKING, Literal, Self
 
 import msgspec
 
-from quorumvault.backup import replaced_keys
 from quorumvault.backup.catalog import list_folders
-from quorumvault.backup.copies import Copies
 from quorumvault.backup.errors import DeviceStateError
 from quorumvault.backup.format.keys import Keys
+from quorumvault.backup.key import replaced_keys
 from quorumvault.backup.key.changes import (
     Disable,
     Enable,
@@ -24,6 +23,7 @@ from quorumvault.backup.key.changes import (
     folders_of,
     is_replacing_key,
 )
+from quorumvault.backup.key.copies import Copies
 from quorumvault.backup.key.device_profile import DeviceProfile
 from quorumvault.backup.key.former_keys import follow
 from quorumvault.backup.key.key_store import FileKeyStore

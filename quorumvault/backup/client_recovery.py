@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from typing import TYPE_CHECKING
 
-from quorumvault.backup import catalog, replaced_keys
+from quorumvault.backup import catalog
 from quorumvault.backup.catalog import list_folders
 from quorumvault.backup.client_key import password_bytes
 from quorumvault.backup.client_profile import ProfileClient
@@ -16,6 +16,7 @@ from quorumvault.backup.errors import (
     WrongKey,
 )
 from quorumvault.backup.format.keys import FORMAT_VERSION, Keys, key_id_of
+from quorumvault.backup.key import replaced_keys
 from quorumvault.backup.key.changes import NewKey
 from quorumvault.backup.key.digits import locate, read_digits
 from quorumvault.backup.key.former_keys import follow

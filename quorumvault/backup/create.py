@@ -29,7 +29,7 @@ from quorumvault.backup.format.entries import Totals
 from quorumvault.backup.format.keys import BACKUP_ID_BYTES
 from quorumvault.backup.progress import SILENT
 from quorumvault.backup.series import MAX_KEEP_DAYS, Series, check_device_name
-from quorumvault.backup.workers import default_workers
+from quorumvault.backup.threads import default_threads
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -112,13 +112,13 @@ def create(
     if keep_days is not None and not 0 <= keep_days <= MAX_KEEP_DAYS:
         raise ValueError(f"backups are kept for 0 to {MAX_KEEP_DAYS:,} days, not {keep_days}")
     device = None if device is None else check_device_name(device)
-    workers = default_workers(storage) if workers is None else max(1, workers)
+    workers = default_threads(storage) if workers is None else max(1, workers)
     stop = stop or threading.Event()
     progress.phase("look", None)
     series = Series(profile)
     if keep_days is not None:
         series.state.keep_days = keep_days
-    catalog = Catalog(storage, keys, former=former, expected=series.expected, workers=workers)
+    catalog = Catalog(storage, keys, former=former, expected=series.expected, threads=workers)
     lists = FileLists(storage, series.cache, workers)
     history = History(catalog, lists, series, device=device, last_created_s=last_created_s)
     scope = Scope(
@@ -137,7 +137,7 @@ def create(
         template,
         check_all=check is Check.ALL,
         key_is_locked=key_is_locked,
-        workers=workers,
+        threads=workers,
         progress=progress,
         stop=stop,
     ).complete()

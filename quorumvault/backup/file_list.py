@@ -23,7 +23,7 @@ from quorumvault.backup.format.objects import (
 from quorumvault.backup.format.pages import page_body, page_chunks, read_pages
 from quorumvault.backup.progress import SILENT
 from quorumvault.backup.stored import read_any_copy
-from quorumvault.backup.workers import run_all
+from quorumvault.backup.threads import run_all
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -45,10 +45,10 @@ class FileLists:
 
     """
 
-    def __init__(self, storage: Storage, folder: Path, workers: int) -> None:
+    def __init__(self, storage: Storage, folder: Path, threads: int) -> None:
         self._storage = storage
         self._folder = folder
-        self._workers = workers
+        self._threads = threads
         self._chunks: dict[Chunk, tuple[Chunk, ...]] = {}  # the chunks that each page refers to
         self._copied: set[str] = set()  # names of the format 1 manifests in the cache
 
@@ -80,7 +80,7 @@ class FileLists:
         pages = [page for page in backup.manifest.pages if page not in self._chunks]
         progress.phase("read", sum(chunk_object_bytes(page.length) for page in pages))
         if pages:
-            run_all(pages, read, min(self._workers, len(pages)))
+            run_all(pages, read, min(self._threads, len(pages)))
 
     def chunks(self, *backups: StoredBackup) -> set[Chunk]:
         """All chunks that the backups need, pages included."""
@@ -145,11 +145,11 @@ def _no_space(folder: Path | str, error: OSError) -> NoSpace:
 
 
 @contextlib.contextmanager
-def temporary_lists(storage: Storage, workers: int) -> Iterator[FileLists]:
+def temporary_lists(storage: Storage, threads: int) -> Iterator[FileLists]:
     """File lists with an empty cache, so that every page is read from the storage."""
     try:
         folder = tempfile.TemporaryDirectory(prefix="quorumvault-")
     except OSError as error:
         raise _no_space("the temporary folder (TMPDIR)", error) from error
     with folder as name:
-        yield FileLists(storage, Path(name), workers)
+        yield FileLists(storage, Path(name), threads)

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from quorumvault.backup.errors import Damaged, NotThere, StorageFull
 from quorumvault.backup.format.documents import RemovalList
+from quorumvault.backup.format.keys import KeyFolder
 from quorumvault.backup.series import DAY_S
 from quorumvault.backup.stored import read_document, write_document
 
@@ -128,3 +129,23 @@ def _used_chunks(catalog: Catalog, lists: FileLists, keys: Keys) -> set[ChunkNam
                 continue
             raise Damaged(f"the list of files of {backup.name} can't be read: {error}") from error
     return {(chunk.id, chunk.copy) for chunk in lists.chunks(*backups)}
+
+
+def delete_key_folder(storage: Storage, key_folder: str) -> int:
+    """Delete everything that is stored under one backup key; returns how many objects there were.
+
+    The manifests are deleted first, so that an interrupted call leaves no backup that looks
+    complete. Calling it again resumes the deletion.
+    """
+    if KeyFolder.parse(key_folder) is None:
+        raise ValueError(f"{key_folder!r} is not the folder of a backup key")
+    deleted = 0
+    for prefix in (f"{key_folder}/manifests/", f"{key_folder}/"):
+        names = [stored.name for stored in storage.list(prefix)]
+        for start in range(0, len(names), BATCH):
+            storage.delete(names[start : start + BATCH])
+        deleted += len(names)
+    storage.remove_partial(key_folder)
+    storage.remove_folder(key_folder)
+    storage.sync()
+    return deleted

@@ -48,7 +48,7 @@ from quorumvault.backup.restorer.staging import Staging
 from quorumvault.backup.restorer.tickets import Request, Ticket, Totals
 from quorumvault.backup.restorer.tree import Tree
 from quorumvault.backup.results import Notice
-from quorumvault.backup.workers import default_workers
+from quorumvault.backup.threads import default_threads
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -141,7 +141,7 @@ def restore(
 
     """
     selection, request = Selection(only), Request(generation, at_s, device)
-    workers = workers or default_workers(storage)
+    workers = workers or default_threads(storage)
     _refuse_storage(storage, target)
     folder, created = open_target(target)
     try:
@@ -157,7 +157,7 @@ def restore(
         )
         if restored := run.complete_earlier([keys]):  # needs no storage
             return restored
-        catalog = Catalog(storage, keys, expected=expected, workers=workers)
+        catalog = Catalog(storage, keys, expected=expected, threads=workers)
         backup = catalog.select(
             generation=generation,
             at_s=at_s,

@@ -13,7 +13,7 @@ from quorumvault.backup.file_list import FileLists, temporary_lists
 from quorumvault.backup.format.entries import File, Folder
 from quorumvault.backup.format.objects import chunk_object_bytes
 from quorumvault.backup.paths import path_text
-from quorumvault.backup.workers import default_workers
+from quorumvault.backup.threads import default_threads
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -113,11 +113,11 @@ def summaries(
             raise each.error
         size = storage.size(each.name) or 0
         found.append(Summary(each.generation, each.backup_id, 0, 0, 0, 0, size, str(each.error)))
-    devices, workers = catalog.devices(), default_workers(storage)
+    devices, threads = catalog.devices(), default_threads(storage)
     with (
-        contextlib.nullcontext(FileLists(storage, cache, workers))
+        contextlib.nullcontext(FileLists(storage, cache, threads))
         if cache
-        else temporary_lists(storage, workers)
+        else temporary_lists(storage, threads)
     ) as lists:
         for backup in catalog.backups:
             series = catalog.series_of(backup)
@@ -154,7 +154,7 @@ def contents(
         own_series=own_series,
         known_generation=known_generation,
     )
-    with temporary_lists(storage, default_workers(storage)) as lists:
+    with temporary_lists(storage, default_threads(storage)) as lists:
         lists.download(backup)
         for entry in lists.entries(backup):
             path = path_text(entry.path)

@@ -21,7 +21,7 @@ from quorumvault.backup.paths import path_text
 from quorumvault.backup.progress import SILENT
 from quorumvault.backup.restorer.damage import explain_damage
 from quorumvault.backup.stored import parse_chunk_name, read_chunk
-from quorumvault.backup.workers import ThreadBuffer, default_workers, run_all
+from quorumvault.backup.threads import ThreadBuffer, default_threads, run_all
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -85,8 +85,8 @@ def verify(
         StorageError: the provider refused or failed, so the result is unknown.
 
     """
-    workers = workers or default_workers(storage)
-    catalog = Catalog(storage, keys, expected=expected, workers=workers)
+    workers = workers or default_threads(storage)
+    catalog = Catalog(storage, keys, expected=expected, threads=workers)
     backup = catalog.select(
         generation=generation,
         at_s=at_s,

@@ -14,14 +14,9 @@ import quorumvault.backup
 import quorumvault.vault
 from chaos.conformance.wire import problem
 from quorumvault import errors as vault_errors
-from quorumvault.backup import (
-    AsyncBackup,
-    Backup,
-    MemoryKeyStore,
-    errors,
-    replaced_keys,
-)
+from quorumvault.backup import AsyncBackup, Backup, MemoryKeyStore, errors
 from quorumvault.backup.format.keys import Keys
+from quorumvault.backup.key import replaced_keys
 from tests.support.backup.phones import (
     MESSAGES,
     OTHER_PASSWORD,

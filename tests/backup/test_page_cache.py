@@ -9,8 +9,8 @@ import os
 
 import pytest
 
+from quorumvault.backup.format.entries import CONTENT_BYTES
 from quorumvault.backup.format.keys import Keys
-from quorumvault.backup.format.objects import CONTENT_BYTES
 from quorumvault.backup.page_cache import LARGE_BYTES, drop_cache, write_and_drop
 from quorumvault.backup.restore import restore
 from quorumvault.backup.storage import Storage

@@ -11,8 +11,8 @@ from collections import Counter
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from quorumvault.backup.archiver.databases import database_of, logs_of, may_be_database
-from quorumvault.backup.format.entries import File, Folder, is_within
+from quorumvault.backup.archiver.databases import may_be_database
+from quorumvault.backup.format.entries import File, Folder, database_of, is_within, logs_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator

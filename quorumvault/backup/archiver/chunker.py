@@ -29,9 +29,8 @@ from quorumvault.backup.archiver.source_file import (
     is_unchanged,
     settled_status,
 )
-from quorumvault.backup.format.entries import File
-from quorumvault.backup.format.objects import CONTENT_BYTES
-from quorumvault.backup.workers import check_stop
+from quorumvault.backup.format.entries import CONTENT_BYTES, File
+from quorumvault.backup.threads import check_stop
 
 if TYPE_CHECKING:
     import threading

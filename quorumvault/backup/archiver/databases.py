@@ -12,7 +12,7 @@ import os
 from typing import TYPE_CHECKING, Final
 
 from quorumvault.backup.archiver.source_file import fingerprint
-from quorumvault.backup.format.entries import DATABASE_LOGS
+from quorumvault.backup.format.entries import logs_of
 
 if TYPE_CHECKING:
     from quorumvault.backup.archiver.walk import Found, Walk
@@ -29,18 +29,6 @@ def may_be_database(size: int) -> bool:
 def is_database(descriptor: int) -> bool:
     """Whether the file is a SQLite database."""
     return os.pread(descriptor, len(SQLITE_MAGIC), 0) == SQLITE_MAGIC
-
-
-def logs_of(database: Path) -> list[Path]:
-    """The paths where a database may have logs, sorted."""
-    return [(*database[:-1], database[-1] + suffix) for suffix in DATABASE_LOGS]
-
-
-def database_of(log: Path) -> Path | None:
-    """The path of the database, if this is named like a log."""
-    if not log[-1].endswith(DATABASE_LOGS):
-        return None
-    return (*log[:-1], log[-1].rpartition(b"-")[0])
 
 
 class Databases:

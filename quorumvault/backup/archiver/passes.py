@@ -67,7 +67,7 @@ class Passes:
         index: ChunkIndex,
         schedule: Schedule,
         *,
-        workers: int,
+        threads: int,
         progress: Progress,
         stop: threading.Event,
     ) -> None:
@@ -76,7 +76,7 @@ class Passes:
         self._lists = history.lists
         self._index = index
         self._schedule = schedule
-        self._workers = workers
+        self._threads = threads
         self._progress = progress
         self._stop = stop
         self._pages: dict[bytes, Chunk] = {}  # keyed by the hash of the page body
@@ -103,7 +103,7 @@ class Passes:
             unchanged, last = read_twice(lambda: self._entries(known))
         with (
             self._scope.walk() as walk,
-            Uploads(index, workers=self._workers, stop=self._stop) as uploads,
+            Uploads(index, threads=self._threads, stop=self._stop) as uploads,
         ):
             databases = Databases(walk)
             chunker = Chunker(

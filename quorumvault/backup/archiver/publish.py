@@ -39,7 +39,7 @@ class Publisher:
         history: the device's earlier backups.
         index: the chunks of the new backup.
         key_is_locked: the owner can recover this key, so its backups replace those of former keys.
-        workers: number of threads.
+        threads: number of threads.
         stop: set it to cancel.
 
     Attributes:
@@ -53,7 +53,7 @@ class Publisher:
         index: ChunkIndex,
         *,
         key_is_locked: bool,
-        workers: int,
+        threads: int,
         stop: threading.Event,
     ) -> None:
         self._history = history
@@ -61,7 +61,7 @@ class Publisher:
         self._series = history.series
         self._index = index
         self._all_keys = catalog.all_keys if key_is_locked else [catalog.keys]
-        self._workers = workers
+        self._threads = threads
         self._stop = stop
         self._checkpoints = [each.name for each in self._own() if not each.manifest.finished]
         self.sizes: list[int] = []
@@ -113,7 +113,7 @@ class Publisher:
     def _missing(self, chunks: set[Chunk]) -> set[Chunk]:
         catalog = self._catalog
         return missing_chunks(
-            catalog.storage, catalog.keys, sorted(chunks), workers=self._workers, stop=self._stop
+            catalog.storage, catalog.keys, sorted(chunks), threads=self._threads, stop=self._stop
         )
 
     # ------------------------------------------------------------ removing

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from quorumvault.backup.errors import BackupError, Damaged
 from quorumvault.backup.format.objects import chunk_object_bytes
 from quorumvault.backup.stored import has_chunk, read_chunk
-from quorumvault.backup.workers import ThreadBuffer, check_stop, run_all
+from quorumvault.backup.threads import ThreadBuffer, check_stop, run_all
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection
@@ -32,7 +32,7 @@ def damaged_chunks(
     chunks: Collection[Chunk],
     *,
     uploaded: Collection[Chunk],
-    workers: int,
+    threads: int,
     progress: Progress,
     stop: threading.Event,
 ) -> set[Chunk]:
@@ -43,7 +43,7 @@ def damaged_chunks(
         keys: the keys to decrypt with.
         chunks: the chunks to read.
         uploaded: chunks that this call encrypted itself: their chunk_id need not be recomputed.
-        workers: threads; each needs 8 MiB.
+        threads: threads; each needs 8 MiB.
         progress: receives the objects' sizes.
         stop: set it to cancel.
 
@@ -65,7 +65,7 @@ def damaged_chunks(
             damaged.add(chunk)
         progress.advance(chunk_object_bytes(chunk.length))
 
-    run_all(chunks, check, min(workers, len(chunks)))
+    run_all(chunks, check, min(threads, len(chunks)))
     return damaged
 
 
@@ -74,7 +74,7 @@ def missing_chunks(
     keys: Keys,
     chunks: Collection[Chunk],
     *,
-    workers: int,
+    threads: int,
     stop: threading.Event,
 ) -> set[Chunk]:
     """Ask for the size of each chunk; returns those that are missing or have another size.
@@ -91,7 +91,7 @@ def missing_chunks(
         if not has_chunk(storage, keys, chunk):
             missing.add(chunk)
 
-    run_all(chunks, check, min(workers, len(chunks)))
+    run_all(chunks, check, min(threads, len(chunks)))
     return missing
 
 

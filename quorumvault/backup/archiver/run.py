@@ -31,7 +31,7 @@ from quorumvault.backup.format.entries import Folder
 from quorumvault.backup.format.keys import BACKUP_ID_BYTES
 from quorumvault.backup.format.objects import chunk_object_bytes
 from quorumvault.backup.results import Made
-from quorumvault.backup.workers import check_stop
+from quorumvault.backup.threads import check_stop
 
 if TYPE_CHECKING:
     import threading
@@ -61,24 +61,24 @@ class Run:
         *,
         check_all: bool,
         key_is_locked: bool,
-        workers: int,
+        threads: int,
         progress: Progress,
         stop: threading.Event,
     ) -> None:
         self._scope = scope
         self._history = history
         self._template = template
-        self._workers = workers
+        self._threads = threads
         self._progress = progress
         self._stop = stop
         self._index = index = history.chunk_index(check_all=check_all)
         turn = None if check_all else history.series.state.completed
         self._schedule = schedule.Schedule(index, turn, self._checkpoint)
         self._passes = Passes(
-            scope, history, index, self._schedule, workers=workers, progress=progress, stop=stop
+            scope, history, index, self._schedule, threads=threads, progress=progress, stop=stop
         )
         self._publisher = Publisher(
-            history, index, key_is_locked=key_is_locked, workers=workers, stop=stop
+            history, index, key_is_locked=key_is_locked, threads=threads, stop=stop
         )
         self._known = history.known
         self._consistent = template if history.known is None else history.known.manifest
@@ -237,7 +237,7 @@ class Run:
             index.keys,
             sorted(chunks - index.verified),
             uploaded=index.uploaded,
-            workers=self._workers,
+            threads=self._threads,
             progress=self._progress,
             stop=self._stop,
         )

@@ -6,11 +6,10 @@ import contextlib
 import os
 from typing import TYPE_CHECKING
 
-from quorumvault.backup.archiver.databases import database_of
 from quorumvault.backup.archiver.problems import Problems
 from quorumvault.backup.archiver.sources import is_inside, locate, resolve_sources
 from quorumvault.backup.archiver.walk import Walk
-from quorumvault.backup.format.entries import Folder, is_within
+from quorumvault.backup.format.entries import Folder, database_of, is_within
 from quorumvault.backup.paths import parse_path_text
 
 if TYPE_CHECKING:

@@ -14,7 +14,7 @@ import time
 from typing import TYPE_CHECKING, Final
 
 from quorumvault.backup.format.entries import INT64, File, clamp_time
-from quorumvault.backup.workers import check_stop
+from quorumvault.backup.threads import check_stop
 
 if TYPE_CHECKING:
     import threading

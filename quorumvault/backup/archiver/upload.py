@@ -13,12 +13,9 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from typing import TYPE_CHECKING, Final, Self
 
 from quorumvault.backup.archiver.readback import BackgroundReadback
-from quorumvault.backup.format.objects import (
-    CONTENT_BYTES,
-    MAX_CHUNK_OBJECT_BYTES,
-    seal_chunk,
-)
-from quorumvault.backup.workers import check_stop
+from quorumvault.backup.format.entries import CONTENT_BYTES
+from quorumvault.backup.format.objects import MAX_CHUNK_OBJECT_BYTES, seal_chunk
+from quorumvault.backup.threads import check_stop
 
 if TYPE_CHECKING:
     import threading
@@ -35,16 +32,16 @@ SPARE_BUFFERS: Final = 2
 class Uploads:
     """Stores the chunks that `index` does not find; a context manager."""
 
-    def __init__(self, index: ChunkIndex, *, workers: int, stop: threading.Event) -> None:
+    def __init__(self, index: ChunkIndex, *, threads: int, stop: threading.Event) -> None:
         self._index = index
         self._storage = storage = index.storage
         self._keys = keys = index.keys
         self._stop = stop
         self._failure: BaseException | None = None
-        self._threads = ThreadPoolExecutor(workers, "upload")
+        self._pool = ThreadPoolExecutor(threads, "upload")
         self._contents: queue.SimpleQueue[bytearray] = queue.SimpleQueue()
         self._objects: queue.SimpleQueue[bytearray] = queue.SimpleQueue()
-        self._unallocated = workers + SPARE_BUFFERS
+        self._unallocated = threads + SPARE_BUFFERS
         self._readback = BackgroundReadback(storage, keys, run=self._run, fail=self._fail)
 
     def __enter__(self) -> Self:
@@ -53,9 +50,9 @@ class Uploads:
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         """Wait for running uploads; queued ones are dropped."""
-        self._threads.shutdown(wait=False, cancel_futures=True)
+        self._pool.shutdown(wait=False, cancel_futures=True)
         self._readback.end()
-        self._threads.shutdown()
+        self._pool.shutdown()
         # This object is in a reference cycle and would keep its buffers until a garbage collection.
         self._contents, self._objects = queue.SimpleQueue(), queue.SimpleQueue()
         self._index.verified |= self._readback.verified
@@ -81,7 +78,7 @@ class Uploads:
 
         """
         self.check()
-        return self._threads.submit(self._store, buffer, length)
+        return self._pool.submit(self._store, buffer, length)
 
     def check(self) -> None:
         """Raise the first error of an upload, if there was one."""
@@ -128,7 +125,7 @@ class Uploads:
                 task(buffer)
 
         with contextlib.suppress(RuntimeError):  # raised if the pool has shut down
-            self._threads.submit(with_buffer)
+            self._pool.submit(with_buffer)
 
     def _fail(self, error: BaseException) -> None:
         self._failure = self._failure or error

@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING, Final, NoReturn, Self
 from msgspec import Struct
 
 from quorumvault import _platform
-from quorumvault.backup.archiver.databases import database_of
 from quorumvault.backup.archiver.source_file import fingerprint, read_attributes, settled_status
 from quorumvault.backup.archiver.sources import exclude_option, local_text
 from quorumvault.backup.errors import SourceRefused, UnfinishedRestore
@@ -28,6 +27,7 @@ from quorumvault.backup.format.entries import (
     Symlink,
     check_path,
     clamp_time,
+    database_of,
 )
 from quorumvault.backup.restorer.staging import PREFIX
 

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Annotated, Final, TypeAlias, TypeVar
 from msgspec import Meta, MsgspecError, Struct
 
 from quorumvault.backup.format.keys import CHUNK_ID_BYTES, COPY_BYTES
-from quorumvault.backup.format.objects import CONTENT_BYTES
 
 if TYPE_CHECKING:
     from msgspec.msgpack import Decoder
@@ -19,6 +18,8 @@ if TYPE_CHECKING:
 MAX_COMPONENT_BYTES: Final = 1_024  # NAME_MAX is 255 bytes, or 255 UTF-16 units (765 bytes)
 MAX_DEPTH: Final = 512
 MAX_PATH_BYTES: Final = 32_768
+CONTENT_BYTES: Final = 4 * 1_048_576 - 4
+"""The most content in one chunk. With the four bytes of its length, that is exactly 4 MiB."""
 INT64: Final = 2**63 - 1
 DATABASE_LOGS: Final = (b"-journal", b"-wal")
 """SQLite keeps recent changes in files with the name of the database and these suffixes."""
@@ -237,3 +238,15 @@ def check_path(path: Path) -> None:
         raise ValueError(f"a path with a component of more than {MAX_COMPONENT_BYTES:,} bytes")
     if len(joined) > MAX_PATH_BYTES:
         raise ValueError(f"a path of more than {MAX_PATH_BYTES:,} bytes")
+
+
+def logs_of(database: Path) -> list[Path]:
+    """The paths where a database may have logs, sorted."""
+    return [(*database[:-1], database[-1] + suffix) for suffix in DATABASE_LOGS]
+
+
+def database_of(log: Path) -> Path | None:
+    """The path of the database, if this is named like a log."""
+    if not log[-1].endswith(DATABASE_LOGS):
+        return None
+    return (*log[:-1], log[-1].rpartition(b"-")[0])

@@ -18,6 +18,7 @@ import hmac
 from typing import TYPE_CHECKING, Final, NoReturn
 
 from quorumvault.backup.errors import Damaged, FutureVersion
+from quorumvault.backup.format.entries import CONTENT_BYTES
 from quorumvault.backup.format.keys import FORMAT_VERSION
 from quorumvault_engines.encoding import enc, u32
 from quorumvault_engines.stream import open_into, seal_into, sealed_length
@@ -54,7 +55,6 @@ MAGIC: Final = b"QVB"
 CHUNK_PREAMBLE: Final = MAGIC + bytes((1, 1))  # chunks are the same in formats 1 and 2
 PREAMBLE_BYTES: Final = 5
 _LENGTH_BYTES: Final = 4
-CONTENT_BYTES: Final = 4 * 1_048_576 - _LENGTH_BYTES  # a full chunk's plaintext is 4 MiB exactly
 
 
 def chunk_plain_bytes(content_length: int) -> int:

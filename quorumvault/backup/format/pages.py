@@ -18,6 +18,7 @@ from msgspec import Meta, Raw
 from msgspec.structs import astuple, replace
 
 from quorumvault.backup.format.entries import (
+    CONTENT_BYTES,
     INT64,
     Chunk,
     Count,
@@ -28,7 +29,6 @@ from quorumvault.backup.format.entries import (
     Symlink,
     decode,
 )
-from quorumvault.backup.format.objects import CONTENT_BYTES
 from quorumvault_engines.encoding import u32
 
 if TYPE_CHECKING:

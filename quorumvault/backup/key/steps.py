@@ -39,8 +39,8 @@ from quorumvault.errors import Conflict, Superseded, Tampered, VaultError
 
 if TYPE_CHECKING:
     from quorumvault._record import RecordStatus
-    from quorumvault.backup.copies import Copies
     from quorumvault.backup.key.changes import Change
+    from quorumvault.backup.key.copies import Copies
     from quorumvault.backup.key.device_profile import DeviceProfile
     from quorumvault.backup.key.key_store import KeyStore, Slot
     from quorumvault.backup.key.lazy_vault import LazyVault

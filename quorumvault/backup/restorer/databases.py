@@ -24,11 +24,6 @@ def may_be_database(size: int) -> bool:
     return size > 0 and not size % _MIN_PAGE_BYTES
 
 
-def logs_of(database: Path) -> list[Path]:
-    """The paths where a database may have logs."""
-    return [(*database[:-1], database[-1] + suffix) for suffix in DATABASE_LOGS]
-
-
 def database_of(path: Path) -> Path | None:
     """The path of the database, if this is named like a log or its index."""
     if not path[-1].endswith(_COMPANIONS):

@@ -22,14 +22,13 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
 from quorumvault.backup.errors import Damaged
-from quorumvault.backup.format.entries import File, Folder
-from quorumvault.backup.format.objects import CONTENT_BYTES
+from quorumvault.backup.format.entries import CONTENT_BYTES, File, Folder
 from quorumvault.backup.page_cache import LARGE_BYTES, write_and_drop
 from quorumvault.backup.paths import path_text
 from quorumvault.backup.restorer.safe_moves import Parents, sync_disk
 from quorumvault.backup.restorer.tree import entry_error
 from quorumvault.backup.stored import read_any_copy
-from quorumvault.backup.workers import ThreadBuffer, WorkerPool, check_stop
+from quorumvault.backup.threads import ThreadBuffer, ThreadPool, check_stop
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -96,7 +95,7 @@ class Fetcher:
         self._counters = threading.Lock()
         self._unsynced = 0
 
-    def run(self, entries: Iterable[Entry], workers: int) -> None:
+    def run(self, entries: Iterable[Entry], threads: int) -> None:
         """Write the entries; `Tree.finish_folders` completes the folders.
 
         Raises:
@@ -108,7 +107,7 @@ class Fetcher:
             StorageError: the provider refused or failed.
 
         """
-        with WorkerPool(workers, self._do) as pool, Parents(self._tree.descriptor) as parents:
+        with ThreadPool(threads, self._do) as pool, Parents(self._tree.descriptor) as parents:
             for entry in entries:
                 try:
                     file = self._create(entry, parents)
@@ -143,7 +142,7 @@ class Fetcher:
             tree.add_symlink(parent, entry)
         return None
 
-    def _add_parts(self, file: _OutputFile, pool: WorkerPool[_Job]) -> None:
+    def _add_parts(self, file: _OutputFile, pool: ThreadPool[_Job]) -> None:
         offset = 0
         for chunk, start, length in file.entry.parts:
             if chunk is not None:
@@ -157,7 +156,7 @@ class Fetcher:
                     pool.put(self._jobs.pop(chunk))
             offset += length
 
-    def _job_of(self, chunk: Chunk, pool: WorkerPool[_Job]) -> _Job:
+    def _job_of(self, chunk: Chunk, pool: ThreadPool[_Job]) -> _Job:
         """Switch to the job of this chunk, and queue the jobs that are probably complete."""
         if self._latest is not None and self._latest.bytes >= self._latest.chunk.length:
             pool.put(self._jobs.pop(self._latest.chunk))

@@ -14,13 +14,9 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from quorumvault.backup.errors import TargetExists, TargetRefused
+from quorumvault.backup.format.entries import logs_of
 from quorumvault.backup.paths import path_text
-from quorumvault.backup.restorer.databases import (
-    database_of,
-    leftover_log,
-    logs_of,
-    may_be_database,
-)
+from quorumvault.backup.restorer.databases import database_of, leftover_log, may_be_database
 from quorumvault.backup.restorer.notices import Difference, Differences
 from quorumvault.backup.restorer.safe_moves import move_no_replace, open_folder, target_error
 

@@ -19,14 +19,9 @@ from quorumvault.backup.errors import (
     TargetExists,
     TargetRefused,
 )
-from quorumvault.backup.format.entries import File, Folder, Symlink, is_within
+from quorumvault.backup.format.entries import File, Folder, Symlink, is_within, logs_of
 from quorumvault.backup.paths import MAX_NAME_BYTES, path_text, why_impossible
-from quorumvault.backup.restorer.databases import (
-    database_of,
-    leftover_log,
-    logs_of,
-    may_be_database,
-)
+from quorumvault.backup.restorer.databases import database_of, leftover_log, may_be_database
 from quorumvault.backup.restorer.notices import MAX_NAMED, Difference, Differences, name_paths
 from quorumvault.backup.restorer.safe_moves import Parents, target_error
 from quorumvault.backup.restorer.tickets import Totals

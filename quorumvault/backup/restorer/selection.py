@@ -6,9 +6,9 @@ import difflib
 from typing import TYPE_CHECKING, Final
 
 from quorumvault.backup.errors import NotInBackup
-from quorumvault.backup.format.entries import File, Folder
+from quorumvault.backup.format.entries import File, Folder, logs_of
 from quorumvault.backup.paths import parse_path_text, path_text
-from quorumvault.backup.restorer.databases import logs_of, may_be_database
+from quorumvault.backup.restorer.databases import may_be_database
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence

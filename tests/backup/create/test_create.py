@@ -25,7 +25,7 @@ from quorumvault.backup.errors import (
     SourceUnreadable,
 )
 from quorumvault.backup.format.keys import Keys
-from quorumvault.backup.key_folders import delete_key_folder
+from quorumvault.backup.removal import delete_key_folder
 from quorumvault.backup.storage import Storage
 from tests.support.backup.mishaps import Watch, mounted, permissions_enforced
 from tests.support.backup.stored_backup import (

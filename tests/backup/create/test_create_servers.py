@@ -14,7 +14,7 @@ from quorumvault.backup.errors import (
     StorageFull,
     StorageUnreachable,
 )
-from quorumvault.backup.format.objects import CONTENT_BYTES
+from quorumvault.backup.format.entries import CONTENT_BYTES
 from quorumvault.backup.verify import verify
 from tests.support.backup.storage_servers import (
     Exchange,

@@ -7,7 +7,7 @@ import shutil
 
 import pytest
 
-from quorumvault.backup.key_folders import delete_key_folder
+from quorumvault.backup.removal import delete_key_folder
 from tests.support.backup.stored_backup import (
     KEYS,
     back_up,

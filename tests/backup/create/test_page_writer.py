@@ -5,9 +5,8 @@ from msgspec.structs import replace
 
 from quorumvault.backup.errors import Damaged, FutureVersion, SourceRefused
 from quorumvault.backup.format.documents import RemovalList, open_document, seal_document
-from quorumvault.backup.format.entries import Chunk
+from quorumvault.backup.format.entries import CONTENT_BYTES, Chunk
 from quorumvault.backup.format.keys import Keys
-from quorumvault.backup.format.objects import CONTENT_BYTES
 from quorumvault.backup.format.pages import PageWriter, page_chunks, page_content, read_pages
 from tests.support.backup.manifest_kit import KEYS
 from tests.support.backup.page_kit import DOCUMENTS, FILE, FOLDER, MANIFEST, NEW

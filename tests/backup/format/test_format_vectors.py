@@ -8,16 +8,10 @@ from pathlib import Path
 import pytest
 
 from quorumvault.backup.format.documents import open_document, seal_document
-from quorumvault.backup.format.entries import Chunk, Totals
+from quorumvault.backup.format.entries import CONTENT_BYTES, Chunk, Totals
 from quorumvault.backup.format.keys import Keys
 from quorumvault.backup.format.manifest_v1 import GATE, ReaderV1, gate_name
-from quorumvault.backup.format.objects import (
-    CONTENT_BYTES,
-    MAX_CHUNK_OBJECT_BYTES,
-    open_chunk,
-    padme,
-    seal_chunk,
-)
+from quorumvault.backup.format.objects import MAX_CHUNK_OBJECT_BYTES, open_chunk, padme, seal_chunk
 from quorumvault.backup.format.pages import PageWriter, page_body, page_content, read_pages
 from quorumvault_engines import stream
 from quorumvault_engines.stream import FIRST_PLAIN_BYTES, PLAIN_BYTES

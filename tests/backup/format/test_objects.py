@@ -6,11 +6,10 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from quorumvault.backup.errors import Damaged, FutureVersion
-from quorumvault.backup.format.entries import Chunk
+from quorumvault.backup.format.entries import CONTENT_BYTES, Chunk
 from quorumvault.backup.format.keys import Keys
 from quorumvault.backup.format.objects import (
     CHUNK_PREAMBLE,
-    CONTENT_BYTES,
     MAX_CHUNK_OBJECT_BYTES,
     MIN_PADDED_BYTES,
     chunk_object_bytes,

@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from quorumvault.backup.create import create
+from quorumvault.backup.format.entries import CONTENT_BYTES
 from quorumvault.backup.format.keys import Keys
-from quorumvault.backup.format.objects import CONTENT_BYTES
 from quorumvault.backup.restore import restore
 from quorumvault.backup.storage import Storage
 from quorumvault.backup.verify import verify

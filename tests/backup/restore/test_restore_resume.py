@@ -20,8 +20,8 @@ from quorumvault.backup.errors import (
     TargetExists,
     TargetRefused,
 )
+from quorumvault.backup.format.entries import CONTENT_BYTES
 from quorumvault.backup.format.keys import Keys
-from quorumvault.backup.format.objects import CONTENT_BYTES
 from quorumvault.backup.restore import Restored, restore
 from quorumvault.backup.restorer import moves, staging
 from quorumvault.backup.storage import Storage

@@ -9,8 +9,8 @@ import pytest
 
 from quorumvault.backup.create import create
 from quorumvault.backup.errors import Damaged, RolledBack, StorageDenied, StorageUnreachable
+from quorumvault.backup.format.entries import CONTENT_BYTES
 from quorumvault.backup.format.keys import Keys
-from quorumvault.backup.format.objects import CONTENT_BYTES
 from quorumvault.backup.restore import restore
 from quorumvault.backup.restorer.staging import PREFIX
 from quorumvault.backup.show import contents, summaries

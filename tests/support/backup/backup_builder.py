@@ -11,9 +11,9 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from quorumvault.backup.format.documents import Manifest, seal_document
-from quorumvault.backup.format.entries import Chunk, Entry, File, Folder, Part
+from quorumvault.backup.format.entries import CONTENT_BYTES, Chunk, Entry, File, Folder, Part
 from quorumvault.backup.format.keys import Keys
-from quorumvault.backup.format.objects import CONTENT_BYTES, seal_chunk
+from quorumvault.backup.format.objects import seal_chunk
 from quorumvault.backup.format.pages import PageWriter, page_content
 from quorumvault.backup.storage import Storage
 

@@ -18,8 +18,9 @@ import pytest
 from chaos.conformance.vault import HonestVault
 from quorumvault._effects import Save, Send
 from quorumvault._password import other_form, password_bytes
-from quorumvault.backup import client_create, client_devices, copies, replaced_keys
+from quorumvault.backup import client_create, client_devices
 from quorumvault.backup.client import Backup
+from quorumvault.backup.key import copies, replaced_keys
 from quorumvault.backup.key.key_store import FileKeyStore
 from quorumvault.backup.storage import Storage
 from quorumvault_engines import durable_file

@@ -11,8 +11,8 @@ from quorumvault.backup.errors import BackupError, DeviceStateError, FutureVersi
 from quorumvault.backup.format.keys import KeyFolder, Keys
 from quorumvault.backup.key.changes import folder_of, folders_of
 from quorumvault.backup.key.former_keys import follow
-from quorumvault.backup.key_folders import delete_key_folder
-from quorumvault.backup.replaced_keys import read_moved
+from quorumvault.backup.key.replaced_keys import read_moved
+from quorumvault.backup.removal import delete_key_folder
 from quorumvault.backup.series import Series
 from quorumvault.backup.stored import parse_manifest_name
 

@@ -24,7 +24,7 @@ _MAX_QUEUED: Final = 2
 Job = TypeVar("Job")
 
 
-def default_workers(storage: Storage) -> int:
+def default_threads(storage: Storage) -> int:
     """One thread per processor, and two more for a remote provider, to cover its latency; 2 to 8.
 
     For a folder on a disk more threads only use more memory.
@@ -46,14 +46,14 @@ class ThreadBuffer(threading.local):
         self.data = bytearray(MAX_CHUNK_PLAIN_BYTES)
 
 
-def run_all(jobs: Iterable[Job], work: Callable[[Job], None], workers: int) -> None:
+def run_all(jobs: Iterable[Job], work: Callable[[Job], None], size: int) -> None:
     """Run all jobs in a pool; raises the first error that occurs."""
-    with WorkerPool(workers, work) as pool:
+    with ThreadPool(size, work) as pool:
         for job in jobs:
             pool.put(job)
 
 
-class WorkerPool(Generic[Job]):
+class ThreadPool(Generic[Job]):
     """Runs jobs in any order; a context manager that waits for the last one.
 
     An error, also one raised in the `with` block, drops the queued jobs. Whatever ends the block,
@@ -64,7 +64,7 @@ class WorkerPool(Generic[Job]):
 
     """
 
-    def __init__(self, workers: int, work: Callable[[Job], None]) -> None:
+    def __init__(self, size: int, work: Callable[[Job], None]) -> None:
         self._work = work
         self._jobs: deque[Job] = deque()
         self._changed = threading.Condition()
@@ -74,7 +74,7 @@ class WorkerPool(Generic[Job]):
         self._error: BaseException | None = None
         self._threads = [
             threading.Thread(target=self._run, name=f"backup-{number}", daemon=True)
-            for number in range(workers)
+            for number in range(size)
         ]
 
     def put(self, job: Job) -> None:

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from quorumvault.backup.workers import WorkerPool
+from quorumvault.backup.threads import ThreadPool
 
 
 def left_behind() -> list[threading.Thread]:
@@ -18,32 +18,32 @@ def left_behind() -> list[threading.Thread]:
 @pytest.mark.timeout(60)
 @pytest.mark.slow
 def test_every_job_is_done_and_every_thread_ends() -> None:
-    for workers in (1, 2, 5):
+    for threads in (1, 2, 5):
         for _ in range(200):
             done: list[int] = []
-            with WorkerPool[int](workers, done.append) as crew:
+            with ThreadPool[int](threads, done.append) as pool:
                 for number in range(20):
-                    crew.put(number)
+                    pool.put(number)
             assert sorted(done) == list(range(20))
     assert left_behind() == []
 
 
-def put_many(workers: int) -> None:
+def put_many(threads: int) -> None:
     def fail(number: int) -> None:
         if number >= 3:
             raise ValueError(f"job {number}")
 
-    with WorkerPool[int](workers, fail) as crew:
+    with ThreadPool[int](threads, fail) as pool:
         for number in range(1_000):
-            crew.put(number)
+            pool.put(number)
 
 
 @pytest.mark.timeout(60)
 def test_the_first_error_comes_out_and_put_does_not_block() -> None:
-    for workers in (1, 2, 5):
+    for threads in (1, 2, 5):
         for _ in range(100):
             with pytest.raises(ValueError, match="job"):
-                put_many(workers)
+                put_many(threads)
     assert left_behind() == []
 
 
@@ -51,8 +51,8 @@ def interrupted() -> None:
     def fail(_: int) -> None:
         raise ValueError("of a job")
 
-    with WorkerPool[int](2, fail) as crew:
-        crew.put(1)
+    with ThreadPool[int](2, fail) as pool:
+        pool.put(1)
         raise KeyboardInterrupt
 
 
@@ -84,7 +84,7 @@ def test_ctrl_c_comes_out_when_no_job_is_at_work_any_more(jobs: int) -> None:
         may_end.wait()
         ended.append(number)
 
-    crew = WorkerPool[int](2, work)
+    pool = ThreadPool[int](2, work)
 
     def interrupt() -> None:
         at_work.acquire()
@@ -92,20 +92,20 @@ def test_ctrl_c_comes_out_when_no_job_is_at_work_any_more(jobs: int) -> None:
         told = False
         while not told:  # send it again if it came just before the main thread began to wait
             signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGINT)
-            with crew._changed:
-                told = crew._changed.wait_for(lambda: crew._failed, timeout=1)
+            with pool._changed:
+                told = pool._changed.wait_for(lambda: pool._failed, timeout=1)
         may_end.set()
 
     helper = threading.Thread(target=interrupt)
     helper.start()
     with pytest.raises(KeyboardInterrupt):
-        put_all(crew, jobs)
+        put_all(pool, jobs)
     assert left_behind() == []
     assert len(ended) == 2
     helper.join()
 
 
-def put_all(crew: WorkerPool[int], count: int) -> None:
-    with crew:
+def put_all(pool: ThreadPool[int], count: int) -> None:
+    with pool:
         for number in range(count):
-            crew.put(number)
+            pool.put(number)
