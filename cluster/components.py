@@ -23,11 +23,11 @@ from cluster.snapshots.ledger_receiver import LedgerReceiver
 from cluster.snapshots.ledger_sender import LedgerSender
 from cluster.snapshots.receiver import SnapshotReceiver
 from cluster.snapshots.sender import SnapshotSender
+from cluster.state_hash import decode_hash
 from cluster.state_machine.apply import StateMachine
 from cluster.state_machine.grace import Grace
 from cluster.state_machine.overlay import Overlay, ShardRecords
 from cluster.state_machine.watchers import Watchers
-from cluster.storage.state_hash import decode_hash
 from quorumvault_engines._engines import MultiRaft
 
 if TYPE_CHECKING:

@@ -30,9 +30,9 @@ from cluster.membership.config import is_newer, membership_diff
 from cluster.peers import PeerMessaging
 from cluster.raft.state import Peer
 from cluster.ready import ReadyHandler
+from cluster.schema import META_IDENTITY, StoreIdentity, encode_row, slot_range
 from cluster.status import status
 from cluster.storage.disk_space import SpaceLevel
-from cluster.storage.schema import META_IDENTITY, StoreIdentity, encode_row, slot_range
 from cluster.timers import HostTimers
 from cluster.types import HostStopped, Index, ShardId, check
 from quorumvault_engines.identifiers import shard_of
@@ -47,12 +47,12 @@ if TYPE_CHECKING:
         ShareVerdict,
         TransferResult,
     )
-    from cluster.backup.endings import Journal
     from cluster.membership.config import ClusterConfig
     from cluster.ports import Ports
     from cluster.raft.boot import BootState
     from cluster.raft.proposals import Waiter
     from cluster.state_machine.commands import Command
+    from cluster.state_machine.endings import Journal
     from cluster.state_machine.ledger import LedgerRow
     from cluster.state_machine.outbox import Pending, Position
     from cluster.state_machine.record import Record

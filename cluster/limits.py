@@ -38,6 +38,11 @@ MAX_INFLIGHT_MESSAGES: Final = 256
 MAX_UNCOMMITTED_BYTES: Final = 8 * MIB
 MAX_COMMITTED_BYTES: Final = MIB
 
+# ---- restores
+MAX_RESTORED_GUESSES: Final = 3
+"""The most guesses that a restore leaves an account. Nobody knows how many were made after the
+backup."""
+
 # ---- entries and proposals
 MAX_ENTRY_COMMANDS: Final = 256
 MAX_ENTRY_BYTES: Final = 64 * 1024

@@ -37,14 +37,14 @@ from cluster.raft.messages import (
     shard_bits,
 )
 from cluster.raft.state import LEADER
-from cluster.storage.state_hash import encode_hash
+from cluster.state_hash import encode_hash
 from cluster.types import ShardId
 
 if TYPE_CHECKING:
     from cluster.components import HostComponents
     from cluster.raft.messages import HashPoint, Item
     from cluster.raft.state import Peer
-    from cluster.storage.schema import ShardMark
+    from cluster.schema import ShardMark
     from cluster.types import NodeId
 
 MAX_TIME_NS: Final = 2**63 - 1

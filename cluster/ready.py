@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING
 from cluster.levels import ATTRIBUTION_LEVEL
 from cluster.raft.proposals import NO_NODE
 from cluster.raft.state import LEADER
+from cluster.schema import log_key, log_value
+from cluster.state_hash import encode_hash
 from cluster.state_machine.log_entry import NORMAL_ENTRY, entry_level
-from cluster.storage.schema import log_key, log_value
-from cluster.storage.state_hash import encode_hash
 from cluster.types import InvariantError, NodeId
 
 if TYPE_CHECKING:

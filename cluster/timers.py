@@ -19,9 +19,9 @@ from cluster.limits import (
     SLOW_DISK_NS,
 )
 from cluster.raft.state import LEADER
+from cluster.state_hash import encode_hash
 from cluster.state_machine.commands import Attributed, Barrier, Expire
 from cluster.storage.disk_space import SpaceLevel
-from cluster.storage.state_hash import encode_hash
 
 if TYPE_CHECKING:
     from cluster.components import HostComponents

@@ -25,24 +25,25 @@ from cluster.membership.cluster_file import (
     encode,
 )
 from cluster.transport.certificates import CertificateError, OperatorIdentity, peer_identity
-from node.api.problems import PROBLEM_CONTENT_TYPE, PROBLEM_TYPE_PREFIX
 from node.audit import acts
 from node.audit.lines import Line
 from node.audit.trail import TrailError
-from node.backup.calls import BY_PATH, MAX_BODY_BYTES, BackupRefused
+from node.backup.calls import BY_PATH, MAX_BODY_BYTES, FetchEnded, FetchShard, Stored
 from node.config.cluster_updates import ClusterFileConflict
 from node.config.node_toml import ConfigError
 from node.monitoring.events import BadQuery, parse_query
 from node.operator_actions import Stopping, describe
+from node.problems import PROBLEM_CONTENT_TYPE, PROBLEM_TYPE_PREFIX
+from node.refusals import BackupRefused
 
 if TYPE_CHECKING:
     from node.audit.recorder import Recorder
     from node.backup.routes import BackupRoutes
     from node.config.cluster_updates import RunningClusterFile
-    from node.config.reload import Reloader
     from node.monitoring.events import EventLog
-    from node.monitoring.reporter import Reporter
     from node.operator_actions import OperatorActions
+    from node.reload import Reloader
+    from node.status.reporter import Reporter
 
 BODY_S: Final = 10.0
 """Time limit for the whole body; a cluster file has some 3 KiB."""
@@ -61,6 +62,8 @@ CALLS: Final = (
     "POST /v1/leader/balance, GET /v1/cluster, PUT /v1/cluster, GET /v1/config, POST /v1/reload, "
     "GET /v1/audit, POST /v1/audit/checkpoint"
 ) + "".join(f", POST {path}" for path in BY_PATH)
+_NOT_ACTS: Final = (FetchShard.PATH, FetchEnded.PATH, Stored.PATH, acts.CHECKPOINT_PATH)
+"""POST requests that the audit trail leaves out. It records only the begin and end of a backup."""
 
 
 class TransferBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -108,7 +111,7 @@ class Admin:
             self._audit.record_later(Line(kind="refused", actor=actor, details=details))
             return body
         try:
-            if not acts.is_act(request):
+            if not _is_act(request):
                 return await self._call(request, body, operator)
             seq = await self._audit.record(actor, acts.describe_request(request, certificate, body))
         except TrailError as error:
@@ -282,3 +285,8 @@ def _problem(status: int, code: str, detail: str, **more: int) -> web.Response:
     return web.Response(
         status=status, body=msgspec.json.encode(document), content_type=PROBLEM_CONTENT_TYPE
     )
+
+
+def _is_act(request: web.BaseRequest) -> bool:
+    """Whether the audit trail must record the request. It records every new route except GET."""
+    return request.method != "GET" and request.path not in _NOT_ACTS

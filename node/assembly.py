@@ -16,9 +16,9 @@ from node.evaluation.combine import Hedge, distinct_seats
 from node.evaluation.exchange import Exchange
 from node.evaluation.share_service import Scheme, ShareService
 from node.evaluation.witness import Witness
+from node.exits import EXIT_CONFLICT, StartRefused
 from node.monitoring.health import HealthInputs
 from node.monitoring.metrics import Metrics
-from node.start import EXIT_CONFLICT, StartRefused
 from quorumvault_engines import identifiers
 from quorumvault_engines._engines import __version__, opaque_derive_key_pair
 from quorumvault_engines.encoding import b64u_decode

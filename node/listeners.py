@@ -20,13 +20,13 @@ import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias, TypeVar, get_args
+from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar, get_args
 
 from aiohttp import web
-from msgspec import Struct
 
 from cluster.transport.abort import abort_transport
 from node.hardening import CONNECTION_LIMITS, client_limit
+from node.monitoring.worker_report import CloseReason, ListenerReport
 from node.workers.dealer import Dealer
 
 if TYPE_CHECKING:
@@ -37,9 +37,6 @@ if TYPE_CHECKING:
     from node.hardening import ListenerName
     from node.workers.mesh import MeshEnds
 
-CloseReason = Literal["handshake", "request", "room", "refused"]
-"""Why the node closed a connection: the TLS handshake or a request did not arrive in time, a newer
-one needed room, or there was no room for this one."""
 CLOSE_REASONS: Final[tuple[CloseReason, ...]] = get_args(CloseReason)
 ARRIVAL_S: Final = 10.0
 """Limit for the handshake, and again for the head of the first request; OpenBao has the same. With
@@ -61,18 +58,6 @@ CLOSE_S: Final = 1.0
 _OUT_OF_FILES: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM})
 _Request = TypeVar("_Request", bound=web.BaseRequest)
 Handler: TypeAlias = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]
-
-
-class ListenerReport(Struct, frozen=True):
-    """One listener, for metrics and events."""
-
-    name: ListenerName
-    open: int
-    limit: int
-    closed: dict[CloseReason, int]
-    """Connections that the node closed since its start, by reason."""
-    is_full: bool
-    """It closed or refused a connection for lack of room in the last minute."""
 
 
 class Listener:

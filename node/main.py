@@ -15,18 +15,12 @@ from typing import TYPE_CHECKING
 from cluster.components import NONCE_BYTES
 from cluster.fatal import end_process, report_with
 from node import systemd
+from node.exits import EXIT_CONFIGURATION, EXIT_OK, StartRefused
 from node.hardening import harden
 from node.log_writer import drain_all, unblocked_output
 from node.node import Node
 from node.process import Process
-from node.start import (
-    EXIT_CONFIGURATION,
-    EXIT_OK,
-    StartRefused,
-    claim_node,
-    open_worker,
-    prepare_node,
-)
+from node.start import claim_node, open_worker, prepare_node
 from node.worker import Siblings, Worker
 from node.workers.group import MANAGER, WorkerGroup
 from node.workers.mesh import Mesh

@@ -24,11 +24,11 @@ from msgspec.structs import replace
 from cluster.next_step import replace_node
 from cluster.raft.boot import BootRefused, own_stamp
 from cluster.raft.hsm_stamp import encode_workers, next_incarnation
+from cluster.regroup import regroup, regrouped_stamps, same_contents
 from cluster.storage import layout
 from cluster.storage.data_dir import DataDirError
 from cluster.storage.disk_space import Space, bytes_to_start
 from cluster.storage.format import REPLACE_NODE, StoreError
-from cluster.storage.regroup import regroup, regrouped_stamps, same_contents
 from cluster.storage.store import LmdbStore
 from cluster.workers import WorkerSlot
 from hsm import HsmError, stamps

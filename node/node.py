@@ -32,7 +32,6 @@ from node.backup.routes import BackupRoutes
 from node.backup.source import BackupSource
 from node.config.cluster_updates import RunningClusterFile
 from node.config.node_toml import ConfigError
-from node.config.reload import Reloader
 from node.console.state import ClusterSurvey
 from node.console.stream import Streams
 from node.delivery.service import Deliveries
@@ -42,12 +41,13 @@ from node.monitoring.collectors import (
     tenant_metrics,
 )
 from node.monitoring.events import EventLog
-from node.monitoring.overview import Overview
-from node.monitoring.reporter import Reporter
-from node.monitoring.self_check import SelfCheck
 from node.monitoring.transitions import Observation, transitions
 from node.operator_actions import OperatorActions
 from node.ops import OpsListener
+from node.reload import Reloader
+from node.status.overview import Overview
+from node.status.reporter import Reporter
+from node.status.self_check import SelfCheck
 from node.worker import Worker
 from quorumvault_engines._engines import __version__
 from quorumvault_engines.version import commit, describe

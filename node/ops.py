@@ -27,9 +27,10 @@ if TYPE_CHECKING:
 
     from msgspec import Struct
 
-    from node.console.state import ClusterSurvey, NodeView
+    from node.console.state import ClusterSurvey
     from node.console.stream import Streams
     from node.monitoring.health import Health
+    from node.monitoring.status_report import NodeView
 
 NOT_FOUND: Final = "no such page: / (the console), /livez, /readyz?verbose, /metrics\n"
 CONSOLE: Final = "/console/"

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO, Final, cast
 
 from node import logs
+from node.exits import EXIT_CONFIGURATION, StartRefused
 from node.log_writer import LogWriter, unblocked_output
-from node.start import EXIT_CONFIGURATION, StartRefused
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable

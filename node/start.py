@@ -21,6 +21,8 @@ from cluster.membership import cluster_file
 from cluster.membership.config import ClusterConfig
 from cluster.next_step import for_node
 from cluster.raft.boot import BootRefused, BootState
+from cluster.regroup import newest_head
+from cluster.schema import META_AUDIT_HEAD
 from cluster.storage.data_dir import DataDir, DataDirError, DataDirForeignError, DataDirInUseError
 from cluster.storage.format import (
     StoreError,
@@ -28,8 +30,6 @@ from cluster.storage.format import (
     StoreInUseError,
     StoreWrongKeyError,
 )
-from cluster.storage.regroup import newest_head
-from cluster.storage.schema import META_AUDIT_HEAD
 from cluster.transport.certificates import (
     CertificateError,
     TlsFiles,
@@ -43,9 +43,18 @@ from node import systemd
 from node.audit.acts import started
 from node.audit.database import Database, TrailError
 from node.audit.recovery import open_database
-from node.config import public_certificate, reload, tls_files
+from node.config import public_certificate, tls_files
 from node.config.files import ConfigError
 from node.config.hsm_settings import hsm_settings
+from node.config.running import read_config
+from node.exits import (
+    EXIT_CONFIGURATION,
+    EXIT_CONFLICT,
+    EXIT_OK,
+    EXIT_TRY_AGAIN,
+    EXIT_UNEXPECTED,
+    StartRefused,
+)
 from node.move import Mover
 from node.stores import open_store
 from node.wait_for_space import StopRequested, wait_for_space
@@ -59,15 +68,8 @@ if TYPE_CHECKING:
     from cluster.membership.cluster_file import ClusterFile, NodeEntry
     from cluster.storage.store import LmdbStore
     from node.config.node_toml import NodeConfig
-    from node.config.reload_plan import RunningConfig
+    from node.config.running import RunningConfig
 
-EXIT_OK: Final = 0
-EXIT_UNEXPECTED: Final = 1
-EXIT_CONFIGURATION: Final = 2
-EXIT_CONFLICT: Final = 8
-"""The data directory, HSM token or port belongs to another node, or is in use."""
-EXIT_TRY_AGAIN: Final = 75
-"""The HSM is absent. Only for systemd, which does not restart a node after EXIT_CONFIGURATION."""
 EXIT_CODES: Final[dict[type[Exception], int]] = {
     DataDirForeignError: EXIT_CONFLICT,
     DataDirInUseError: EXIT_CONFLICT,
@@ -84,14 +86,6 @@ EXIT_CODES: Final[dict[type[Exception], int]] = {
 LISTENERS: Final = ("ops", "client", "peer", "admin")
 """In the order of binding: a node that waits for disk space answers only on the first."""
 BACKLOG: Final = 1024
-
-
-class StartRefused(Exception):  # noqa: N818 - it says what happened, and the process ends with it
-    """The node does not start; one line with the reason and the next step."""
-
-    def __init__(self, line: str, exit_code: int) -> None:
-        super().__init__(" ".join(line.split()))
-        self.exit_code = exit_code
 
 
 @dataclass(slots=True)
@@ -142,7 +136,7 @@ def claim_node(path: Path, report: Callable[[str], None] = lambda _: None) -> Cl
     """
     with ExitStack() as undo:
         try:
-            running = reload.read(path)
+            running = read_config(path)
             config = running.config
             cluster = cluster_file.load(config.cluster_file)
             if (replaced := cluster.retirement(config.node_id)) is not None:

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING
 from cluster.next_step import replace_node
 from cluster.raft.boot import BootRefused, boot
 from cluster.raft.hsm_stamp import stamped_workers
+from cluster.schema import WHOLE_TABLE
 from cluster.storage import layout
 from cluster.storage.format import DATA_FILE
-from cluster.storage.schema import WHOLE_TABLE
 from cluster.storage.store import LmdbStore
 from hsm import stamps
 from hsm.errors import StampMissing

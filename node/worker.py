@@ -30,14 +30,15 @@ from node.api.key_sets import KeySetCopies, KeySets
 from node.assembly import assemble
 from node.backup.reader import ShardReader
 from node.config import public_certificate
-from node.console.state import counts
+from node.config.tls_files import certificate_problem
 from node.listeners import Listeners
 from node.log_writer import dropped_lines
-from node.monitoring.client_checks import certificate_problem
 from node.monitoring.collectors import hsm_metrics, log_metrics
 from node.monitoring.events import EventLog
-from node.monitoring.open_files import OpenFiles
-from node.monitoring.reporter import Timings
+from node.monitoring.metrics import counts
+from node.monitoring.timings import Timings
+from node.monitoring.worker_report import Activity, WorkerState
+from node.open_files import OpenFiles
 from node.workers.doubt import SharedDoubt
 from node.workers.group import MANAGER
 
@@ -49,32 +50,12 @@ if TYPE_CHECKING:
     from prometheus_client.core import Metric
 
     from cluster.membership.cluster_file import ClusterFile
-    from cluster.transport.links import LinkReport
     from node.config.node_toml import NodeConfig
-    from node.config.reload_plan import RunningConfig
+    from node.config.running import RunningConfig
     from node.config.tls_files import TlsPair
-    from node.console.state import Counts
-    from node.listeners import ListenerReport
-    from node.monitoring.health import HealthInputs
     from node.start import OpenedNode
     from node.workers.group import WorkerGroup
     from node.workers.mesh import MeshEnds
-
-
-class WorkerState(NamedTuple):
-    """What the node asks of each worker once a second."""
-
-    health: HealthInputs
-    links: tuple[LinkReport, ...]
-    listeners: tuple[ListenerReport, ...]
-
-
-class Activity(NamedTuple):
-    """What only the status and the console show."""
-
-    counts: Counts
-    fsync_p99_ms: float | None
-    loop_lag_ms: float
 
 
 class Siblings(NamedTuple):

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from chaos.bench.load import KEY, PASSWORD, Accounts, BenchError
+from cluster import schema, state_hash
 from cluster.membership import cluster_file
 from cluster.membership.config import ClusterConfig
 from cluster.ports import Batch
@@ -26,7 +27,7 @@ from cluster.raft.hsm_stamp import decode_stamp
 from cluster.state_machine.ledger import encode_row
 from cluster.state_machine.record import Record, Registration, encode_record
 from cluster.state_machine.restore import derived_row
-from cluster.storage import census, schema, state_hash
+from cluster.storage import census
 from cluster.storage.data_dir import DataDir
 from cluster.storage.store import LmdbStore
 from cluster.types import ShardId

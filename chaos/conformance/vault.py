@@ -27,7 +27,7 @@ from cluster.state_machine.commands import (
     Register,
 )
 from cluster.state_machine.record import Rules, apply, state_of
-from node.api.problems import Code, Problem, malformed
+from node.problems import Code, Problem, malformed
 from quorumvault_engines import _engines, identifiers
 from quorumvault_engines.api import KSF, SUITE
 from quorumvault_engines.encoding import b64u_encode, enc

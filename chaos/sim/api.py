@@ -28,7 +28,6 @@ from cluster.state_machine.restore import guesses_after_restore
 from cluster.types import AttemptId, Era, NodeId, RegistrationId
 from node.api.context import CallContext
 from node.api.fields import decode_body
-from node.api.problems import Problem
 from node.api.replica import Replica
 from node.api.tokens import Caller
 from node.evaluation.combine import Hedge
@@ -36,6 +35,7 @@ from node.evaluation.exchange import Exchange
 from node.evaluation.share_service import Scheme, ShareService
 from node.evaluation.witness import Witness
 from node.monitoring.metrics import Metrics
+from node.problems import Problem
 from quorumvault_engines.api import encode
 from quorumvault_engines.encoding import b64u_encode
 from quorumvault_engines.identifiers import shard_of

@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from chaos.sim.account import digest
 from chaos.sim.units import CLUSTER, MS
 from cluster.backup.ended_list import WITNESSES, vote
-from cluster.backup.endings import ENTRY
 from cluster.backup.shard_file import ShardFile, open_shard, seal_shard
+from cluster.state_hash import decode_hash
+from cluster.state_machine.endings import ENTRY
 from cluster.state_machine.restore import Ending, guesses_after_restore
-from cluster.storage.state_hash import decode_hash
 from cluster.types import EPOCH_SPAN, RecordId, ShardId
 from quorumvault.admin.restore.founder_store import RestoreSource, contradiction
 

@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.levels import FIRST_LEVEL
 from cluster.ports import TABLES, Batch, Op, Table
+from cluster.schema import WHOLE_TABLE
 from cluster.storage.disk_space import FULL_BYTES, SHORT_BYTES, Space, SpaceLevel, space_level
 from cluster.storage.format import Macs, StoreDamagedError
-from cluster.storage.schema import WHOLE_TABLE
 from quorumvault_engines.encoding import u32
 from quorumvault_engines.identifiers import ID_BYTES, shard_of
 

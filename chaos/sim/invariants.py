@@ -17,8 +17,7 @@ from cluster.ports import Batch
 from cluster.raft.hsm_stamp import decode_stamp
 from cluster.raft.messages import RaftMessages, decode_frame
 from cluster.raft.state import LEADER
-from cluster.state_machine.log_entry import NORMAL_ENTRY, entry_level
-from cluster.storage.schema import (
+from cluster.schema import (
     FIRST_INDEX,
     FIRST_TERM,
     GroupRow,
@@ -26,7 +25,8 @@ from cluster.storage.schema import (
     log_key,
     split_log_value,
 )
-from cluster.storage.state_hash import decode_hash
+from cluster.state_hash import decode_hash
+from cluster.state_machine.log_entry import NORMAL_ENTRY, entry_level
 from cluster.types import ShardId
 
 if TYPE_CHECKING:

@@ -13,7 +13,7 @@ from chaos.sim.worker import SimWorker
 from cluster.components import NONCE_BYTES
 from cluster.raft.boot import BootRefused, BootState, boot
 from cluster.raft.hsm_stamp import enrolment, next_incarnation
-from cluster.storage.regroup import regroup, regrouped_stamps, same_contents
+from cluster.regroup import regroup, regrouped_stamps, same_contents
 from cluster.types import HostStopped, InvariantError, NodeId
 from cluster.workers import WorkerSlot, worker_of
 from quorumvault_engines.identifiers import shard_of

@@ -28,7 +28,7 @@ from typing import TYPE_CHECKING, Final
 from chaos.sim.disk import SimStore
 from chaos.sim.units import MS, SECOND
 from cluster.raft.hsm_stamp import decode_stamp
-from cluster.storage.schema import (
+from cluster.schema import (
     META_IDENTITY,
     ShardMark,
     decode_group,

@@ -12,6 +12,15 @@ from collections import Counter, defaultdict
 from typing import TYPE_CHECKING, NamedTuple
 
 from chaos.sim.sign_ins import SignInModel
+from cluster import state_hash
+from cluster.schema import (
+    FIRST_INDEX,
+    RECORD_KEY_PREFIX_BYTES,
+    log_key,
+    slot_range,
+    split_log_value,
+)
+from cluster.state_hash import EMPTY_HASH, StateHash
 from cluster.state_machine import record
 from cluster.state_machine.commands import (
     Barrier,
@@ -24,15 +33,6 @@ from cluster.state_machine.commands import (
 )
 from cluster.state_machine.log_entry import NORMAL_ENTRY, decode_entry
 from cluster.state_machine.record import Record, Rules, decode_record, encode_record
-from cluster.storage import state_hash
-from cluster.storage.schema import (
-    FIRST_INDEX,
-    RECORD_KEY_PREFIX_BYTES,
-    log_key,
-    slot_range,
-    split_log_value,
-)
-from cluster.storage.state_hash import EMPTY_HASH, StateHash
 from cluster.types import AttemptId, RecordId, RegistrationId, ShardId
 
 if TYPE_CHECKING:

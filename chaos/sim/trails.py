@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from chaos.checkers import audit
+from cluster.schema import outbox_key
 from cluster.state_machine.outbox import decode_event
-from cluster.storage.schema import outbox_key
 from node.audit.lines import lines_of
 
 if TYPE_CHECKING:

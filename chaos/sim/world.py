@@ -35,8 +35,8 @@ if TYPE_CHECKING:
     from chaos.sim.worker import Moment, SimWorker
     from cluster.membership.config import ClusterConfig
     from cluster.ports import Batch
+    from cluster.state_hash import StateHash
     from cluster.state_machine.commands import Command, Outcome
-    from cluster.storage.state_hash import StateHash
 
 LATEST_MS = 4_000
 """Longer than an election, so that an answer can arrive in the next term."""

@@ -18,10 +18,10 @@ from cluster.backup.document import (
     UnixTime,
     read_document,
 )
-from cluster.backup.endings import ENTRY
 from cluster.backup.manifest import reaches
 from cluster.limits import MIB
 from cluster.membership.cluster_file import MAX_SHARDS
+from cluster.state_machine.endings import ENTRY
 from cluster.state_machine.restore import Ending
 
 if TYPE_CHECKING:

@@ -5,13 +5,12 @@ It is part of the life id, so it never changes within a life.
 
 from __future__ import annotations
 
-from typing import Annotated, Final
+from typing import Annotated
 
 from msgspec import Meta, Struct
 
+from cluster.limits import MAX_RESTORED_GUESSES
 from cluster.types import MAX_EPOCH
-
-MAX_GUESSES: Final = 3
 
 Sha256 = Annotated[str, Meta(pattern=r"\A[0-9a-f]{64}\Z")]
 
@@ -40,7 +39,7 @@ class Restore(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
     epoch: Annotated[int, Meta(ge=1, le=MAX_EPOCH)]
     revision: Annotated[int, Meta(ge=0)]
-    guesses: Annotated[int, Meta(ge=1, le=MAX_GUESSES)]
+    guesses: Annotated[int, Meta(ge=1, le=MAX_RESTORED_GUESSES)]
     nonce: Annotated[str, Meta(pattern=r"\A[0-9a-f]{32}\Z")]
     files: tuple[PinnedFile, ...]
     backups: tuple[bytes, ...]

@@ -14,12 +14,11 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from cluster import state_hash
 from cluster.next_step import for_node, replace_node
 from cluster.ports import TABLES
 from cluster.raft.hsm_stamp import Stamp, StampError, decode_stamp
-from cluster.state_machine.record import no_records
-from cluster.storage import census, state_hash
-from cluster.storage.schema import (
+from cluster.schema import (
     META_IDENTITY,
     META_LEDGER,
     WHOLE_TABLE,
@@ -37,7 +36,9 @@ from cluster.storage.schema import (
     slot_range,
     split_log_value,
 )
-from cluster.storage.state_hash import EMPTY_HASH, StateHash
+from cluster.state_hash import EMPTY_HASH, StateHash
+from cluster.state_machine.record import no_records
+from cluster.storage import census
 from cluster.types import NodeId, RecordId, ShardId
 
 if TYPE_CHECKING:

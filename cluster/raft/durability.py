@@ -11,11 +11,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from cluster import state_hash
 from cluster.limits import LAZY_PUTS_NS, MARKS_NS, MS, STAMP_RETRY_NS, TICK_MS
 from cluster.ports import Batch
 from cluster.raft.hsm_stamp import Stamped, encode_stamp
-from cluster.storage import state_hash
-from cluster.storage.schema import encode_row, group_key
+from cluster.schema import encode_row, group_key
 from cluster.types import check
 
 if TYPE_CHECKING:
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
     from cluster.raft.rollback_check import PeerMemory
     from cluster.raft.state import Group, HostState, TermVote
-    from cluster.storage.schema import ShardMark
+    from cluster.schema import ShardMark
     from cluster.types import RecordId
 
 UNSTAMPED: Final = "the HSM did not take the stamp: this node votes and leads no more"

@@ -26,8 +26,8 @@ from cluster.limits import (
     MAX_ITEM_MESSAGES,
     MAX_OPEN_COMMANDS,
 )
+from cluster.schema import U64, ShardMark, ShardNumber
 from cluster.state_machine.commands import Id32
-from cluster.storage.schema import U64, ShardMark, ShardNumber
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

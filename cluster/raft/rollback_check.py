@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 from cluster.limits import START_PATIENCE_NS
 from cluster.next_step import replace_node
 from cluster.raft.messages import Hello, Welcome
-from cluster.storage.schema import MarkRow, ShardMark, encode_row, marks_key
+from cluster.schema import MarkRow, ShardMark, encode_row, marks_key
 from cluster.types import HostStopped
 
 if TYPE_CHECKING:

@@ -17,9 +17,9 @@ from cluster.limits import ALARM_EVENT_NS, HEARD_NS, MAX_HELD_MESSAGES
 from cluster.raft.alarms import LEDGER_REFUSED, Alarms
 from cluster.raft.messages import FrameError, Outbox, has_shard
 from cluster.raft.proposals import NO_NODE
+from cluster.schema import GroupRow, ShardMark
 from cluster.state_machine.log_entry import last_erasure
 from cluster.storage.disk_space import SpaceLevel
-from cluster.storage.schema import GroupRow, ShardMark
 from cluster.types import InvariantError, NodeId, Seat, ShardId
 
 if TYPE_CHECKING:

@@ -18,7 +18,7 @@ from cluster.limits import (
     LOG_CUT_ENTRIES,
     LOG_KEEP_ENTRIES,
 )
-from cluster.storage.schema import log_key
+from cluster.schema import log_key
 from cluster.types import check
 
 if TYPE_CHECKING:

@@ -10,13 +10,14 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from cluster import state_hash
 from cluster.levels import ATTRIBUTION_LEVEL, FIRST_LEVEL
 from cluster.limits import MAX_STAGED_COUNTER
 from cluster.snapshots.ledger_file import own_rows
 from cluster.snapshots.snapshot_file import SnapshotDamagedError, group_row, read
 from cluster.state_machine import ledger
 from cluster.state_machine.record import ExtendedRecord, decode_record, ids_match
-from cluster.storage import census, state_hash
+from cluster.storage import census
 from cluster.types import EPOCH_SPAN, RecordId, ShardId
 from quorumvault_engines._engines import usual_rows
 
@@ -25,9 +26,9 @@ if TYPE_CHECKING:
 
     from cluster.ports import SnapshotFiles, Store
     from cluster.snapshots.snapshot_file import SnapshotManifest
+    from cluster.state_hash import StateHash
     from cluster.state_machine.record import Record, Rules
     from cluster.storage.census import Census
-    from cluster.storage.state_hash import StateHash
     from quorumvault_engines._engines import Pairs
 
 

@@ -22,12 +22,12 @@ from cluster.limits import (
 from cluster.membership.changes import snapshot_members_error
 from cluster.raft.messages import FrameError, SnapshotProgress
 from cluster.raft.proposals import NO_NODE
+from cluster.schema import log_key, record_prefix, slot_range
 from cluster.snapshots.contents import Parsed, parse
 from cluster.snapshots.snapshot_file import SnapshotDamagedError, SnapshotManifest, decode_manifest
+from cluster.state_hash import decode_hash
 from cluster.state_machine import ledger
 from cluster.state_machine.record import Rules, decode_record
-from cluster.storage.schema import log_key, record_prefix, slot_range
-from cluster.storage.state_hash import decode_hash
 from cluster.types import InvariantError, NodeId, RecordId, ShardId
 from quorumvault_engines.identifiers import shard_of
 

@@ -19,7 +19,7 @@ from cluster.types import NodeId, ShardId
 if TYPE_CHECKING:
     from cluster.raft.messages import SnapshotProgress
     from cluster.raft.state import Group, HostState
-    from cluster.storage.schema import GroupRow
+    from cluster.schema import GroupRow
 
 MSG_SNAPSHOT = 7
 NO_LIMIT = 2**63

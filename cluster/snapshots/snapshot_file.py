@@ -17,12 +17,13 @@ from typing import TYPE_CHECKING, Annotated, Final
 import msgspec
 from msgspec import Meta, Struct
 
+from cluster import state_hash
 from cluster.decoding import Decoder
 from cluster.limits import MAX_SNAPSHOT_BYTES, SNAPSHOT_SPACE
 from cluster.raft.messages import Name
+from cluster.schema import U64, GroupRow, decode_group, group_key, record_prefix
 from cluster.state_machine.commands import Id32
-from cluster.storage import census, state_hash
-from cluster.storage.schema import U64, GroupRow, decode_group, group_key, record_prefix
+from cluster.storage import census
 from cluster.types import ShardId
 from quorumvault_engines._engines import Pairs
 

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from cluster.backup.endings import Journal
 from cluster.state_machine import ledger, record
 from cluster.state_machine.commands import (
     Barrier,
@@ -21,6 +20,7 @@ from cluster.state_machine.commands import (
     decode_command,
     erases_data,
 )
+from cluster.state_machine.endings import Journal
 from cluster.state_machine.log_entry import decode_entry
 from cluster.types import HostStopped, NodeId, RecordId, ShardId
 from quorumvault_engines.api import RecordState

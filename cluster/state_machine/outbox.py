@@ -17,6 +17,7 @@ from msgspec import Struct
 
 from cluster.decoding import Decoder
 from cluster.limits import TICK_MS
+from cluster.schema import META_AUDIT_HEAD, encode_row, outbox_index, outbox_key
 from cluster.state_machine.commands import (
     ActivateOutcome,
     Attributed,
@@ -27,7 +28,6 @@ from cluster.state_machine.commands import (
     ProveOutcome,
 )
 from cluster.state_machine.record import owner_of
-from cluster.storage.schema import META_AUDIT_HEAD, encode_row, outbox_index, outbox_key
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

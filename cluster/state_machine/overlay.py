@@ -11,17 +11,17 @@ from __future__ import annotations
 from collections import OrderedDict
 from typing import TYPE_CHECKING, Final, TypeVar
 
+from cluster import state_hash
+from cluster.schema import META_LEDGER, LedgerTotals, encode_row, record_prefix
 from cluster.state_machine import ledger
 from cluster.state_machine.outbox import Outbox
 from cluster.state_machine.record import Record, decode_record, encode_record
-from cluster.storage import state_hash
-from cluster.storage.schema import META_LEDGER, LedgerTotals, encode_row, record_prefix
 from cluster.types import check
 
 if TYPE_CHECKING:
     from cluster.ports import Batch, Store
+    from cluster.state_hash import StateHash
     from cluster.state_machine.ledger import LedgerRow
-    from cluster.storage.state_hash import StateHash
     from cluster.types import RecordId, ShardId
     from quorumvault_engines._engines import Pairs
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from cluster.membership.restore_point import MAX_GUESSES
+from cluster.limits import MAX_RESTORED_GUESSES
 from cluster.state_machine.ledger import Current, LedgerRow
 from cluster.state_machine.record import Record
 from cluster.state_machine.signatures import verified
@@ -37,7 +37,7 @@ class Ending(NamedTuple):
 
 def guesses_after_restore(limit: int) -> int:
     """Return the most guesses that a restore leaves an account."""
-    return min(MAX_GUESSES, max(1, limit // 3))
+    return min(MAX_RESTORED_GUESSES, max(1, limit // 3))
 
 
 def restored(rules: Rules, guesses: int, record: Record) -> Record:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from cluster.storage.state_hash import StateHash, decode_hash
+from cluster.state_hash import StateHash, decode_hash
 from cluster.types import RecordId
 from quorumvault_engines._engines import Tally
 from quorumvault_engines.api import RecordState
@@ -31,7 +31,7 @@ class Census:
     full: dict[RecordId, int]
     """The era of each record whose list of attempts is full."""
     ended: bytes
-    """The entries of the locked and deleted records (`cluster.backup.endings`)."""
+    """The entries of the locked and deleted records (`cluster.state_machine.endings`)."""
 
     @classmethod
     def of(cls, tally: Tally) -> Census:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
+from cluster.schema import META_IDENTITY, decode_identity
 from cluster.storage.format import (
     DATA_FILE,
     FORMAT_KEY,
@@ -18,7 +19,6 @@ from cluster.storage.format import (
     check_format,
     damaged,
 )
-from cluster.storage.schema import META_IDENTITY, decode_identity
 from quorumvault_engines._engines import StoreDamage, StoreFile
 
 if TYPE_CHECKING:

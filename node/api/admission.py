@@ -10,7 +10,7 @@ import asyncio
 import time
 from typing import TYPE_CHECKING, Final
 
-from node.api.problems import Code, Problem
+from node.problems import Code, Problem
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

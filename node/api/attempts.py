@@ -5,7 +5,7 @@ on the outcome of this node's own Charge command. Its grant names registration, 
 bytes. The peers are asked for shares while the command is proposed: they wait until they have
 applied it.
 
-`node.api.problems` has the table of what `charged` says in each case.
+`node.problems` has the table of what `charged` says in each case.
 """
 
 from __future__ import annotations
@@ -19,7 +19,6 @@ from cluster.state_machine.commands import Charge, ChargeOutcome, Grant, Outcome
 from cluster.state_machine.record import state_of
 from hsm.errors import HsmError, SealBroken
 from node.api import sign_in
-from node.api.problems import Charged, Code, Problem
 from node.api.replica import charged_by, not_applied
 from node.evaluation.combine import (
     ShareCollection,
@@ -28,6 +27,7 @@ from node.evaluation.combine import (
     too_few,
 )
 from node.evaluation.messages import AttemptAsk, AttemptShare, Share
+from node.problems import Charged, Code, Problem
 from quorumvault_engines import identifiers
 from quorumvault_engines._engines import opaque_ke2
 from quorumvault_engines.api import AttemptAnswer, Bytes32, Ke2, ProofBox

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from node.api.problems import Charged, Code, Problem
 from node.evaluation.combine import distinct_seats, settle
+from node.problems import Charged, Code, Problem
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

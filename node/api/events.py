@@ -15,9 +15,9 @@ import msgspec
 
 from cluster.decoding import Decoder
 from node.api.fields import split_query
-from node.api.problems import Code, Problem, malformed
 from node.audit.trail import TrailError
 from node.delivery.feed import Feed, Position, end_of
+from node.problems import Code, Problem, malformed
 from quorumvault_engines.api import Bytes32
 from quorumvault_engines.encoding import b64u_decode, b64u_encode
 from quorumvault_engines.events import AccountKeyAnswer, Event, EventsAnswer, Gap

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, NoReturn, TypeVar
 import msgspec
 
 from node.api.operations import OPERATIONS
-from node.api.problems import malformed
+from node.problems import malformed
 from quorumvault_engines import api
 from quorumvault_engines._engines import ed25519_is_usable, element_is_valid
 from quorumvault_engines.text import printable

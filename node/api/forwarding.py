@@ -14,8 +14,8 @@ from msgspec import Struct
 from msgspec.structs import asdict
 
 from cluster.workers import worker_of
-from node.api.problems import Charged, Code, Problem
 from node.api.tokens import Caller  # noqa: TC001 - msgspec reads the annotations
+from node.problems import Charged, Code, Problem
 from node.workers.channel import Channel, ChannelError, NotSentError
 from quorumvault_engines.identifiers import shard_of
 

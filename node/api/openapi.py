@@ -9,7 +9,7 @@ import msgspec
 
 from node.api import fields
 from node.api.operations import OPERATIONS
-from node.api.problems import KINDS, PROBLEM_CONTENT_TYPE, PROBLEM_TYPE_PREFIX, Charged, Code
+from node.problems import KINDS, PROBLEM_CONTENT_TYPE, PROBLEM_TYPE_PREFIX, Charged, Code
 from quorumvault_engines import api
 
 if TYPE_CHECKING:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from node.api.problems import Code
 from node.api.tokens import Scope
+from node.problems import Code
 from quorumvault_engines import api, events
 
 if TYPE_CHECKING:

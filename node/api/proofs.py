@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from cluster.state_machine.commands import OutcomeStatus, Prove, ProveOutcome
 from cluster.state_machine.signatures import verified
 from hsm.errors import HsmError, SealBroken
-from node.api.problems import Code, Problem, malformed
+from node.problems import Code, Problem, malformed
 from quorumvault_engines import identifiers
 from quorumvault_engines.api import Bytes32, ProofAnswer, WrappedKey
 

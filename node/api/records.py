@@ -14,7 +14,7 @@ from cluster.state_machine.commands import Delete, DeleteOutcome, OutcomeStatus
 from cluster.state_machine.record import state_of
 from hsm.errors import HsmError, SealBroken
 from node.api import sign_in
-from node.api.problems import Code, Problem
+from node.problems import Code, Problem
 from quorumvault_engines import identifiers
 from quorumvault_engines.api import (
     Bytes32,

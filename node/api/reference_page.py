@@ -7,7 +7,7 @@ import sys
 from typing import Any, Final
 
 from node.api import openapi
-from node.api.problems import KINDS
+from node.problems import KINDS
 
 Json = dict[str, Any]
 

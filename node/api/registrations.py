@@ -20,7 +20,6 @@ from cluster.state_machine.signatures import verified
 from hsm.errors import HsmError
 from hsm.sealing import SealedContents
 from node.api import sign_in
-from node.api.problems import Charged, Code, Problem, malformed
 from node.evaluation.combine import (
     Settled,
     ShareCollection,
@@ -29,6 +28,7 @@ from node.evaluation.combine import (
     too_few,
 )
 from node.evaluation.messages import RegistrationAsk, RegistrationShare, Share
+from node.problems import Charged, Code, Problem, malformed
 from quorumvault_engines import identifiers
 from quorumvault_engines._engines import opaque_registration_response, threshold_verify
 from quorumvault_engines.api import (

@@ -24,7 +24,7 @@ from cluster.state_machine.commands import (
 )
 from cluster.state_machine.record import Rules
 from cluster.types import Index, RecordId, ShardId
-from node.api.problems import Charged, Code, Problem
+from node.problems import Charged, Code, Problem
 from quorumvault_engines.api import Receipt
 from quorumvault_engines.identifiers import account_hash, account_key, shard_of
 
@@ -157,7 +157,7 @@ class Replica:
 
 
 def charged_by(result: Applied, outcome: ChargeOutcome) -> Charged:
-    """Whether this proposal charged the attempt (the table in node.api.problems)."""
+    """Whether this proposal charged the attempt (the table in node.problems)."""
     if outcome.status is OutcomeStatus.DONE:
         return Charged.YES
     if result.jumped:

@@ -25,7 +25,7 @@ from node.api.fields import decode_body, decode_id, decode_query
 from node.api.forwarding import Call, Forwarder, charged_if_lost
 from node.api.openapi import document
 from node.api.operations import OPERATIONS, ApiOperation
-from node.api.problems import PROBLEM_CONTENT_TYPE, Charged, Code, Problem, malformed
+from node.problems import PROBLEM_CONTENT_TYPE, Charged, Code, Problem, malformed
 from quorumvault_engines.api import (
     KSF,
     SUITE,

@@ -5,24 +5,18 @@ The other limit, on the guesses of one sign-in, is in `cluster.state_machine.sig
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
-from node.api.problems import Charged, Code, Problem
+from node.problems import Charged, Code, Problem
+from node.refusals import SIGN_IN_REASONS
 
 if TYPE_CHECKING:
     from node.api.context import CallContext
     from node.api.tokens import Caller
 
-REASONS: Final = {
-    "missing": "the token does not say when the user signed in",
-    "age": "the sign-in is too old for this call",
-    "guesses": "a further guess needs a later sign-in than the guesses before it",
-}
-"""The label of the metric, and its text for the client."""
-
 
 def why_not_recent(caller: Caller, now: float) -> str | None:
-    """Return the key of REASONS for which the tenant's settings refuse this sign-in, or None."""
+    """Return the key of SIGN_IN_REASONS for which the tenant refuses this sign-in, or None."""
     limits = caller.limits
     if caller.auth_time is None:
         return "missing" if limits.enabled else None
@@ -52,7 +46,8 @@ def refusal(
     context.metrics.tenant_sign_in_refusals.labels(caller.tenant, reason).inc()
     return Problem(
         Code.SIGN_IN_REQUIRED,
-        f"auth_time: {REASONS[reason]}; sign in again and repeat the call with the new token",
+        f"auth_time: {SIGN_IN_REASONS[reason]}; "
+        "sign in again and repeat the call with the new token",
         charged=charged,
         guesses_remaining=guesses_remaining,
     )

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Final
 
 import jwt
 
-from node.api.problems import Code, Problem
 from node.config.tenants import KeySetUrl, SignInLimits
+from node.problems import Code, Problem
 from quorumvault_engines._engines import enc_sha256
 
 if TYPE_CHECKING:

@@ -10,7 +10,6 @@ from aiohttp import web
 
 from cluster.membership.cluster_file import ClusterFileError, parse
 from node.audit.lines import Line, timestamp
-from node.backup import calls
 from node.monitoring.untrusted import cut
 from quorumvault_engines._engines import __version__
 from quorumvault_engines.version import commit, describe
@@ -24,13 +23,6 @@ if TYPE_CHECKING:
 CHECKPOINT_PATH: Final = "/v1/audit/checkpoint"
 MAX_TEXT: Final = 300
 """Characters of a path, body or answer that are recorded."""
-_READS: Final = (calls.FetchShard.PATH, calls.FetchEnded.PATH, calls.Stored.PATH, CHECKPOINT_PATH)
-"""POST requests that are no acts of their own. A backup is recorded when it begins and ends."""
-
-
-def is_act(request: web.BaseRequest) -> bool:
-    """Whether the request must be recorded. New routes are, unless they use GET."""
-    return request.method != "GET" and request.path not in _READS
 
 
 def describe_request(request: web.BaseRequest, certificate: bytes, body: bytes = b"") -> Details:

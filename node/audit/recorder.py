@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
     from cluster.membership.cluster_file import ClusterFile
     from node.audit.lines import Details
-    from node.config.reload_plan import RunningConfig
+    from node.config.running import RunningConfig
     from node.monitoring.events import EventLog
     from node.monitoring.metrics import Metrics
     from node.workers.group import WorkerGroup

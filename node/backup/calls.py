@@ -67,15 +67,3 @@ class Stored(Struct, frozen=True, forbid_unknown_fields=True):
 
 Call: TypeAlias = Begin | FetchShard | Finish | FetchEnded | Stored
 BY_PATH: Final[dict[str, type[Call]]] = {each.PATH: each for each in get_args(Call)}
-
-
-class BackupRefused(Exception):  # noqa: N818 - a refusal, not a fault
-    """The node refuses a backup call; the admin listener sends this as an error response."""
-
-    def __init__(self, status: int, code: str, detail: str) -> None:
-        super().__init__(detail)
-        self.status = status
-        self.code = code
-
-    def __reduce__(self) -> tuple[object, ...]:
-        return BackupRefused, (self.status, self.code, str(self))

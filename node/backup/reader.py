@@ -24,7 +24,7 @@ from cluster.snapshots.snapshot_file import group_row
 from cluster.state_machine.commands import Barrier
 from cluster.storage.disk_space import Space, SpaceLevel, space_level
 from cluster.storage.format import StoreError
-from node.backup.calls import BackupRefused
+from node.refusals import BackupRefused
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence

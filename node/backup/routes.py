@@ -12,7 +12,7 @@ from aiohttp import web
 from cluster.transport.abort import abort_transport
 from cluster.transport.certificates import CertificateError
 from node.backup import calls
-from node.backup.calls import BackupRefused
+from node.refusals import BackupRefused
 
 if TYPE_CHECKING:
     from node.backup.last_stored import LastStored

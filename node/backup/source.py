@@ -9,15 +9,16 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.backup.document import node_of
 from cluster.backup.ended_list import EndedSummary
-from cluster.backup.endings import ENTRY
 from cluster.backup.manifest import reaches, write_manifest
 from cluster.host import Host
 from cluster.limits import MIB
+from cluster.state_machine.endings import ENTRY
 from cluster.types import ShardId
 from cluster.workers import worker_of
 from node.api.replica import PROPOSE_S
-from node.backup.calls import SHARD_S, BackupRefused, Begun
+from node.backup.calls import SHARD_S, Begun
 from node.backup.reader import Endings, ShardReader
+from node.refusals import BackupRefused
 from node.workers.merge import host_status
 
 if TYPE_CHECKING:

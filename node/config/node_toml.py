@@ -21,7 +21,6 @@ from cluster.membership import cluster_file
 from cluster.membership.cluster_file import split_address
 from cluster.workers import MAX_WORKERS
 from hsm.settings import KeyTypeName, StampStorage  # noqa: TC001 - msgspec reads them
-from node.audit.settings import AuditSettings
 from node.config import delivery, files
 from node.config.environment import overridden
 from node.config.files import ConfigError, read_file
@@ -47,6 +46,12 @@ MAX_LABEL_BYTES: Final = 32
 _ORIGIN: Final = re.compile(
     r"([a-z][a-z0-9+.-]*)://(?:[a-z0-9._-]+|\[[0-9a-f:]+\])(:[1-9][0-9]{0,4})?"
 )
+
+
+class AuditSettings(Struct, frozen=True, forbid_unknown_fields=True):
+    """The table `[audit]`. Only size limits the trail, so that a wrong clock cannot erase it."""
+
+    max_mib: Annotated[int, Meta(ge=1, le=1 << 20)] = 1024
 
 
 class _Hsm(Struct, frozen=True, forbid_unknown_fields=True):

@@ -15,7 +15,7 @@ from cluster.membership.cluster_file import split_address
 from cluster.transport.certificates import TlsFiles
 from node.config import public_certificate, tls_files
 from node.config.files import ConfigError
-from node.monitoring.client_checks import certificate_problem
+from node.config.tls_files import certificate_problem
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

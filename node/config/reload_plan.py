@@ -9,13 +9,11 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
-from node.config.effective import Loaded
 from node.config.environment import ARRAYS
+from node.config.running import RunningConfig
 
 if TYPE_CHECKING:
     from node.config.effective import Setting
-    from node.config.public_certificate import PublicCertificate
-    from node.config.tls_files import TlsPair
 
 RELOADABLE: Final = (
     "log.level",
@@ -34,14 +32,6 @@ _NAMES: Final = {
     "clients.key_file": "clients.cert",
 }
 """The path of a file and its content count as one setting."""
-
-
-@dataclass(frozen=True, slots=True)
-class RunningConfig(Loaded):
-    """The configuration in use, with the content of its TLS files."""
-
-    pair: TlsPair
-    public: PublicCertificate | None
 
 
 @dataclass(frozen=True, slots=True)

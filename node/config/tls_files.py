@@ -211,13 +211,35 @@ def check_authorities(pair: TlsPair) -> None:
 
 def check_dates(name: str, certificate: x509.Certificate, now: dt.datetime) -> None:
     """Raise a ConfigError about `name` unless the certificate is valid at `now`."""
+    if problem := dates_problem(name, certificate, now):
+        raise ConfigError(problem)
+
+
+def dates_problem(name: str, certificate: x509.Certificate, now: dt.datetime) -> str:
+    """Return why the certificate is not valid at `now`, or an empty string if it is."""
     begins, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
     if now < begins:
-        raise ConfigError(
-            f"{name} is not valid before {begins:%Y-%m-%d %H:%M} UTC; check the clock"
-        )
+        return f"{name} is not valid before {begins:%Y-%m-%d %H:%M} UTC; check the clock"
     if now >= ends:
-        raise ConfigError(f"{name} expired {ends:%Y-%m-%d %H:%M} UTC; renew it")
+        return f"{name} expired {ends:%Y-%m-%d %H:%M} UTC; renew it"
+    return ""
+
+
+def certificate_problem(pair: TlsPair, now: dt.datetime) -> str:
+    """Return why the node's chain or its authority is not valid at `now`, or an empty string.
+
+    Other authorities in the CA file do not matter.
+    """
+    issuers = {each.issuer for each in pair.chain}
+    authorities = [
+        dates_problem("the authority's certificate", each, now)
+        for each in pair.authorities
+        if each.subject in issuers
+    ]
+    if authorities and all(authorities):
+        return authorities[0]
+    own = (dates_problem("the node's certificate", each, now) for each in pair.chain)
+    return next(filter(None, own), "")
 
 
 def hosts(certificate: x509.Certificate) -> set[str]:

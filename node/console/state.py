@@ -5,8 +5,6 @@ proxy and resolves no name that a client sent. Answers are untrusted (`node.moni
 a bad one becomes the reason why that node counts as silent, never an exception.
 """
 
-# ruff: noqa: TC001 - msgspec reads the annotations at run time
-
 from __future__ import annotations
 
 import asyncio
@@ -20,9 +18,8 @@ from msgspec import Struct
 
 from cluster.transport.http_get import failure_reason
 from cluster.types import check
-from node.api.problems import KINDS, Code
 from node.monitoring.judge import judge
-from node.monitoring.status_report import StatusReport
+from node.monitoring.status_report import NodeView
 from node.monitoring.untrusted import Unintelligible, cut, decode
 from node.monitoring.verdict import (
     Alarm,
@@ -37,12 +34,9 @@ from node.monitoring.verdict import (
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from cluster.api import HostStatus
     from cluster.membership.cluster_file import ClusterFile, NodeEntry
     from node.config.cluster_updates import RunningClusterFile
-    from node.monitoring.metrics import Metrics
 
-SERVER_ERRORS: Final = frozenset(str(code) for code in Code if KINDS[code].status >= 500)
 ASK_S: Final = 1.0
 """Time limit for one node's whole answer; two round trips of the longest links are 0.8 s."""
 FRESH_S: Final = 0.5
@@ -55,41 +49,6 @@ NO_TIMEOUT: Final = aiohttp.ClientTimeout(total=None)
 """Switches off the timeouts of aiohttp: asyncio.timeout limits the whole request."""
 
 check(FRESH_S < ASK_S, "console: an answer must not be reused for longer than asking takes")
-
-
-class Counts(Struct, frozen=True):
-    """Numbers since the process began."""
-
-    attempts: int
-    """Charges proposed by this node that have any outcome."""
-    lockouts: int
-    """Records that became locked in the log that this node applied, so every node counts all of
-    them.
-    """
-    requests: int
-    """Client requests answered by this node."""
-    errors: int
-    """Client requests answered with an HTTP status of 500 or more."""
-
-
-def counts(metrics: Metrics, status: HostStatus) -> Counts:
-    """The present numbers."""
-    answered = metrics.answered()
-    return Counts(
-        attempts=metrics.charged(),
-        lockouts=status.counters.lockouts,
-        requests=sum(answered.values()),
-        errors=sum(number for code, number in answered.items() if code in SERVER_ERRORS),
-    )
-
-
-class NodeView(Struct, frozen=True):
-    """GET /console/node.json: what one node reports of itself."""
-
-    status: StatusReport
-    counts: Counts
-    name: str
-    """The name of the cluster."""
 
 
 @dataclass(frozen=True)

@@ -15,8 +15,9 @@ import asyncio
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from node.api.problems import Charged, Code, Problem
-from node.evaluation.messages import Answer, Ask, Declined, Reason, Share
+from node.evaluation.messages import Answer, Ask, Declined, Share
+from node.problems import Charged, Code, Problem
+from node.refusals import Reason
 from quorumvault_engines._engines import (
     element_is_valid,
     threshold_combine,

@@ -23,12 +23,12 @@ from node.evaluation.messages import (
     CancelAsk,
     Declined,
     Message,
-    Reason,
     RegistrationAsk,
     RegistrationShare,
     decode_frame,
     encode_frame,
 )
+from node.refusals import Reason
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -7,7 +7,6 @@ server computes it from the KE1 that it evaluates. `ask` is a number that the re
 
 from __future__ import annotations
 
-from enum import StrEnum
 from typing import Annotated, Final
 
 import msgspec
@@ -15,6 +14,7 @@ from msgspec import Meta, Struct
 
 from cluster.decoding import Decoder
 from cluster.state_machine.commands import Counter, Id32, Sig64  # noqa: TC001 - msgspec reads the annotations
+from node.refusals import Reason  # noqa: TC001 - msgspec reads the annotations
 
 Ke1 = Annotated[bytes, Meta(min_length=96, max_length=96)]
 AskNumber = Annotated[int, Meta(ge=0, lt=2**53)]
@@ -73,22 +73,6 @@ class RegistrationShare(
     element: Id32
     point: Id32
     proof: Sig64
-
-
-class Reason(StrEnum):
-    """Why there is no share; the requesting node asks the next peer."""
-
-    LATER_ERA = "later-era"
-    LEDGER_FULL = "ledger-full"
-    NOT_A_GIVER = "not-a-giver"
-    HSM_AWAY = "hsm-away"
-    REFUSED = "refused"
-    """Invalid request; no node will answer it."""
-    TIMEOUT = "timeout"
-    """The charge was not applied on that node in time."""
-    BUSY = "busy"
-    UNREACHABLE = "unreachable"
-    """The link is down; the requesting node itself produces this answer."""
 
 
 class Declined(Struct, frozen=True, array_like=True, tag="declined", forbid_unknown_fields=True):

@@ -32,10 +32,10 @@ from node.evaluation.messages import (
     AttemptAsk,
     AttemptShare,
     Declined,
-    Reason,
     RegistrationAsk,
     RegistrationShare,
 )
+from node.refusals import Reason
 from quorumvault_engines import identifiers
 from quorumvault_engines._engines import element_is_valid, threshold_share, threshold_share_proven
 

@@ -1,7 +1,7 @@
 """The readiness checks for faults that stop clients although Raft works (pure).
 
 Each function returns the problem, or an empty string. The checks only report: the node still
-answers every client that arrives. `node.monitoring.self_check` makes the measurements.
+answers every client that arrives. `node.status.self_check` makes the measurements.
 """
 
 from __future__ import annotations
@@ -10,12 +10,8 @@ from statistics import median_low
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    import datetime as dt
     from collections.abc import Collection, Iterable
 
-    from cryptography import x509
-
-    from node.config.tls_files import TlsPair
     from node.monitoring.status_report import TenantLine
 
 CLIENT_CHECKS: Final = frozenset(
@@ -24,30 +20,6 @@ CLIENT_CHECKS: Final = frozenset(
 NOT_CHECKED: Final = "not checked yet"
 MAX_CLOCK_OFFSET_S: Final = 30
 """Half of the leeway of tokens; the other half is for the issuer's clock."""
-
-
-def dates_problem(name: str, certificate: x509.Certificate, now: dt.datetime) -> str:
-    """Why the certificate is not valid at `now`."""
-    begins, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
-    if now < begins:
-        return f"{name} is not valid before {begins:%Y-%m-%d %H:%M} UTC; check the clock"
-    if now >= ends:
-        return f"{name} expired {ends:%Y-%m-%d %H:%M} UTC; renew it"
-    return ""
-
-
-def certificate_problem(pair: TlsPair, now: dt.datetime) -> str:
-    """Check the dates of the node's chain and of its authority; other authorities do not matter."""
-    issuers = {each.issuer for each in pair.chain}
-    authorities = [
-        dates_problem("the authority's certificate", each, now)
-        for each in pair.authorities
-        if each.subject in issuers
-    ]
-    if authorities and all(authorities):
-        return authorities[0]
-    own = (dates_problem("the node's certificate", each, now) for each in pair.chain)
-    return next(filter(None, own), "")
 
 
 def clock_offset_s(ahead_of_peers_s: Collection[float], members: int) -> float:

@@ -23,10 +23,10 @@ if TYPE_CHECKING:
     from cluster.api import HostStatus
     from cluster.transport.links import LinkReport
     from hsm.requests import HsmStats
-    from node.config.reload_plan import RunningConfig
-    from node.listeners import ListenerReport
+    from node.config.running import RunningConfig
     from node.monitoring.health import HealthCheck, HealthInputs
     from node.monitoring.status_report import TenantLine
+    from node.monitoring.worker_report import ListenerReport
 
     Samples = Iterable[tuple[tuple[object, ...], float]]  # pairs of label values and number
 

@@ -22,10 +22,11 @@ from prometheus_client.process_collector import ProcessCollector
 
 from cluster.api import Applied, NotAppended, Unknown
 from cluster.state_machine.commands import OutcomeStatus
-from node.api import sign_in
-from node.api.problems import Charged
-from node.evaluation.messages import Reason
 from node.monitoring.collectors import ScrapeCollector
+from node.monitoring.status_report import Counts
+from node.problems import KINDS as PROBLEM_KINDS
+from node.problems import Charged, Code
+from node.refusals import SIGN_IN_REASONS, Reason
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -33,7 +34,7 @@ if TYPE_CHECKING:
     from prometheus_client.core import Metric
     from prometheus_client.samples import Sample
 
-    from cluster.api import ProposalResult
+    from cluster.api import HostStatus, ProposalResult
 
 BUCKETS_S: Final = (0.005, 0.01, 0.025, 0.05, 0.1, 0.2, 0.4, 0.8, 1.6, 3.2, 6.4, 12.8)
 """From one LAN round trip to beyond every deadline."""
@@ -57,6 +58,7 @@ CHARGE_OUTCOMES: Final = (
 PROPOSAL_RESULTS: Final = {Applied: "applied", NotAppended: "refused", Unknown: "unknown"}
 SHARE_RESULTS: Final = ("given", *(str(reason) for reason in Reason))
 KINDS: Final = ("attempt", "registration")
+SERVER_ERRORS: Final = frozenset(str(code) for code in Code if PROBLEM_KINDS[code].status >= 500)
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
 
@@ -125,7 +127,7 @@ class Metrics:
             self.tenant_proofs.labels(name)
             for charged in Charged:
                 self.tenant_guesses.labels(name, charged)
-            for reason in sign_in.REASONS:
+            for reason in SIGN_IN_REASONS:
                 self.tenant_sign_in_refusals.labels(name, reason)
 
     def _add_shares(self, seats: Iterable[int]) -> None:
@@ -223,6 +225,17 @@ class Metrics:
     def collect(self, function: Callable[[], Iterable[Metric]]) -> None:
         """Call `function` at each scrape, and add the metrics that it returns."""
         self.registry.register(ScrapeCollector(function))
+
+
+def counts(metrics: Metrics, status: HostStatus) -> Counts:
+    """Return the totals that the console shows for this worker."""
+    answered = metrics.answered()
+    return Counts(
+        attempts=metrics.charged(),
+        lockouts=status.counters.lockouts,
+        requests=sum(answered.values()),
+        errors=sum(number for code, number in answered.items() if code in SERVER_ERRORS),
+    )
 
 
 def _samples(counter: Counter) -> Iterator[Sample]:

@@ -159,3 +159,27 @@ class StatusReport(Struct, frozen=True):
     """When the newest stored backup began, by `clock_s`. 0: there is none; None: not known."""
     settings: dict[str, str] = {}
     """A digest of each setting that must be equal on all nodes."""
+
+
+class Counts(Struct, frozen=True):
+    """Numbers since the process began."""
+
+    attempts: int
+    """Charges proposed by this node that have any outcome."""
+    lockouts: int
+    """Records that became locked in the log that this node applied, so every node counts all of
+    them.
+    """
+    requests: int
+    """Client requests answered by this node."""
+    errors: int
+    """Client requests answered with an HTTP status of 500 or more."""
+
+
+class NodeView(Struct, frozen=True):
+    """GET /console/node.json: what one node reports of itself."""
+
+    status: StatusReport
+    counts: Counts
+    name: str
+    """The name of the cluster."""

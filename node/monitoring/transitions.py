@@ -17,9 +17,9 @@ if TYPE_CHECKING:
 
     from cluster.api import GroupReport, HostStatus
     from cluster.transport.links import LinkReport
-    from node.listeners import ListenerReport
     from node.monitoring.events import Kind, Level
     from node.monitoring.health import HealthCheck
+    from node.monitoring.worker_report import ListenerReport
 
 
 class Observation(NamedTuple):

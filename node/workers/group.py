@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec, TypeVar, o
 
 from cluster.fatal import end_process
 from cluster.types import HostStopped
-from node.backup.calls import BackupRefused
+from node.refusals import BackupRefused
 from node.workers.channel import Channel, ChannelError
 from node.workers.pickling import dumps
 

@@ -23,8 +23,8 @@ if TYPE_CHECKING:
 
     from cluster.api import HostStatus, PeerReport
     from cluster.transport.links import LinkReport
-    from node.listeners import ListenerReport
     from node.monitoring.health import HealthInputs
+    from node.monitoring.worker_report import ListenerReport
 
 S = TypeVar("S", bound=Struct)
 T = TypeVar("T")

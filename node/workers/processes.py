@@ -21,9 +21,9 @@ from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn
 
 from cluster import fatal
 from cluster.fatal import EXIT_FATAL, end_process
+from node.exits import EXIT_CONFIGURATION, EXIT_OK, EXIT_UNEXPECTED, StartRefused
 from node.hardening import end_with_parent
 from node.log_writer import drain_all, unblocked_output
-from node.start import EXIT_CONFIGURATION, EXIT_OK, EXIT_UNEXPECTED, StartRefused
 
 if TYPE_CHECKING:
     from collections.abc import Callable

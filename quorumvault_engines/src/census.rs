@@ -68,7 +68,7 @@ pub struct Tally {
     #[pyo3(get)]
     locked: u64,
     full: Vec<(Id, u64)>,
-    /// Entries of `cluster/backup/endings.py`: id, era, locked.
+    /// Entries of `cluster/state_machine/endings.py`: id, era, locked.
     ended: Vec<[u8; 32 + 8 + 1]>,
 }
 

@@ -24,6 +24,7 @@ from node.backup import calls
 from node.backup.reader import ShardReader
 from node.backup.source import BackupSource
 from node.monitoring.events import EventLog
+from node.refusals import BackupRefused
 from node.workers.group import WorkerGroup
 from quorumvault.admin.vault_backup import fetch
 from quorumvault.admin.vault_backup.repository import Repository
@@ -73,7 +74,7 @@ class Vault:
             for node, call, answer in iter(self._asked.get, None):
                 try:
                     answer.set_result((200, self.ask(node, call)))
-                except calls.BackupRefused as refused:
+                except BackupRefused as refused:
                     answer.set_result(problem(refused.status, refused.code, str(refused)))
         return command.result()
 
@@ -196,7 +197,7 @@ def test_a_replacement_that_has_no_records_yet_gives_no_backup(vault):
     world = vault.world
     world.nodes[5].crash()
     world.machines[new := world.replace(5)].start()
-    with pytest.raises(calls.BackupRefused, match="still joining"):
+    with pytest.raises(BackupRefused, match="still joining"):
         vault.ask(new, calls.Begin(new_id(0, new), barrier=False))
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from cluster import limits
 from cluster.ports import Batch
-from cluster.storage.schema import decode_group, group_key
+from cluster.schema import decode_group, group_key
 from tests.support.chaos.final_checks import judge
 from tests.support.chaos.stage import LOST, THERE, Stage
 from tests.support.engines.raft_world import SNAPSHOT

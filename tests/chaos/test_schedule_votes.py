@@ -5,7 +5,7 @@ import pytest
 from chaos.sim import MS, Killed
 from cluster.raft.hsm_stamp import decode_stamp
 from cluster.raft.messages import HostFrame, RaftMessages, decode_frame, encode_frame
-from cluster.storage.schema import decode_group, group_key
+from cluster.schema import decode_group, group_key
 from tests.support.chaos.final_checks import judge
 from tests.support.chaos.stage import LOST, THERE, Stage, rejects
 from tests.support.engines.raft_world import VOTE, VOTE_RESPONSE, wire_message

@@ -3,7 +3,7 @@
 from chaos.sim import World
 from chaos.sim.disk import SimStore
 from chaos.sim.reference import Reference
-from cluster.storage.schema import log_key, log_value
+from cluster.schema import log_key, log_value
 
 OLD, NEW = log_value(2, 0, b""), log_value(3, 0, b"")
 

@@ -13,10 +13,10 @@ from chaos.sim import Account, World
 from cluster.api import Applied
 from cluster.membership.changes import ChangeKind, MemberChange, encode_change
 from cluster.raft.messages import HashPoint, HashReport, Marks
+from cluster.schema import ShardMark
 from cluster.state_machine.commands import Barrier, encode_command
 from cluster.state_machine.log_entry import check_entry, encode_entry
 from cluster.state_machine.record import Record
-from cluster.storage.schema import ShardMark
 from tests.support.cluster.forger import Forger
 from tests.support.engines.raft_world import APPEND, APPEND_RESPONSE, wire_entry
 

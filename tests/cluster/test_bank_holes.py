@@ -9,9 +9,9 @@ from cluster.limits import MAX_ELECTION_TICKS
 from cluster.ports import Batch
 from cluster.raft.messages import RaftMessages, decode_frame
 from cluster.raft.proposals import Proposals
+from cluster.schema import GroupRow, decode_group, encode_row, group_key, log_key
 from cluster.snapshots.snapshot_file import build
 from cluster.state_machine.grace import Grace
-from cluster.storage.schema import GroupRow, decode_group, encode_row, group_key, log_key
 
 PRE_VOTE, VOTE = 17, 5
 

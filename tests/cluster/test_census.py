@@ -10,12 +10,13 @@ import pytest
 from msgspec.msgpack import encode
 
 from chaos.sim.disk import SimStore
-from cluster.backup.endings import entry_of
+from cluster import schema, state_hash
 from cluster.ports import Batch
 from cluster.raft.boot import BootRefused, boot
+from cluster.state_machine.endings import entry_of
 from cluster.state_machine.ledger import MAX_ROW_IDS, decode_row
 from cluster.state_machine.record import MAX_LIMIT, decode_record, no_records, state_of
-from cluster.storage import census, schema, state_hash
+from cluster.storage import census
 from cluster.storage.format import StoreDamagedError
 from cluster.storage.store import LmdbStore
 from cluster.types import EPOCH_SPAN, MAX_COUNTER

@@ -6,7 +6,7 @@ from chaos.sim import Account, World
 from cluster.api import Applied
 from cluster.raft.hsm_stamp import decode_stamp
 from cluster.raft.messages import HostFrame, Welcome, encode_frame
-from cluster.storage.schema import decode_group, group_key
+from cluster.schema import decode_group, group_key
 
 
 def restart_all(world):

@@ -142,10 +142,10 @@ def test_a_snapshot_moves_the_ledger_by_its_rule_and_never_replaces_it():
 @pytest.mark.usefixtures("short_logs")
 def test_a_forged_row_in_the_ledger_is_not_forgotten_by_a_snapshot():
     """A share that this node gave stays in its ledger, whatever the snapshot says."""
+    from cluster import state_hash
+    from cluster.schema import LedgerTotals, decode_totals
+    from cluster.schema import encode_row as encode_meta
     from cluster.state_machine.ledger import encode_row
-    from cluster.storage import state_hash
-    from cluster.storage.schema import LedgerTotals, decode_totals
-    from cluster.storage.schema import encode_row as encode_meta
 
     world = World(limit=80).start()
     account = Account("user").enrol(world, 1)

@@ -19,7 +19,7 @@ from cluster.membership.changes import (
     snapshot_members_error,
 )
 from cluster.membership.config import is_newer, membership_diff
-from cluster.storage.schema import decode_group, encode_row, founding_group
+from cluster.schema import decode_group, encode_row, founding_group
 from cluster.types import MAX_COUNTER, InvariantError
 from quorumvault_engines._engines import encode_conf_change
 

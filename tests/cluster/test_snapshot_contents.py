@@ -6,6 +6,7 @@ from uuid import UUID
 import pytest
 from msgspec.structs import astuple, replace
 
+from cluster import state_hash
 from cluster.levels import ATTRIBUTION_LEVEL, FIRST_LEVEL
 from cluster.snapshots import ledger_file
 from cluster.snapshots.contents import ledger_changes
@@ -21,7 +22,7 @@ from cluster.state_machine.record import (
     encode_record,
 )
 from cluster.state_machine.sign_ins import SignIns
-from cluster.storage import census, state_hash
+from cluster.storage import census
 from cluster.types import EPOCH_SPAN
 from quorumvault_engines._engines import Pairs, ed25519_public_key, ed25519_sign, usual_rows
 from quorumvault_engines.encoding import u32

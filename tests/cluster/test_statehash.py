@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from cluster.storage.state_hash import EMPTY_HASH, add, decode_hash, encode_hash, replace
+from cluster.state_hash import EMPTY_HASH, add, decode_hash, encode_hash, replace
 from cluster.types import InvariantError
 
 ids = st.binary(min_size=32, max_size=32)

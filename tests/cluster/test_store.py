@@ -19,6 +19,7 @@ import pytest
 
 from chaos.sim.disk import SimStore
 from cluster.ports import TABLES, Batch
+from cluster.schema import WHOLE_TABLE
 from cluster.storage.format import (
     CommitFailedError,
     Macs,
@@ -28,7 +29,6 @@ from cluster.storage.format import (
     StoreInUseError,
     StoreWrongKeyError,
 )
-from cluster.storage.schema import WHOLE_TABLE
 from cluster.storage.store import DATA_FILE, LmdbStore
 from quorumvault_engines.encoding import enc, u32, u64
 from tests.support import ROOT

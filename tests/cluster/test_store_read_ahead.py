@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from cluster.ports import Batch
-from cluster.storage.schema import WHOLE_TABLE
+from cluster.schema import WHOLE_TABLE
 from cluster.storage.store import DATA_FILE, LmdbStore
 
 KEYS = [number.to_bytes(32) for number in range(30_000)]

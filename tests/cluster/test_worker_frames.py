@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from cluster.raft import messages as m
 from cluster.raft.worker_frames import FrameJoiner, split_frame
-from cluster.storage.schema import ShardMark
+from cluster.schema import ShardMark
 from cluster.workers import WorkerSlot
 
 SHARDS = 10

@@ -8,7 +8,7 @@ from importlib.metadata import PathDistribution
 
 import pytest
 
-from node.start import EXIT_CONFIGURATION, EXIT_CONFLICT
+from node.exits import EXIT_CONFIGURATION, EXIT_CONFLICT
 from quorumvault.cli import command
 from tests.support import ROOT
 

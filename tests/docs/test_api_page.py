@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from node.api import reference_page
 from node.api.operations import OPERATIONS
-from node.api.problems import Code
+from node.problems import Code
 from tests.support.docs import pages
 
 

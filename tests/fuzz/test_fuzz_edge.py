@@ -15,10 +15,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.api import fields
-from node.api.problems import Problem
 from node.api.tokens import Scope, Tokens
 from node.config.public_keys import TokenKey
 from node.config.tenants import Tenant
+from node.problems import Problem
 from quorumvault import _wire
 from quorumvault.errors import Tampered
 from quorumvault_engines import _engines, api

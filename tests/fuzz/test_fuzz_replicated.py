@@ -17,15 +17,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from cluster import schema
 from cluster.limits import MAX_FRAME_BYTES
 from cluster.membership import changes
 from cluster.raft import hsm_stamp, messages
 from cluster.snapshots import snapshot_file
 from cluster.snapshots.snapshot_file import SnapshotDamagedError, SnapshotManifest
+from cluster.state_hash import EMPTY_HASH, StateHash, add, decode_hash, encode_hash
 from cluster.state_machine import commands, ledger, log_entry, record
-from cluster.storage import schema
 from cluster.storage.format import ALL_TABLES, Macs, StoreDamagedError, StoreError, check_format
-from cluster.storage.state_hash import EMPTY_HASH, StateHash, add, decode_hash, encode_hash
 from cluster.transport import framing
 from node.evaluation import messages as share_messages
 from quorumvault_engines.encoding import u32

@@ -9,8 +9,8 @@ import pytest
 from cluster.api import Applied, NotAppended, Unknown
 from cluster.state_machine.commands import Charge, ChargeOutcome, OutcomeStatus
 from cluster.types import Index, ShardId
-from node.api.problems import Charged, Code, Problem
 from node.evaluation import combine
+from node.problems import Charged, Code, Problem
 from quorumvault_engines._engines import OpaqueOpenError
 from tests.support.node.node_world import LIMIT
 from tests.support.node.phone import KEY, refused

@@ -7,8 +7,8 @@ from contextlib import closing
 import pytest
 
 from chaos.sim import Account, World
+from cluster.schema import outbox_key
 from cluster.state_machine.commands import Attributed, Owner
-from cluster.storage.schema import outbox_key
 from node.audit.lines import Line
 from node.audit.trail import TrailError
 from tests.support.node.audited import Audited

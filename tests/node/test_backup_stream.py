@@ -15,11 +15,12 @@ from cluster.host import Host
 from cluster.ports import Batch
 from cluster.storage.disk_space import Space
 from cluster.storage.store import LmdbStore
-from node.backup.calls import BackupRefused, Begin, FetchShard, Finish
+from node.backup.calls import Begin, FetchShard, Finish
 from node.backup.reader import ShardReader
 from node.backup.routes import BackupRoutes
 from node.backup.source import BackupSource
 from node.monitoring.events import EventLog
+from node.refusals import BackupRefused
 from node.workers.group import WorkerGroup
 from tests.support.admin.vault_backup_kit import KEY, ROOMY, Writer
 

@@ -13,6 +13,7 @@ from cluster.membership.cluster_file import split_address
 from cluster.transport.certificates import create_authority, node_uri
 from node.config import preflight
 from node.config.node_toml import Listen
+from node.config.tls_files import certificate_problem
 from node.monitoring import client_checks
 from node.monitoring.status_report import TenantLine
 from tests.support.cluster.reissue import DAY, reissue
@@ -49,7 +50,7 @@ def test_the_dates_of_the_own_chain_count_but_not_those_of_a_former_authority(da
     own = reissue(authority, node_uri(UUID(int=1), 1), ["localhost"], begins_in=DAY)
     chain = [load_pem_x509_certificate(each.cert_pem) for each in (own, former, authority)]
     pair = SimpleNamespace(chain=chain[:1], authorities=chain[1:])
-    found = client_checks.certificate_problem(pair, dt.datetime.now(dt.UTC) + day * DAY)
+    found = certificate_problem(pair, dt.datetime.now(dt.UTC) + day * DAY)
     assert found.partition(" 20")[0] == problem
 
 

@@ -26,16 +26,17 @@ from cluster.transport.certificates import (
     operator_uri,
     to_pem,
 )
+from node import reload
 from node.api.admission import AccountRate, RequestSlots
-from node.api.problems import Problem
 from node.api.tokens import Scope, Tokens
-from node.config import reload
 from node.config import tls_files as pairs
 from node.config.node_toml import ConfigError, load
-from node.config.reload import Reloader
 from node.config.reload_plan import plan
+from node.config.running import read_config
 from node.monitoring.events import MAX_TEXT, EventLog, Query
 from node.monitoring.untrusted import cut
+from node.problems import Problem
+from node.reload import Reloader
 from node.workers.group import WorkerGroup
 from node.workers.pickling import dumps
 from quorumvault.admin.doctor import clients
@@ -69,7 +70,7 @@ class Ground:
         cluster = cluster_file()
         self.reloader = Reloader(
             self.path,
-            reload.read(self.path),
+            read_config(self.path),
             cluster,
             cluster.node(1),
             self.use,
@@ -120,7 +121,7 @@ def ground(tmp_path):
 
 def run_with(ground, **dates):
     ground.put(ground.renewed(begins_in=-300 * DAY, **dates))
-    ground.reloader.running = reload.read(ground.path)
+    ground.reloader.running = read_config(ground.path)
 
 
 @pytest.mark.parametrize(("days_left", "loads"), [(151, 0), (149, 1), (-1, 1)])
@@ -415,7 +416,7 @@ async def test_a_reload_gives_up_when_the_disk_does_not_answer(ground, monkeypat
 def test_other_settings_reload_although_the_certificate_in_use_has_expired(ground):
     """Peers refuse the expired certificate anyway, and an alert reports it."""
     ground.put(ground.renewed(begins_in=-2 * DAY, ends_in=-DAY))
-    ground.reloader.running = reload.read(ground.path)
+    ground.reloader.running = read_config(ground.path)
     ground.edit("9000", "9001")
     assert ground.reloader._plan().changed == ("limits.body_bytes",)
 
@@ -467,7 +468,7 @@ def test_an_accounts_rate_changes_and_what_it_sent_counts_on():
 
 def test_a_token_of_a_key_that_is_trusted_no_more_is_refused_though_it_was_remembered(ground):
     old = ground.write_tenant()
-    tenants = reload.read(ground.path).config.tenants
+    tenants = read_config(ground.path).config.tenants
     tokens = Tokens(tenants, "demo", lambda _iss, _sub: b"", lambda: 1000.0)
     claims = {"iss": "one", "sub": "s", "aud": "demo", "iat": 1000, "exp": 2000}
     token = jwt.encode(
@@ -476,7 +477,7 @@ def test_a_token_of_a_key_that_is_trusted_no_more_is_refused_though_it_was_remem
     allowed = frozenset({Scope.MANAGE})
     assert tokens.caller(f"Bearer {token}", allowed).expires == 2000
     ground.write_tenant()
-    tokens.adopt(reload.read(ground.path).config.tenants)
+    tokens.adopt(read_config(ground.path).config.tenants)
     with pytest.raises(Problem):
         tokens.caller(f"Bearer {token}", allowed)
 
@@ -505,6 +506,6 @@ def test_another_worker_gets_the_configuration_without_reading_a_file(ground):
     issued = reissue(create_authority("public"), NODE, ["vault.example.com"], ends_in=DAY)
     (ground.root / "public.pem").write_bytes(issued.cert_pem + issued.key_pem)
     ground.edit("[log]", '[clients]\ncert_file = "public.pem"\nkey_file = "public.pem"\n[log]')
-    running = reload.read(ground.path)
+    running = read_config(ground.path)
     (ground.root / "public.pem").unlink()
     assert pickle.loads(dumps(running)) == running  # noqa: S301

@@ -13,7 +13,8 @@ import msgspec
 import pytest
 
 from node.console import state
-from node.console.state import MAX_ANSWER_BYTES, ClusterSurvey, Counts, NodeView
+from node.console.state import MAX_ANSWER_BYTES, ClusterSurvey
+from node.monitoring.status_report import Counts, NodeView
 from tests.support.node import five_reports as f
 from tests.support.node.node_world import World
 from tests.support.waiting import until

@@ -10,8 +10,8 @@ import trustme
 
 from node.api.events import TenantEvents
 from node.api.operations import OPERATIONS
-from node.api.problems import Problem
 from node.audit.database import Database
+from node.problems import Problem
 from quorumvault.events import EventReader
 from tests.support.node.delivery_kit import CLUSTER, event, gap, summary, trail_nodes
 

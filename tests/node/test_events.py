@@ -11,7 +11,6 @@ import pytest
 from cluster.api import Counters, GroupReport, HostStatus
 from cluster.storage.disk_space import SpaceLevel
 from cluster.transport.links import LinkReport
-from node.listeners import ListenerReport
 from node.monitoring.events import (
     DEFAULT_PAGE,
     KINDS,
@@ -26,6 +25,7 @@ from node.monitoring.events import (
 )
 from node.monitoring.health import HealthCheck
 from node.monitoring.transitions import Observation, transitions
+from node.monitoring.worker_report import ListenerReport
 
 EVERYTHING = Query(0, MAX_EVENTS)
 

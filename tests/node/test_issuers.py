@@ -14,11 +14,11 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from node.api import key_sets
 from node.api.key_sets import MAX_AGE_S, PAUSE_S, REFRESH_S, KeySetCopies, KeySets
-from node.api.problems import Problem
 from node.api.tokens import Scope, Tokens
 from node.config.node_toml import ConfigError, load
 from node.config.public_keys import MAX_SET_BYTES
 from node.monitoring.events import EventLog, Query
+from node.problems import Problem
 from quorumvault.admin.doctor import clients
 from tests.support import ROOT
 from tests.support.node.issuer import Issuer, jwk

@@ -11,13 +11,14 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
+from cluster import regroup, schema
 from cluster.ports import TABLES
-from cluster.storage import layout, regroup, schema, store
+from cluster.storage import layout, store
 from hsm import provisioning, stamps
 from hsm.provisioning import with_token
 from hsm.token import OpenToken
 from node import move
-from node.start import EXIT_CONFIGURATION, EXIT_CONFLICT, EXIT_UNEXPECTED, StartRefused
+from node.exits import EXIT_CONFIGURATION, EXIT_CONFLICT, EXIT_UNEXPECTED, StartRefused
 from quorumvault.admin.doctor.facts import Level
 from tests.support.node.stopped_node import StoppedNode, put
 

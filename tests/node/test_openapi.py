@@ -7,7 +7,7 @@ import json
 import pytest
 
 from node.api import fields, openapi
-from node.api.problems import KINDS, Code
+from node.problems import KINDS, Code
 from quorumvault_engines.api import Counter
 
 DOCUMENT = json.loads(openapi.document())

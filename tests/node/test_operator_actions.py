@@ -14,10 +14,10 @@ from cluster.host import Host
 from cluster.runtime import Runtime
 from cluster.storage.disk_space import Space
 from node.api.admission import RequestGate
-from node.api.problems import Code, Problem
 from node.monitoring.events import EventLog, Query
 from node.monitoring.health import HealthInputs, checks
 from node.operator_actions import OperatorActions, Stopping
+from node.problems import Code, Problem
 from node.workers.group import WorkerGroup
 
 

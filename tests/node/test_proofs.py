@@ -6,7 +6,7 @@ import pytest
 
 from cluster.state_machine.commands import Prove
 from node.api import proofs
-from node.api.problems import Charged, Code
+from node.problems import Charged, Code
 from quorumvault_engines import _engines, identifiers
 from quorumvault_engines.api import ProofBody
 from tests.support.node.node_world import CLUSTER_ID, LIMIT

@@ -8,8 +8,8 @@ import pytest
 
 from cluster.state_machine.commands import Charge
 from node.api import registrations
-from node.api.problems import Charged, Code
 from node.evaluation import share_service
+from node.problems import Charged, Code
 from quorumvault_engines import _engines, identifiers
 from quorumvault_engines.api import ActivationBody, RegistrationStartBody
 from tests.support.node.node_world import LIMIT

@@ -9,7 +9,8 @@ import pytest
 from cryptography import x509
 
 from cluster.transport.certificates import create_authority, issue, node_uri
-from node.monitoring.reporter import BATCHES, LAG_S, Timings, certificate_lines
+from node.monitoring.timings import BATCHES, LAG_S, Timings
+from node.status.reporter import certificate_lines
 
 VAULT = UUID(int=7)
 

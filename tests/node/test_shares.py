@@ -15,13 +15,13 @@ from node.evaluation.messages import (
     AttemptShare,
     CancelAsk,
     Declined,
-    Reason,
     RegistrationAsk,
     RegistrationShare,
     ShareFrame,
     decode_frame,
     encode_frame,
 )
+from node.refusals import Reason
 from quorumvault_engines import _engines, identifiers
 from tests.support.node.node_world import LIMIT
 from tests.support.waiting import until

@@ -7,10 +7,10 @@ from dataclasses import replace
 import pytest
 
 from cluster.state_machine.commands import Attributed
-from node.api.problems import Problem
 from node.api.tokens import Scope, Tokens
 from node.config.node_toml import Limits
 from node.config.tenants import SignInLimits
+from node.problems import Problem
 from tests.support.node.node_world import LIMIT, NAME
 from tests.support.node.phone import KEY, Phone
 from tests.support.waiting import until

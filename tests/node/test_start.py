@@ -16,14 +16,8 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from cluster.membership.cluster_file import NodeEntry, replaced, save
 from cluster.storage.data_dir import DataDir
 from node import creation
-from node.start import (
-    EXIT_CONFIGURATION,
-    EXIT_CONFLICT,
-    StartRefused,
-    claim_node,
-    open_worker,
-    prepare_node,
-)
+from node.exits import EXIT_CONFIGURATION, EXIT_CONFLICT, StartRefused
+from node.start import claim_node, open_worker, prepare_node
 from tests.support.cluster.link_mesh import free_ports
 from tests.support.node.node_toml import node_toml
 

@@ -8,10 +8,10 @@ import jwt
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
-from node.api.problems import Code, Problem
 from node.api.tokens import MAX_TOKEN_BYTES, Scope, Tokens
 from node.config.public_keys import TokenKey
 from node.config.tenants import Tenant
+from node.problems import Code, Problem
 
 NOW = 1_800_000_000.0
 ED = ed25519.Ed25519PrivateKey.generate()

@@ -10,10 +10,10 @@ import pytest
 from chaos.sim import World
 from cluster.raft.alarms import LEDGER_REFUSED
 from cluster.types import ShardId
-from node.console.state import Counts, NodeView, cluster_state
+from node.console.state import cluster_state
 from node.monitoring.alarms import MAX_LINE
 from node.monitoring.judge import judge
-from node.monitoring.status_report import TenantLine
+from node.monitoring.status_report import Counts, NodeView, TenantLine
 from node.monitoring.verdict import Silent
 from quorumvault.admin.doctor import judge_online
 from quorumvault.admin.doctor.gather_online import NodeFacts

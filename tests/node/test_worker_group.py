@@ -15,10 +15,11 @@ from chaos.sim import World
 from cluster.host import Host
 from cluster.storage.disk_space import Space, SpaceLevel
 from cluster.types import HostStopped
-from node.backup.calls import BackupRefused
 from node.monitoring.health import checks
-from node.monitoring.overview import HUNG_ROUNDS, Overview
-from node.worker import Activity, Worker, WorkerState
+from node.monitoring.worker_report import Activity, WorkerState
+from node.refusals import BackupRefused
+from node.status.overview import HUNG_ROUNDS, Overview
+from node.worker import Worker
 from node.workers import merge
 from node.workers.doubt import SharedDoubt
 from node.workers.group import MANAGER, WorkerGroup
@@ -85,7 +86,7 @@ async def test_a_host_gives_no_shares_while_any_other_worker_is_in_doubt(groups)
 
 async def test_the_node_ends_when_a_worker_misses_many_rounds(groups, monkeypatch):
     lines = []
-    monkeypatch.setattr("node.monitoring.overview.end_process", lines.append)
+    monkeypatch.setattr("node.status.overview.end_process", lines.append)
     for group in groups:
         group.provide(Worker, SimpleNamespace(check=list, activity=list, metrics=list))
     overview = Overview(groups[0], None, tuple)
@@ -101,7 +102,7 @@ async def test_the_node_ends_when_a_worker_misses_many_rounds(groups, monkeypatc
 
 async def test_a_worker_that_answers_late_in_every_round_does_not_end_the_node(monkeypatch):
     lines, answers = [], asyncio.Queue()
-    monkeypatch.setattr("node.monitoring.overview.end_process", lines.append)
+    monkeypatch.setattr("node.status.overview.end_process", lines.append)
     monkeypatch.setattr("node.workers.poll.ANSWER_S", 0)
 
     async def call(_index, _method):

@@ -14,8 +14,8 @@ import re
 import msgspec
 import pytest
 
-from node import listeners
-from node.api import fields, problems, tokens
+from node import listeners, problems
+from node.api import fields, tokens
 from node.config.node_toml import Limits
 from quorumvault import (
     _attempt,

@@ -46,11 +46,11 @@ from node.evaluation.messages import (
     AttemptShare,
     CancelAsk,
     Declined,
-    Reason,
     RegistrationAsk,
     RegistrationShare,
 )
 from node.evaluation.messages import encode_frame as service_frame
+from node.refusals import Reason
 from quorumvault_engines._engines import threshold_combine
 from tests.support.engines import sodium_client as opaque
 from tests.support.system import two_seats

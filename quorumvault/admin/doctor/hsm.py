@@ -23,6 +23,7 @@ from msgspec.structs import replace
 from cluster.next_step import for_node
 from cluster.raft.boot import BootRefused
 from cluster.raft.hsm_stamp import Stamp, StampError, decode_stamp
+from cluster.schema import META_IDENTITY, decode_identity, group_key
 from cluster.storage.format import (
     DATA_FILE,
     FORMAT_KEY,
@@ -32,7 +33,6 @@ from cluster.storage.format import (
     check_format,
 )
 from cluster.storage.layout import store_paths
-from cluster.storage.schema import META_IDENTITY, decode_identity, group_key
 from cluster.types import ShardId
 from cluster.workers import WorkerSlot
 from hsm import errors

@@ -34,7 +34,7 @@ CLOCK_FAIL_S: Final = 10.0
 """From here on `cluster status` calls the cluster degraded (node.monitoring.alarms)."""
 ON_ITS_MACHINE: Final = "run 'quorumvault doctor --config node.toml' on its machine"
 CONFIGURATION: Final = "configuration: "
-"""The beginning of the alarm about a refused reload (node.config.reload)."""
+"""The beginning of the alarm about a refused reload (node.reload)."""
 
 
 def judge(nodes: Sequence[NodeFacts], now: dt.datetime) -> list[Finding]:

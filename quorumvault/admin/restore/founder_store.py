@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 from msgspec.structs import replace
 
+from cluster import schema, state_hash
 from cluster.limits import STAGE_RECORDS_PER_BATCH
 from cluster.next_step import replace_node
 from cluster.ports import Batch
@@ -23,7 +24,6 @@ from cluster.raft.boot import BootRefused, boot, own_stamp
 from cluster.snapshots.snapshot_file import SnapshotDamagedError
 from cluster.state_machine import ledger, restore
 from cluster.state_machine.record import Record, decode_record, encode_record, ids_match
-from cluster.storage import schema, state_hash
 from cluster.storage.format import DATA_FILE, StoreError
 from cluster.storage.store import DEFAULT_MAP_BYTES, LmdbStore
 from cluster.types import RecordId, ShardId

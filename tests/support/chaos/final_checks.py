@@ -8,6 +8,7 @@ that was reported as not appended (I12). Shares were only given for charged atte
 
 from chaos.sim import CLUSTER
 from cluster.api import Applied, NotAppended
+from cluster.schema import FIRST_INDEX
 from cluster.state_machine.commands import (
     Barrier,
     Charge,
@@ -17,7 +18,6 @@ from cluster.state_machine.commands import (
 )
 from cluster.state_machine.log_entry import decode_entry
 from cluster.state_machine.record import Rules, apply
-from cluster.storage.schema import FIRST_INDEX
 
 LEADER_S = 10.0
 """Virtual seconds until a healed cluster has a leader that all nodes follow."""

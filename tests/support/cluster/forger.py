@@ -20,10 +20,10 @@ from cluster.raft.messages import (
     encode_frame,
 )
 from cluster.snapshots.snapshot_file import SnapshotManifest, encode_manifest
+from cluster.state_hash import EMPTY_HASH, add, encode_hash
 from cluster.state_machine.commands import encode_command
 from cluster.state_machine.log_entry import encode_entry
 from cluster.state_machine.record import encode_record
-from cluster.storage.state_hash import EMPTY_HASH, add, encode_hash
 from quorumvault_engines.encoding import u32
 from tests.support.engines.raft_world import (
     APPEND,

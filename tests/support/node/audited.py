@@ -9,12 +9,12 @@ from cryptography import x509
 
 from chaos.sim import World
 from cluster.host import Host
-from cluster.storage.schema import META_AUDIT_HEAD
+from cluster.schema import META_AUDIT_HEAD
 from cluster.transport.certificates import create_authority, issue, node_uri
 from node.audit.lines import decode_line
 from node.audit.recorder import Recorder
 from node.audit.recovery import open_database
-from node.audit.settings import AuditSettings
+from node.config.node_toml import AuditSettings
 from node.monitoring.events import EventLog
 from node.monitoring.metrics import Metrics
 from node.workers.group import WorkerGroup

@@ -6,10 +6,10 @@ import os
 from dataclasses import dataclass
 
 import pytest
+from node.api.problems import Problem
 
 from node.api import proofs, records, registrations
 from node.api.attempts import Attempt
-from node.api.problems import Problem
 from node.api.tokens import Caller
 from quorumvault import _sealing
 from quorumvault_engines import _engines, identifiers

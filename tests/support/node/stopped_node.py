@@ -14,12 +14,12 @@ from pathlib import Path
 from msgspec.structs import replace
 from pkcs11.constants import Attribute
 
+from cluster import schema, state_hash
 from cluster.levels import WORKERS_LEVEL
 from cluster.membership import cluster_file
 from cluster.ports import TABLES, Batch
 from cluster.raft.hsm_stamp import decode_stamp, enrolment
 from cluster.state_machine.outbox import Gap, decode_event
-from cluster.storage import schema, state_hash
 from hsm import stamps
 from hsm.provisioning import with_token
 from node.config import node_toml

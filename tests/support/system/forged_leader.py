@@ -12,12 +12,11 @@ from __future__ import annotations
 import hashlib
 from typing import TYPE_CHECKING
 
-from cluster import limits
+from cluster import limits, state_hash
 from cluster.raft.messages import RaftMessages, SnapshotProgress
 from cluster.snapshots import snapshot_file
 from cluster.state_machine.commands import Command, encode_command
 from cluster.state_machine.log_entry import encode_entry
-from cluster.storage import state_hash
 from cluster.transport.framing import HOST_CHANNEL
 from quorumvault_engines._engines import MultiRaft
 from quorumvault_engines.encoding import u32

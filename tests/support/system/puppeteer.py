@@ -10,9 +10,9 @@ from __future__ import annotations
 import hashlib
 from typing import TYPE_CHECKING, Any
 
+from cluster import state_hash
 from cluster.raft.messages import Pong, RaftMessages, StatusHeartbeat
 from cluster.snapshots import snapshot_file
-from cluster.storage import state_hash
 from cluster.transport.framing import HOST_CHANNEL, SERVICE_CHANNEL
 from node.evaluation import messages
 from node.evaluation.messages import AttemptAsk, RegistrationAsk

@@ -15,8 +15,8 @@ import json
 import sys
 from pathlib import Path
 
+from cluster.schema import WHOLE_TABLE
 from cluster.state_machine.record import decode_record
-from cluster.storage.schema import WHOLE_TABLE
 from hsm.errors import SealBroken
 from node.start import claim_node, open_worker, prepare_node
 

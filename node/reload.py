@@ -18,9 +18,10 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from cluster.transport.certificates import CertificateError, TlsFiles
-from node.config import effective, public_certificate, tls_files
+from node.config import tls_files
 from node.config.node_toml import ConfigError
-from node.config.reload_plan import ReloadPlan, RunningConfig, plan
+from node.config.reload_plan import ReloadPlan, plan
+from node.config.running import RunningConfig, read_config
 from node.delivery.probe import probe_receivers
 
 if TYPE_CHECKING:
@@ -36,19 +37,6 @@ WATCH_S: Final = 2.0
 """How often a node whose certificate is due reads its TLS files."""
 ALARM: Final = "configuration"
 """The alarm of a refused reload begins with this word."""
-
-
-def read(path: Path) -> RunningConfig:
-    """Read the TOML file, apply the environment variables, and read the TLS files that it names.
-
-    Raises:
-        ConfigError: a file cannot be read, or the configuration is invalid.
-
-    """
-    loaded = effective.load(path)
-    config = loaded.config
-    pair = tls_files.read(TlsFiles(config.tls_ca, config.tls_cert, config.tls_key))
-    return RunningConfig(config, loaded.settings, pair, public_certificate.read(config, pair.own))
 
 
 class Reloader:
@@ -176,7 +164,7 @@ class Reloader:
             ) from None
 
     def _plan(self) -> ReloadPlan:
-        offered = read(self._path)
+        offered = read_config(self._path)
         node_id = offered.config.node_id
         if node_id != self._entry.id:
             raise ConfigError(

@@ -15,7 +15,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from cluster.decoding import Decoder
-from cluster.storage.state_hash import EMPTY_HASH, encode_hash
+from cluster.state_hash import EMPTY_HASH, encode_hash
 from cluster.types import NodeId, ShardId
 from quorumvault_engines.encoding import u8, u16, u32, u64
 

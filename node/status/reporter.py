@@ -3,22 +3,20 @@
 from __future__ import annotations
 
 import datetime as dt
-import math
 import time
-from collections import deque
 from typing import TYPE_CHECKING, Final, Literal
 
 import msgspec
 
 from cluster.levels import LEVELS
 from node.config import shared_settings
-from node.console.state import NodeView
 from node.monitoring.status_report import (
     CertificateLine,
     CheckReport,
     GroupLine,
     HsmReport,
     LimitsReport,
+    NodeView,
     PeerLine,
     SpaceReport,
     StatusReport,
@@ -33,11 +31,11 @@ if TYPE_CHECKING:
 
     from node.backup.last_stored import LastStored
     from node.config.cluster_updates import RunningClusterFile
-    from node.config.reload import Reloader
     from node.monitoring.events import EventLog
-    from node.monitoring.overview import Overview
     from node.monitoring.status_report import TenantLine
-    from node.worker import Activity
+    from node.monitoring.worker_report import Activity
+    from node.reload import Reloader
+    from node.status.overview import Overview
 
 MAX_ERROR: Final = 200
 """Characters of a link's error that are shown: the peer may have chosen some of them."""
@@ -45,42 +43,6 @@ MAX_SUBJECT: Final = 256
 """Characters of a certificate's subject that are shown."""
 MAX_JWKS_FAILURES: Final = 8
 """Tenants that are named, those without keys first; a broken network makes all of them fail."""
-BATCHES: Final = 1_000
-"""Number of recent batches in the p99; a busy node writes that many in a few seconds."""
-LAG_S: Final = 10.0
-"""The period for the worst delay of the event loop."""
-TICKS: Final = 256
-"""Number of ticks kept: more than there are in LAG_S, as a tick is 50 ms."""
-
-
-class Timings:
-    """How fast the disk and the event loop have been lately; used on the event loop."""
-
-    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
-        self._clock = clock
-        self._batches: deque[float] = deque(maxlen=BATCHES)
-        self._ticks: deque[tuple[float, float]] = deque(maxlen=TICKS)
-
-    def batch(self, seconds: float) -> None:
-        """Record the duration of a batch, fsync included."""
-        self._batches.append(seconds)
-
-    def tick_late(self, seconds: float) -> None:
-        """Record the delay of a tick, caused by a busy event loop."""
-        self._ticks.append((self._clock(), seconds))
-
-    def fsync_p99_ms(self) -> float | None:
-        """The 99th percentile of the last batches; None before the first."""
-        if not self._batches:
-            return None
-        ordered = sorted(self._batches)
-        return round(ordered[math.ceil(0.99 * len(ordered)) - 1] * 1000, 3)
-
-    def loop_lag_ms(self) -> float:
-        """The longest delay of a tick in the last 10 s."""
-        since = self._clock() - LAG_S
-        worst = max((late for at, late in self._ticks if at >= since), default=0.0)
-        return round(max(worst, 0.0) * 1000, 3)
 
 
 def certificate_lines(

@@ -12,7 +12,8 @@ from cluster.fatal import end_process
 from node.monitoring import collectors
 from node.monitoring.health import Health, HealthCheck
 from node.monitoring.verdict import ranges
-from node.worker import Activity, Worker
+from node.monitoring.worker_report import Activity
+from node.worker import Worker
 from node.workers import merge
 from node.workers.poll import Poll
 
@@ -23,8 +24,8 @@ if TYPE_CHECKING:
     from prometheus_client.core import Metric
 
     from cluster.transport.links import LinkReport
-    from node.listeners import ListenerReport
     from node.monitoring.health import HealthInputs
+    from node.monitoring.worker_report import ListenerReport
     from node.workers.group import WorkerGroup
 
 SILENT_S: Final = 2.0

@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 from msgspec import Struct
 
+from cluster import schema, state_hash
 from cluster.ports import Batch
 from cluster.raft.hsm_stamp import Stamped, encode_stamp
-from cluster.storage import schema, state_hash
 from cluster.storage.format import StoreForeignError
 from cluster.types import ShardId
 from cluster.workers import worker_of

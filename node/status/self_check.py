@@ -20,6 +20,7 @@ from cluster.membership.cluster_file import split_address
 from cluster.transport.abort import abort_transport
 from cluster.transport.certificates import to_pem
 from cluster.transport.http_get import failure_reason
+from node.config.tls_files import certificate_problem, dates_problem
 from node.monitoring import client_checks
 from node.monitoring.health import HealthCheck
 from quorumvault_engines.tls import trusting
@@ -30,10 +31,10 @@ if TYPE_CHECKING:
     from cluster.transport.links import LinkReport, PeerLinks
     from cluster.types import NodeId
     from node.config.cluster_updates import RunningClusterFile
-    from node.config.reload import Reloader
-    from node.config.reload_plan import RunningConfig
+    from node.config.running import RunningConfig
     from node.config.tls_files import TlsPair
     from node.monitoring.status_report import TenantLine
+    from node.reload import Reloader
 
 LISTENER_EVERY_S: Final = 15.0
 """A failure, a reload and a new address cause a handshake at the next tick."""
@@ -97,13 +98,13 @@ class SelfCheck:
         """The client checks now."""
         running, now = self._reloader.running, dt.datetime.now(dt.UTC)
         problems = {
-            "certificate": client_checks.certificate_problem(running.pair, now),
+            "certificate": certificate_problem(running.pair, now),
             "client-listener": self._listener,
             "clock": client_checks.clock_problem(self.clock_offset_s),
             "tenant-keys": client_checks.tenant_keys_problem(self._tenants()),
         }
         if (public := running.public) is not None:
-            problems["public-certificate"] = client_checks.dates_problem(
+            problems["public-certificate"] = dates_problem(
                 "clients.cert_file", public.chain[0], now
             )
         return tuple(HealthCheck(name, not text, text or "ok") for name, text in problems.items())

@@ -1,0 +1,22 @@
+"""The exit codes of a node (docs/node.md, Exit codes), and the error that ends a start."""
+
+from __future__ import annotations
+
+from typing import Final
+
+EXIT_OK: Final = 0
+EXIT_UNEXPECTED: Final = 1
+EXIT_CONFIGURATION: Final = 2
+EXIT_CONFLICT: Final = 8
+"""The data directory, HSM token or port belongs to another node, or is in use."""
+EXIT_TRY_AGAIN: Final = 75
+"""The HSM cannot be reached. This code is used only under systemd, which restarts the node after it
+but would not do so after EXIT_CONFIGURATION."""
+
+
+class StartRefused(Exception):  # noqa: N818 - it says what happened, and the process ends with it
+    """The node does not start. The message is one line with the reason and the next step."""
+
+    def __init__(self, line: str, exit_code: int) -> None:
+        super().__init__(" ".join(line.split()))
+        self.exit_code = exit_code

@@ -1,0 +1,45 @@
+"""What each worker reports to worker 0, which combines the reports into the node's status."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Literal, NamedTuple
+
+from msgspec import Struct
+
+if TYPE_CHECKING:
+    from cluster.transport.links import LinkReport
+    from node.hardening import ListenerName
+    from node.monitoring.health import HealthInputs
+    from node.monitoring.status_report import Counts
+
+CloseReason = Literal["handshake", "request", "room", "refused"]
+"""Why the node closed a connection: the TLS handshake or a request did not arrive in time, a newer
+one needed room, or there was no room for this one."""
+
+
+class ListenerReport(Struct, frozen=True):
+    """One listener, for metrics and events."""
+
+    name: ListenerName
+    open: int
+    limit: int
+    closed: dict[CloseReason, int]
+    """Connections that the node closed since its start, by reason."""
+    is_full: bool
+    """The listener closed or refused a connection in the last minute because it had no room."""
+
+
+class WorkerState(NamedTuple):
+    """The state of one worker. Worker 0 asks for it once a second."""
+
+    health: HealthInputs
+    links: tuple[LinkReport, ...]
+    listeners: tuple[ListenerReport, ...]
+
+
+class Activity(NamedTuple):
+    """The totals and timings of one worker, which are fetched only for the status and console."""
+
+    counts: Counts
+    fsync_p99_ms: float | None
+    loop_lag_ms: float

@@ -1,0 +1,1 @@
+"""Gathers the status of the whole node from its workers; this runs only in worker 0."""
