@@ -21,7 +21,7 @@ import typer
 from chaos.process.cluster import ProcessCluster
 from node.monitoring.verdict import Silent
 from quorumvault import AsyncVault, Unavailable
-from quorumvault.cli.admin.client import AdminClient
+from quorumvault.admin.client import AdminClient
 from quorumvault.connection import load
 
 if TYPE_CHECKING:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, assert_never
 from chaos import faults as f
 from cluster.types import NodeId
 from node.monitoring.verdict import LEADER, Silent
-from quorumvault.cli.admin.client import AdminClient, CallRefused
+from quorumvault.admin.client import AdminClient, CallRefused
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -8,10 +8,10 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from node.audit.verify import Verifier
-from quorumvault.cli.admin.client import AdminClient
+from quorumvault.admin.audit.sources import parsed, read_page
+from quorumvault.admin.client import AdminClient
+from quorumvault.admin.errors import AdminError
 from quorumvault.cli.audit.reader import Reader
-from quorumvault.cli.audit.sources import parsed, read_page
-from quorumvault.cli.exits import Failure
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -57,7 +57,7 @@ class Trails:
 
     def _read_new(self, client: AdminClient) -> None:
         for node in client.nodes:
-            with suppress(Failure):
+            with suppress(AdminError):
                 while lines := parsed(read_page(client, node, self._read.get(node, 0))):
                     self.earlier += lines
                     self._read[node] = lines[-1].seq

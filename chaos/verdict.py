@@ -11,7 +11,7 @@ from chaos.checkers import Final as World
 from chaos.checkers import NodeState, judge
 from chaos.clients.expectation import verdict as contradictions
 from node.monitoring.verdict import Silent
-from quorumvault.cli.admin.client import AdminClient
+from quorumvault.admin.client import AdminClient
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence

@@ -30,7 +30,7 @@ from chaos.process.disk import NodeDisk, why_no_mount
 from chaos.process.disk_shim import DiskShim, DiskShimError, build
 from node.monitoring.client_checks import CLIENT_CHECKS
 from node.monitoring.verdict import Silent
-from quorumvault.cli.admin.client import AdminClient
+from quorumvault.admin.client import AdminClient
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 from chaos.process.cluster import ClusterError
 from chaos.restore_drill.users import Load
+from quorumvault.admin.errors import AdminError
 from quorumvault.cli import vault_backup
 from quorumvault.cli.exits import Failure
 
@@ -87,5 +88,5 @@ def _back_up(storage: Path, connection_file: Path) -> None:
     try:
         with redirect_stdout(io.StringIO()):
             vault_backup.backup(str(storage), connection_file)
-    except Failure as failure:
+    except (Failure, AdminError) as failure:
         raise ClusterError(str(failure)) from failure

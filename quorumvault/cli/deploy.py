@@ -11,7 +11,7 @@ from typing import Annotated
 
 import typer
 
-from quorumvault.cli import cluster_directory
+from quorumvault.admin import directory as cluster_directory
 
 
 def deploy(

@@ -90,8 +90,8 @@ def _examine_online(connection: Path | None) -> list[Finding]:
 
     if connection is None:
         raise Failure("--online needs the cluster's connection file: --connection", Exit.USAGE)
+    from quorumvault.admin.client import AdminClient
     from quorumvault.admin.doctor import gather_online, judge_online
-    from quorumvault.cli.admin.client import AdminClient
 
     nodes = gather_online.gather(AdminClient.from_connection(connection))
     return judge_online.judge(nodes, dt.datetime.now(dt.UTC))

@@ -70,22 +70,7 @@ def require_linux() -> None:
         )
 
 
-class CallFailed(Failure):
-    """A node refused an operator's call or did not answer it.
-
-    Attributes:
-        problem: the problem code of a refusal.
-        leader: with problem `not-leader`, the node that leads the shard; 0: unknown.
-
-    """
-
-    def __init__(self, message: str, exit_code: Exit, problem: str = "", leader: int = 0) -> None:
-        super().__init__(message, exit_code)
-        self.problem = problem
-        self.leader = leader
-
-
-def exit_code(error: Exception, codes: Mapping[type[Exception], Exit]) -> Exit:
+def exit_code(error: Exception, codes: Mapping[type[Exception], Exit] = EXIT_CODES) -> Exit:
     """The code of the error's class, or of its nearest base class that has one."""
     classes = type(error).__mro__
     return next((codes[each] for each in classes if each in codes), Exit.UNEXPECTED)

@@ -9,14 +9,18 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
+from quorumvault.admin.errors import (
+    AdminError,
+    NoQuorumError,
+)
 from quorumvault.cli.completion import node_ids
-from quorumvault.cli.exits import CallFailed, Exit, Failure
+from quorumvault.cli.exits import Exit, Failure, exit_code
 from quorumvault.cli.options import AdminConnection, Format, Output
 from quorumvault.cli.output import print_json
 
 if TYPE_CHECKING:
     from node.monitoring.verdict import ShardLine
-    from quorumvault.cli.admin.client import AdminClient
+    from quorumvault.admin.client import AdminClient
 
 app = typer.Typer(no_args_is_help=True)
 
@@ -51,7 +55,7 @@ def transfer(
     Exit code 4 when some shard of 'all' kept its leader. For one shard: 8 when the node cannot lead
     it now, 2 when it has no vote there, 5 when it did not become the leader in time.
     """
-    from quorumvault.cli.admin.client import AdminClient
+    from quorumvault.admin.client import AdminClient
 
     client = AdminClient.from_connection(connection)
     client.require(to)
@@ -100,14 +104,15 @@ def _all(client: AdminClient, shards: list[ShardLine], to: int) -> list[ShardTra
         for line in failed:
             try:
                 done[line.shard] = _transfer(client, line, to)
-            except CallFailed as error:
+            except AdminError as error:
                 done[line.shard] = ShardTransfer(line.shard, line.leader, None, str(error))
     return list(done.values())
 
 
 def _transfer(client: AdminClient, line: ShardLine, to: int) -> ShardTransfer:
     """Ask the shard's leader, following redirects to a newer one."""
-    from quorumvault.cli.admin.answers import NewLeader
+    from quorumvault.admin.answers import NewLeader
+    from quorumvault.admin.client import NotLeaderError
 
     leader = line.leader
     body = json.dumps({"shard": line.shard, "to": to}).encode()
@@ -118,16 +123,15 @@ def _transfer(client: AdminClient, line: ShardLine, to: int) -> ShardTransfer:
             break
         try:
             answer = client.ask(leader, "POST", "/v1/leader/transfer", NewLeader, body)
-        except CallFailed as error:
-            if error.problem != "not-leader" or attempt == MAX_LEADERS - 1:
+        except NotLeaderError as error:
+            if attempt == MAX_LEADERS - 1:
                 raise
-            leader = error.leader or None
+            leader = error.leader
         else:
             return ShardTransfer(line.shard, line.leader, answer.leader)
-    raise CallFailed(
+    raise NoQuorumError(
         f"shard {line.shard} has no leader that answers, so it cannot be transferred now; "
-        "'quorumvault cluster status' shows why",
-        Exit.NO_QUORUM,
+        "'quorumvault cluster status' shows why"
     )
 
 
@@ -147,16 +151,16 @@ def balance(connection: AdminConnection, output: Output = Format.TABLE) -> None:
     The preferences spread the shards evenly. Exit code 4 when a node did not answer, 3 when none
     did.
     """
-    from quorumvault.cli.admin.answers import Balanced
-    from quorumvault.cli.admin.client import AdminClient
+    from quorumvault.admin.answers import Balanced
+    from quorumvault.admin.client import AdminClient
 
     client = AdminClient.from_connection(connection)
     handed_over: dict[int, list[int]] = {}
-    failed: dict[int, CallFailed] = {}
+    failed: dict[int, AdminError] = {}
     for node in client.nodes:
         try:
             handed_over[node] = client.ask(node, "POST", "/v1/leader/balance", Balanced).asked
-        except CallFailed as error:
+        except AdminError as error:
             failed[node] = error
     if output is Format.JSON:
         print_json(
@@ -175,4 +179,4 @@ def balance(connection: AdminConnection, output: Output = Format.TABLE) -> None:
     for problem in failed.values():
         typer.echo(str(problem), err=True)
     if failed:
-        raise typer.Exit(Exit.DEGRADED if handed_over else next(iter(failed.values())).exit_code)
+        raise typer.Exit(Exit.DEGRADED if handed_over else exit_code(next(iter(failed.values()))))

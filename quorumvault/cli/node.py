@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from quorumvault.cli import vault_restore
-from quorumvault.cli.exits import CallFailed, Exit, Failure, require_linux
+from quorumvault.cli.exits import Exit, Failure, require_linux
 from quorumvault.cli.options import AdminConnection, Format, NodeConfig, NodeId, Output
 from quorumvault.cli.output import print_json
 
 if TYPE_CHECKING:
-    from quorumvault.cli.admin.answers import Reloaded
-    from quorumvault.cli.admin.client import AdminClient
+    from quorumvault.admin.answers import Reloaded
+    from quorumvault.admin.client import AdminClient
 
 app = typer.Typer(no_args_is_help=True)
 
@@ -44,8 +44,8 @@ def drain(
 
     Exit code 124 when it still leads a shard after --wait.
     """
-    from quorumvault.cli.admin.answers import Drained
-    from quorumvault.cli.admin.client import AdminClient
+    from quorumvault.admin.answers import Drained
+    from quorumvault.admin.client import AdminClient
 
     client = AdminClient.from_connection(connection)
     client.ask(node, "POST", "/v1/drain", Drained)
@@ -85,8 +85,8 @@ def _wait_until_it_leads_nothing(client: AdminClient, node: int, deadline: float
 @app.command("undrain")
 def undrain(node: NodeId, connection: AdminConnection) -> None:
     """Return a drained node to service: it accepts requests and may lead shards."""
-    from quorumvault.cli.admin.answers import Drained
-    from quorumvault.cli.admin.client import AdminClient
+    from quorumvault.admin.answers import Drained
+    from quorumvault.admin.client import AdminClient
 
     AdminClient.from_connection(connection).ask(node, "POST", "/v1/undrain", Drained)
     typer.echo(
@@ -101,7 +101,7 @@ def reload(node: NodeId, connection: AdminConnection, output: Output = Format.TA
 
     Exit code 2 when they are invalid; the node then keeps the current ones.
     """
-    from quorumvault.cli.admin.client import AdminClient
+    from quorumvault.admin.client import AdminClient
 
     reloaded = _reload(AdminClient.from_connection(connection), node)
     if output is Format.JSON:
@@ -116,15 +116,15 @@ def reload(node: NodeId, connection: AdminConnection, output: Output = Format.TA
 
 def _reload(client: AdminClient, node: int) -> Reloaded:
     """An expired certificate is never accepted: wait for the node to load the new one by itself."""
-    from quorumvault.cli.admin.answers import Reloaded
-    from quorumvault.cli.admin.client import EXPIRED
+    from quorumvault.admin.answers import Reloaded
+    from quorumvault.admin.client import CertificateExpiredError
 
     deadline = time.monotonic() + EXPIRED_WAIT_S
     while True:
         try:
             return client.ask(node, "POST", "/v1/reload", Reloaded)
-        except CallFailed as failure:
-            if failure.problem != EXPIRED or time.monotonic() >= deadline:
+        except CertificateExpiredError:
+            if time.monotonic() >= deadline:
                 raise
         time.sleep(POLL_S)
 

@@ -129,3 +129,8 @@ def with_options(command: Callable[..., None]) -> Callable[..., None]:
     run.__annotations__ = {each.name: each.annotation for each in parameters}
     run.__signature__ = inspect.Signature(parameters)  # type: ignore[attr-defined] # PEP 362
     return run
+
+
+ClusterDirectory = Annotated[
+    Path, typer.Option("--cluster", help="The directory of 'cluster create'.", file_okay=False)
+]

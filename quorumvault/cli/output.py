@@ -18,6 +18,11 @@ def print_json(value: object, indent: int | None = None) -> None:
     typer.echo(json.dumps(value, indent=indent))
 
 
+def print_message(text: str) -> None:
+    """Print a line on stderr."""
+    typer.echo(text, err=True)
+
+
 def table(
     head: Sequence[str], rows: Sequence[Sequence[str | float | None]], gap: int = 2
 ) -> list[str]:

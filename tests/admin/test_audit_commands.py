@@ -11,8 +11,9 @@ from cluster.transport.certificates import create_authority
 from node.audit.checkpoints import sign
 from node.audit.database import Database
 from node.audit.lines import FIRST_PREV, Line, decode_line, encode_line
+from quorumvault.admin.audit.commands import record_command
+from quorumvault.admin.errors import InvalidInputError
 from quorumvault.cli import app
-from quorumvault.cli.audit.directory import record_command
 from quorumvault.cli.exits import Failure
 from tests.support.cluster.table_cluster import CLUSTER_ID
 from tests.support.node.audited import AUTHORITY, pair_of
@@ -111,7 +112,7 @@ def test_commands_on_the_cluster_directory_form_a_chain():
         record_command(Path(), "certs issue", holder=f"operator {name}")
     assert run("verify audit.jsonl --ca ca.pem").exit_code == 0
     assert verify(altered(Path("audit.jsonl").read_text().splitlines())).exit_code == 8
-    with pytest.raises(Failure, match="'certs issue' was not done"):
+    with pytest.raises(InvalidInputError, match="'certs issue' was not done"):
         record_command(Path("ca.pem"), "certs issue")
 
 

@@ -16,7 +16,7 @@ from cluster.transport.chains import authorities_of
 from node import creation
 from node.config import tls_files
 from quorumvault.admin.certs import key_pair, sign_command
-from quorumvault.cli.admin.client import AdminClient
+from quorumvault.admin.client import AdminClient
 from quorumvault.cli.vault_access import _default_state
 from tests.support.admin.directory_commands import (
     ROTATION_STEPS,

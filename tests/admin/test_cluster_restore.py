@@ -19,11 +19,11 @@ from cluster.membership import cluster_file
 from cluster.transport import certificates
 from cluster.types import EPOCH_SPAN
 from node import creation
+from quorumvault.admin import directory as cluster_directory
 from quorumvault.admin.certs import key_pair
+from quorumvault.admin.client import AdminClient
 from quorumvault.admin.restore import choice
 from quorumvault.admin.restore.restore_set import DAY_S, FIRST_DAY, MAX_EPOCH_BY_CLOCK, next_epoch
-from quorumvault.cli import cluster_directory
-from quorumvault.cli.admin.client import AdminClient
 from quorumvault.cli.exits import Failure
 from tests.support.admin.admin_servers import AdminServers
 from tests.support.admin.lost_vault import ADA, cut, flip

@@ -17,11 +17,11 @@ from typer.testing import CliRunner
 
 from cluster.transport import certificates
 from node.creation import issue_for_node
+from quorumvault.admin.client import AdminClient
 from quorumvault.admin.deploy import inventory, plan, ssh
 from quorumvault.admin.deploy.inventory import HOME
 from quorumvault.admin.deploy.rollout import Rollout
 from quorumvault.cli import app
-from quorumvault.cli.admin.client import AdminClient
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.keys import private_pem

@@ -11,7 +11,8 @@ from typer.testing import CliRunner
 
 from cluster.membership.cluster_file import ClusterFile, at_level, encode, load, replaced, save
 from node.config.cluster_updates import RunningClusterFile
-from quorumvault.cli import app, cluster_directory
+from quorumvault.admin import directory as cluster_directory
+from quorumvault.cli import app
 from quorumvault.cli.exits import Exit, Failure
 from tests.support.admin.admin_servers import CLUSTER, AdminServers, problem
 from tests.support.cluster.table_cluster import FOUNDING, place, restored
@@ -92,8 +93,8 @@ def test_a_dry_run_and_a_second_run_change_nothing(nodes):
 def test_a_run_that_ended_after_any_node_is_completed(nodes, monkeypatch, reached):
     hand_out = cluster_directory.hand_out
 
-    def dying(client, cluster, to, news):
-        hand_out(client, cluster, to[:reached], news)
+    def dying(client, cluster, to, news, report):
+        hand_out(client, cluster, to[:reached], news, report)
         raise SystemExit
 
     with monkeypatch.context() as patch:

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from node.monitoring.verdict import Silent
-from quorumvault.cli.admin.client import ClusterNode
-from quorumvault.cli.admin.https import HttpResponse, get_all
+from quorumvault.admin.client import ClusterNode
+from quorumvault.admin.https import HttpResponse, get_all
 from quorumvault.cli.debug import contents
 
 if TYPE_CHECKING:

@@ -26,10 +26,10 @@ from node.backup.source import BackupSource
 from node.monitoring.events import EventLog
 from node.refusals import BackupRefused
 from node.workers.group import WorkerGroup
+from quorumvault.admin.https import StreamLimits
 from quorumvault.admin.vault_backup import fetch
 from quorumvault.admin.vault_backup.repository import Repository
 from quorumvault.backup.storage import Storage
-from quorumvault.cli.admin.https import StreamLimits
 from quorumvault.cli.exits import Exit
 from tests.support.admin.admin_servers import CLUSTER, NO_HTTP, AdminServers, problem
 from tests.support.admin.vault_backup_kit import KEY, ROOMY, Writer, refusal_of, result_of

@@ -26,7 +26,7 @@ from cluster.ports import Batch
 from cluster.storage.format import StoreDamagedError
 from cluster.storage.store import LmdbStore
 from node.monitoring.verdict import Silent
-from quorumvault.cli.admin.client import AdminClient
+from quorumvault.admin.client import AdminClient
 from quorumvault_engines.encoding import u64
 from tests.support.cluster.cluster_files import after_replacements
 

@@ -123,7 +123,7 @@ def test_a_hostile_node_does_not_affect_the_status_of_the_others(servers, answer
 
 @pytest.mark.slow
 def test_an_answer_that_never_ends_times_out(servers, monkeypatch):
-    monkeypatch.setattr("quorumvault.cli.admin.client.READ_TIMEOUT_S", 2.0)  # four must answer
+    monkeypatch.setattr("quorumvault.admin.client.READ_TIMEOUT_S", 2.0)  # four must answer
     ended = threading.Event()
 
     def trickle():

@@ -20,8 +20,8 @@ from hsm.errors import WordsWrong
 from node import creation
 from node.config import node_toml as configuration
 from quorumvault import connection
+from quorumvault.admin.client import AdminClient
 from quorumvault.cli import hsm
-from quorumvault.cli.admin.client import AdminClient
 from quorumvault_engines.inputs import InputError, files, values
 from tests.support.node.node_toml import node_toml
 

@@ -9,7 +9,7 @@ import subprocess
 
 import pytest
 
-from quorumvault.cli.admin.client import AdminClient
+from quorumvault.admin.client import AdminClient
 from tests.support import ROOT
 from tests.support.system.disk_vault import DiskVault
 from tests.support.waiting import wait_until

@@ -15,9 +15,9 @@ import pytest
 
 from chaos.process import replacement
 from cluster.transport.certificates import client_context
+from quorumvault.admin import https
+from quorumvault.admin.client import AdminClient
 from quorumvault.admin.doctor import gather_online
-from quorumvault.cli.admin import https
-from quorumvault.cli.admin.client import AdminClient
 from tests.support.admin.external_ca import ExternalCa, age
 from tests.support.system.harness import vault5
 from tests.support.system.membership import until_linked

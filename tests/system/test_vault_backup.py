@@ -14,9 +14,9 @@ import pytest
 
 from cluster.backup.document import new_id, node_of
 from node.backup.calls import BY_PATH
+from quorumvault.admin.client import AdminClient
 from quorumvault.admin.vault_backup.repository import Repository
 from quorumvault.backup.storage import Storage
-from quorumvault.cli.admin.client import AdminClient
 from tests.support.admin.vault_backup_kit import result_of
 from tests.support.system.accounts import Account
 from tests.support.system.membership import until_linked

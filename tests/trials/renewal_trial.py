@@ -13,8 +13,8 @@ import time
 
 import pytest
 
-from quorumvault.cli.admin import https
-from quorumvault.cli.admin.client import AdminClient
+from quorumvault.admin import https
+from quorumvault.admin.client import AdminClient
 from tests.support import ROOT
 from tests.support.admin.external_ca import age
 from tests.support.cluster.link_mesh import free_ports

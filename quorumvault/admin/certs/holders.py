@@ -13,7 +13,7 @@ from cluster.transport import certificates
 from node import creation
 from node.config import node_toml, tls_files
 from quorumvault.admin.certs import key_pair
-from quorumvault.cli.admin.client import operator_files
+from quorumvault.admin.client import operator_files
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.keys import read_certificates

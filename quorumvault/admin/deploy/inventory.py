@@ -10,7 +10,7 @@ import msgspec
 from msgspec import Struct
 
 from cluster.membership.cluster_file import ClusterFile, NodeEntry, split_address
-from quorumvault.cli import cluster_directory
+from quorumvault.admin import directory as cluster_directory
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.files import read_bytes, read_text, read_toml
 

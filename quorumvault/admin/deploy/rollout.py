@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Final
 
 import typer
 
+from quorumvault.admin.answers import Reloaded
+from quorumvault.admin.client import AdminClient
 from quorumvault.admin.deploy import ssh
-from quorumvault.cli.admin.answers import Reloaded
-from quorumvault.cli.admin.client import AdminClient
 from quorumvault.cli.exits import Exit, Failure
 
 if TYPE_CHECKING:

@@ -16,9 +16,9 @@ from node.config.tenants import KeySetUrl
 from node.monitoring.alarms import PAGE_DAYS
 from node.monitoring.untrusted import cut
 from node.monitoring.verdict import Silent
+from quorumvault.admin import https
 from quorumvault.admin.doctor import gather
 from quorumvault.admin.doctor.judge import fail, file, ok, warn
-from quorumvault.cli.admin import https
 
 if TYPE_CHECKING:
     import datetime as dt

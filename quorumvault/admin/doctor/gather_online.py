@@ -14,16 +14,16 @@ from msgspec import Struct
 
 from node.monitoring.untrusted import Unintelligible, decode
 from node.monitoring.verdict import Silent
+from quorumvault.admin import https
+from quorumvault.admin.client import status_of
 from quorumvault.admin.doctor.key_exchange import with_listener
-from quorumvault.cli.admin import https
-from quorumvault.cli.admin.client import status_of
 
 if TYPE_CHECKING:
     import datetime as dt
 
     from node.monitoring.status_report import StatusReport
-    from quorumvault.cli.admin.client import AdminClient, ClusterNode
-    from quorumvault.cli.admin.https import HttpResponse
+    from quorumvault.admin.client import AdminClient, ClusterNode
+    from quorumvault.admin.https import HttpResponse
 
 READY_STATUSES: Final = (200, 503)
 """An ops listener answers 503 when its node is not ready; the listener itself works."""

@@ -26,9 +26,9 @@ from cluster.membership.cluster_file import (
 from cluster.transport.certificates import CertificateError
 from node.creation import issue_for_node
 from node.replacement import save_directory
+from quorumvault.admin.audit.commands import record_command
 from quorumvault.admin.certs import key_pair
 from quorumvault.admin.restore.restore_set import DAY_S, next_epoch
-from quorumvault.cli.audit.directory import record_command
 from quorumvault.cli.exits import Exit, Failure, failing
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.values import join_address, parse_host

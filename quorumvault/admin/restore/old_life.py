@@ -14,8 +14,8 @@ import typer
 
 from node.monitoring.verdict import Silent
 from quorumvault.admin.certs import key_pair
-from quorumvault.cli.admin.client import AdminClient
-from quorumvault.cli.admin.https import Rejected
+from quorumvault.admin.client import AdminClient
+from quorumvault.admin.https import Rejected
 from quorumvault.cli.exits import Exit, Failure
 
 if TYPE_CHECKING:

@@ -21,10 +21,11 @@ from cluster.backup.manifest import MAX_MANIFEST_BYTES, read_manifest
 from cluster.backup.shard_file import MAX_FILE_BYTES
 from node.backup import calls
 from node.monitoring.untrusted import Unintelligible, decode
+from quorumvault.admin.errors import AdminError, DegradedError
+from quorumvault.admin.https import StreamLimits
 from quorumvault.admin.vault_backup.retention import MAX_BACKUP_S, remove_leftovers
 from quorumvault.backup.errors import StorageError
-from quorumvault.cli.admin.https import StreamLimits
-from quorumvault.cli.exits import CallFailed, Exit, Failure
+from quorumvault.cli.exits import Exit, Failure, exit_code
 
 if TYPE_CHECKING:
     import threading
@@ -33,9 +34,9 @@ if TYPE_CHECKING:
     from cluster.backup.document import Document, S
     from cluster.backup.ended_list import EndedList, EndedSummary
     from cluster.backup.manifest import Manifest
+    from quorumvault.admin.client import AdminClient
     from quorumvault.admin.vault_backup.repository import Repository
     from quorumvault.backup.progress import Progress
-    from quorumvault.cli.admin.client import AdminClient
 
 CALL: Final = StreamLimits(read_s=20.0, total_s=40.0, size=MAX_MANIFEST_BYTES)
 SHARD: Final = StreamLimits(read_s=300.0, total_s=calls.SHARD_S, size=MAX_FILE_BYTES)
@@ -107,7 +108,7 @@ class BackupFetcher:
         for node in sorted(self._nodes, key=lambda each: each <= last):
             try:
                 return self._backup_of(node, progress), failures
-            except (CallFailed, BackupDamagedError, Unintelligible) as error:
+            except (AdminError, BackupDamagedError, Unintelligible) as error:
                 failures.append(self._failure(node, error))
         raise all_failed("backup", failures)
 
@@ -137,10 +138,9 @@ class BackupFetcher:
     def _copy_shard(self, node: int, call: calls.FetchShard, progress: Progress) -> None:
         """Copy a shard via a temporary file, as uploads need the size first and may be retried."""
         if time.time() - time_of(call.id) > MAX_BACKUP_S - SHARD.total_s:
-            raise CallFailed(
+            raise DegradedError(
                 f"the backup of {self.client.label(node)} takes hours; check the network to the"
-                " node and to the storage",
-                Exit.DEGRADED,
+                " node and to the storage"
             )
         try:
             with tempfile.TemporaryFile() as file:
@@ -180,7 +180,7 @@ class BackupFetcher:
                 node = asked[answer]
                 try:
                     ended = answer.result()
-                except (CallFailed, BackupDamagedError) as error:
+                except (AdminError, BackupDamagedError) as error:
                     done.failures.append(self._failure(node, error))
                 else:
                     self._store_list(ended, last[node])
@@ -246,8 +246,8 @@ class BackupFetcher:
             raise BackupDamagedError(f"{document_id} is signed under an unknown authority")
 
     def _failure(self, node: int, error: Exception) -> Failure:
-        if isinstance(error, Failure):
-            return error
+        if isinstance(error, AdminError):
+            return Failure(str(error), exit_code(error))
         return Failure(
             f"{self.client.label(node)}: {error}; check the node and the storage", Exit.DEGRADED
         )

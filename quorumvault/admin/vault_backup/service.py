@@ -12,15 +12,15 @@ from uuid import UUID
 
 import typer
 
+from quorumvault.admin.client import AdminClient
 from quorumvault.admin.vault_backup.fetch import BackupFetcher, all_failed
 from quorumvault.admin.vault_backup.repository import Repository, open_storage
 from quorumvault.admin.vault_backup.retention import prune
 from quorumvault.backup.errors import StorageFull
 from quorumvault.backup.progress import SILENT, Progress
-from quorumvault.cli.admin.client import AdminClient
 from quorumvault.cli.backup import saved_settings
 from quorumvault.cli.backup.output import Bars, plural
-from quorumvault.cli.exits import Exit, Failure
+from quorumvault.cli.exits import EXIT_CODES, Exit, Failure, failing
 from quorumvault.cli.options import Format
 from quorumvault.cli.output import one_line, print_json
 from quorumvault.cli.terminal import console, say
@@ -169,7 +169,8 @@ def _repeat(
     while not job.stop.is_set():
         began = time.monotonic()
         try:
-            next_s, failures = turn(job, every_s)
+            with failing(EXIT_CODES):
+                next_s, failures = turn(job, every_s)
             pause_s, retry_s = began + next_s - time.monotonic(), RETRY_S
         except Failure as failure:
             if failure.exit_code is Exit.CANCELLED:

@@ -10,9 +10,12 @@ from cryptography import x509
 
 from node.audit.lines import parse_line
 from node.audit.verify import Finding
-from quorumvault.cli.admin.client import AdminClient
-from quorumvault.cli.audit import sources
-from quorumvault.cli.exits import CallFailed, Exit, Failure
+from quorumvault.admin.audit import sources
+from quorumvault.admin.client import AdminClient
+from quorumvault.admin.errors import (
+    AdminError,
+)
+from quorumvault.cli.exits import Exit, Failure, exit_code
 from quorumvault_engines.inputs.keys import read_certificates
 
 if TYPE_CHECKING:
@@ -30,7 +33,7 @@ class Reader:
         self._files = files
         self._client = None if connection is None else AdminClient.from_connection(connection)
         self._nodes: list[int] = []
-        self.unanswered: dict[int, CallFailed] = {}
+        self.unanswered: dict[int, AdminError] = {}
         if self._client is not None:
             self._nodes = list(self._client.nodes) if node is None else [node]
             self._client.require(self._nodes[0])
@@ -91,7 +94,7 @@ class Reader:
     def _asking(self, node: int) -> Iterator[None]:
         try:
             yield
-        except CallFailed as error:
+        except AdminError as error:
             typer.echo(str(error), err=True)
             self.unanswered[node] = error
 
@@ -99,4 +102,4 @@ class Reader:
         """End the command with an exit code if a node was not read."""
         if failed := list(self.unanswered.values()):
             some = len(failed) < len(self._nodes)
-            raise typer.Exit(Exit.DEGRADED if some else failed[0].exit_code)
+            raise typer.Exit(Exit.DEGRADED if some else exit_code(failed[0]))

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from quorumvault.cli.audit.directory import record_command
+from quorumvault.admin.audit.commands import record_command
 from quorumvault.cli.certs.authority import authority as authority_command
 from quorumvault.cli.certs.renewal import Days, exit_codes, renew
 from quorumvault.cli.exits import Exit, Failure, failing

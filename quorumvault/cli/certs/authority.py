@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from quorumvault.cli.audit.directory import record_command
+from quorumvault.admin.audit.commands import record_command
 from quorumvault.cli.exits import Exit, Failure, failing
 from quorumvault.cli.options import Format, Output, Yes
 from quorumvault.cli.output import print_json
@@ -91,7 +91,7 @@ def authority(
     from cluster.membership.cluster_file import ClusterFileError, load
     from cluster.transport.certificates import CertificateError
     from quorumvault.admin.certs.rotation import Rotation
-    from quorumvault.cli.cluster_directory import exclusive
+    from quorumvault.admin.directory import exclusive
 
     flags: dict[Step, bool] = {"next": publish, "switch": switch, "finish": finish}
     if sum(flags.values()) > 1:
@@ -142,7 +142,7 @@ def _check_nodes(rotation: Rotation, step: Step) -> None:
     from cluster.transport.certificates import client_context, files_in_memory
     from node.creation import issue_for_operator
     from node.monitoring.verdict import Silent
-    from quorumvault.cli.admin import https
+    from quorumvault.admin import https
 
     new, nodes = rotation.new_authority(), rotation.cluster.nodes
     pair = issue_for_operator(new, rotation.cluster.cluster_id, "rotation", days=1)

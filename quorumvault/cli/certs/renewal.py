@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorumvault.cli.audit.directory import record_command
-from quorumvault.cli.cluster_directory import exclusive
+from quorumvault.admin.audit.commands import record_command
+from quorumvault.admin.directory import exclusive
 from quorumvault.cli.exits import Exit, Failure, failing
 from quorumvault.cli.options import AuthorityKey, Format, Output
 from quorumvault.cli.output import print_json

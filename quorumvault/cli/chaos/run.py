@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
+from quorumvault.admin.errors import AdminError
 from quorumvault.cli.demo import WanProfile
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.options import TextFormat, TextOutput
@@ -123,6 +124,9 @@ def run(
     except (Failure, FaultRefusedError) as error:  # before any node was started
         delete = True
         raise Failure(str(error), getattr(error, "exit_code", Exit.USAGE)) from error
+    except AdminError:
+        delete = True
+        raise
     except DriverError as error:
         raise Failure(f"{error} (files: {folder})", Exit.UNEXPECTED) from error
     except (KeyboardInterrupt, asyncio.CancelledError) as error:

@@ -10,23 +10,22 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorumvault.cli import cluster_directory
-from quorumvault.cli.audit.directory import record_command
-from quorumvault.cli.cluster_directory import Directory
+from quorumvault.admin import directory as cluster_directory
+from quorumvault.admin.audit.commands import record_command
 from quorumvault.cli.exits import Exit, Failure, failing
-from quorumvault.cli.options import Format, Output
-from quorumvault.cli.output import print_json
+from quorumvault.cli.options import ClusterDirectory, Format, Output
+from quorumvault.cli.output import print_json, print_message
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
     from pathlib import Path
 
     from cluster.membership.cluster_file import ClusterFile
-    from quorumvault.cli.admin.client import AdminClient
+    from quorumvault.admin.client import AdminClient
 
 
 def finalize(
-    directory: Directory,
+    directory: ClusterDirectory,
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Ask every node; change nothing.")
     ] = False,
@@ -39,7 +38,7 @@ def finalize(
     """
     from cluster.levels import HIGHEST_LEVEL
     from cluster.membership.cluster_file import at_level
-    from quorumvault.cli.admin.client import AdminClient
+    from quorumvault.admin.client import AdminClient
 
     with cluster_directory.exclusive(directory):
         before = cluster_directory.load(directory)
@@ -51,7 +50,9 @@ def finalize(
             if after != before:
                 record_command(directory, "cluster finalize", level=after.level)
                 _save(directory, after)
-            away += cluster_directory.hand_out(client, after, changed, f"level {after.level}")
+            away += cluster_directory.hand_out(
+                client, after, changed, f"level {after.level}", print_message
+            )
             changed = [node for node in changed if node not in away]
     if output is Format.JSON:
         print_json(

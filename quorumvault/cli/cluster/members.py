@@ -12,7 +12,7 @@ from quorumvault.cli.output import print_json
 
 if TYPE_CHECKING:
     from cluster.membership.cluster_file import ClusterFile
-    from quorumvault.cli.admin.client import AdminClient
+    from quorumvault.admin.client import AdminClient
 
 
 def members(connection: AdminConnection, output: Output = Format.TABLE) -> None:
@@ -21,7 +21,7 @@ def members(connection: AdminConnection, output: Output = Format.TABLE) -> None:
     Exit code 4 when a membership change is in progress, or a node does not answer or has an old
     cluster file; 3 when no node answers.
     """
-    from quorumvault.cli.admin.client import AdminClient
+    from quorumvault.admin.client import AdminClient
     from quorumvault.cli.cluster import members_table
 
     client = AdminClient.from_connection(connection)

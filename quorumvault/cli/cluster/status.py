@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from rich.console import Console, Group
 
     from node.monitoring.verdict import Overview
-    from quorumvault.cli.admin.client import AdminClient
+    from quorumvault.admin.client import AdminClient
     from quorumvault.cli.cluster.status_table import Row
 
 CODES: Final = {"healthy": Exit.OK, "degraded": Exit.DEGRADED, "no-quorum": Exit.NO_QUORUM}
@@ -75,7 +75,7 @@ def status(
     Exit code 0 when healthy, 4 when degraded, 5 without a quorum; with --watch, for the last
     status.
     """
-    from quorumvault.cli.admin.client import AdminClient
+    from quorumvault.admin.client import AdminClient
 
     client = AdminClient.from_connection(connection)
     if watch:

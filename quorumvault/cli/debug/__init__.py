@@ -24,8 +24,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
     from node.monitoring.verdict import Silent
-    from quorumvault.cli.admin.client import AdminClient
-    from quorumvault.cli.admin.https import HttpResponse
+    from quorumvault.admin.client import AdminClient
+    from quorumvault.admin.https import HttpResponse
     from quorumvault.cli.debug.contents import BundleFile
 
 app = typer.Typer(no_args_is_help=True)
@@ -51,8 +51,8 @@ def bundle(
     Status, checks, metrics, events, configuration and cluster file; no secrets, and no data of any
     account. The manifest lists nodes that do not answer. Exit code 0 when the file is written.
     """
-    from quorumvault.cli.admin import https
-    from quorumvault.cli.admin.client import AdminClient
+    from quorumvault.admin import https
+    from quorumvault.admin.client import AdminClient
     from quorumvault.cli.debug import contents
 
     client = AdminClient.from_connection(connection)
@@ -119,7 +119,7 @@ def _summary(
     import msgspec
 
     from node.monitoring.judge import judge
-    from quorumvault.cli.admin.client import status_of
+    from quorumvault.admin.client import status_of
     from quorumvault.cli.debug import contents
 
     statuses = {

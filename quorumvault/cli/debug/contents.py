@@ -16,8 +16,8 @@ from node.monitoring.verdict import Silent
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from quorumvault.cli.admin.client import ClusterNode
-    from quorumvault.cli.admin.https import HttpResponse
+    from quorumvault.admin.client import ClusterNode
+    from quorumvault.admin.https import HttpResponse
 
 EVENTS: Final = 1000
 """Events to read from each node: all that it keeps."""

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorumvault.cli.cluster_directory import exclusive
+from quorumvault.admin.directory import exclusive
 from quorumvault.cli.exits import Exit, Failure, require_linux
 from quorumvault_engines.durable_file import replace_file
 

@@ -10,17 +10,18 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
+from quorumvault.admin.errors import AdminError
 from quorumvault.cli.completion import node_ids
 from quorumvault.cli.events.reader import NodeEvent, Reader, merge, render
-from quorumvault.cli.exits import CallFailed, Exit
+from quorumvault.cli.exits import Exit, exit_code
 from quorumvault.cli.options import AdminConnection, Format, OutputLines
 from quorumvault.cli.output import print_json
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from quorumvault.cli.admin.answers import Events
-    from quorumvault.cli.admin.client import AdminClient
+    from quorumvault.admin.answers import Events
+    from quorumvault.admin.client import AdminClient
 
 POLL_S: Final = 1.0
 MAX_PAGES: Final = 8
@@ -41,7 +42,7 @@ class EventSource:
 
     node: int
     reader: Reader = field(default_factory=Reader)
-    error: CallFailed | None = None
+    error: AdminError | None = None
     """Why the last call failed."""
 
 
@@ -67,7 +68,7 @@ def events(
     A node keeps its last 1,000 events until it stops. Exit code 4 when some node does not answer, 3
     when none does.
     """
-    from quorumvault.cli.admin.client import AdminClient
+    from quorumvault.admin.client import AdminClient
 
     client = AdminClient.from_connection(connection)
     if node is not None:
@@ -83,7 +84,7 @@ def events(
         return
     failed = [each.error for each in sources if each.error is not None]
     if failed:
-        raise typer.Exit(Exit.DEGRADED if len(failed) < len(sources) else failed[0].exit_code)
+        raise typer.Exit(Exit.DEGRADED if len(failed) < len(sources) else exit_code(failed[0]))
 
 
 def _read(client: AdminClient, sources: list[EventSource]) -> list[NodeEvent]:
@@ -94,13 +95,13 @@ def _read(client: AdminClient, sources: list[EventSource]) -> list[NodeEvent]:
 
 
 def _read_node(client: AdminClient, source: EventSource) -> list[NodeEvent]:
-    from quorumvault.cli.admin.answers import Events
+    from quorumvault.admin.answers import Events
 
     found: list[NodeEvent] = []
     for _ in range(MAX_PAGES):
         try:
             answer: Events = client.ask(source.node, "GET", source.reader.path, Events)
-        except CallFailed as error:
+        except AdminError as error:
             if source.error is None:  # report the error once, not at every poll
                 typer.echo(str(error), err=True)
             source.error = error

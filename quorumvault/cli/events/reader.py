@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from quorumvault.cli.admin.answers import Event, Events
+    from quorumvault.admin.answers import Event, Events
 
 PAGE: Final = 500
 LEVELS: Final = ("info", "warning", "error")

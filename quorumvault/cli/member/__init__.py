@@ -15,9 +15,8 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from quorumvault.cli.audit.directory import record_command
-from quorumvault.cli.cluster_directory import (
-    Directory,
+from quorumvault.admin.audit.commands import record_command
+from quorumvault.admin.directory import (
     check_files,
     check_level,
     exclusive,
@@ -29,15 +28,15 @@ from quorumvault.cli.member import output as show
 from quorumvault.cli.member import plan
 from quorumvault.cli.member.plan import Change, change_of
 from quorumvault.cli.member.update import update as update_command
-from quorumvault.cli.options import AuthorityKey, Format, Output
-from quorumvault.cli.output import print_json
+from quorumvault.cli.options import AuthorityKey, ClusterDirectory, Format, Output
+from quorumvault.cli.output import print_json, print_message
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Mapping
 
     from cluster.membership.cluster_file import ClusterFile, NodeEntry
     from node.monitoring.status_report import StatusReport
-    from quorumvault.cli.admin.client import AdminClient
+    from quorumvault.admin.client import AdminClient
 
 app = typer.Typer(no_args_is_help=True)
 
@@ -52,7 +51,7 @@ Address = Annotated[
 @app.command("replace")
 def replace(
     old: Annotated[int, typer.Argument(help="The id of the lost node.")],
-    directory: Directory,
+    directory: ClusterDirectory,
     new_id: Annotated[
         int | None,
         typer.Option("--id", min=1, help="The new node's id.", show_default="the next free one"),
@@ -115,12 +114,12 @@ app.command("update")(update_command)
 
 
 @app.command("sync")
-def sync(directory: Directory) -> None:
+def sync(directory: ClusterDirectory) -> None:
     """Send the directory's cluster file to every node, for those that were down.
 
     Exit code 4 when a node did not receive it.
     """
-    from quorumvault.cli.admin.client import AdminClient
+    from quorumvault.admin.client import AdminClient
 
     cluster = load(directory)
     statuses = show.answering(AdminClient.from_directory(directory, cluster.nodes))
@@ -171,7 +170,7 @@ for _name, _reason in UNSUPPORTED.items():
 
 def _checked_statuses(directory: Path, change: Change) -> dict[int, StatusReport]:
     """The status of every node that answers; refuses a change that must not begin now."""
-    from quorumvault.cli.admin.client import AdminClient
+    from quorumvault.admin.client import AdminClient
 
     client = AdminClient.from_directory(directory, change.before.nodes)
     deadline = time.monotonic() + ELECTION_S
@@ -238,7 +237,7 @@ def _distribute(
 ) -> list[int]:
     """Send the file to every member, the old node last; returns the nodes that did not take it."""
     from cluster.membership.cluster_file import encode
-    from quorumvault.cli.admin.client import AdminClient
+    from quorumvault.admin.client import AdminClient
 
     # The newest replacement may not have started yet; its folder has the file.
     members = [
@@ -247,7 +246,7 @@ def _distribute(
         if each.id in answering or not each.joined == cluster.revision > cluster.founding_revision
     ]
     client = AdminClient.from_directory(directory, cluster.nodes)
-    failed = hand_out(client, cluster, members, f"revision {cluster.revision}")
+    failed = hand_out(client, cluster, members, f"revision {cluster.revision}", print_message)
     if old is not None:  # if it still runs, it stops when it reads the file
         last = AdminClient.from_directory(directory, [old])
         if isinstance(last.call(old.id, "PUT", "/v1/cluster", encode(cluster)), bytes):

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from node.monitoring.status_report import StatusReport
-    from quorumvault.cli.admin.client import AdminClient
+    from quorumvault.admin.client import AdminClient
     from quorumvault.cli.member.plan import Change
 
 POLL_S: Final = 1.0
@@ -102,7 +102,7 @@ def wait(directory: Path, change: Change, timeout_s: float) -> None:
     from rich.console import Console
     from rich.progress import BarColumn, MofNCompleteColumn, Progress
 
-    from quorumvault.cli.admin.client import AdminClient
+    from quorumvault.admin.client import AdminClient
 
     client = AdminClient.from_directory(directory, change.after.nodes)
     deadline = time.monotonic() + timeout_s

@@ -12,9 +12,8 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorumvault.cli.audit.directory import record_command
-from quorumvault.cli.cluster_directory import (
-    Directory,
+from quorumvault.admin.audit.commands import record_command
+from quorumvault.admin.directory import (
     check_files,
     check_level,
     exclusive,
@@ -24,8 +23,8 @@ from quorumvault.cli.cluster_directory import (
 from quorumvault.cli.exits import Exit, Failure, failing
 from quorumvault.cli.member.output import answering, check_distributed
 from quorumvault.cli.member.plan import parse_addresses
-from quorumvault.cli.options import AuthorityKey, Format, NodeId, Output
-from quorumvault.cli.output import print_json, table
+from quorumvault.cli.options import AuthorityKey, ClusterDirectory, Format, NodeId, Output
+from quorumvault.cli.output import print_json, print_message, table
 from quorumvault_engines.inputs.values import join_address, parse_host
 
 if TYPE_CHECKING:
@@ -40,7 +39,7 @@ Address = Annotated[str | None, typer.Option(help="host:port of this listener.")
 
 def update(
     node: NodeId,
-    directory: Directory,
+    directory: ClusterDirectory,
     host: Annotated[
         str | None, typer.Option(help="The new host of all four listeners; the ports stay.")
     ] = None,
@@ -140,7 +139,7 @@ def _check_hosts(old: NodeEntry, new: NodeEntry, *, force: bool) -> None:
 
 def _check_others(directory: Path, cluster: ClusterFile, node: int, *, force: bool) -> None:
     """The others must have a quorum, because the node may be unreachable afterwards."""
-    from quorumvault.cli.admin.client import AdminClient
+    from quorumvault.admin.client import AdminClient
 
     client = AdminClient.from_directory(directory, cluster.peers_of(node))
     statuses = answering(client)
@@ -176,14 +175,16 @@ def _write(
 
 def _distribute(directory: Path, cluster: ClusterFile, old: NodeEntry) -> list[int]:
     """Send the file to all, to the moved node wherever it is; returns those that lack it."""
-    from quorumvault.cli.admin.client import AdminClient
+    from quorumvault.admin.client import AdminClient
 
     stayed = answering(AdminClient.from_directory(directory, [old]))
     nodes = [old if each.id in stayed else each for each in cluster.nodes]
     client = AdminClient.from_directory(directory, nodes)
     # The moved node may still have its old names. Every call checks the node's URI instead.
     client.context.check_hostname = False
-    return hand_out(client, cluster, list(client.nodes), f"the addresses of node {old.id}")
+    return hand_out(
+        client, cluster, list(client.nodes), f"the addresses of node {old.id}", print_message
+    )
 
 
 def _show_steps(directory: Path, node: int, *, informed: bool, certificate: bool) -> None:

@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from quorumvault.cli import cluster_directory
+from quorumvault.admin import directory as cluster_directory
 from quorumvault.cli.exits import Exit, Failure, failing
 from quorumvault.cli.options import Format, NodeConfig, Output, StorageOption
 

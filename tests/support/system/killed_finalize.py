@@ -13,7 +13,8 @@ import sys
 from pathlib import Path
 
 from cluster.storage.disk_thread import DiskThread
-from quorumvault.cli import cluster_directory, main
+from quorumvault.admin import directory as cluster_directory
+from quorumvault.cli import main
 
 STEP = sys.argv.pop(1)
 replace, submit, hand_out = Path.replace, DiskThread.submit, cluster_directory.hand_out
@@ -38,8 +39,8 @@ def submitting(disk, batch, done):
     submit(disk, batch, durable)
 
 
-def handing_out(client, cluster, nodes, news):
-    hand_out(client, cluster, nodes[:1], news)
+def handing_out(client, cluster, nodes, news, report):
+    hand_out(client, cluster, nodes[:1], news, report)
     reached("sent")
 
 

@@ -10,7 +10,7 @@ import threading
 from typing import TYPE_CHECKING, TypeVar
 
 from node.monitoring.verdict import Silent
-from quorumvault.cli.admin.client import AdminClient
+from quorumvault.admin.client import AdminClient
 from tests.support import forked
 from tests.support.engines import sodium_client as opaque
 from tests.support.system.accounts import Guess

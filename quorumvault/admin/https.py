@@ -20,7 +20,9 @@ from urllib.parse import urlsplit
 
 from node.monitoring.untrusted import cut
 from node.monitoring.verdict import Silent
-from quorumvault.cli.exits import Exit, Failure
+from quorumvault.admin.errors import (
+    InvalidInputError,
+)
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.keys import (
     certificate_file,
@@ -280,7 +282,7 @@ def operator_context(authority: Path, certificate: Path, key: Path, hint: str) -
         read_certificates_pem(certificate, "operator's certificate")  # ssl names no file or cause
         read_private_key(key, "operator's key")
     except InputError as error:
-        raise Failure(f"{error}; or {hint}", Exit.USAGE) from error
+        raise InvalidInputError(f"{error}; or {hint}") from error
     file = authority
     try:
         context = trusting(trusted)
@@ -288,9 +290,8 @@ def operator_context(authority: Path, certificate: Path, key: Path, hint: str) -
         file = certificate
         context.load_cert_chain(certificate, key)
     except OSError as error:  # also ssl.SSLError
-        raise Failure(
+        raise InvalidInputError(
             f"{file} cannot be loaded ({error.strerror or error}); is {key.name} its key, and "
-            f"are both PEM in UTF-8? {hint}",
-            Exit.USAGE,
+            f"are both PEM in UTF-8? {hint}"
         ) from error
     return context

@@ -13,20 +13,29 @@ from node.monitoring.judge import judge
 from node.monitoring.status_report import StatusReport
 from node.monitoring.untrusted import Unintelligible, cut, decode
 from node.monitoring.verdict import NodeLocation, Silent
-from quorumvault.cli.admin import https
-from quorumvault.cli.exits import CallFailed, Exit, Failure
+from quorumvault.admin import https
+from quorumvault.admin.errors import (
+    AdminError,
+    ConflictError,
+    DegradedError,
+    DeniedError,
+    InvalidInputError,
+    NoQuorumError,
+    NotFoundError,
+    UnreachableError,
+)
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.files import folder_of, read_json
 from quorumvault_engines.inputs.values import parse_url
 
 if TYPE_CHECKING:
     import ssl
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Iterable, Iterator, Mapping
     from pathlib import Path
 
     from cluster.membership.cluster_file import NodeEntry
     from node.monitoring.verdict import Overview
-    from quorumvault.cli.admin.https import HttpResponse
+    from quorumvault.admin.https import HttpResponse
 
 T = TypeVar("T")
 
@@ -35,17 +44,32 @@ CALL_TIMEOUT_S: Final = 10.0
 """A node answers a leadership transfer within 5 s, and a reload once it has read every file."""
 MAX_DETAIL: Final = 400
 """Characters of a node's explanation that are shown."""
-EXPIRED: Final = "certificate-expired"
-"""`CallFailed.problem` when the node's certificate has expired."""
 
-_EXIT_CODES: Final = {
-    400: Exit.USAGE,
-    403: Exit.DENIED,
-    404: Exit.NOT_FOUND,
-    409: Exit.CONFLICT,
-    413: Exit.USAGE,
-    422: Exit.USAGE,  # invalid configuration
+_ERRORS: Final[Mapping[int, type[AdminError]]] = {
+    400: InvalidInputError,
+    403: DeniedError,
+    404: NotFoundError,
+    409: ConflictError,
+    413: InvalidInputError,
+    422: InvalidInputError,  # invalid configuration
 }
+"""The error for the HTTP status of a refusal. Any other status is a `DegradedError`."""
+
+
+class CertificateExpiredError(UnreachableError):
+    """The node's certificate has expired, so nothing was sent to it."""
+
+
+class NodeDiskError(DegradedError):
+    """The node refused the call because its disk is full, slow or failing."""
+
+
+class NotLeaderError(ConflictError):
+    """The node does not lead the shard. `leader` is the node that does, if it is known."""
+
+    def __init__(self, message: str, leader: int | None) -> None:
+        super().__init__(message)
+        self.leader = leader
 
 
 @dataclass(frozen=True)
@@ -124,13 +148,12 @@ def _read(path: Path) -> tuple[_ConnectionFile, list[ClusterNode]]:
         found = msgspec.convert(read_json(path, "--connection"), _ConnectionFile)
         nodes = _nodes(found, f"--connection {path}")
     except InputError as error:
-        raise Failure(str(error), Exit.USAGE) from error
+        raise InvalidInputError(str(error)) from error
     except ValueError as error:
-        raise Failure(
+        raise InvalidInputError(
             f"{path} is not a connection file with admin access ({error}); use the demo's, "
             "deploy/run/connection.json of 'make up', or operator/connection.json of 'cluster "
-            "create'",
-            Exit.USAGE,
+            "create'"
         ) from error
     return found, nodes
 
@@ -204,7 +227,7 @@ class AdminClient:
         """Check that the cluster has this node."""
         if node not in self.nodes:
             known = ", ".join(map(str, self.nodes))
-            raise Failure(f"no node {node} in the connection file: it has {known}", Exit.NOT_FOUND)
+            raise NotFoundError(f"no node {node} in the connection file: it has {known}")
 
     def call(
         self,
@@ -214,7 +237,7 @@ class AdminClient:
         data: bytes | None = None,
         timeout_s: float = READ_TIMEOUT_S,
     ) -> bytes | CallRefused | Silent:
-        """Call one node, and return the body of its answer."""
+        """Call one node. Return the body of its answer, its refusal, or why it did not answer."""
         url = f"{self.nodes[node].admin}{path}"
         response = https.request(self.context, url, method, data, timeout_s, node)
         if isinstance(response, Silent):
@@ -222,7 +245,7 @@ class AdminClient:
         return response.body if response.status // 100 == 2 else _refused(response)
 
     def fetch(self, node: int, method: str, path: str, data: bytes | None = None) -> bytes:
-        """Call one node, and return the body of its answer; raises CallFailed."""
+        """Call one node, and return the body of its answer. Any failure is an `AdminError`."""
         self.require(node)
         answer = self.call(node, method, path, data, CALL_TIMEOUT_S)
         if isinstance(answer, Silent):
@@ -232,26 +255,20 @@ class AdminClient:
         return answer
 
     def ask(self, node: int, method: str, path: str, kind: type[T], data: bytes | None = None) -> T:
-        """Call one node, and decode its answer.
-
-        Raises:
-            CallFailed: it refused, did not answer, or its answer is invalid.
-
-        """
+        """Call one node, and decode its answer. Any failure is an `AdminError`."""
         answer = self.fetch(node, method, path, data)
         try:
             return decode(answer, kind)
         except Unintelligible as error:
-            raise CallFailed(
+            raise AdminError(
                 f"{self.label(node)}: {error}; does it run another version? See 'quorumvault "
-                "cluster status'",
-                Exit.UNEXPECTED,
+                "cluster status'"
             ) from error
 
     def stream(
         self, node: int, path: str, data: bytes, limits: https.StreamLimits
     ) -> Iterator[bytes]:
-        """POST to one node, and yield its answer in pieces; raises CallFailed."""
+        """POST to one node, and yield its answer in pieces. Any failure is an `AdminError`."""
         url = f"{self.nodes[node].admin}{path}"
         for piece in https.stream(self.context, url, data, node, limits):
             if isinstance(piece, Silent):
@@ -260,30 +277,25 @@ class AdminClient:
                 raise self._failure(node, f"POST {path}", _refused(piece))
             yield piece
 
-    def _unanswered(self, node: int, answer: Silent) -> CallFailed:
+    def _unanswered(self, node: int, answer: Silent) -> AdminError:
         if isinstance(answer, https.Expired):
-            return CallFailed(
+            return CertificateExpiredError(
                 f"the certificate of {self.label(node)} has expired: run 'quorumvault certs renew' "
                 "and copy the pair to the node, which loads it or logs why not "
-                "(docs/certificates.md)",
-                Exit.CONNECTION,
-                EXPIRED,
+                "(docs/certificates.md)"
             )
         if isinstance(answer, https.OtherNode):
-            return CallFailed(
+            return ConflictError(
                 f"{self.label(node)}: {answer.reason} {self.nodes[node].admin}, so nothing was "
-                "sent; use a current connection file, with admin.urls in the order of endpoints",
-                Exit.CONFLICT,
+                "sent; use a current connection file, with admin.urls in the order of endpoints"
             )
-        return CallFailed(
+        return UnreachableError(
             f"{self.label(node)} does not answer at {self.nodes[node].admin} "
-            f"({answer.reason}); 'quorumvault cluster status' shows which nodes do",
-            Exit.CONNECTION,
+            f"({answer.reason}); 'quorumvault cluster status' shows which nodes do"
         )
 
-    def _failure(self, node: int, call: str, refused: CallRefused) -> CallFailed:
+    def _failure(self, node: int, call: str, refused: CallRefused) -> AdminError:
         name = self.label(node)
-        code = _EXIT_CODES.get(refused.status, Exit.DEGRADED)
         if refused.status == 403:
             message = (
                 f"{name} does not accept this operator certificate ({refused.reason}): use "
@@ -299,8 +311,12 @@ class AdminClient:
         else:
             message = f"{name} refuses: {refused.reason}"
         if refused.code == "no-quorum":
-            code = Exit.NO_QUORUM
-        return CallFailed(message, code, refused.code, refused.leader)
+            return NoQuorumError(message)
+        if refused.code == "not-leader":
+            return NotLeaderError(message, refused.leader or None)
+        if refused.code == "disk":
+            return NodeDiskError(message)
+        return _ERRORS.get(refused.status, DegradedError)(message)
 
     def statuses(self) -> dict[int, StatusReport | Silent]:
         """Ask every node for its status, all at the same time."""

@@ -1,5 +1,7 @@
 """The audit trail of the cluster directory: the commands that change it or use the CA's key."""
 
+# ruff: noqa: PLC0415 - the command line imports this module at its start
+
 from __future__ import annotations
 
 import fcntl
@@ -10,7 +12,9 @@ import time
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from quorumvault.cli.exits import Exit, Failure
+from quorumvault.admin.errors import (
+    InvalidInputError,
+)
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -22,7 +26,7 @@ _FLAGS: Final = os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW
 def record_command(directory: Path, call: str, **details: str | int | list[int]) -> None:
     """Record a command durably. Call it after the checks, and before the first change."""
     from node.audit.lines import FIRST_PREV, Line, encode_line, timestamp
-    from quorumvault.cli.audit.sources import parsed
+    from quorumvault.admin.audit.sources import parsed
     from quorumvault_engines.durable_file import sync_directory
 
     path = directory / FILE_NAME
@@ -51,10 +55,9 @@ def record_command(directory: Path, call: str, **details: str | int | list[int])
             os.fsync(file.fileno())
         sync_directory(directory)
     except OSError as error:
-        raise Failure(
+        raise InvalidInputError(
             f"audit trail {path} cannot be written ({error.strerror}), so '{call}' was not done:"
-            " check disk space and permissions",
-            Exit.USAGE,
+            " check disk space and permissions"
         ) from error
 
 

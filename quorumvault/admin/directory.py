@@ -1,49 +1,47 @@
 """The directory of `cluster create`, for commands that change its cluster file and send it out."""
 
+# ruff: noqa: PLC0415 - the command line imports this module at its start
+
 from __future__ import annotations
 
 import contextlib
 import fcntl
 import os
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING
 
-import typer
-
-from quorumvault.cli.exits import Exit, Failure, failing
+from quorumvault.admin.errors import (
+    ConflictError,
+    DegradedError,
+    InvalidInputError,
+)
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+    from pathlib import Path
 
     from cluster.membership.cluster_file import ClusterFile
     from node.monitoring.status_report import StatusReport
-    from quorumvault.cli.admin.client import AdminClient
-
-Directory = Annotated[
-    Path, typer.Option("--cluster", help="The directory of 'cluster create'.", file_okay=False)
-]
+    from quorumvault.admin.client import AdminClient
 
 
 @contextlib.contextmanager
 def exclusive(directory: Path) -> Iterator[None]:
-    """Lock the directory: of two commands at once, one would undo the other."""
+    """Lock the directory, so that two commands cannot overwrite each other's changes."""
     try:
         handle = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     except OSError as error:
-        raise Failure(
+        raise InvalidInputError(
             f"{directory} cannot be opened ({error.strerror}): give the directory that "
-            "'quorumvault cluster create' wrote",
-            Exit.USAGE,
+            "'quorumvault cluster create' wrote"
         ) from error
     try:
         try:
             fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            raise Failure(
+            raise ConflictError(
                 f"another quorumvault command is changing {directory}: nothing was "
-                "changed; try again when it is done",
-                Exit.CONFLICT,
+                "changed; try again when it is done"
             ) from None
         yield
     finally:
@@ -55,13 +53,14 @@ def load(directory: Path) -> ClusterFile:
     from cluster.membership import cluster_file
 
     if not (directory / "cluster.json").exists():
-        raise Failure(
+        raise InvalidInputError(
             f"{directory}/cluster.json does not exist: give the directory that "
-            "'quorumvault cluster create' wrote (of a demo's --root ROOT: ROOT/cluster)",
-            Exit.USAGE,
+            "'quorumvault cluster create' wrote (of a demo's --root ROOT: ROOT/cluster)"
         )
-    with failing({cluster_file.ClusterFileError: Exit.USAGE}):
+    try:
         return cluster_file.load(directory / "cluster.json")
+    except cluster_file.ClusterFileError as error:
+        raise InvalidInputError(str(error)) from error
 
 
 def check_files(cluster: ClusterFile, client: AdminClient, nodes: Iterable[int]) -> None:
@@ -72,10 +71,12 @@ def check_files(cluster: ClusterFile, client: AdminClient, nodes: Iterable[int])
         answer = client.call(node, "GET", "/v1/cluster")
         if not isinstance(answer, bytes):
             continue
-        with failing({ClusterFileError: Exit.CONFLICT}):
+        try:
             theirs = parse(answer, f"of node {node}")
+        except ClusterFileError as error:
+            raise ConflictError(str(error)) from error
         if not extends(cluster, theirs):
-            raise Failure(f"node {node} {_difference(cluster, theirs)}", Exit.CONFLICT)
+            raise ConflictError(f"node {node} {_difference(cluster, theirs)}")
 
 
 def _difference(ours: ClusterFile, theirs: ClusterFile) -> str:
@@ -111,20 +112,26 @@ def check_level(
     members = [statuses[each.id] for each in cluster.nodes if each.id in statuses]
     older = [each for each in members if cluster.level not in each.levels]
     if older and all(each.level < cluster.level for each in members):
-        raise Failure(
+        raise DegradedError(
             f"an interrupted 'cluster finalize' left level {cluster.level} in {directory}, which "
             f"the release of node {older[0].node} does not know: nothing was changed; upgrade that "
-            "node, or copy its cluster.json into the directory",
-            Exit.DEGRADED,
+            "node, or copy its cluster.json into the directory"
         )
 
 
 def hand_out(
-    client: AdminClient, cluster: ClusterFile, nodes: Sequence[int], news: str
+    client: AdminClient,
+    cluster: ClusterFile,
+    nodes: Sequence[int],
+    news: str,
+    report: Callable[[str], None],
 ) -> list[int]:
-    """Send the file to `nodes`, and tell which have `news`; returns those that did not take it."""
+    """Send the cluster file to `nodes`, and return those that did not accept it.
+
+    `report` gets one line for each node. `news` names what is new in the file, such as "level 4".
+    """
     from cluster.membership.cluster_file import encode
-    from quorumvault.cli.admin.client import CALL_TIMEOUT_S, CallRefused
+    from quorumvault.admin.client import CALL_TIMEOUT_S, CallRefused
 
     data = encode(cluster)
     failed: list[int] = []
@@ -134,9 +141,9 @@ def hand_out(
         )
         for node, answer in zip(nodes, answers, strict=True):
             if isinstance(answer, bytes):
-                typer.echo(f"node {node} has {news}", err=True)
+                report(f"node {node} has {news}")
             else:
                 failed.append(node)
                 verb = "refuses" if isinstance(answer, CallRefused) else "does not answer"
-                typer.echo(f"node {node} {verb}: {answer.reason}", err=True)
+                report(f"node {node} {verb}: {answer.reason}")
     return failed

@@ -9,13 +9,17 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 
 from node.audit.lines import Line, parse_line
-from quorumvault.cli.exits import CallFailed, Exit, Failure
+from quorumvault.admin.client import NodeDiskError
+from quorumvault.admin.errors import (
+    AdminError,
+    InvalidInputError,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from quorumvault.cli.admin.client import AdminClient
+    from quorumvault.admin.client import AdminClient
 
 PAGE_LINES: Final = 400
 """A page of the longest lines stays below the limit for an answer."""
@@ -34,19 +38,18 @@ def read_file(path: Path) -> Iterator[tuple[str, bytes]]:
             with io.TextIOWrapper(file, "utf-16" if wide else "utf-8", "replace") as text:
                 for number, row in enumerate(iter(lambda: text.readline(MAX_LINE), ""), 1):
                     if len(row) == MAX_LINE:
-                        raise Failure(f"{path}:{number} is too long for an audit line", Exit.USAGE)
+                        raise InvalidInputError(f"{path}:{number} is too long for an audit line")
                     if row.strip():
                         yield f"{path}:{number}", row[max(0, row.find("{")) :].strip().encode()
     except OSError as error:
-        raise Failure(
+        raise InvalidInputError(
             f"{path} cannot be read ({error.strerror}): give a file of 'quorumvault audit export'"
-            " or of a sink",
-            Exit.USAGE,
+            " or of a sink"
         ) from error
 
 
 def read_page(client: AdminClient, node: int, after: int) -> list[bytes]:
-    """The next lines of a node; raises CallFailed."""
+    """The next lines of a node."""
     return client.fetch(node, "GET", f"/v1/audit?after={after}&limit={PAGE_LINES}").splitlines()
 
 
@@ -56,12 +59,10 @@ def parsed(rows: list[bytes]) -> list[Line]:
 
 
 def read_node(client: AdminClient, node: int, after: int = 0) -> Iterator[bytes]:
-    """Have a node sign its trail, and yield the lines up to that checkpoint; raises CallFailed."""
+    """Have a node sign its trail, and yield the lines up to that checkpoint."""
     try:
         end = client.ask(node, "POST", "/v1/audit/checkpoint", _Signed).seq
-    except CallFailed as error:
-        if error.problem != "disk":  # a node with a full disk can still be read
-            raise
+    except NodeDiskError:  # a node with a full disk cannot sign, but it can still be read
         end = None
     while page := read_page(client, node, after):
         before = after
@@ -72,7 +73,6 @@ def read_node(client: AdminClient, node: int, after: int = 0) -> Iterator[bytes]
             if after == end:
                 return
         if after <= before:
-            raise CallFailed(
-                f"{client.label(node)}: its audit trail is damaged after line {before}",
-                Exit.UNEXPECTED,
+            raise AdminError(
+                f"{client.label(node)}: its audit trail is damaged after line {before}"
             )

@@ -1,0 +1,1 @@
+"""Reading and verifying audit trails, and the trail of the cluster directory."""

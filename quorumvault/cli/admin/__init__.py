@@ -1,1 +1,0 @@
-"""The operator's client for the nodes of a cluster."""
