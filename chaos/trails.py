@@ -7,11 +7,11 @@ import time
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from node.audit.verify import Verifier
+from quorumvault.admin.audit.reader import Reader
 from quorumvault.admin.audit.sources import parsed, read_page
+from quorumvault.admin.audit.verify import Verifier
 from quorumvault.admin.client import AdminClient
 from quorumvault.admin.errors import AdminError
-from quorumvault.cli.audit.reader import Reader
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -308,7 +308,7 @@ def repack(
     """
     from hsm import repacking
     from hsm.package import read_header
-    from quorumvault.cli.repack_files import RepackFiles
+    from quorumvault.admin.repack import RepackFiles
     from quorumvault.cli.vault_access import disable_core_dumps
 
     disable_core_dumps()

@@ -7,7 +7,7 @@ import shutil
 import pytest
 
 from cluster.membership.cluster_file import NodeEntry
-from node import creation
+from quorumvault.admin.create import create_cluster
 from tests.support.cluster.link_mesh import free_ports
 
 
@@ -19,7 +19,7 @@ def created(tmp_path_factory):
         for n in range(1, 6)
     ]
     root = tmp_path_factory.mktemp("rotation") / "cluster"
-    return root, creation.create(root, name="demo", nodes=nodes)
+    return root, create_cluster(root, name="demo", nodes=nodes)
 
 
 @pytest.fixture

@@ -14,8 +14,8 @@ from typer.testing import CliRunner
 from cluster.membership.cluster_file import NodeEntry
 from cluster.transport import certificates
 from cluster.transport.certificates import NodeIdentity, OperatorIdentity, peer_identity
-from node import creation
 from quorumvault.admin.certs import key_pair
+from quorumvault.admin.create import create_cluster
 from quorumvault.cli import certs
 from quorumvault.cli.exits import Failure
 from tests.support.cluster.link_mesh import free_ports
@@ -29,7 +29,7 @@ def created(tmp_path_factory):
         for n in range(1, 6)
     ]
     root = tmp_path_factory.mktemp("certs") / "cluster"
-    return root, creation.create(root, name="demo", nodes=nodes).cluster
+    return root, create_cluster(root, name="demo", nodes=nodes).cluster
 
 
 @pytest.fixture

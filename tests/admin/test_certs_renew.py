@@ -13,10 +13,10 @@ from cluster.membership import cluster_file
 from cluster.membership.restore_point import Restore
 from cluster.transport.certificates import Authority
 from cluster.transport.chains import authorities_of
-from node import creation
 from node.config import tls_files
 from quorumvault.admin.certs import key_pair, sign_command
 from quorumvault.admin.client import AdminClient
+from quorumvault.admin.create import issue_for_node
 from quorumvault.cli.vault_access import _default_state
 from tests.support.admin.directory_commands import (
     ROTATION_STEPS,
@@ -171,9 +171,7 @@ def test_a_backup_leads_through_its_intermediate_to_the_root(created, directory,
     data = Author(bytes(32), tls.cert_pem, tls.key_pem).write(summary, b"")
     document = read_document(data, Summary, "backup")
     assert [document.issued_by([each]) for each in tls.authorities] == [False, True]
-    by_node = creation.issue_for_node(
-        Authority(tls.cert_pem, tls.key_pem), cluster, cluster.node(3)
-    )
+    by_node = issue_for_node(Authority(tls.cert_pem, tls.key_pem), cluster, cluster.node(3))
     key_pair.exchange(directory / "nodes/3", by_node)
     assert not authorities_of(read_tls_files(directory, "nodes/3").own, tls.chain, tls.authorities)
 

@@ -18,10 +18,10 @@ from msgspec.structs import replace
 from cluster.membership import cluster_file
 from cluster.transport import certificates
 from cluster.types import EPOCH_SPAN
-from node import creation
 from quorumvault.admin import directory as cluster_directory
 from quorumvault.admin.certs import key_pair
 from quorumvault.admin.client import AdminClient
+from quorumvault.admin.create import issue_for_node, write_pair
 from quorumvault.admin.restore import choice
 from quorumvault.admin.restore.restore_set import DAY_S, FIRST_DAY, MAX_EPOCH_BY_CLOCK, next_epoch
 from quorumvault.cli.exits import Failure
@@ -121,7 +121,7 @@ def test_full_storage_leaves_the_directory_as_it_is(lost, monkeypatch):
 
 def test_a_backup_counts_only_under_a_present_or_former_authority(lost):
     other = certificates.create_authority("demo")
-    issued = creation.issue_for_node(other, lost.cluster, lost.cluster.node(1))
+    issued = issue_for_node(other, lost.cluster, lost.cluster.node(1))
     key_pair.exchange(lost.directory / "nodes/1", issued)
     lost.backup()
     lost.refuses(7, "authority", *lost.restore)
@@ -308,8 +308,8 @@ def test_a_node_and_its_replacement_are_one_data_center(lost):
     other, _ = lost.backup(), lost.backup(5, 1, 11)
     cluster = cluster_file.replaced(lost.cluster, 5, replace(lost.cluster.node(5), id=6))
     cluster_file.save(lost.directory / "cluster.json", cluster)
-    issued = creation.issue_for_node(key_pair.authority(lost.directory), cluster, cluster.node(6))
-    creation.write_pair(lost.directory / "nodes/6", issued)
+    issued = issue_for_node(key_pair.authority(lost.directory), cluster, cluster.node(6))
+    write_pair(lost.directory / "nodes/6", issued)
     newest = lost.backup(6, 2, 12)
     assert used(lost.prepare()) == {newest: [0, 1], other: []}
     assert used(lost.prepare("--without", 6)) == {other: [0, 1]}

@@ -16,8 +16,8 @@ from msgspec import structs
 from typer.testing import CliRunner
 
 from cluster.transport import certificates
-from node.creation import issue_for_node
 from quorumvault.admin.client import AdminClient
+from quorumvault.admin.create import issue_for_node
 from quorumvault.admin.deploy import inventory, plan, ssh
 from quorumvault.admin.deploy.inventory import HOME
 from quorumvault.admin.deploy.rollout import Rollout

@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING
 import pytest
 
 from node.monitoring.verdict import Silent
+from quorumvault.admin import debug_bundle
 from quorumvault.admin.client import ClusterNode
 from quorumvault.admin.https import HttpResponse, get_all
-from quorumvault.cli.debug import contents
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -137,7 +137,7 @@ def test_a_long_answer_is_truncated():
         found = ask(listener.url)
     assert isinstance(found, HttpResponse)
     assert (len(found.body), found.truncated) == (MAX_BYTES, True)
-    assert contents.part(3, "f", "u", found).note == "truncated"
+    assert debug_bundle.part(3, "f", "u", found).note == "truncated"
 
 
 def test_compressed_answers_are_not_decompressed():
@@ -159,7 +159,7 @@ def test_redirects_and_proxies_are_ignored(monkeypatch):
         assert other.asked == []
     assert isinstance(found, HttpResponse)
     assert found.status == 302
-    assert contents.part(3, "f", "u", found).missing == "it answers with status 302"
+    assert debug_bundle.part(3, "f", "u", found).missing == "it answers with status 302"
 
 
 @pytest.mark.parametrize("ahead", [-3600, 0, 90])
@@ -197,25 +197,25 @@ def answered(body: bytes, status: int = 200) -> HttpResponse:
     ],
 )
 def test_an_answer_with_a_secret_is_left_out(body, what):
-    part = contents.part(3, "nodes/3/config.json", "u", answered(body))
+    part = debug_bundle.part(3, "nodes/3/config.json", "u", answered(body))
     assert part.missing == f"left out: it contains what looks like {what}"
     assert part.bytes == 0
 
 
 @pytest.mark.parametrize("body", [b"-----BEGIN CERTIFICATE-----", b'{"node":3}', b"eyJ.a.b"])
 def test_other_answers_are_included(body):
-    assert contents.part(3, "nodes/3/config.json", "u", answered(body)).missing == ""
+    assert debug_bundle.part(3, "nodes/3/config.json", "u", answered(body)).missing == ""
 
 
 def test_readyz_is_included_with_an_error_status():
-    part = contents.part(3, "nodes/3/readyz.txt", "u", answered(b"[-] hsm: away\n", 503))
+    part = debug_bundle.part(3, "nodes/3/readyz.txt", "u", answered(b"[-] hsm: away\n", 503))
     assert (part.missing, part.status, part.bytes) == ("", 503, 14)
 
 
 def test_without_an_ops_address_its_parts_are_omitted():
     files = [
         file
-        for file, _ in contents.urls(ClusterNode(3, 3, "paris", "https://a", "https://c", None))
+        for file, _ in debug_bundle.urls(ClusterNode(3, 3, "paris", "https://a", "https://c", None))
     ]
     assert "nodes/3/status.json" in files
     assert "nodes/3/metrics.txt" not in files
@@ -224,5 +224,5 @@ def test_without_an_ops_address_its_parts_are_omitted():
 def test_the_search_for_secrets_is_linear():
     body = b"eyJaaaaaaaa-" * (1 << 14)
     began = time.process_time()
-    assert contents.suspicion(body) == ""
+    assert debug_bundle.suspicion(body) == ""
     assert time.process_time() - began < 1

@@ -6,7 +6,7 @@ import pytest
 
 from cluster.membership.cluster_file import replaced
 from node.monitoring.status_report import HsmReport
-from quorumvault.cli.member import plan
+from quorumvault.admin.members import plan
 from tests.support.cluster.table_cluster import FOUNDING, place
 from tests.support.node.five_reports import changed, group, report
 

@@ -12,11 +12,11 @@ import pytest
 from typer.testing import CliRunner
 
 from chaos.conformance.wire import problem
+from quorumvault.admin.probe.exporter import ProbeMetrics
+from quorumvault.admin.probe.rounds import Probe, ProbeResult, ProbeStep, verdict
 from quorumvault.cli import app
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.probe import output
-from quorumvault.cli.probe.exporter import ProbeMetrics
-from quorumvault.cli.probe.rounds import Probe, ProbeResult, ProbeStep, verdict
 from quorumvault.connection import load
 from tests.support.sdk.served_vault import skip_pauses
 

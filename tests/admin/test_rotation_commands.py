@@ -16,12 +16,12 @@ from cluster.transport.certificates import generation, is_issued_by
 from hsm.ceremony import join_seat_key
 from hsm.errors import WordsWrong
 from hsm.package import open_package
-from node import replacement
 from node.config import tls_files
 from node.config.files import ConfigError
 from quorumvault.admin.certs import key_pair
+from quorumvault.admin.members import new_node
+from quorumvault.admin.members.plan import change_of
 from quorumvault.cli.exits import Failure
-from quorumvault.cli.member.plan import change_of
 from quorumvault.cli.vault_access import _default_state
 from quorumvault_engines.inputs.keys import read_certificates
 from tests.support.admin.directory_commands import (
@@ -47,8 +47,8 @@ def check_rotated(directory):
 
 def replace_node(directory, old, **options):
     change = change_of(cluster_file.load(directory / "cluster.json"), old, None, {}, **options)
-    replacement.write_folder(directory, change.after, old, key_pair.authority(directory))
-    replacement.save_directory(directory, change.after)
+    new_node.write_folder(directory, change.after, old, key_pair.authority(directory))
+    new_node.save_directory(directory, change.after)
     return change.after
 
 

@@ -10,8 +10,8 @@ from typer.testing import CliRunner
 
 from cluster.membership.cluster_file import ClusterFile, NodeEntry, encode, next_id, replaced
 from node.monitoring.verdict import Silent
+from quorumvault.admin.members import overview
 from quorumvault.cli import app
-from quorumvault.cli.cluster import members_table
 from quorumvault.cli.exits import Exit, Failure
 from tests.support.admin.admin_servers import AdminServers
 from tests.support.node.five_reports import DCS, changed, five, with_groups
@@ -52,12 +52,12 @@ def after_replacement() -> ClusterFile:
 
 
 def test_a_complete_cluster_has_no_remarks():
-    found = members_table.judge(cluster_file(), set(DCS), five())
+    found = overview.judge(cluster_file(), set(DCS), five())
     assert found.remarks == []
     assert [(m.seat, m.node, m.voter, m.ledger, m.revision) for m in found.members] == [
         (n, n, [0, 1, 2], 3, 0) for n in DCS
     ]
-    assert max(map(len, members_table.render(found))) <= 80
+    assert max(map(len, overview.render(found))) <= 80
 
 
 def test_a_joining_node_is_shown_shard_by_shard():
@@ -75,7 +75,7 @@ def test_a_joining_node_is_shown_shard_by_shard():
                 for g in report.groups
             ],
         )  # fmt: skip
-    found = members_table.judge(cluster, {1, 2, 3, 6, 5}, told)
+    found = overview.judge(cluster, {1, 2, 3, 6, 5}, told)
     new = next(m for m in found.members if m.node == 6)
     assert (new.seat, new.joined, new.voter, new.learner, new.ledger) == (4, 1, [0], [1, 2], 0)
     assert [(g.node, g.seat, g.revision, g.successor) for g in found.gone] == [(4, 4, 1, 6)]
@@ -91,7 +91,7 @@ def test_remarks_name_nodes_that_are_outdated_down_or_unknown():
     for node in (1, 3, 5):
         told[node] = changed(told[node], revision=1)
     told[5] = Silent("Connection refused")
-    remarks = "\n".join(members_table.judge(cluster, set(DCS), told).remarks)
+    remarks = "\n".join(overview.judge(cluster, set(DCS), told).remarks)
     assert "node 2 (amsterdam) has revision 0 of the cluster file, others have 1" in remarks
     assert "quorumvault member sync --cluster DIR" in remarks
     assert "node 5 (stockholm) does not answer: Connection refused" in remarks

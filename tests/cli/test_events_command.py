@@ -12,8 +12,8 @@ import pytest
 from typer.testing import CliRunner
 
 from quorumvault.admin.answers import Event, Events
+from quorumvault.admin.events import NodeEvent, Reader, merge, render
 from quorumvault.cli import app
-from quorumvault.cli.events.reader import NodeEvent, Reader, merge, render
 from quorumvault.cli.exits import Exit
 from tests.support.admin.admin_servers import AdminServers, problem
 

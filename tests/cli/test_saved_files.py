@@ -17,10 +17,10 @@ from cluster.membership import cluster_file
 from cluster.transport import certificates
 from hsm.ceremony import join_seat_key, split_seat_key
 from hsm.errors import WordsWrong
-from node import creation
 from node.config import node_toml as configuration
 from quorumvault import connection
 from quorumvault.admin.client import AdminClient
+from quorumvault.admin.create import create_cluster
 from quorumvault.cli import hsm
 from quorumvault_engines.inputs import InputError, files, values
 from tests.support.node.node_toml import node_toml
@@ -61,7 +61,7 @@ def cluster(tmp_path_factory):
         cluster_file.NodeEntry(n, n, "Łódź", *(f"127.0.0.{n}:{port}" for port in range(1, 5)))
         for n in range(1, 6)
     ]
-    creation.create(folder, name="test", nodes=nodes)
+    create_cluster(folder, name="test", nodes=nodes)
     return folder
 
 

@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from chaos.process.cluster import softhsm_module
 from cluster.membership.cluster_file import NodeEntry
-from node import creation
+from quorumvault.admin.create import create_cluster
 from tests.support import ROOT
 from tests.support.cluster.link_mesh import free_ports
 from tests.support.waiting import wait_until
@@ -38,7 +38,7 @@ class Site:
             for n in range(1, 6)
         ]
         self.entry = nodes[2]
-        self.words = creation.create(root, name="demo", nodes=nodes, shards=1).shares[3][:3]
+        self.words = create_cluster(root, name="demo", nodes=nodes, shards=1).shares[3][:3]
         key = Ed25519PrivateKey.generate().public_key()
         pem = key.public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo).decode()
         example = re.search(r"(?s)```yaml\n(.*?)```", (CHART / "README.md").read_text())[1]

@@ -14,8 +14,9 @@ from typer.testing import CliRunner
 
 from cluster.membership.cluster_file import ClusterFile, load, replaced
 from cluster.transport.certificates import Authority, CertificateError, NodeIdentity, peer_identity
-from node import creation, replacement
 from node.config import node_toml
+from quorumvault.admin.create import create_cluster
+from quorumvault.admin.members import new_node
 from quorumvault.cli import certs, hsm
 from quorumvault.cli.exits import Failure
 from tests.support.cluster.table_cluster import place
@@ -29,7 +30,7 @@ class Office:
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
-        self.created = creation.create(
+        self.created = create_cluster(
             directory, name="table", nodes=[place(number, number) for number in range(1, 6)]
         )
         self.cluster = self.created.cluster
@@ -43,7 +44,7 @@ class Office:
 
     def replace(self, old: int, new: int) -> tuple[ClusterFile, Path]:
         after = replaced(self.cluster, old, place(new, self.cluster.node(old).seat))
-        folder = replacement.write_folder(self.directory, after, old, self.authority)
+        folder = new_node.write_folder(self.directory, after, old, self.authority)
         return after, folder
 
 
@@ -71,7 +72,7 @@ def test_nothing_else_changes_before_the_file_is_saved(office: Office) -> None:
     before = (office.directory / "cluster.json").read_bytes()
     after, _ = office.replace(4, 6)
     assert (office.directory / "cluster.json").read_bytes() == before
-    replacement.save_directory(office.directory, after)
+    new_node.save_directory(office.directory, after)
     assert load(office.directory / "cluster.json") == after
     connection = json.loads((office.directory / "operator" / "connection.json").read_text())
     assert [each["node"] for each in connection["endpoints"]] == [1, 2, 3, 6, 5]
@@ -96,10 +97,10 @@ def test_an_unfinished_folder_is_written_again(office: Office) -> None:
 
 def test_the_folder_of_another_replacement_is_refused(office: Office) -> None:
     office.replace(4, 6)
-    with pytest.raises(replacement.FolderTaken, match="another replacement: move it away"):
+    with pytest.raises(new_node.FolderTaken, match="another replacement: move it away"):
         office.replace(5, 6)
     (office.directory / "nodes" / "7").mkdir()
-    with pytest.raises(replacement.FolderTaken, match="does not hold node 7's certificate"):
+    with pytest.raises(new_node.FolderTaken, match="does not hold node 7's certificate"):
         office.replace(4, 7)
 
 
@@ -150,7 +151,7 @@ def test_nothing_is_issued_or_provisioned_for_a_replaced_node(
     office: Office, tmp_path: Path
 ) -> None:
     after, _ = office.replace(4, 6)
-    replacement.save_directory(office.directory, after)
+    new_node.save_directory(office.directory, after)
     file = str(office.directory / "cluster.json")
     tries = [
         (certs.app, ["issue", str(office.directory), "--out", str(tmp_path / "4"), "--node", "4"]),

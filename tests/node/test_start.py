@@ -15,9 +15,9 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from cluster.membership.cluster_file import NodeEntry, replaced, save
 from cluster.storage.data_dir import DataDir
-from node import creation
 from node.exits import EXIT_CONFIGURATION, EXIT_CONFLICT, StartRefused
 from node.start import claim_node, open_worker, prepare_node
+from quorumvault.admin.create import create_cluster
 from tests.support.cluster.link_mesh import free_ports
 from tests.support.node.node_toml import node_toml
 
@@ -32,7 +32,7 @@ class Ground:
             NodeEntry(n, n, f"dc-{n}", *(f"127.0.0.1:{next(ports)}" for _ in range(4)))
             for n in range(1, 6)
         ]
-        self.created = creation.create(root / "cluster", name="demo", nodes=self.nodes)
+        self.created = create_cluster(root / "cluster", name="demo", nodes=self.nodes)
         public = Ed25519PrivateKey.generate().public_key()
         (root / "tenant.pem").write_bytes(
             public.public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)

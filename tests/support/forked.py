@@ -26,7 +26,7 @@ _SERVER.set_forkserver_preload(
     [
         *("pydantic.type_adapter", "pydantic.types", "pytest", "rich.progress", "typer", "zxcvbn"),
         *(
-            "node.creation",
+            "quorumvault.admin.create",
             "node.main",
             "node.start",
             "quorumvault.backup.client",

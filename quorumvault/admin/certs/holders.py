@@ -10,10 +10,15 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from cluster.membership.cluster_file import load
 from cluster.transport import certificates
-from node import creation
 from node.config import node_toml, tls_files
 from quorumvault.admin.certs import key_pair
 from quorumvault.admin.client import operator_files
+from quorumvault.admin.create import (
+    CERTIFICATE_DAYS,
+    issue_for_node,
+    issue_for_operator,
+    staggered_days,
+)
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.keys import read_certificates
@@ -36,7 +41,7 @@ class Holder:
     cert: Path
     key: Path
     issue: Callable[[Authority, int], Issued]
-    days: int = creation.CERTIFICATE_DAYS
+    days: int = CERTIFICATE_DAYS
     entry: NodeEntry | None = None
     epoch: int = 0
 
@@ -70,8 +75,8 @@ def of_node(cluster: ClusterFile, node: int, cert: Path, key: Path) -> Holder:
         uri=certificates.node_uri(cluster.cluster_id, node),
         cert=cert,
         key=key,
-        issue=lambda authority, days: creation.issue_for_node(authority, cluster, entry, days),
-        days=creation.staggered_days(entry),
+        issue=lambda authority, days: issue_for_node(authority, cluster, entry, days),
+        days=staggered_days(entry),
         entry=entry,
         epoch=cluster.epoch,
     )
@@ -84,9 +89,7 @@ def of_operator(cluster_id: UUID, name: str, cert: Path, key: Path) -> Holder:
         uri=certificates.operator_uri(cluster_id, name),
         cert=cert,
         key=key,
-        issue=lambda authority, days: creation.issue_for_operator(
-            authority, cluster_id, name, days
-        ),
+        issue=lambda authority, days: issue_for_operator(authority, cluster_id, name, days),
     )
 
 

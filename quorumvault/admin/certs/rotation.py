@@ -20,8 +20,8 @@ from cluster.transport.certificates import (
     is_own_authority,
     to_pem,
 )
-from node.creation import issue_for_node, issue_for_operator
 from quorumvault.admin.certs import key_pair
+from quorumvault.admin.create import issue_for_node, issue_for_operator
 from quorumvault_engines.durable_file import replace_file, sync_directory
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.keys import read_certificates, read_private_key

@@ -33,8 +33,8 @@ from cluster.transport.certificates import (
 )
 from cluster.transport.chains import MAX_INTERMEDIATES, intermediates_of
 from node.config.tls_files import try_handshake
-from node.creation import LOCAL_HOSTS
 from node.monitoring.untrusted import cut
+from quorumvault.admin.create import LOCAL_HOSTS
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault_engines.inputs.keys import parse_certificates, private_pem
 

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     )
 
 CERTIFICATE_WARN_DAYS: Final = 30
-"""A certificate that is renewed every year still has a month left then (node.creation)."""
+"""A certificate that is renewed every year still has a month left then."""
 SYNC_WARN_P50_MS: Final = 20.0
 SYNC_WARN_P99_MS: Final = 200.0
 """An attempt waits for two consecutive fsyncs, here and at two peers."""

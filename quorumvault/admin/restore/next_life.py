@@ -24,10 +24,10 @@ from cluster.membership.cluster_file import (
     split_address,
 )
 from cluster.transport.certificates import CertificateError
-from node.creation import issue_for_node
-from node.replacement import save_directory
 from quorumvault.admin.audit.commands import record_command
 from quorumvault.admin.certs import key_pair
+from quorumvault.admin.create import issue_for_node
+from quorumvault.admin.members.new_node import save_directory
 from quorumvault.admin.restore.restore_set import DAY_S, next_epoch
 from quorumvault.cli.exits import Exit, Failure, failing
 from quorumvault_engines.inputs import InputError

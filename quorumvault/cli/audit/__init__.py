@@ -57,7 +57,7 @@ def export(
     Exit code 4 when some node does not answer, 3 when none does.
     """
     from node.audit.database import TrailError, read_stopped
-    from quorumvault.cli.audit.reader import Reader
+    from quorumvault.admin.audit.reader import Reader
 
     if after and node is None:
         raise Failure("--after needs --node: each node numbers its own lines", Exit.USAGE)
@@ -97,7 +97,7 @@ def show(
     import msgspec
 
     from node.audit.lines import KINDS
-    from quorumvault.cli.audit.reader import Reader
+    from quorumvault.admin.audit.reader import Reader
 
     if unknown := set(kind or ()) - set(KINDS):
         raise Failure(f"--kind {min(unknown)!r} is unknown: use {', '.join(KINDS)}", Exit.USAGE)
@@ -135,8 +135,8 @@ def verify(
     With files and --connection, also compare the end of each trail with its node. Exit code 8 when
     a trail is broken, 9 when its start or end is missing or unsigned, or a node does not answer.
     """
-    from node.audit.verify import Finding, Verifier
-    from quorumvault.cli.audit.reader import Reader
+    from quorumvault.admin.audit.reader import Reader
+    from quorumvault.admin.audit.verify import Finding, Verifier
 
     reader = Reader(files or [], connection, node)
     verifier = Verifier(reader.authorities(ca or []))

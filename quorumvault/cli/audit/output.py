@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
     from node.audit.lines import Line
-    from node.audit.verify import Chain, Finding
+    from quorumvault.admin.audit.verify import Chain, Finding
 
 SHOWN_FINDINGS: Final = 50
 _HIDDEN: Final = ("call", "certificate", "certificates", "signature", "sha256", "peers")

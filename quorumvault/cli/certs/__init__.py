@@ -38,8 +38,8 @@ def issue(
     """Issue a certificate for a node or for an operator."""
     from cluster.membership.cluster_file import load
     from cluster.transport.certificates import OPERATOR_NAME
-    from node import creation
     from quorumvault.admin.certs import holders, key_pair
+    from quorumvault.admin.create import write_pair
 
     if (node is None) == (operator is None):
         raise Failure("give either --node or --operator", Exit.USAGE)
@@ -60,7 +60,7 @@ def issue(
                 holder = holders.of_node(cluster, node, *files)
             days = days or holder.days
             record_command(directory, "certs issue", holder=holder.name, days=days)
-            creation.write_pair(out, holder.issue(authority, days))
+            write_pair(out, holder.issue(authority, days))
     except FileExistsError as error:
         raise Failure(
             f"{error.filename} exists: choose a new folder with --out", Exit.CONFLICT

@@ -140,9 +140,9 @@ def _take(rotation: Rotation, step: Step, *, offline: bool, yes: bool) -> None:
 def _check_nodes(rotation: Rotation, step: Step) -> None:
     """Call every node as an operator of the new authority; for `finish`, trust only that one."""
     from cluster.transport.certificates import client_context, files_in_memory
-    from node.creation import issue_for_operator
     from node.monitoring.verdict import Silent
     from quorumvault.admin import https
+    from quorumvault.admin.create import issue_for_operator
 
     new, nodes = rotation.new_authority(), rotation.cluster.nodes
     pair = issue_for_operator(new, rotation.cluster.cluster_id, "rotation", days=1)

@@ -117,7 +117,7 @@ def create(
 ) -> None:
     """Create a cluster: keys, seat packages, certificates. Once, offline, before any node runs."""
     from cluster.membership.cluster_file import ClusterFileError
-    from node import creation
+    from quorumvault.admin.create import CreationRefused, create_cluster, words_file, write_private
 
     def hand_out(words: Mapping[int, Sequence[str]]) -> None:
         for seat, mnemonics in sorted(words.items()):
@@ -125,12 +125,12 @@ def create(
                 if shares_dir is None:
                     typer.echo(f"seat {seat}, custodian {custodian}: {mnemonic}")
                 else:
-                    path = creation.words_file(shares_dir, seat, custodian)
-                    creation.write_private(path, mnemonic.encode() + b"\n")
+                    path = words_file(shares_dir, seat, custodian)
+                    write_private(path, mnemonic.encode() + b"\n")
 
     try:
-        with failing({creation.CreationRefused: Exit.CONFLICT}):
-            created = creation.create(
+        with failing({CreationRefused: Exit.CONFLICT}):
+            created = create_cluster(
                 directory,
                 name=name,
                 nodes=_entries(name, node),

@@ -22,15 +22,15 @@ def members(connection: AdminConnection, output: Output = Format.TABLE) -> None:
     cluster file; 3 when no node answers.
     """
     from quorumvault.admin.client import AdminClient
-    from quorumvault.cli.cluster import members_table
+    from quorumvault.admin.members import overview
 
     client = AdminClient.from_connection(connection)
     cluster = _newest_file(client)
-    found = members_table.judge(cluster, client.nodes, client.statuses())
+    found = overview.judge(cluster, client.nodes, client.statuses())
     if output is Format.JSON:
         print_json(found.to_dict(), indent=2)
     else:
-        typer.echo("\n".join(members_table.render(found)))
+        typer.echo("\n".join(overview.render(found)))
     raise typer.Exit(Exit.DEGRADED if found.remarks else Exit.OK)
 
 

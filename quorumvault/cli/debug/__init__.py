@@ -25,8 +25,8 @@ if TYPE_CHECKING:
 
     from node.monitoring.verdict import Silent
     from quorumvault.admin.client import AdminClient
+    from quorumvault.admin.debug_bundle import BundleFile
     from quorumvault.admin.https import HttpResponse
-    from quorumvault.cli.debug.contents import BundleFile
 
 app = typer.Typer(no_args_is_help=True)
 
@@ -51,16 +51,17 @@ def bundle(
     Status, checks, metrics, events, configuration and cluster file; no secrets, and no data of any
     account. The manifest lists nodes that do not answer. Exit code 0 when the file is written.
     """
-    from quorumvault.admin import https
+    from quorumvault.admin import debug_bundle, https
     from quorumvault.admin.client import AdminClient
-    from quorumvault.cli.debug import contents
 
     client = AdminClient.from_connection(connection)
     now = dt.datetime.now(dt.UTC)
     name = re.sub(r"[^A-Za-z0-9._-]", "_", client.name)
     path = output or Path(f"quorumvault-{name}-{now:%Y%m%dT%H%M%SZ}.tar.gz")
     with _new_file(path) as stream:
-        requests = [(node, *each) for node in client.nodes.values() for each in contents.urls(node)]
+        requests = [
+            (node, *each) for node in client.nodes.values() for each in debug_bundle.urls(node)
+        ]
         responses = https.get_all(
             client.context,
             [url for _, _, url in requests],
@@ -69,7 +70,9 @@ def bundle(
         answers = {
             file: response for (_, file, _), response in zip(requests, responses, strict=True)
         }
-        parts = [contents.part(node.node, file, url, answers[file]) for node, file, url in requests]
+        parts = [
+            debug_bundle.part(node.node, file, url, answers[file]) for node, file, url in requests
+        ]
         files = _summary(client, now, parts, answers)
         for part in parts:
             answer = answers[part.file]
@@ -119,13 +122,13 @@ def _summary(
     import msgspec
 
     from node.monitoring.judge import judge
+    from quorumvault.admin import debug_bundle
     from quorumvault.admin.client import status_of
-    from quorumvault.cli.debug import contents
 
     statuses = {
         node: status_of(node, answers[f"nodes/{node}/status.json"]) for node in client.nodes
     }
-    manifest = contents.Manifest(
+    manifest = debug_bundle.Manifest(
         made=now.isoformat(timespec="seconds").replace("+00:00", "Z"),
         cluster=client.name,
         version=f"quorumvault {describe(VERSION, commit())}",
@@ -135,7 +138,7 @@ def _summary(
     )
     overview = judge(list(client.nodes.values()), statuses).to_dict()
     return {
-        "README.txt": contents.README.encode(),
+        "README.txt": debug_bundle.README.encode(),
         "manifest.json": msgspec.json.format(msgspec.json.encode(manifest)),
         "overview.json": msgspec.json.format(msgspec.json.encode(overview)),
     }

@@ -14,8 +14,8 @@ from chaos.process.cluster import ProcessCluster
 from chaos.process.workers import parse_workers
 from cluster.levels import WORKERS_LEVEL
 from cluster.membership.cluster_file import ClusterFileError, load
-from node import creation
 from quorumvault.admin.certs import key_pair
+from quorumvault.admin.create import DEFAULT_GRACE_S, DEFAULT_SHARDS, words_file, write_private
 from quorumvault.cli import certs
 from quorumvault.cli.certs.renewal import renew
 from quorumvault.cli.exits import Exit, Failure, failing
@@ -58,7 +58,7 @@ def has_vault(root: Path) -> bool:
 
 async def create(root: Path, wishes: Wishes, *, keep_words: bool) -> ProcessCluster:
     """Create a vault, in place of one whose creation was interrupted."""
-    shards = wishes.shards or creation.DEFAULT_SHARDS
+    shards = wishes.shards or DEFAULT_SHARDS
     workers = wishes.worker_counts(shards)
     _begin(root)
     cluster = await ProcessCluster.create(
@@ -66,15 +66,15 @@ async def create(root: Path, wishes: Wishes, *, keep_words: bool) -> ProcessClus
         wan=wishes.wan or "europe",
         shards=shards,
         workers=workers,
-        grace_s=wishes.grace or creation.DEFAULT_GRACE_S,
+        grace_s=wishes.grace or DEFAULT_GRACE_S,
         witness=wishes.witness,
         say=_say,
     )
     if keep_words:
         for seat, words in cluster.words.items():
             for custodian, mnemonic in enumerate(words, start=1):
-                path = creation.words_file(root / "custodians", seat, custodian)
-                creation.write_private(path, mnemonic.encode() + b"\n")
+                path = words_file(root / "custodians", seat, custodian)
+                write_private(path, mnemonic.encode() + b"\n")
     (root / UNFINISHED).unlink()
     return cluster
 

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from quorumvault.admin.errors import AdminError
+from quorumvault.admin.events import NodeEvent, Reader, merge, render
 from quorumvault.cli.completion import node_ids
-from quorumvault.cli.events.reader import NodeEvent, Reader, merge, render
 from quorumvault.cli.exits import Exit, exit_code
 from quorumvault.cli.options import AdminConnection, Format, OutputLines
 from quorumvault.cli.output import print_json

@@ -23,10 +23,10 @@ from quorumvault.admin.directory import (
     hand_out,
     load,
 )
+from quorumvault.admin.members import plan
+from quorumvault.admin.members.plan import Change, change_of
 from quorumvault.cli.exits import Exit, Failure, failing
 from quorumvault.cli.member import output as show
-from quorumvault.cli.member import plan
-from quorumvault.cli.member.plan import Change, change_of
 from quorumvault.cli.member.update import update as update_command
 from quorumvault.cli.options import AuthorityKey, ClusterDirectory, Format, Output
 from quorumvault.cli.output import print_json, print_message
@@ -216,20 +216,20 @@ def _check(
 def _write(directory: Path, change: Change, authority_key: Path | None) -> None:
     from cluster.membership.cluster_file import ClusterFileError
     from cluster.transport.certificates import CertificateError
-    from node import replacement
     from quorumvault.admin.certs import key_pair
+    from quorumvault.admin.members import new_node
 
     authority = key_pair.authority(directory, authority_key)
     record_command(directory, "member replace", old=change.old, new=change.new)
     with failing(
         {
-            replacement.FolderTaken: Exit.CONFLICT,
+            new_node.FolderTaken: Exit.CONFLICT,
             CertificateError: Exit.USAGE,
             ClusterFileError: Exit.USAGE,
         }
     ):
-        replacement.write_folder(directory, change.after, change.old, authority)
-        replacement.save_directory(directory, change.after)
+        new_node.write_folder(directory, change.after, change.old, authority)
+        new_node.save_directory(directory, change.after)
 
 
 def _distribute(

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Final
 
 import typer
 
+from quorumvault.admin.members import plan
 from quorumvault.cli.exits import Exit, Failure
-from quorumvault.cli.member import plan
 from quorumvault.cli.options import Format
 from quorumvault.cli.output import print_json, table
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
     from node.monitoring.status_report import StatusReport
     from quorumvault.admin.client import AdminClient
-    from quorumvault.cli.member.plan import Change
+    from quorumvault.admin.members.plan import Change
 
 POLL_S: Final = 1.0
 
@@ -44,7 +44,7 @@ def check_distributed(failed: list[int]) -> None:
 
 def show_next_steps(directory: Path, change: Change, folder: Path) -> None:
     """Print what the operator has to do, on stderr."""
-    from node import replacement
+    from quorumvault.admin.members import new_node
 
     typer.echo(
         f"Node {change.new} takes the seat of node {change.old}; its files are in {folder}. "
@@ -52,7 +52,7 @@ def show_next_steps(directory: Path, change: Change, folder: Path) -> None:
         err=True,
     )
     entry = change.after.node(change.new)
-    for number, step in enumerate(replacement.steps(entry, change.old), start=1):
+    for number, step in enumerate(new_node.steps(entry, change.old), start=1):
         typer.echo(f"  {number}. {step.replace('DIR', str(directory))}", err=True)
 
 

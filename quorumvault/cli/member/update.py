@@ -20,9 +20,9 @@ from quorumvault.admin.directory import (
     hand_out,
     load,
 )
+from quorumvault.admin.members.plan import parse_addresses
 from quorumvault.cli.exits import Exit, Failure, failing
 from quorumvault.cli.member.output import answering, check_distributed
-from quorumvault.cli.member.plan import parse_addresses
 from quorumvault.cli.options import AuthorityKey, ClusterDirectory, Format, NodeId, Output
 from quorumvault.cli.output import print_json, print_message, table
 from quorumvault_engines.inputs.values import join_address, parse_host
@@ -63,8 +63,8 @@ def update(
     Exit code 4 when another node did not receive the new cluster file, 5 when the others have no
     quorum, 7 when there is no such node, 8 when the vault is not finalized.
     """
-    from node.creation import hosts_of
     from quorumvault.admin.certs import key_pair
+    from quorumvault.admin.create import hosts_of
 
     given = parse_addresses(peer=peer, client=client, admin=admin, ops=ops)
     with exclusive(directory):
@@ -158,9 +158,9 @@ def _write(
     directory: Path, cluster: ClusterFile, old: NodeEntry, authority: Authority | None
 ) -> None:
     from cluster.membership.cluster_file import save
-    from node.creation import hosts_of, issue_for_node
-    from node.replacement import save_directory
     from quorumvault.admin.certs import key_pair
+    from quorumvault.admin.create import hosts_of, issue_for_node
+    from quorumvault.admin.members.new_node import save_directory
     from quorumvault.cli.certs.renewal import exit_codes
 
     with failing(exit_codes()):

@@ -19,8 +19,8 @@ from quorumvault.cli.output import print_json
 if TYPE_CHECKING:
     from collections.abc import Awaitable
 
+    from quorumvault.admin.probe.rounds import Probe
     from quorumvault.cli.probe.output import ProbeTotals
-    from quorumvault.cli.probe.rounds import Probe
     from quorumvault.connection import ConnectionFile
 
 PREFIX: Final = "probe-"
@@ -75,7 +75,7 @@ def probe(
     """
     import asyncio
 
-    from quorumvault.cli.probe.rounds import Probe
+    from quorumvault.admin.probe.rounds import Probe
     from quorumvault.errors import VaultError
     from quorumvault_engines.inputs.keys import read_private_key
     from quorumvault_engines.inputs.values import parse_address
@@ -95,7 +95,7 @@ def probe(
     if address is None:
         raise typer.Exit(_print_rounds(one, every if forever else None, output))
     from node.log_writer import unblocked_output
-    from quorumvault.cli.probe.exporter import export
+    from quorumvault.admin.probe.exporter import export
 
     work = export(one, lambda: _load(connection, key, node), address, every)
     with unblocked_output():
@@ -191,7 +191,7 @@ async def _clean(one: Probe) -> None:
     """Delete the account's key if a failed round has left one."""
     import asyncio
 
-    from quorumvault.cli.probe.rounds import CLEANUP_S
+    from quorumvault.admin.probe.rounds import CLEANUP_S
 
     try:
         async with asyncio.timeout(CLEANUP_S + 2):

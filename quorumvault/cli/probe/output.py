@@ -8,8 +8,8 @@ from collections import Counter, deque
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
+from quorumvault.admin.probe.rounds import ProbeResult, ProbeStep, verdict
 from quorumvault.cli.output import table
-from quorumvault.cli.probe.rounds import ProbeResult, ProbeStep, verdict
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

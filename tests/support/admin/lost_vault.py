@@ -15,7 +15,7 @@ from cluster.state_machine.record import Rules, encode_record
 from hsm.ceremony import join_seat_key
 from hsm.package import open_package
 from hsm.prf import backup_key
-from node import creation
+from quorumvault.admin.create import create_cluster, write_private
 from quorumvault.admin.vault_backup.repository import Repository
 from quorumvault.backup.storage import Storage
 from quorumvault.cli import app
@@ -39,7 +39,7 @@ def create(root, stack):
         cluster_file.NodeEntry(n, n, f"dc{n}", *(_dead_address(stack) for _ in range(4)))
         for n in range(1, 6)
     ]
-    shares = creation.create(root / "cluster", name="demo", nodes=nodes, shards=2).shares
+    shares = create_cluster(root / "cluster", name="demo", nodes=nodes, shards=2).shares
     for seat in (1, 2):
         for custodian in range(3):
             (root / f"words-{seat}-{custodian}").write_text(shares[seat][custodian])
@@ -50,7 +50,7 @@ def create(root, stack):
     pem = tenant.public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
     (root / "tenant.pem").write_bytes(pem)
     (root / "node.toml").write_text(node_toml())
-    creation.write_private(root / "pin", b"123456")
+    write_private(root / "pin", b"123456")
     (root / "storage").mkdir()
     return root
 

@@ -20,7 +20,7 @@ from cluster.schema import encode_row, founding_group, group_key, record_prefix
 from cluster.state_machine.endings import ENTRY
 from cluster.storage.disk_space import Space
 from cluster.storage.store import LmdbStore
-from node import creation
+from quorumvault.admin.create import create_cluster
 from quorumvault.cli import app
 from quorumvault.cli.exits import Failure
 from quorumvault_engines.identifiers import shard_of
@@ -60,7 +60,7 @@ class Writer:
             NodeEntry(n, n, f"dc{n}", *(f"127.0.0.{n}:{port}" for port in (1, 2, 3, 4)))
             for n in range(1, 6)
         ]
-        return cls(directory, creation.create(directory, name="v", nodes=nodes, shards=2).cluster)
+        return cls(directory, create_cluster(directory, name="v", nodes=nodes, shards=2).cluster)
 
     def author(self, node):
         folder = self.directory / "nodes" / str(node)

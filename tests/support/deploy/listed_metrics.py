@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from node.monitoring import metrics_page
-from quorumvault.cli.probe.exporter import ProbeMetrics
+from quorumvault.admin.probe.exporter import ProbeMetrics
 from tests.support import ROOT
 
 PAGE = ROOT / "docs" / "metrics.md"

@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from cluster.membership.cluster_file import NodeEntry
-from node import creation
+from quorumvault.admin.create import create_cluster, write_private
 from tests.support import forked
 from tests.support.cluster.link_mesh import free_ports
 from tests.support.node.node_toml import SOFTHSM, node_toml
@@ -95,18 +95,18 @@ def make(root: Path) -> NodeGround:
         for n in range(1, 6)
     ]
     ground = NodeGround(root, nodes[0])
-    created = creation.create(ground.authority, name="demo", nodes=nodes)
+    created = create_cluster(ground.authority, name="demo", nodes=nodes)
     public = Ed25519PrivateKey.generate().public_key()
     pem = public.public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
     (root / "tenant.pem").write_bytes(pem)
     for name in ("cluster.json", "ca.pem", "nodes/1/cert.pem", "nodes/1/key.pem"):
         shutil.copy2(ground.authority / name, root / Path(name).name)
     for name in ("pin", "so-pin"):
-        creation.write_private(root / name, b"1234-" + name.encode() + b"\n")
+        write_private(root / name, b"1234-" + name.encode() + b"\n")
     words = []
     for custodian, mnemonic in enumerate(created.shares[1][:3]):
         path = root / f"words-{custodian}"
-        creation.write_private(path, mnemonic.encode())
+        write_private(path, mnemonic.encode())
         words += ["--words-file", str(path)]
     ground.write()
     code, _, err = ground.run(

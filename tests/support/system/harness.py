@@ -14,7 +14,7 @@ import jwt
 
 from chaos.process.cluster import ProcessCluster
 from chaos.process.workers import parse_workers
-from node.creation import DEFAULT_SHARDS
+from quorumvault.admin.create import DEFAULT_SHARDS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterator

@@ -9,8 +9,8 @@ import typer
 from cryptography import x509
 
 from node.audit.lines import parse_line
-from node.audit.verify import Finding
 from quorumvault.admin.audit import sources
+from quorumvault.admin.audit.verify import Finding
 from quorumvault.admin.client import AdminClient
 from quorumvault.admin.errors import (
     AdminError,
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from node.audit.lines import Line
-    from node.audit.verify import Verifier
+    from quorumvault.admin.audit.verify import Verifier
 
 
 class Reader:

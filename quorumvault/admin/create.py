@@ -118,7 +118,7 @@ def write_pair(folder: Path, issued: Issued) -> None:
     (folder / "cert.pem").write_bytes(issued.cert_pem)
 
 
-def create(
+def create_cluster(
     directory: Path,
     *,
     name: str,

@@ -5,6 +5,8 @@ In between there is one voter less. This module checks, before anything is writt
 still have a quorum then; every leader checks it again before it proposes the change.
 """
 
+# ruff: noqa: PLC0415 - the command line imports this module at its start
+
 from __future__ import annotations
 
 from dataclasses import asdict, dataclass

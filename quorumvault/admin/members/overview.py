@@ -6,7 +6,7 @@ from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING, Any
 
 from node.monitoring.verdict import Silent
-from quorumvault.cli.member.plan import shards_of
+from quorumvault.admin.members.plan import shards_of
 from quorumvault.cli.output import table
 
 if TYPE_CHECKING:

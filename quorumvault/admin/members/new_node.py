@@ -19,7 +19,7 @@ from cluster.transport.certificates import (
     is_issued_by,
     peer_identity,
 )
-from node.creation import connection, issue_for_node, write_pair, write_private
+from quorumvault.admin.create import connection, issue_for_node, write_pair, write_private
 
 if TYPE_CHECKING:
     from pathlib import Path

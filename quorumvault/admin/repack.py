@@ -10,7 +10,7 @@ from contextlib import ExitStack
 from typing import TYPE_CHECKING
 
 from hsm.ceremony import CUSTODIANS
-from node.creation import words_file
+from quorumvault.admin.create import words_file
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault_engines.durable_file import replace_file, sync_directory, write_new
 

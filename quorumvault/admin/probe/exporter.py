@@ -20,16 +20,16 @@ from prometheus_client import (
 )
 
 from cluster.transport.http_get import failure_reason
+from quorumvault.admin.probe.rounds import ProbeStep
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.probe.output import round_line
-from quorumvault.cli.probe.rounds import ProbeStep
 from quorumvault.errors import VaultError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from quorumvault._session import Endpoint
-    from quorumvault.cli.probe.rounds import Probe, ProbeResult
+    from quorumvault.admin.probe.rounds import Probe, ProbeResult
     from quorumvault.connection import ConnectionFile
 
 BUCKETS_S: Final = (0.025, 0.05, 0.1, 0.2, 0.4, 0.8, 1.6, 3.2, 6.4)
