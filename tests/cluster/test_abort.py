@@ -33,7 +33,7 @@ asyncio.run(main())
 """
 
 
-def test_by_the_systems_python_a_transport_that_was_closed_twice_is_aborted_without_an_error():
+def test_the_system_python_aborts_a_transport_that_was_closed_twice_without_an_error():
     command = [PYTHON, "-c", TWICE]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
     assert (done.returncode, done.stderr) == (0, "")
@@ -46,7 +46,7 @@ class Lost(asyncio.Transport):
         raise AttributeError("'NoneType' object has no attribute '_abort'")
 
 
-def test_a_transport_that_lost_its_socket_is_left_to_its_end():
+def test_aborting_a_transport_without_a_socket_does_nothing():
     abort_transport(Lost())
     abort_transport(None)
 

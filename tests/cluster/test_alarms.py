@@ -7,7 +7,7 @@ from cluster.limits import ALARM_EVENT_NS, MAX_ALARMS, SECOND
 from cluster.types import ShardId
 
 
-def test_an_event_ends_by_itself_and_a_condition_when_it_no_longer_holds():
+def test_an_event_alarm_expires_and_a_condition_alarm_ends_with_its_cause():
     world = World(shards=1).start()
     host, holds = world.nodes[1].host, [True]
     host._core.alarm("event")
@@ -20,7 +20,7 @@ def test_an_event_ends_by_itself_and_a_condition_when_it_no_longer_holds():
     assert host.status().alarms == ()
 
 
-def test_a_flood_displaces_neither_a_critical_alarm_nor_a_condition():
+def test_many_alarms_do_not_displace_a_critical_alarm_or_a_condition_alarm():
     host = World(shards=1).start().nodes[1].host
     host._core.ledger_refused(ShardId(0), "too many attempts")
     host._core.alarm_while(lambda: True, "condition")

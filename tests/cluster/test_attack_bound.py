@@ -56,7 +56,9 @@ def stories(honest, needed):
 
 
 @pytest.mark.parametrize(("owned", "bound"), [(0, 16), (1, 20), (2, 30)])
-def test_equivocation_gets_exactly_what_the_honest_ledgers_allow_and_no_more(account, owned, bound):
+def test_an_equivocating_leader_gets_exactly_as_many_evaluations_as_the_bound_allows(
+    account, owned, bound
+):
     world = World(seed=11, shards=1, limit=LIMIT).start()
     account.enrol(world, 4)
     world.run(2)

@@ -76,7 +76,7 @@ def test_a_forged_heartbeat_stops_every_honest_node_and_a_restart_brings_all_of_
 
 
 @pytest.mark.parametrize("kind", [APPEND_RESPONSE, 9], ids=["an append's", "a heartbeat's"])
-def test_a_forged_answer_stops_the_leader_with_its_reason_and_another_one_leads(scene, kind):
+def test_a_forged_response_stops_the_leader_and_another_node_takes_over(scene, kind):
     """If the answer to a heartbeat were not checked before it is stepped, the core would abort."""
     scene.serves()
     leader = scene.leads()
@@ -99,7 +99,7 @@ def test_an_append_that_contradicts_a_committed_entry_has_no_lasting_effect(scen
         assert scene.servers(node) == set(HONEST)
 
 
-def test_an_entry_that_nobody_understands_is_refused_before_it_is_in_any_log(scene):
+def test_an_entry_that_cannot_be_decoded_is_refused_before_it_is_appended(scene):
     """If it were appended, it would end each node that applies it, at each start, and so the whole
     vault.
     """
@@ -158,7 +158,7 @@ def test_no_forged_change_removes_or_demotes_the_node_that_it_is_sent_to(scene, 
     [MemberChange(ChangeKind.ADD_VOTER, 1, 0), MemberChange(ChangeKind.ADD_LEARNER, 1, 2**52)],
     ids=str,
 )
-def test_no_log_can_add_a_founder_again(scene, change):
+def test_a_removed_founder_cannot_be_added_again(scene, change):
     for node in HONEST:
         last = scene.attacker.group(node).last_index
         change_members(scene, node, change)
@@ -192,7 +192,7 @@ def test_a_forged_newer_cluster_file_never_empties_two_seats_of_a_shard(scene):
     assert scene.stopped() == set()
 
 
-def test_a_change_that_no_leader_makes_cuts_the_link_and_is_in_no_log(scene):
+def test_an_invalid_membership_change_cuts_the_link_and_is_not_appended(scene):
     for node in HONEST:
         last = scene.attacker.group(node).last_index
         change_members(scene, node, b"\xff\xff")
@@ -224,7 +224,7 @@ def test_a_snapshot_with_members_that_the_cluster_file_rules_out_is_refused(
     assert scene.serves()
 
 
-def test_one_refusal_does_not_stop_a_running_node(scene):
+def test_a_refusal_from_one_peer_does_not_stop_a_running_node(scene):
     for node in HONEST:
         scene.attacker.refuse(node)
         assert "refuses this node" in scene.attacker.alarms(node)
@@ -232,7 +232,7 @@ def test_one_refusal_does_not_stop_a_running_node(scene):
     assert scene.serves()
 
 
-def test_an_account_planted_at_the_end_of_its_versions_is_not_taken(scene):
+def test_a_snapshot_with_a_record_at_the_maximum_version_is_refused(scene):
     """If it were accepted, every node would stop at the owner's next call, perhaps much later."""
     record_id = scene.account.record_id
     for node in HONEST:
@@ -244,7 +244,7 @@ def test_an_account_planted_at_the_end_of_its_versions_is_not_taken(scene):
     assert scene.serves()
 
 
-def test_an_account_left_out_of_a_snapshot_is_gone_and_its_next_registration_gives_nothing(scene):
+def test_an_account_left_out_of_a_snapshot_gets_no_shares_for_its_next_registration(scene):
     """The account is destroyed.
 
     The second registration afterwards works, because it is above the floor.
@@ -262,7 +262,7 @@ def test_an_account_left_out_of_a_snapshot_is_gone_and_its_next_registration_giv
         assert given is gives
 
 
-def test_a_floor_that_was_raised_to_the_end_leaves_the_account_without_shares_for_ever(scene):
+def test_a_forged_maximum_ledger_floor_blocks_the_shares_of_an_account_permanently(scene):
     account = scene.account
     tombstone = Record(2**40, 2**40 - 1, None, None, (), None, False)
     for node in HONEST:
@@ -274,7 +274,7 @@ def test_a_floor_that_was_raised_to_the_end_leaves_the_account_without_shares_fo
         assert "before this account's" in scene.attacker.alarms(node)
 
 
-def test_forged_charges_fill_the_ledger_and_the_owner_has_no_guess_left_there(scene):
+def test_forged_charges_fill_the_ledger_and_use_up_the_guesses_on_that_node(scene):
     account = scene.account
     for node in HONEST:
         scene.attacker.commit(node, *(account.charge(50 + n) for n in range(LIMIT)))
@@ -326,7 +326,7 @@ def test_false_hashes_stop_no_node(scene):
     assert scene.serves()
 
 
-def test_false_marks_of_the_liar_itself_stop_no_node(scene):
+def test_false_marks_that_a_peer_reports_about_itself_stop_no_node(scene):
     for node in HONEST:
         scene.attacker.say(node, Marks([ShardMark(0, 2**60, 2**60, 2**60)]))
     scene.world.run(2)
@@ -334,7 +334,7 @@ def test_false_marks_of_the_liar_itself_stop_no_node(scene):
     assert scene.serves()
 
 
-def test_an_owned_node_that_leads_and_does_nothing_is_not_noticed_by_raft(scene):
+def test_raft_does_not_detect_a_compromised_leader_that_does_nothing(scene):
     """A leader sends heartbeats but appends nothing, so the commands of all others time out."""
     scene.serves()
     leader = scene.leads()

@@ -256,7 +256,7 @@ LIES = [
 
 @pytest.mark.slow
 @pytest.mark.parametrize("lie", LIES, ids=lambda lie: lie.__name__.replace("_", " "))
-def test_no_lie_gets_one_share_more_out_of_a_full_ledger(scene, lie):
+def test_no_forgery_gets_another_share_from_a_full_ledger(scene, lie):
     lie(scene)
     fresh = [scene.account.attempt(100 + n) for n in range(LIMIT)]
     record = scene.attacker.record(VICTIM, scene.id)
@@ -270,7 +270,7 @@ def test_no_lie_gets_one_share_more_out_of_a_full_ledger(scene, lie):
         assert scene.given(fresh) == 0
 
 
-def test_a_true_proof_empties_the_list_after_all_those_lies(scene):
+def test_a_valid_proof_resets_the_attempts_after_all_forgeries(scene):
     """The control: after a genuine proof of the user, the same node gives new shares."""
     for lie in (the_list_emptied, a_proof_made_of_nothing, a_proof_by_another_key):
         lie(scene)

@@ -16,7 +16,7 @@ from cluster.state_machine.grace import Grace
 PRE_VOTE, VOTE = 17, 5
 
 
-def test_grace_that_passed_in_an_earlier_era_does_not_count_for_a_list_full_again():
+def test_grace_time_from_an_earlier_era_does_not_count_in_the_next_era():
     class Full:
         full = ({b"record": 1},)
 
@@ -29,7 +29,7 @@ def test_grace_that_passed_in_an_earlier_era_does_not_count_for_a_list_full_agai
 
 
 @pytest.mark.parametrize(("first", "second"), [(1, 2), (2, 1)])
-def test_a_command_is_refused_only_when_all_its_sends_are(first, second):
+def test_a_command_is_refused_only_if_every_leader_that_received_it_refused(first, second):
     results = []
     proposals = Proposals([0], lambda call: call())
     proposals.add(0, b"command", SECOND, results.append, is_barrier=False)
@@ -57,7 +57,7 @@ def asked_for_votes(world, node):
     return asked
 
 
-def test_a_clock_that_jumps_a_minute_is_one_tick_for_every_node():
+def test_a_clock_jump_of_a_minute_starts_no_election():
     world = World().start()
     Account("user").enrol(world, 1)
     world.run(5)
@@ -70,7 +70,7 @@ def test_a_clock_that_jumps_a_minute_is_one_tick_for_every_node():
         assert [world.leader(shard) for shard in range(world.shards)] == leaders
 
 
-def test_a_snapshot_carries_the_index_that_its_records_are_applied_to_not_the_commit():
+def test_a_snapshot_has_the_applied_index_and_not_the_commit_index():
     world = World().start()
     Account("user").enrol(world, 1)
     store = world.nodes[1].store
@@ -85,7 +85,7 @@ def test_a_snapshot_carries_the_index_that_its_records_are_applied_to_not_the_co
     assert (manifest.index, manifest.term) == (row.applied, row.applied_term)
 
 
-def test_nothing_stays_on_disk_behind_an_entry_that_replaces_another():
+def test_replacing_a_log_entry_deletes_the_later_entries_from_disk():
     world = World(shards=1).start()
     account = Account("user", 0, 1).enrol(world, 1)
     old = world.nodes[world.leader()]

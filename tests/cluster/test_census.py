@@ -123,7 +123,7 @@ def test_the_crate_and_the_state_machine_agree_on_a_ledger_row(model):
         assert unless_refused(census.of_ledger, [packed({A: value})]) == wanted, value.hex()
 
 
-def test_a_state_hash_follows_every_change():
+def test_the_state_hash_is_updated_with_every_change():
     dice, rows, state = random.Random(1), {}, state_hash.EMPTY_HASH
     for _ in range(200):
         key, new = dice.choice((A, B)), dice.choice((None, dice.randbytes(dice.randrange(200))))
@@ -168,7 +168,7 @@ def reopened(path, batch):
     return closing(LmdbStore.open(path, KEY))
 
 
-def test_a_start_reads_records_once_and_finds_what_the_simulator_finds(tmp_path, monkeypatch):
+def test_startup_reads_the_records_once_and_agrees_with_the_simulator(tmp_path, monkeypatch):
     (batch, shards), simulated = contents(), SimStore()
     batch.put("records", schema.record_prefix(1, 1) + OWN, b"staged, and never read")
     simulated.apply(batch)
@@ -193,7 +193,7 @@ def test_a_start_reads_records_once_and_finds_what_the_simulator_finds(tmp_path,
         ({"ledger": {OWN: encode([1, 2, None, None, [A]])}}, "row keeps a proof or attempts"),
     ],
 )
-def test_an_invalid_row_refuses_the_start_though_all_sums_fit(tmp_path, rows, message):
+def test_an_invalid_row_prevents_startup_even_if_all_checksums_match(tmp_path, rows, message):
     batch, _ = contents(**rows)
     with reopened(tmp_path, batch) as store, pytest.raises(BootRefused, match=message):
         boot(store, ENROLMENT_STAMP, CONFIG)
@@ -210,7 +210,7 @@ def test_an_invalid_row_refuses_the_start_though_all_sums_fit(tmp_path, rows, me
     ],
     ids=["record", "ledger row", "short key", "long key"],
 )
-def test_a_row_outside_the_state_hash_refuses_the_start(
+def test_a_row_missing_from_the_state_hash_prevents_startup(
     tmp_path, table, key, value, message, after_opening
 ):
     (batch, _), later = contents(), Batch()

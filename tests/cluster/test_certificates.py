@@ -66,12 +66,12 @@ def der(issued: Issued) -> bytes:
     return ssl.PEM_cert_to_DER_cert(issued.cert_pem.decode())
 
 
-def test_a_node_and_an_operator_are_told_apart(authority: Authority) -> None:
+def test_node_and_operator_certificates_are_distinguished(authority: Authority) -> None:
     assert peer_identity(der(node(authority, 4)), CLUSTER) == NodeIdentity(4)
     assert peer_identity(der(operator(authority)), CLUSTER) == OperatorIdentity("ada")
 
 
-def test_another_clusters_certificate_is_nobody(authority: Authority) -> None:
+def test_a_certificate_of_another_cluster_has_no_identity(authority: Authority) -> None:
     with pytest.raises(CertificateError, match=f"belongs to cluster {CLUSTER}, not {OTHER}"):
         peer_identity(der(node(authority)), OTHER)
 
@@ -111,7 +111,7 @@ def forged(names: list[x509.GeneralName] | None) -> bytes:
         ([f"quorumvault://{OTHER}/node/1"], "belongs to cluster"),
     ],
 )
-def test_a_certificate_without_exactly_one_role_is_nobody(
+def test_a_certificate_without_exactly_one_role_has_no_identity(
     uris: list[str] | None, message: str
 ) -> None:
     names = (
@@ -123,12 +123,12 @@ def test_a_certificate_without_exactly_one_role_is_nobody(
         peer_identity(forged(names), CLUSTER)
 
 
-def test_garbage_is_nobody() -> None:
+def test_garbage_instead_of_a_certificate_has_no_identity() -> None:
     with pytest.raises(CertificateError, match="no readable"):
         peer_identity(b"\x30\x03\x02\x01\x00", CLUSTER)
 
 
-def test_the_authority_signs_leaves_only(authority: Authority) -> None:
+def test_the_authority_can_sign_only_leaf_certificates(authority: Authority) -> None:
     certificate = x509.load_pem_x509_certificate(authority.cert_pem)
     basic = certificate.extensions.get_extension_for_class(x509.BasicConstraints)
     usage = certificate.extensions.get_extension_for_class(x509.KeyUsage)
@@ -161,7 +161,9 @@ def test_keys_do_not_appear_in_a_repr(authority: Authority) -> None:
         ({"server": False, "client": False}, "server, client or both"),
     ],
 )
-def test_nothing_senseless_is_issued(authority: Authority, change: dict, message: str) -> None:
+def test_invalid_certificate_parameters_are_refused(
+    authority: Authority, change: dict, message: str
+) -> None:
     wanted = {
         "uri": node_uri(CLUSTER, 1),
         "hosts": HOSTS,
@@ -173,7 +175,7 @@ def test_nothing_senseless_is_issued(authority: Authority, change: dict, message
         issue(authority, **wanted)
 
 
-def test_an_authority_with_another_key_signs_nothing(authority: Authority) -> None:
+def test_an_authority_whose_key_does_not_match_cannot_sign(authority: Authority) -> None:
     mixed = Authority(authority.cert_pem, create_authority("other").key_pem)
     with pytest.raises(CertificateError, match="not the key of its certificate"):
         node(mixed)
@@ -214,7 +216,7 @@ async def test_two_nodes_talk_tls_1_3(tmp_path: Path, authority: Authority) -> N
         assert await greeting(server, client, name) == "TLSv1.3"
 
 
-async def test_a_stranger_is_refused(tmp_path: Path, authority: Authority) -> None:
+async def test_an_untrusted_certificate_is_refused(tmp_path: Path, authority: Authority) -> None:
     paths = files(tmp_path / "a", authority, node(authority))
     server = server_context(paths, require_client=True)
     other = create_authority("other")
@@ -229,7 +231,9 @@ async def test_a_stranger_is_refused(tmp_path: Path, authority: Authority) -> No
             continue
 
 
-async def test_an_operators_certificate_cannot_serve(tmp_path: Path, authority: Authority) -> None:
+async def test_an_operator_certificate_cannot_be_used_as_a_server_certificate(
+    tmp_path: Path, authority: Authority
+) -> None:
     paths = files(tmp_path, authority, operator(authority))
     server = server_context(paths, require_client=False)
     with pytest.raises(ssl.SSLCertVerificationError):
@@ -269,7 +273,7 @@ async def test_a_renewed_certificate_is_served_without_restart(
     assert await greeting(server, client, "new.test") == "TLSv1.3"
 
 
-def test_missing_and_damaged_files_are_named(tmp_path: Path, authority: Authority) -> None:
+def test_errors_name_the_missing_or_damaged_file(tmp_path: Path, authority: Authority) -> None:
     paths = files(tmp_path, authority, node(authority))
     with pytest.raises(CertificateError, match=r"ca2\.pem cannot be read \(No such file"):
         client_context(tmp_path / "ca2.pem")
@@ -283,7 +287,7 @@ def test_missing_and_damaged_files_are_named(tmp_path: Path, authority: Authorit
         client_context(paths.ca)
 
 
-def test_an_encrypted_key_is_refused_and_nobody_is_asked(
+def test_an_encrypted_key_is_refused_without_a_passphrase_prompt(
     tmp_path: Path, authority: Authority
 ) -> None:
     paths = files(tmp_path, authority, node(authority))

@@ -33,7 +33,7 @@ def test_what_is_saved_is_loaded_again(tmp_path: Path) -> None:
     assert [entry.name for entry in tmp_path.iterdir()] == ["cluster.json"]
 
 
-def test_it_finds_nodes_peers_and_shards() -> None:
+def test_nodes_peers_and_shards_can_be_looked_up() -> None:
     cluster = parse(json.dumps(VALID_DOCUMENT).encode())
     assert cluster.cluster_id == UUID(VALID_DOCUMENT["cluster_id"])
     assert cluster.node(4).seat == 4
@@ -106,7 +106,7 @@ MISTAKES = [
 
 
 @pytest.mark.parametrize(("data", "message"), MISTAKES)
-def test_every_mistake_is_one_line_with_field_and_next_step(
+def test_every_validation_error_is_one_line_with_the_field_and_the_next_step(
     tmp_path: Path, data: dict, message: str
 ) -> None:
     path = tmp_path / "cluster.json"
@@ -151,7 +151,7 @@ def test_an_unreadable_file_and_directory_are_named(tmp_path: Path) -> None:
         save(tmp_path / "absent" / "cluster.json", cluster)
 
 
-def test_what_would_not_load_is_not_saved(tmp_path: Path) -> None:
+def test_an_invalid_cluster_file_is_not_saved(tmp_path: Path) -> None:
     cluster = parse(json.dumps(VALID_DOCUMENT).encode())
     path = tmp_path / "cluster.json"
     with pytest.raises(ClusterFileError, match="threshold"):

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 
-def test_a_file_without_history_is_a_founding_one() -> None:
+def test_a_file_without_history_is_the_first_revision() -> None:
     assert (FOUNDING.revision, FOUNDING.retired) == (0, ())
     assert all(entry.joined == 0 for entry in FOUNDING.nodes)
     assert FOUNDING.founders() == (1, 2, 3, 4, 5)
@@ -52,14 +52,14 @@ def test_a_replacement_is_the_next_revision_with_one_node_out_and_one_in() -> No
     assert next_id(cluster) == 7
 
 
-def test_a_replacement_can_be_replaced_and_only_the_first_was_a_founder() -> None:
+def test_a_replacement_node_can_be_replaced_and_the_founders_stay_the_same() -> None:
     cluster = after_replacements((4, 6), (6, 9), (1, 10))
     assert [entry.id for entry in cluster.nodes] == [10, 2, 3, 9, 5]
     assert cluster.founders() == (1, 2, 3, 4, 5)
     assert (cluster.successor(4), cluster.successor(6), cluster.successor(1)) == (6, 9, 10)
 
 
-def test_a_replaced_node_is_told_by_whom_and_what_to_do() -> None:
+def test_looking_up_a_replaced_node_names_its_successor_and_the_next_step() -> None:
     with pytest.raises(
         ClusterFileError, match=r"node 4 was replaced by node 6 .*shut this one down"
     ):
@@ -90,12 +90,12 @@ def test_the_replacement_may_take_over_the_addresses_of_the_lost_node() -> None:
         (4, msgspec.structs.replace(newcomer(6, 4), ops="nowhere"), "must be host:port"),
     ],
 )
-def test_a_replacement_that_cannot_be_is_refused(old: int, new: NodeEntry, message: str) -> None:
+def test_an_invalid_replacement_is_refused(old: int, new: NodeEntry, message: str) -> None:
     with pytest.raises(ClusterFileError, match=message):
         replaced(FOUNDING, old, new)
 
 
-def test_an_id_never_comes_back_and_never_goes_down() -> None:
+def test_node_ids_are_never_reused_and_always_increase() -> None:
     cluster = after_replacements((4, 8))
     for used in (4, 6, 7, 8):
         with pytest.raises(ClusterFileError):
@@ -137,12 +137,12 @@ TWO = after_replacements((4, 6), (5, 7))
         (altered(TWO, "retired", 0, "extra", to=3), "unknown field `extra`"),
     ],
 )
-def test_a_history_that_cannot_have_been_is_refused(data: bytes, message: str) -> None:
+def test_an_impossible_history_is_refused(data: bytes, message: str) -> None:
     with pytest.raises(ClusterFileError, match=message):
         parse(data)
 
 
-def test_later_revisions_extend_earlier_ones_and_nothing_else() -> None:
+def test_only_a_later_revision_extends_an_earlier_one() -> None:
     line = [
         FOUNDING,
         after_replacements((4, 6)),
@@ -163,13 +163,13 @@ def test_later_revisions_extend_earlier_ones_and_nothing_else() -> None:
         after_replacements((4, 7), (7, 8)),
     ],
 )
-def test_two_histories_that_part_do_not_extend_each_other(other: ClusterFile) -> None:
+def test_diverging_histories_do_not_extend_each_other(other: ClusterFile) -> None:
     ours = after_replacements((4, 6))
     assert not extends(other, ours)
     assert not extends(ours, other)
 
 
-def test_a_member_that_moved_on_the_way_is_not_an_extension() -> None:
+def test_a_file_with_a_changed_member_address_is_not_an_extension() -> None:
     newer = json.loads(encode(after_replacements((4, 6))))
     newer["nodes"][0]["peer"] = "127.0.0.1:1"
     assert not extends(parse(json.dumps(newer).encode()), FOUNDING)
@@ -187,7 +187,7 @@ def test_a_member_that_moved_on_the_way_is_not_an_extension() -> None:
         {"opaque_public_key": "B" * 42 + "A"},
     ],
 )
-def test_another_vault_is_no_extension(change: dict) -> None:
+def test_the_file_of_another_vault_is_not_an_extension(change: dict) -> None:
     other = msgspec.structs.replace(after_replacements((4, 6)), **change)
     assert not same_cluster(other, FOUNDING)
     assert not extends(other, FOUNDING)

@@ -60,7 +60,7 @@ def damaged(command):
 
 
 @pytest.mark.parametrize("command", COMMANDS, ids=NAMES)
-def test_a_command_comes_back_from_its_bytes(command):
+def test_a_command_survives_encoding_and_decoding(command):
     assert decode_command(encode_command(command)) == command
 
 
@@ -72,7 +72,7 @@ def test_a_command_damaged_in_any_field_is_refused(command):
 
 
 @pytest.mark.parametrize("command", COMMANDS, ids=NAMES)
-def test_a_command_cut_or_extended_is_refused(command):
+def test_a_truncated_or_extended_command_is_refused(command):
     data = encode_command(command)
     for cut in range(len(data)):
         with pytest.raises(msgspec.DecodeError):
@@ -87,7 +87,7 @@ def test_an_unknown_command_is_refused(tag):
         decode_command(msgspec.msgpack.encode([tag, *raw(charge(1, 1))[1:]]))
 
 
-def test_the_largest_command_is_within_the_bound_and_anything_longer_refused_unread():
+def test_the_largest_command_fits_the_limit_and_longer_input_is_refused():
     top = MAX_COUNTER - 1
     data = encode_command(Register(ID, top, A.request, A.key, bytes(1332)))
     assert len(data) <= MAX_COMMAND_BYTES

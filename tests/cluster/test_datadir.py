@@ -19,7 +19,7 @@ CLUSTER = UUID("00112233-4455-6677-8899-aabbccddeeff")
 OTHER = UUID("ffeeddcc-bbaa-9988-7766-554433221100")
 
 
-def test_an_empty_directory_becomes_the_nodes_own_and_stays_it(tmp_path: Path) -> None:
+def test_a_node_claims_an_empty_directory_permanently(tmp_path: Path) -> None:
     path = tmp_path / "a" / "data"
     claimed = DataDir.claim(path, CLUSTER, 3)
     assert claimed.store == path / "store"
@@ -30,7 +30,7 @@ def test_an_empty_directory_becomes_the_nodes_own_and_stays_it(tmp_path: Path) -
     DataDir.claim(path, CLUSTER, 3).release()
 
 
-def test_copies_of_an_earlier_life_go_when_the_directory_is_claimed_and_not_before(
+def test_leftover_snapshots_are_deleted_only_after_the_directory_is_claimed(
     tmp_path: Path,
 ) -> None:
     """Neither a second process nor another node may delete files of the process that uses them."""
@@ -49,7 +49,7 @@ def test_copies_of_an_earlier_life_go_when_the_directory_is_claimed_and_not_befo
 
 
 @pytest.mark.parametrize(("cluster", "node"), [(OTHER, 3), (CLUSTER, 4)])
-def test_another_nodes_directory_is_refused_by_name(
+def test_the_directory_of_another_node_is_refused_with_the_name_of_its_owner(
     tmp_path: Path, cluster: UUID, node: int
 ) -> None:
     DataDir.claim(tmp_path, CLUSTER, 3).release()
@@ -58,7 +58,7 @@ def test_another_nodes_directory_is_refused_by_name(
     DataDir.claim(tmp_path, CLUSTER, 3).release()  # a refusal leaves no lock behind
 
 
-def test_a_directory_with_other_things_in_it_is_refused(tmp_path: Path) -> None:
+def test_a_directory_with_unrelated_files_is_refused(tmp_path: Path) -> None:
     (tmp_path / "photos").mkdir()
     with pytest.raises(DataDirForeignError, match="contains 'photos'"):
         DataDir.claim(tmp_path, CLUSTER, 3)
@@ -82,7 +82,9 @@ def test_a_damaged_or_newer_identity_is_refused_in_one_line(
     assert "\n" not in str(refused.value)
 
 
-def test_a_second_process_is_refused_and_told_who_has_it(tmp_path: Path) -> None:
+def test_a_second_process_is_refused_and_told_which_process_holds_the_directory(
+    tmp_path: Path,
+) -> None:
     program = (
         "import sys; from pathlib import Path; from uuid import UUID\n"
         "from cluster.storage.data_dir import DataDir\n"
@@ -127,7 +129,7 @@ def test_snapshot_files_are_written_read_listed_and_removed(tmp_path: Path) -> N
 @pytest.mark.parametrize(
     "name", ["", ".", "..", "../x", "a/b", "/etc/passwd", "-x", "a\0", "a" * 200]
 )
-def test_no_name_leaves_the_snapshot_directory(tmp_path: Path, name: str) -> None:
+def test_a_file_name_cannot_escape_the_snapshot_directory(tmp_path: Path, name: str) -> None:
     files = SnapshotDirectory(tmp_path)
     for call in (files.create, files.open, files.remove):
         with pytest.raises(ValueError, match="not a valid name"):

@@ -25,13 +25,15 @@ def ended(stderr: object) -> subprocess.CompletedProcess[bytes]:
     )
 
 
-def test_it_ends_from_any_thread_with_one_line() -> None:
+def test_a_fatal_error_in_any_thread_ends_the_process_with_one_line() -> None:
     end = ended(subprocess.PIPE)
     assert (end.returncode, end.stderr) == (EXIT_FATAL, b"quorumvault: fatal: the disk is gone\n")
 
 
 @pytest.mark.parametrize("place", ["/dev/full", None])
-def test_it_ends_also_when_the_line_cannot_be_written(place: str | None) -> None:
+def test_a_fatal_error_ends_the_process_even_if_the_line_cannot_be_written(
+    place: str | None,
+) -> None:
     """Standard error may be a file on the very disk that is full, or closed."""
     if place is None:
         closed = [sys.executable, "-c", "import os; os.close(2)\n" + END]

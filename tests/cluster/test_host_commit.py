@@ -39,12 +39,12 @@ def test_a_command_proposed_at_any_node_is_applied_at_every_node():
     assert len(world.state_hashes()) == 1
 
 
-def test_three_nodes_of_three_work_too():
+def test_a_cluster_of_three_nodes_applies_commands():
     world = World(nodes=3).start()
     Account("small").enrol(world, 2)
 
 
-def test_two_nodes_may_be_down():
+def test_commands_are_applied_with_two_nodes_down():
     world = World().start()
     account = Account("user").enrol(world, 1)
     dead = [node for node in world.node_ids if node not in (1, 2, 3)]
@@ -121,7 +121,7 @@ def test_the_same_attempt_sent_by_every_node_at_once_is_charged_once():
     assert len(world.nodes[1].host.view(account.record_id)[0].attempts) == 1
 
 
-def test_a_forward_delivered_twice_applies_once():
+def test_a_forwarded_command_that_arrives_twice_is_applied_once():
     world = World().start()
     account = Account("user").enrol(world, 1)
     leader = world.leader()
@@ -139,7 +139,7 @@ def test_a_forward_delivered_twice_applies_once():
     assert world.nodes[leader].host.view(account.record_id)[0].attempts == (account.attempt(1),)
 
 
-def test_a_lost_acceptance_leads_to_a_second_send_that_is_counted():
+def test_a_command_is_sent_again_if_its_acceptance_is_lost():
     world = World().start()
     account = Account("user").enrol(world, 1)
     leader = world.leader()
@@ -218,7 +218,7 @@ def test_a_malformed_or_misaddressed_raft_message_only_cuts_the_link(make):
     assert world.nodes[to].host.status().groups[0].term == before
 
 
-def test_a_follower_refuses_a_forward_and_names_the_leader():
+def test_a_follower_refuses_a_forwarded_command_and_names_the_leader():
     world = World().start()
     world.run(1)  # every follower knows the leader
     leader = world.leader()
@@ -237,7 +237,7 @@ def test_a_follower_refuses_a_forward_and_names_the_leader():
     assert not [item for item in answers if isinstance(item, Accepted)]
 
 
-def test_more_open_commands_than_the_bound_are_busy_and_not_appended():
+def test_commands_beyond_the_pending_limit_are_refused_as_busy():
     world = World().start()
     account = Account("user").enrol(world, 1)
     results = [world.propose(1, account.charge(1)) for _ in range(MAX_OPEN_COMMANDS + 10)]
@@ -278,7 +278,7 @@ def test_a_cancelled_command_never_calls_back():
     assert world.nodes[1].host.status().proposals == 0
 
 
-def test_done_is_never_called_from_inside_propose():
+def test_the_completion_callback_is_never_called_inside_propose():
     world = World().start()
     host = world.nodes[1].host
     host.drain(lambda: None)
@@ -289,7 +289,7 @@ def test_done_is_never_called_from_inside_propose():
     assert results == [NotAppended("draining")]
 
 
-def test_a_draining_node_hands_over_everything_that_it_leads():
+def test_a_draining_node_transfers_leadership_of_all_its_shards():
     world = World(shards=4).start()
     leader = world.leader(0)
     done = []
@@ -316,7 +316,7 @@ def test_only_the_leader_that_was_asked_can_refuse_a_command():
     assert outcome.status == "done"
 
 
-def test_commands_that_ended_at_their_deadline_make_room_for_new_ones():
+def test_expired_commands_make_room_for_new_ones():
     later = []
     proposals = Proposals([0], later.append)
     for era in range(3):
@@ -331,7 +331,7 @@ def test_commands_that_ended_at_their_deadline_make_room_for_new_ones():
         assert len(proposals) == 0
 
 
-def test_readers_of_a_barrier_end_each_at_its_own_deadline():
+def test_each_reader_of_a_shared_barrier_times_out_at_its_own_deadline():
     later, results = [], []
     proposals = Proposals([0], later.append)
     for deadline in (100, 200):

@@ -26,7 +26,7 @@ def counted(**states):
     return no_records() | {RecordState(name): count for name, count in states.items()}
 
 
-def test_records_are_counted_by_state_through_every_change_and_again_from_the_disk():
+def test_record_counts_by_state_follow_every_change_and_survive_a_restart():
     world = World(shards=1, limit=LIMIT, grace_s=5.0).start()
     assert report(world).states == counted()
     kept, spent, gone, begun = (Account(n, shards=1) for n in ("kept", "spent", "gone", "begun"))
@@ -49,7 +49,7 @@ def test_records_are_counted_by_state_through_every_change_and_again_from_the_di
     assert [counters(world, node).lockouts for node in (1, 2, 4, 5)] == [1, 1, 1, 1]
 
 
-def test_a_snapshot_brings_the_counts_of_its_records(short_logs):
+def test_installing_a_snapshot_updates_the_record_counts(short_logs):
     world = World(shards=1, limit=100).start()
     away = next(node for node in world.alive if node.id != world.leader())
     away.crash()
@@ -77,7 +77,7 @@ def test_every_node_counts_a_change_of_leader():
 
 
 @pytest.mark.parametrize(("charges", "violations"), [(LIMIT, 0), (LIMIT + 1, 1)])
-def test_a_log_that_charges_more_than_the_limit_is_a_violation_and_names_no_account(
+def test_charges_beyond_the_limit_are_reported_as_a_violation_without_the_account(
     charges, violations
 ):
     world = World(seed=9, shards=1, limit=LIMIT).start()

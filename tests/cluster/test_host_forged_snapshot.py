@@ -83,7 +83,7 @@ def test_a_snapshot_of_an_earlier_term_is_not_fetched(world):
     survives(world, victim)
 
 
-def test_the_leaders_own_offer_and_one_of_a_higher_term_are_fetched(world):
+def test_snapshots_from_the_leader_or_from_a_higher_term_are_fetched(world):
     leader, attacker, victim = roles(world)
     offer(world, leader, victim, manifest())
     assert fetching(world, victim)
@@ -128,7 +128,7 @@ def test_a_manifest_that_differs_from_its_message_or_exceeds_a_limit_cuts_the_li
     survives(world, victim)
 
 
-def test_a_snapshot_of_what_is_committed_here_changes_nothing(world):
+def test_a_snapshot_of_already_committed_entries_is_ignored(world):
     leader, _, victim = roles(world)
     group = world.nodes[victim].host.status().groups[0]
     raft = world.nodes[victim].host._core.raft
@@ -139,7 +139,7 @@ def test_a_snapshot_of_what_is_committed_here_changes_nothing(world):
     survives(world, victim)
 
 
-def test_a_snapshot_that_contradicts_what_is_committed_here_cuts_the_link(world):
+def test_a_snapshot_that_contradicts_committed_entries_cuts_the_link(world):
     leader, _, victim = roles(world)
     world.nodes[leader].crash()
     world.until(world.led)
@@ -163,18 +163,18 @@ def test_a_snapshot_too_large_for_the_disk_is_not_fetched_and_raises_an_alarm(wo
     survives(world, victim)
 
 
-def test_every_name_that_a_manifest_can_have_is_a_file_name_on_both_sides():
+def test_every_valid_manifest_name_is_a_valid_file_name_for_sender_and_receiver():
     longest = manifest("a" * 64)
     assert manifests.decode_manifest(encode_manifest(longest)) == longest
     assert is_plain("in-" + longest.name)
 
 
-def test_a_shard_beyond_the_bound_is_not_built(world, monkeypatch, tmp_path):
+def test_no_snapshot_is_built_for_a_shard_beyond_the_size_limit(world, monkeypatch, tmp_path):
     monkeypatch.setattr("cluster.snapshots.snapshot_file.MAX_SNAPSHOT_BYTES", -1)
     store = world.nodes[1].store
     with pytest.raises(SnapshotDamagedError, match="more shards"):
         manifests.build(store, SnapshotDirectory(tmp_path), 0, "out-0-aa")
 
 
-def test_the_free_space_of_the_snapshot_directory_is_the_disks(tmp_path):
+def test_the_snapshot_directory_reports_the_free_space_of_its_disk(tmp_path):
     assert SnapshotDirectory(tmp_path).free_bytes() > 0

@@ -60,7 +60,7 @@ def survives(world):
     ],
     ids=["garbage", "empty", "unknown shard", "forward to no shard", "foreign greeting"],
 )
-def test_a_frame_that_breaks_the_protocol_cuts_the_link_and_nothing_else(world, item):
+def test_a_frame_that_violates_the_protocol_only_cuts_the_link(world, item):
     forged(world, item)
     assert [(by, peer) for by, peer, _ in world.cuts] == [(VICTIM, FORGER)]
     survives(world)

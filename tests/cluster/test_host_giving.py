@@ -13,7 +13,7 @@ def charged(world, account, number, node=1, era=1):
     assert world.applied(node, account.charge(number, era)).status == "done"
 
 
-def test_every_node_gives_its_share_once_the_charge_is_durable_there():
+def test_every_node_gives_its_share_once_it_has_stored_the_charge_durably():
     world = World().start()
     account = Account("user").enrol(world, 1)
     charged(world, account, 1)
@@ -38,7 +38,7 @@ def test_no_node_gives_its_share_before_its_ledger_row_is_durable():
     assert results
 
 
-def test_a_share_survives_the_power_cut_right_after_it_was_given():
+def test_a_share_stays_recorded_after_an_immediate_power_cut():
     world = World().start()
     account = Account("user").enrol(world, 1)
     world.propose(2, account.charge(1))
@@ -87,7 +87,7 @@ def test_sync_ledger_row_makes_an_applied_row_durable_soon():
     assert world.now - begun < 10_000_000
 
 
-def test_verdicts_for_attempts_that_are_not_charged_or_of_another_era():
+def test_no_share_is_given_for_an_uncharged_attempt_or_one_of_another_era():
     world = World(limit=2).start()
     account = Account("user").enrol(world, 1)
     assert verdict(world, 1, account, 1) == Wait()
@@ -104,7 +104,7 @@ def test_verdicts_for_attempts_that_are_not_charged_or_of_another_era():
     assert verdict(world, 1, account, 1) == LaterEra(2)
 
 
-def test_a_full_ledger_gives_nothing_whatever_the_log_says():
+def test_a_full_ledger_gives_no_share_regardless_of_the_log():
     world = World(limit=2).start()
     account = Account("user").enrol(world, 1)
     charged(world, account, 1)
@@ -118,7 +118,7 @@ def test_a_full_ledger_gives_nothing_whatever_the_log_says():
     assert verdict(world, 1, account, 1) == LedgerFull()
 
 
-def test_a_node_without_its_hsm_is_no_share_server_and_its_peers_know():
+def test_a_node_without_its_hsm_stops_being_a_share_server_and_tells_its_peers():
     world = World().start()
     account = Account("user").enrol(world, 1)
     charged(world, account, 1)

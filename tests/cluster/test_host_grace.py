@@ -21,7 +21,7 @@ def locked(world, account):
     )
 
 
-def test_a_full_list_is_locked_after_its_grace_and_not_before():
+def test_an_exhausted_account_is_locked_only_after_the_grace_period():
     world = World(grace_s=5.0).start()
     account = full(world)
     begun = world.now
@@ -30,7 +30,7 @@ def test_a_full_list_is_locked_after_its_grace_and_not_before():
     assert world.applied(3, account.charge(9, era=2)).status == "locked"
 
 
-def test_the_last_guess_may_still_be_proven_within_the_grace():
+def test_the_last_guess_can_be_proven_during_the_grace_period():
     world = World(grace_s=5.0).start()
     account = full(world)
     world.run(3)
@@ -41,7 +41,7 @@ def test_the_last_guess_may_still_be_proven_within_the_grace():
 
 
 @pytest.mark.slow
-def test_grace_is_not_counted_while_fewer_than_three_can_answer():
+def test_the_grace_period_pauses_while_fewer_than_three_nodes_can_give_shares():
     world = World(grace_s=5.0).start()
     account = full(world)
     away = [node for node in world.alive if node.id != world.leader()][:3]
@@ -54,7 +54,7 @@ def test_grace_is_not_counted_while_fewer_than_three_can_answer():
     world.until(lambda: locked(world, account), seconds=10)
 
 
-def test_within_the_grace_a_listed_attempt_is_still_answered():
+def test_a_listed_attempt_is_still_answered_during_the_grace_period():
     world = World(grace_s=5.0).start()
     account = full(world)
     world.run(1)
@@ -63,7 +63,7 @@ def test_within_the_grace_a_listed_attempt_is_still_answered():
         assert isinstance(verdict, Give)
 
 
-def test_a_new_leader_counts_the_grace_anew_and_locks():
+def test_a_new_leader_restarts_the_grace_period_and_then_locks():
     world = World(grace_s=5.0).start()
     account = full(world)
     world.run(3)
@@ -74,7 +74,7 @@ def test_a_new_leader_counts_the_grace_anew_and_locks():
     assert world.now - begun >= 4 * SECOND
 
 
-def test_full_lists_are_known_again_after_a_restart_of_everyone():
+def test_exhausted_accounts_are_remembered_after_all_nodes_restart():
     world = World(grace_s=3.0).start()
     account = full(world)
     for node in world.nodes.values():
@@ -99,7 +99,7 @@ def test_a_lock_survives_snapshots_failover_and_restart():
         assert world.applied(leader, account.charge(7, era=2)).status == "locked"
 
 
-def test_a_follower_cannot_end_the_grace_with_an_attributed_expire():
+def test_a_follower_cannot_end_the_grace_period_with_an_attributed_expire():
     world = World(grace_s=60.0).start()
     account = full(world)
     follower = next(node.id for node in world.alive if node.id != world.leader())

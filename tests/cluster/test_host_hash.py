@@ -13,7 +13,7 @@ SECONDS = 1_000_000_000
 GOOD, BAD = b"\x01" * 32, b"\x02" * 32
 
 
-def test_all_nodes_tell_the_same_hash_every_ten_seconds():
+def test_all_nodes_report_the_same_hash_every_ten_seconds():
     world = World().start()
     Account("user").enrol(world, 1)
     world.run(11)
@@ -27,7 +27,7 @@ def test_all_nodes_tell_the_same_hash_every_ten_seconds():
 
 
 @pytest.mark.parametrize("leads", [False, True])
-def test_a_node_whose_state_differs_stops_and_the_others_go_on(leads):
+def test_a_node_whose_state_differs_stops_and_the_others_continue(leads):
     world = World().start()
     account = Account("user").enrol(world, 1)
     odd = next(node for node in world.alive if (node.id == world.leader()) is leads)
@@ -51,7 +51,7 @@ def said(made, peer, value, now=0):
     made.on_report(peer, HashPoint(0, 1024, value), 2000, now)
 
 
-def test_one_liar_among_agreeing_peers_changes_nothing():
+def test_one_false_hash_among_agreeing_peers_has_no_effect():
     made = hashes()
     for peer in (2, 3):
         said(made, peer, GOOD)
@@ -78,7 +78,7 @@ def test_a_contradicted_node_stops_when_too_few_peers_are_left_to_agree():
         said(made, 4, BAD)
 
 
-def test_silence_counts_against_a_node_that_two_contradict_after_ten_seconds():
+def test_a_node_that_two_peers_contradict_stops_after_ten_seconds_without_support():
     made = hashes()
     said(made, 2, BAD, now=5)
     said(made, 3, BAD, now=5)
@@ -101,7 +101,7 @@ def test_a_node_that_only_one_peer_contradicts_stays_up_and_raises_an_alarm(agre
         said(made, 4, BAD, now=61 * SECONDS)
 
 
-def test_a_contradiction_that_no_peer_settles_ends_when_its_index_is_old():
+def test_an_unresolved_contradiction_expires_when_its_index_is_old():
     made = hashes()
     said(made, 2, BAD)
     for number in range(2, 20):
@@ -138,7 +138,7 @@ def test_a_flood_of_reports_from_one_peer_does_not_displace_others():
     assert not made.contradicted
 
 
-def test_one_peer_that_names_another_index_to_each_node_stops_none():
+def test_a_peer_that_names_a_different_index_to_each_node_stops_no_node():
     world = World(seed=7, shards=1).start()
     world.run(2)
     lies(world, next(node for node in world.node_ids if node != world.leader()))
@@ -146,7 +146,7 @@ def test_one_peer_that_names_another_index_to_each_node_stops_none():
     assert not any(node.host._parts.hashes.contradicted for node in world.alive)
 
 
-def test_a_leader_that_names_another_index_to_each_node_stops_none():
+def test_a_leader_that_names_a_different_index_to_each_node_stops_no_node():
     world = World(seed=7, shards=1).start()
     world.run(2)
     lies(world, world.leader())
@@ -189,7 +189,7 @@ def test_a_contradicted_node_is_no_share_server():
 
 
 @pytest.mark.parametrize("snapshot_first", [True, False])
-def test_a_contradiction_ends_with_its_peer_or_with_the_state(snapshot_first):
+def test_a_contradiction_ends_when_the_peer_and_the_state_are_replaced(snapshot_first):
     """The contradicting peer is replaced, and a snapshot replaces the state."""
     made = hashes()
     said(made, 5, BAD)

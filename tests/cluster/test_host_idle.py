@@ -28,7 +28,7 @@ def test_each_link_carries_one_frame_for_each_heartbeat_period():
     assert frames_per_s(quiet(shards=5)) == LINKS * BEATS_PER_S
 
 
-def test_answers_do_not_wait_while_a_peer_is_silent():
+def test_responses_are_sent_without_delay_while_a_peer_is_silent():
     world = quiet(shards=5)
     world.nodes[5].crash()
     world.run(5)
@@ -49,7 +49,7 @@ def test_idle_shards_add_few_python_calls():
 
 
 @pytest.mark.parametrize("shards", [1, 5])
-def test_leaders_stay_over_the_longest_links(shards):
+def test_high_network_latency_causes_no_election(shards):
     world = quiet(shards=shards, delay_ms=(150, 200))
     terms = [group.term for group in world.nodes[1].host.status().groups]
     world.run(20)
@@ -62,7 +62,7 @@ def test_the_round_trip_time_does_not_include_the_wait_for_a_frame():
         assert peer.rtt_ns == pytest.approx(20 * MS, abs=2 * MS)
 
 
-def test_the_highest_time_in_a_status_heartbeat_gets_a_valid_answer():
+def test_a_status_heartbeat_with_the_maximum_timestamp_gets_a_valid_answer():
     world = quiet(shards=5)
     status = StatusHeartbeat(2**63 - 1, hsm=True, reluctant=False, serves=b"")
     frame = encode_frame(HostFrame(world.nodes[2].host.status().incarnation, [status]))

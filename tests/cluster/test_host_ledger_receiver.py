@@ -73,9 +73,7 @@ def unbound(row):
     ],
     ids=["unbound registration", "truncated row", "empty row"],
 )
-def test_rows_that_no_honest_node_has_are_refused_and_another_seat_is_asked(
-    world, account, lie, words
-):
+def test_impossible_ledger_rows_are_refused_and_another_seat_is_asked(world, account, lie, words):
     for attacker in (1, 2):
         forge(world, attacker, account, lie(row_of(world, attacker, account)))
     world.nodes[4].crash()
@@ -101,7 +99,7 @@ def test_one_lying_seat_of_four_only_delays_the_merge(world, account):
     assert row_of(world, new, account) == honest
 
 
-def test_attempts_that_one_seat_hides_are_known_from_the_others(world, account):
+def test_attempts_that_one_seat_hides_are_merged_from_the_other_seats(world, account):
     honest = row_of(world, 1, account)
     for attacker in (1, 2):
         forge(
@@ -274,7 +272,7 @@ def test_a_ledger_with_too_many_rows_is_not_offered(world, account, monkeypatch)
     assert row_of(world, new, account) == row_of(world, 2, account)
 
 
-def test_rows_that_come_while_three_others_are_merged_are_not_merged_with_them(world, account):
+def test_rows_of_a_fourth_seat_are_ignored_during_a_merge(world, account):
     """A row that changes during the merge is merged again, from the same three seats."""
     honest = row_of(world, 1, account)
     invented = tuple(account.attempt(number) for number in range(90, 95))
@@ -304,7 +302,7 @@ def test_rows_that_come_while_three_others_are_merged_are_not_merged_with_them(w
     assert set(row_of(world, new, account).ids) == {account.attempt(1), account.attempt(2)}
 
 
-def test_a_proof_empties_the_merged_list_like_any_other(world, account):
+def test_a_proof_resets_the_merged_attempts(world, account):
     for number in range(world.limit):
         world.applied(1, account.charge(number))
     new = join(world, 4)
@@ -364,7 +362,7 @@ def test_an_offer_that_was_not_asked_for_is_not_fetched(world, account):
     assert fetched == []
 
 
-def test_a_merged_ledger_serves_the_next_new_node(world, account):
+def test_a_merged_ledger_can_be_the_source_for_the_next_new_node(world, account):
     for old in (1, 2, 3):
         join(world, old)
         finish(world)
@@ -375,7 +373,7 @@ def test_a_merged_ledger_serves_the_next_new_node(world, account):
     assert row_of(world, new, account).ids == (account.attempt(1),)
 
 
-def test_the_ledger_s_sum_still_fits_after_a_merge(world, account):
+def test_the_ledger_checksum_still_matches_after_a_merge(world, account):
     busy(world, 1, 5)
     new = join(world, 4)
     finish(world)

@@ -55,7 +55,7 @@ def cut_off(world: World, node: int) -> None:
 
 
 @pytest.mark.slow
-def test_no_file_is_built_for_a_founder_or_while_room_is_short() -> None:
+def test_no_ledger_file_is_built_for_a_founder_or_while_disk_space_is_short() -> None:
     """A founder's ledger is complete, so it needs no rows."""
     world = World(shards=1, grace_s=600).start()
     new = incomplete(world, 4)
@@ -74,7 +74,7 @@ def test_no_file_is_built_for_a_founder_or_while_room_is_short() -> None:
 
 
 @pytest.mark.slow
-def test_many_requests_build_one_file_that_is_deleted_in_time() -> None:
+def test_many_requests_share_one_ledger_file_which_is_deleted_later() -> None:
     world = World(shards=1, grace_s=600).start()
     new = incomplete(world, 4)
     cut_off(world, new)
@@ -90,7 +90,7 @@ def test_many_requests_build_one_file_that_is_deleted_in_time() -> None:
 
 
 @pytest.mark.slow
-def test_a_join_of_many_shards_needs_few_files_at_once() -> None:
+def test_a_node_that_joins_many_shards_fetches_few_files_at_once() -> None:
     world = World(shards=8, grace_s=600).start()
     most, _ = counted(world)
     new = join(world, 4)
@@ -101,7 +101,7 @@ def test_a_join_of_many_shards_needs_few_files_at_once() -> None:
 
 
 @pytest.mark.slow
-def test_a_node_that_asks_for_ever_gets_few_files_and_few_scans() -> None:
+def test_repeated_ledger_requests_are_rate_limited() -> None:
     world = World(shards=8, grace_s=600).start()
     new = incomplete(world, 4)
     most, names = counted(world)
@@ -123,7 +123,7 @@ def test_a_node_that_reported_a_complete_ledger_gets_no_file() -> None:
     assert rows_files(world, 1) == []
 
 
-def test_a_file_does_not_serve_a_member_that_joined_later() -> None:
+def test_a_ledger_file_is_not_reused_for_a_member_that_joined_later() -> None:
     """The replaced node may have given shares after the file was built, even for lost entries."""
     world = World(shards=1, grace_s=600).start()
     first = incomplete(world, 4)
@@ -152,7 +152,7 @@ def test_a_build_that_fails_leaves_no_file(monkeypatch: pytest.MonkeyPatch) -> N
     assert [rows_files(world, node) for node in world.node_ids] == [[]] * 5
 
 
-def test_no_file_is_begun_that_would_take_more_than_a_third_of_what_is_free() -> None:
+def test_no_ledger_file_is_built_that_needs_over_a_third_of_the_free_space() -> None:
     world = World(shards=1, grace_s=600).start()
     for number in range(3):
         Account(f"user {number}", shards=1).enrol(world, 1)
@@ -176,7 +176,7 @@ def test_no_file_is_begun_that_would_take_more_than_a_third_of_what_is_free() ->
 
 
 @pytest.mark.slow
-def test_a_queued_build_is_not_begun_when_room_has_become_short() -> None:
+def test_a_queued_build_is_dropped_when_disk_space_has_become_short() -> None:
     world = World(shards=4, grace_s=600).start()
     new = incomplete(world, 4)
     sender = world.nodes[1]
@@ -189,7 +189,7 @@ def test_a_queued_build_is_not_begun_when_room_has_become_short() -> None:
 
 
 @pytest.mark.slow
-def test_rows_built_too_late_are_used_when_asked_again() -> None:
+def test_a_ledger_file_that_was_built_too_late_serves_the_next_request() -> None:
     world = World(shards=2, grace_s=600).start()
     account = Account("user", shards=2).enrol(world, 1)
     for node in world.node_ids:

@@ -45,7 +45,7 @@ def test_the_replacement_of_a_dead_node_votes_and_gives_shares(world):
     world.applied(new, account.charge(3))
 
 
-def test_the_new_node_gets_a_snapshot_where_the_log_is_cut(world, short_logs):
+def test_a_new_node_gets_a_snapshot_if_the_log_was_compacted(world, short_logs):
     account = Account("user").enrol(world, 1)
     world.applied(1, account.charge(1))
     busy(world, 1)
@@ -214,7 +214,7 @@ def test_a_new_node_can_be_replaced_before_it_ever_started(world):
         world.machines[never].start()
 
 
-def test_every_node_is_replaced_in_turn_and_nothing_is_forgotten(world, short_logs):
+def test_no_data_is_lost_when_every_node_is_replaced_in_turn(world, short_logs):
     account = Account("user").enrol(world, 1)
     world.applied(1, account.charge(1))
     for old in (1, 2, 3, 4, 5):
@@ -231,7 +231,7 @@ def test_every_node_is_replaced_in_turn_and_nothing_is_forgotten(world, short_lo
     assert len(world.state_hashes()) == 1
 
 
-def test_the_count_of_the_old_seat_goes_to_the_new_one():
+def test_a_new_node_inherits_the_used_guesses_of_its_seat():
     """An eleventh guess would be possible only if a seat had lost the record of its shares."""
     world = World(shards=2, grace_s=600).start()
     account = Account("user").enrol(world, 1)
@@ -244,7 +244,7 @@ def test_the_count_of_the_old_seat_goes_to_the_new_one():
     assert set(row.ids) == {account.attempt(number) for number in range(world.limit)}
 
 
-def test_no_share_before_the_ledger_is_complete(world):
+def test_no_share_is_given_before_the_ledger_is_complete(world):
     account = Account("user").enrol(world, 1)
     world.applied(1, account.charge(1))
     refuse_rows(world)
@@ -312,7 +312,7 @@ def test_a_new_node_whose_disk_was_rolled_back_stops(world):
     assert "rolled back" in node.stopped
 
 
-def test_the_answer_of_a_new_node_does_not_open_the_start_gate(world):
+def test_a_new_node_does_not_count_as_a_witness_for_a_restarting_node(world):
     """Three other nodes are up, but the new one remembers nothing yet and does not count."""
     for node in (4, 5):
         world.nodes[node].crash()
@@ -331,7 +331,7 @@ def test_the_answer_of_a_new_node_does_not_open_the_start_gate(world):
     assert "1 more voters" in world.nodes[1].host.status().waiting_for
 
 
-def test_a_founder_that_never_ran_before_comes_late_with_a_complete_ledger():
+def test_a_founder_that_starts_late_has_a_complete_ledger():
     world = World(shards=2)
     for node in (1, 2, 3, 4):
         world.nodes[node].start()
@@ -344,7 +344,7 @@ def test_a_founder_that_never_ran_before_comes_late_with_a_complete_ledger():
     finish(world)
 
 
-def test_three_seats_replace_a_node_with_the_rows_of_the_other_two():
+def test_a_cluster_of_three_replaces_a_node_from_the_other_two_ledgers():
     world = World(nodes=3, shards=1).start()
     account = Account("user", shards=1).enrol(world, 1)
     world.applied(1, account.charge(1))
@@ -353,7 +353,7 @@ def test_three_seats_replace_a_node_with_the_rows_of_the_other_two():
     assert gives(world, new, account, 1)
 
 
-def test_members_change_while_a_snapshot_is_on_its_way(short_logs):
+def test_members_can_change_during_a_snapshot_transfer(short_logs):
     """The snapshot then has other members: another one is offered, and no node stops."""
     world = World(shards=1).start()
     account = Account("user", shards=1).enrol(world, 1)
@@ -395,7 +395,7 @@ def test_an_invalid_change_of_members_enters_no_other_log(world, change, context
         assert groups(world, node.id)[0].applied >= index
 
 
-def test_the_answer_of_a_replaced_peer_does_not_open_the_start_gate(world):
+def test_a_replaced_peer_does_not_count_as_a_witness_for_a_restarting_node(world):
     for node in (1, 2, 3, 5):
         world.nodes[node].crash()
     world.nodes[1].start()
@@ -404,7 +404,7 @@ def test_the_answer_of_a_replaced_peer_does_not_open_the_start_gate(world):
     assert "2 more voters" in world.nodes[1].host.status().waiting_for
 
 
-def test_a_refusal_for_a_replaced_node_does_not_end_our_own_command(world):
+def test_refusing_the_command_of_a_replaced_node_does_not_affect_a_local_command(world):
     """It had forwarded a command that happens to have the number of our own (I12)."""
     lead(world, 4)
     world.run(1)
@@ -436,7 +436,7 @@ def test_the_same_cluster_file_again_changes_nothing(world):
     assert world.nodes[1].host.status().peers == before
 
 
-def test_a_replacement_is_there_after_a_restart_of_everyone(world):
+def test_a_replacement_survives_a_restart_of_all_nodes(world):
     account = Account("user").enrol(world, 1)
     world.applied(1, account.charge(1))
     new = join(world, 4)
@@ -452,7 +452,7 @@ def test_a_replacement_is_there_after_a_restart_of_everyone(world):
     assert world.nodes[1].host.status().revision == 1
 
 
-def test_a_power_cut_in_the_middle_of_a_replacement_is_survived():
+def test_a_replacement_survives_a_power_cut_in_the_middle():
     for tenths in range(2, 50, 4):
         world = World(seed=tenths, shards=1).start()
         account = Account("user", shards=1).enrol(world, 1)
@@ -480,7 +480,7 @@ def test_a_state_hash_of_a_replaced_peer_no_longer_counts():
     assert not hashes.contradicted
 
 
-def test_no_share_while_the_merged_ledger_is_not_on_disk(world):
+def test_no_share_is_given_before_the_merged_ledger_is_durable(world):
     account = Account("user").enrol(world, 1)
     world.applied(1, account.charge(1))
     new = join(world, 4)

@@ -54,7 +54,7 @@ def test_power_cuts_at_any_moment_lose_nothing_acknowledged(seed):
     assert len(world.state_hashes()) == 1
 
 
-def test_incarnations_rise_by_one_with_every_start():
+def test_the_incarnation_increases_by_one_with_every_start():
     world = World().start()
     node = world.nodes[1]
     for expected in (2, 3, 4):
@@ -65,7 +65,7 @@ def test_incarnations_rise_by_one_with_every_start():
         assert decode_stamp(node.stamp).incarnation == expected
 
 
-def test_a_start_killed_before_its_stamp_takes_the_same_incarnation_again():
+def test_a_start_that_is_killed_before_its_stamp_reuses_the_incarnation():
     world = World().start()
     node = world.nodes[1]
     node.crash()
@@ -79,7 +79,7 @@ def test_a_start_killed_before_its_stamp_takes_the_same_incarnation_again():
     world.until(lambda: node.host.status().stepping)
 
 
-def test_nothing_is_sent_before_the_start_is_stamped():
+def test_nothing_is_sent_before_the_start_is_recorded_in_the_hsm_stamp():
     world = World().start()
     node = world.nodes[1]
     node.crash()
@@ -116,7 +116,7 @@ def test_a_welcome_from_before_a_peers_restart_does_not_count():
     world.until(world.settled)
 
 
-def test_no_raft_message_before_two_other_voters_returned_the_marks():
+def test_no_raft_message_is_sent_before_two_other_voters_have_returned_the_marks():
     world = World().start()
     for node in world.nodes.values():
         node.crash()
@@ -187,7 +187,7 @@ def test_a_commit_that_was_not_yet_durable_is_learnt_again():
     assert world.applied(1, account.charge(1)).status == "replayed"
 
 
-def test_a_fresh_cluster_needs_nobody_to_begin():
+def test_a_new_cluster_starts_even_if_its_nodes_come_up_one_by_one():
     world = World()
     for node in reversed(world.node_ids):
         world.nodes[node].start()

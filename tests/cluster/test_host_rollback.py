@@ -46,7 +46,7 @@ def test_a_directory_from_before_a_vote_of_this_start_is_refused_by_the_stamp():
         node.start()
 
 
-def test_a_directory_that_lost_acknowledged_entries_is_refused_by_the_peers_marks():
+def test_a_directory_that_lost_acknowledged_entries_is_detected_by_the_marks_of_its_peers():
     world = World().start()
     node = world.nodes[1]
     world.run(1)
@@ -60,7 +60,7 @@ def test_a_directory_that_lost_acknowledged_entries_is_refused_by_the_peers_mark
     assert "replace the node with 'quorumvault member replace" in node.stopped
 
 
-def test_marks_are_remembered_through_a_restart_of_everyone():
+def test_marks_survive_a_restart_of_all_nodes():
     world = World().start()
     node = world.nodes[1]
     world.run(1)
@@ -79,7 +79,7 @@ def test_marks_are_remembered_through_a_restart_of_everyone():
     world.until(world.led)
 
 
-def test_an_empty_directory_under_a_used_enrolment_is_refused():
+def test_an_empty_directory_is_refused_if_its_token_was_used_before():
     world = World().start()
     node = world.nodes[1]
     node.crash()
@@ -99,7 +99,7 @@ def test_an_empty_directory_with_a_new_enrolment_stops_when_a_peer_has_seen_the_
     assert "has seen incarnation 1" in node.stopped
 
 
-def test_a_second_process_under_the_same_id_stops_and_the_first_goes_on():
+def test_a_second_process_with_the_same_node_id_stops_and_the_first_continues():
     world = World().start()
     node = world.nodes[1]
     store, stamp = node.store.copy(), node.stamp
@@ -124,7 +124,7 @@ def test_a_second_process_under_the_same_id_stops_and_the_first_goes_on():
     ],
     ids=["empty", "garbage", "another node", "another cluster", "a later incarnation"],
 )
-def test_a_stamp_that_is_not_ours_is_refused(stamp, words):
+def test_a_foreign_stamp_is_refused(stamp, words):
     world = World().start()
     node = world.nodes[1]
     node.crash()
@@ -133,7 +133,7 @@ def test_a_stamp_that_is_not_ours_is_refused(stamp, words):
         node.start()
 
 
-def test_another_token_than_the_directory_ran_with_is_refused():
+def test_a_token_other_than_the_one_that_the_directory_was_used_with_is_refused():
     world = World().start()
     node = world.nodes[1]
     for _ in range(3):
@@ -273,11 +273,11 @@ def rolled_back_after(lost, *, then=lambda _world, _node: None):
     assert "older than what node" in node.stopped
 
 
-def test_marks_lost_unnoticed_are_sent_again_in_time():
+def test_marks_that_are_lost_silently_are_sent_again():
     rolled_back_after(True, then=lambda world, _node: world.run(11))
 
 
-def test_marks_of_a_dropped_frame_go_with_the_next_one():
+def test_marks_of_a_dropped_frame_are_sent_with_the_next_frame():
     rolled_back_after(False, then=lambda world, _node: world.run(0.2))
 
 
@@ -300,7 +300,7 @@ def test_marks_are_sent_when_a_link_is_back():
     )
 
 
-def test_two_nodes_rolled_back_at_once_are_both_refused_and_three_go_on():
+def test_two_rolled_back_nodes_are_both_refused_and_the_other_three_continue():
     """Incarnation, term and vote are the same: only the peers' marks differ."""
     world = World().start()
     world.run(1)
@@ -344,7 +344,7 @@ def test_two_rolled_back_nodes_and_one_honest_peer_make_no_quorum():
     assert world.applied(4, account.charge(1)).status == "replayed"
 
 
-def test_two_rolled_back_nodes_do_not_open_each_others_start_gate():
+def test_two_rolled_back_nodes_cannot_vouch_for_each_other():
     world = World().start()
     world.run(1)
     old = {node: world.nodes[node].store.copy() for node in (1, 2)}
@@ -392,7 +392,7 @@ def two_forget_together(apart_s):
     return world, account
 
 
-def test_two_rolled_back_nodes_wait_for_the_peer_that_remembers():
+def test_two_rolled_back_nodes_wait_for_the_peer_that_knows_their_newer_state():
     """Nodes 4 and 5 would be enough to start, but they lack the charge."""
     world, account = two_forget_together(apart_s=1.0)
     world.until(lambda: all(world.nodes[node].stopped for node in (1, 2)), seconds=10)

@@ -28,7 +28,7 @@ def log_end(world: World, node: int) -> int:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("room", [SpaceLevel.SHORT, SpaceLevel.FULL])
-def test_a_node_short_of_space_hands_over_its_shards_and_leads_none(
+def test_a_node_short_of_disk_space_transfers_leadership_of_all_its_shards(
     room: SpaceLevel,
 ) -> None:
     world = World(shards=4).start()
@@ -43,7 +43,7 @@ def test_a_node_short_of_space_hands_over_its_shards_and_leads_none(
     Account("afterwards", shards=4).enrol(world, user)
 
 
-def test_a_short_node_still_follows_so_that_no_write_loses_a_copy() -> None:
+def test_a_node_short_of_disk_space_still_replicates_the_log() -> None:
     world = World().start()
     short = next(node for node in world.node_ids if node != world.leader())
     world.nodes[short].host.set_room(SpaceLevel.SHORT)
@@ -52,7 +52,7 @@ def test_a_short_node_still_follows_so_that_no_write_loses_a_copy() -> None:
     world.until(world.settled)
 
 
-def test_a_full_node_takes_no_entry_and_catches_up_when_there_is_room() -> None:
+def test_a_node_with_a_full_disk_accepts_no_entries_and_catches_up_later() -> None:
     world = World().start()
     Account("before").enrol(world, 1)
     world.until(world.settled)
@@ -70,7 +70,7 @@ def test_a_full_node_takes_no_entry_and_catches_up_when_there_is_room() -> None:
     assert len(world.state_hashes()) == 1
 
 
-def test_a_full_node_is_no_part_of_a_write_quorum() -> None:
+def test_a_node_with_a_full_disk_is_not_part_of_a_write_quorum() -> None:
     """With two nodes down and one full, no write can be durable on three disks."""
     world = World().start()
     account = Account("user").enrol(world, 1)
@@ -89,7 +89,7 @@ def test_a_full_node_is_no_part_of_a_write_quorum() -> None:
     assert results
 
 
-def test_a_full_node_refuses_proposals() -> None:
+def test_a_node_with_a_full_disk_refuses_proposals() -> None:
     world = World().start()
     world.nodes[3].host.set_room(SpaceLevel.FULL)
     results = world.propose(3, Account("user").charge(1))
@@ -97,7 +97,7 @@ def test_a_full_node_refuses_proposals() -> None:
     assert results == [NotAppended("disk-full")]
 
 
-def test_a_full_node_is_no_share_server() -> None:
+def test_a_node_with_a_full_disk_is_not_a_share_server() -> None:
     world = World().start()
     full = next(node for node in world.node_ids if node != world.leader())
     other = world.nodes[world.leader()].host
@@ -110,7 +110,7 @@ def test_a_full_node_is_no_share_server() -> None:
 
 
 @pytest.mark.slow
-def test_five_full_nodes_do_nothing_and_all_go_on_when_there_is_room() -> None:
+def test_five_nodes_with_full_disks_pause_and_resume_when_space_is_freed() -> None:
     world = World().start()
     account = Account("user").enrol(world, 1)
     for node in world.nodes.values():
@@ -123,7 +123,9 @@ def test_five_full_nodes_do_nothing_and_all_go_on_when_there_is_room() -> None:
     assert world.applied(2, account.charge(1)).status == "done"
 
 
-def test_a_full_node_takes_no_snapshot_until_there_is_room(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_node_with_a_full_disk_accepts_no_snapshot_until_space_is_freed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr("cluster.snapshots.compaction.LOG_CUT_ENTRIES", 40)
     monkeypatch.setattr("cluster.snapshots.compaction.LOG_KEEP_ENTRIES", 10)
     world = World(limit=80).start()
@@ -146,7 +148,7 @@ def test_a_full_node_takes_no_snapshot_until_there_is_room(monkeypatch: pytest.M
 
 
 @pytest.mark.slow
-def test_a_leader_with_a_slow_disk_is_replaced_and_leads_nothing_until_the_disk_is_well() -> None:
+def test_a_leader_with_a_slow_disk_steps_down_and_does_not_lead_until_the_disk_recovers() -> None:
     world = World(shards=4).start()
     slow = world.leader(0)
     node = world.nodes[slow]
@@ -182,7 +184,7 @@ def out_files(node: SimNode) -> list[str]:
 
 @pytest.mark.usefixtures("short_logs")
 @pytest.mark.parametrize("room", [SpaceLevel.SHORT, SpaceLevel.FULL])
-def test_a_leader_without_a_successor_builds_no_snapshot_until_there_is_room(
+def test_a_leader_that_cannot_step_down_builds_no_snapshot_until_space_is_freed(
     room: SpaceLevel,
 ) -> None:
     """The file could take the last space, and end the node."""
@@ -202,7 +204,7 @@ def test_a_leader_without_a_successor_builds_no_snapshot_until_there_is_room(
 
 
 @pytest.mark.usefixtures("short_logs")
-def test_a_snapshot_that_would_take_more_than_a_third_of_what_is_free_is_not_built(
+def test_no_snapshot_is_built_that_needs_over_a_third_of_the_free_space(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     world, leader, away = behind()

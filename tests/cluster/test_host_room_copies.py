@@ -43,7 +43,7 @@ def is_half_written(node: SimNode) -> bool:
 @pytest.mark.slow
 @pytest.mark.usefixtures("short_logs")
 @pytest.mark.parametrize("stage", [is_fetched, is_half_written])
-def test_a_node_that_becomes_full_drops_an_incoming_snapshot(
+def test_an_incoming_snapshot_is_dropped_when_the_disk_becomes_full(
     stage: Callable[[SimNode], bool], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("cluster.snapshots.receiver.STAGE_RECORDS_PER_BATCH", 1)
@@ -64,7 +64,7 @@ def test_a_node_that_becomes_full_drops_an_incoming_snapshot(
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("short_logs")
-def test_snapshots_that_fit_one_by_one_but_not_together_come_one_after_the_other() -> None:
+def test_snapshots_that_do_not_fit_on_the_disk_together_are_fetched_in_turn() -> None:
     world = World(shards=4).start()
     away = left_behind(world, 4)
     world.fetch_ms = 300
@@ -102,7 +102,7 @@ def test_few_snapshots_are_in_memory_at_once(
     assert max(loaded) == most
 
 
-def test_a_new_node_that_becomes_full_drops_ledger_rows_and_asks_again_later() -> None:
+def test_incoming_ledger_rows_are_dropped_when_the_disk_becomes_full_and_requested_again() -> None:
     world = World(shards=1, grace_s=600).start()
     account = Account("user", shards=1).enrol(world, 1)
     world.fetch_ms = 2_000
@@ -123,7 +123,7 @@ def test_a_new_node_that_becomes_full_drops_ledger_rows_and_asks_again_later() -
 
 
 @pytest.mark.slow
-def test_ledger_rows_that_fit_one_by_one_but_not_together_come_one_after_the_other() -> None:
+def test_ledger_files_that_do_not_fit_on_the_disk_together_are_fetched_in_turn() -> None:
     world = World(shards=4, grace_s=600).start()
     for number in range(20):
         Account(f"user {number}", number % 4, 4).enrol(world, 1)

@@ -28,7 +28,7 @@ def left_behind(world, account, count=60):
 
 
 @pytest.mark.usefixtures("short_logs")
-def test_a_node_away_until_the_log_was_cut_comes_back_by_snapshot():
+def test_a_node_that_missed_compacted_entries_catches_up_by_snapshot():
     world = World(limit=100).start()
     account = Account("user").enrol(world, 1)
     quiet = Account("quiet").enrol(world, 1)
@@ -55,7 +55,7 @@ def test_a_node_away_until_the_log_was_cut_comes_back_by_snapshot():
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("short_logs")
-def test_a_node_comes_back_by_snapshot_under_load():
+def test_a_node_catches_up_by_snapshot_under_load():
     world = World(limit=100, seed=5).start()
     account = Account("user").enrol(world, 1)
     away = left_behind(world, account)
@@ -77,7 +77,7 @@ def test_a_node_comes_back_by_snapshot_under_load():
 
 
 @pytest.mark.usefixtures("short_logs")
-def test_two_that_need_a_snapshot_at_once_get_the_same_one_at_once():
+def test_two_lagging_nodes_fetch_the_same_snapshot_concurrently():
     """The second request may come during the build; another file would replace the first."""
     world = World(limit=100).start()
     account = Account("user").enrol(world, 1)
@@ -115,7 +115,7 @@ def test_a_snapshot_withdrawn_during_the_fetch_is_replaced_at_once():
 
 
 @pytest.mark.usefixtures("short_logs")
-def test_a_snapshot_moves_the_ledger_by_its_rule_and_never_replaces_it():
+def test_a_snapshot_updates_the_ledger_by_its_rules_instead_of_replacing_it():
     world = World(limit=80).start()
     account = Account("user").enrol(world, 1)
     gone = Account("gone").enrol(world, 1)
@@ -140,7 +140,7 @@ def test_a_snapshot_moves_the_ledger_by_its_rule_and_never_replaces_it():
 
 
 @pytest.mark.usefixtures("short_logs")
-def test_a_forged_row_in_the_ledger_is_not_forgotten_by_a_snapshot():
+def test_a_snapshot_does_not_erase_a_forged_ledger_row():
     """A share that this node gave stays in its ledger, whatever the snapshot says."""
     from cluster import state_hash
     from cluster.schema import LedgerTotals, decode_totals
@@ -217,7 +217,7 @@ def test_a_receiver_killed_while_staging_starts_over(monkeypatch):
 
 
 @pytest.mark.usefixtures("short_logs")
-def test_the_rows_of_a_snapshot_are_read_at_once_and_give_shares_only_when_durable():
+def test_snapshot_rows_are_readable_at_once_but_give_shares_only_when_durable():
     world = World(limit=100).start()
     account = Account("user").enrol(world, 1)
     away = next(node for node in world.alive if node.id != world.leader())
@@ -288,7 +288,7 @@ def test_a_command_in_entries_that_a_snapshot_replaced_is_sent_again():
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("short_logs")
-def test_the_log_behind_a_snapshot_under_way_is_kept():
+def test_the_log_after_a_snapshot_is_kept_during_its_transfer():
     world = World(limit=100).start()
     world.fetch_ms = 3000
     account = Account("user").enrol(world, 1)
@@ -331,7 +331,7 @@ def test_a_ledger_row_that_was_not_durable_while_staging_is_not_lost(monkeypatch
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("short_logs")
-def test_a_log_is_cut_by_size_on_every_node_and_on_disk():
+def test_the_log_is_compacted_by_size_on_every_node_and_on_disk():
     world = World(limit=100).start()
     account = Account("user").enrol(world, 1)
     busy(world, account, range(60))
@@ -345,7 +345,7 @@ def test_a_log_is_cut_by_size_on_every_node_and_on_disk():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("how", ["activate", "delete", "expire"])
-def test_erased_bytes_leave_every_log_in_time_also_in_silence(how, monkeypatch):
+def test_erased_data_leaves_every_log_in_time_even_without_traffic(how, monkeypatch):
     monkeypatch.setattr("cluster.snapshots.compaction.ERASE_NS", 30 * limits.SECOND)
     world = World(grace_s=2.0, limit=2).start()
     account = Account("user")
@@ -369,7 +369,7 @@ def test_erased_bytes_leave_every_log_in_time_also_in_silence(how, monkeypatch):
 
 
 @pytest.mark.slow
-def test_erased_bytes_leave_the_log_in_time_although_the_node_restarts(monkeypatch):
+def test_erased_data_leaves_the_log_in_time_even_if_the_node_restarts(monkeypatch):
     monkeypatch.setattr("cluster.snapshots.compaction.ERASE_NS", 30 * limits.SECOND)
     world = World().start()
     account = Account("user")
@@ -386,7 +386,7 @@ def test_erased_bytes_leave_the_log_in_time_although_the_node_restarts(monkeypat
 
 
 @pytest.mark.slow
-def test_constant_erasures_leave_followers_recent_entries_to_catch_up_from(monkeypatch):
+def test_frequent_erasures_keep_enough_recent_entries_for_followers_to_catch_up(monkeypatch):
     monkeypatch.setattr("cluster.snapshots.compaction.ERASE_NS", 8 * limits.SECOND)
     world = World(shards=1).start()
     records = []
@@ -402,12 +402,12 @@ def test_constant_erasures_leave_followers_recent_entries_to_catch_up_from(monke
         assert not any(each in log for each in records[:-21])
 
 
-def test_the_bound_on_erased_bytes_is_below_ten_minutes():
+def test_erased_data_stays_in_the_log_for_less_than_ten_minutes():
     assert limits.ERASE_NS + 30 * limits.SECOND < 600 * limits.SECOND
 
 
 @pytest.mark.usefixtures("short_logs")
-def test_an_entry_or_snapshot_of_level_3_raises_the_store_before_the_file_comes():
+def test_a_level_3_entry_or_snapshot_raises_the_store_level_before_the_cluster_file_arrives():
     world = World(limit=100).start()
     account, limited = (Account(name).enrol(world, 1) for name in ("user", "limited"))
     away = left_behind(world, account, count=50)

@@ -36,7 +36,7 @@ def test_a_node_whose_hsm_is_away_gives_no_vote_in_a_new_term():
     world.until(world.led, seconds=15)
 
 
-def test_a_leader_with_its_hsm_away_goes_on_leading_its_stamped_term():
+def test_a_leader_without_its_hsm_keeps_leading_in_its_stamped_term():
     world = World().start()
     account = Account("user").enrol(world, 1)
     leader = world.leader()
@@ -46,7 +46,7 @@ def test_a_leader_with_its_hsm_away_goes_on_leading_its_stamped_term():
     assert world.leader() == leader
 
 
-def test_no_message_of_a_new_term_leaves_before_the_stamp_has_it():
+def test_no_message_of_a_new_term_is_sent_before_the_term_is_stamped():
     world = World().start()
     for node in world.alive:
         node.stamp_ms = 200
@@ -87,7 +87,7 @@ def without_hsm(world):
     return node
 
 
-def test_a_node_whose_hsm_is_away_does_not_campaign_however_long_it_hears_nobody():
+def test_a_node_without_its_hsm_never_starts_an_election_on_its_own():
     world = World(shards=1).start()
     node = without_hsm(world)
     term = node.host.status().groups[0].term
@@ -117,7 +117,7 @@ def test_a_node_whose_hsm_is_away_does_not_campaign_when_told_to():
     world.until(world.led, seconds=20)
 
 
-def test_a_round_of_pre_votes_ends_when_the_hsm_goes():
+def test_losing_the_hsm_ends_a_round_of_pre_votes():
     world = World(shards=1).start()
     node = next(node for node in world.alive if node.id != world.leader())
     world.partition((node.id,), tuple(n for n in world.node_ids if n != node.id))
@@ -144,7 +144,7 @@ def test_a_stamp_that_failed_is_tried_again_when_the_hsm_is_back():
     world.until(lambda: all(group.stamped for group in node.host.status().groups), seconds=1)
 
 
-def test_one_batch_is_in_flight_and_a_slow_disk_stops_nothing_else():
+def test_a_slow_disk_delays_only_its_own_batch_and_not_the_cluster():
     world = World().start()
     account = Account("user").enrol(world, 1)
     slow = next(node for node in world.alive if node.id != world.leader())
@@ -186,7 +186,7 @@ def test_elections_work_with_slow_tokens(stamp_ms):
         world.run(2)
 
 
-def test_a_node_whose_hsm_is_away_from_its_first_tick_on_follows():
+def test_a_node_that_starts_without_its_hsm_becomes_a_follower():
     world = World()
     for node in world.nodes.values():
         node.start()
@@ -196,7 +196,7 @@ def test_a_node_whose_hsm_is_away_from_its_first_tick_on_follows():
     assert world.leader() != 1
 
 
-def test_the_alarm_of_a_vote_that_was_not_stamped_ends_when_one_is():
+def test_the_alarm_about_an_unstamped_vote_ends_with_the_next_successful_stamp():
     world = World().start()
     leader = world.leader()
     others = [node for node in world.alive if node.id != leader]

@@ -37,7 +37,7 @@ def say(worker, sender, item):
     worker.running.on_frame(sender, encode_frame(HostFrame(1, [item])))
 
 
-def test_all_nodes_agree_and_give_shares_also_with_new_numbers(world):
+def test_nodes_agree_and_give_shares_after_their_worker_counts_change(world):
     for node in world.nodes.values():
         node.crash()
         node.start(workers=6 - node.id)
@@ -48,7 +48,7 @@ def test_all_nodes_agree_and_give_shares_also_with_new_numbers(world):
         assert all(len(servers(node, shard)) == 5 for shard in range(SHARDS))
 
 
-def test_a_worker_takes_nothing_for_the_shard_of_another(world):
+def test_a_worker_accepts_nothing_for_the_shard_of_another_worker(world):
     worker = world.nodes[2].workers[0]
     assert verdict(worker, LAST) == NotAShareServer("another worker has the shard")
     say(worker, 1, Nack(SHARDS - 1, "busy", 0, [(1, 1)]))
@@ -56,7 +56,7 @@ def test_a_worker_takes_nothing_for_the_shard_of_another(world):
     assert world.cuts == [(2, 1, "there is no shard 4 here")]
 
 
-def test_while_one_worker_is_in_doubt_none_gives_shares(world):
+def test_no_worker_gives_shares_while_the_state_of_one_is_in_doubt(world):
     node = world.nodes[2]
     doubter, sibling = node.workers
     good = bytes(32)
@@ -72,7 +72,9 @@ def test_while_one_worker_is_in_doubt_none_gives_shares(world):
 
 
 @pytest.mark.parametrize(("own", "others"), [(2, 1), (1, 5), (3, 2)])
-def test_the_old_store_of_one_worker_is_noticed_after_all_numbers_changed(world, own, others):
+def test_an_outdated_store_of_one_worker_is_detected_after_all_worker_counts_changed(
+    world, own, others
+):
     node = world.nodes[2]
     old = node.workers[1].store.copy()
     world.applied(2, LAST.charge(2))
@@ -86,7 +88,7 @@ def test_the_old_store_of_one_worker_is_noticed_after_all_numbers_changed(world,
     assert "older than what node" in node.stopped
 
 
-def test_a_start_waits_for_the_marks_that_a_silent_worker_has(world, monkeypatch):
+def test_startup_waits_for_the_marks_of_a_peer_worker_that_is_silent(world, monkeypatch):
     for peer in (3, 4, 5):
         monkeypatch.setattr(world.nodes[peer].workers[-1], "receive", lambda *_: None)
     node = world.nodes[1]
@@ -98,7 +100,7 @@ def test_a_start_waits_for_the_marks_that_a_silent_worker_has(world, monkeypatch
     world.until(lambda: node.stepping, 2)
 
 
-def test_a_move_does_not_hide_a_store_that_is_older_than_its_stamp(world):
+def test_changing_the_worker_count_does_not_hide_a_store_that_is_older_than_its_stamp(world):
     node = world.nodes[2]
     old = node.workers[1].store.copy()
     node.crash()
@@ -110,7 +112,7 @@ def test_a_move_does_not_hide_a_store_that_is_older_than_its_stamp(world):
         node.start(workers=3)
 
 
-def test_an_incarnation_that_only_one_worker_stamped_is_used_up(world):
+def test_an_incarnation_that_only_one_worker_stamped_is_not_reused(world):
     def kill(worker, moment, _what):
         if worker.id == 2 and moment == "stamped":
             raise Killed

@@ -69,7 +69,7 @@ GONE = LedgerRow(7, None, None, ())
 
 
 @pytest.mark.parametrize("row", [NO_ROW, GONE, EMPTY_A, FULL_A, PROVED_A])
-def test_activate_of_a_bound_registration_at_or_above_the_floor_becomes_current_and_empty(row):
+def test_activating_a_bound_registration_at_or_above_the_floor_makes_it_current_and_empty(row):
     for birth in (row.floor, row.floor + 3):
         new = Phone("n", birth)
         assert on_activate(RULES, ID, row, current(new)) == (
@@ -79,7 +79,7 @@ def test_activate_of_a_bound_registration_at_or_above_the_floor_becomes_current_
 
 
 @pytest.mark.parametrize("row", [EMPTY_A, FULL_A, PROVED_A])
-def test_activate_of_what_is_current_changes_nothing_and_raises_no_alarm(row):
+def test_activating_the_current_registration_again_changes_nothing_and_raises_no_alarm(row):
     moved, alarm = on_activate(RULES, ID, row, current(A))
     assert moved is row
     assert alarm is None
@@ -102,7 +102,7 @@ def test_activate_below_the_floor_changes_nothing_and_raises_an_alarm(row):
     ],
     ids=lambda c: next(iter(c)),
 )
-def test_activate_of_an_id_that_does_not_recompute_changes_nothing_and_raises_an_alarm(forged):
+def test_activate_with_a_mismatched_id_changes_nothing_and_raises_an_alarm(forged):
     new = msgspec.structs.replace(current(Phone("n", 8)), **forged)
     moved, alarm = on_activate(RULES, ID, PROVED_A, new)
     assert moved is PROVED_A
@@ -111,7 +111,7 @@ def test_activate_of_an_id_that_does_not_recompute_changes_nothing_and_raises_an
     assert alarm is LedgerAlarm.ACTIVATE_UNBOUND
 
 
-def test_activate_whose_floor_would_leave_the_range_changes_nothing():
+def test_activate_that_would_overflow_the_floor_changes_nothing():
     moved, alarm = on_activate(RULES, ID, EMPTY_A, current(Phone("n", MAX_COUNTER - 1)))
     assert moved is EMPTY_A
     assert alarm is LedgerAlarm.ACTIVATE_UNBOUND
@@ -123,14 +123,14 @@ def test_activate_whose_floor_would_leave_the_range_changes_nothing():
 # ------------------------------------------------------------------ Charge
 
 
-def test_charge_against_current_adds_the_attempt():
+def test_a_charge_for_the_current_registration_adds_the_attempt():
     assert on_charge(RULES, EMPTY_A, A.id, 1, att(1)) == (
         LedgerRow(1, current(A), None, ids(1)),
         None,
     )
 
 
-def test_charge_of_a_listed_attempt_changes_nothing_also_when_full():
+def test_a_charge_of_a_listed_attempt_changes_nothing_even_if_the_list_is_full():
     for row in (PROVED_A, FULL_A):
         moved, alarm = on_charge(RULES, row, A.id, 5, att(1))
         assert moved is row
@@ -145,7 +145,7 @@ def test_charge_of_another_registration_changes_nothing_and_raises_an_alarm(row)
 
 
 @pytest.mark.parametrize(("era", "added"), [(3, False), (4, False), (5, True), (6, True)])
-def test_charge_counts_only_in_an_era_greater_than_the_last_proofs(era, added):
+def test_a_charge_counts_only_in_an_era_after_the_last_proof(era, added):
     moved, alarm = on_charge(RULES, PROVED_A, A.id, era, att(3))
     assert moved.ids == (ids(1, 2, 3) if added else ids(1, 2))
     assert alarm is (None if added else LedgerAlarm.CHARGE_NOT_NEWER)
@@ -195,13 +195,13 @@ def test_a_proof_of_another_registration_changes_nothing_and_raises_an_alarm(row
     ],
     ids=["zeros", "another era", "another attempt", "another key", "another cluster", "activate"],
 )
-def test_a_proof_that_does_not_verify_here_changes_nothing_and_raises_an_alarm(signature):
+def test_a_proof_with_an_invalid_signature_changes_nothing_and_raises_an_alarm(signature):
     moved, alarm = on_prove(RULES, PROVED_A, A.id, Proved(9, att(1), signature))
     assert moved is PROVED_A
     assert alarm is LedgerAlarm.PROVE_UNVERIFIED
 
 
-def test_a_proof_is_verified_with_the_rows_own_key():
+def test_a_proof_is_verified_with_the_key_in_the_ledger_row():
     """If the row has the registration id of A but another key, the signature of A is invalid."""
     row = LedgerRow(1, msgspec.structs.replace(current(A), proof_key=B.key), None, ids(1))
     assert on_prove(RULES, row, A.id, proof(A, 1, 1)) == (row, LedgerAlarm.PROVE_UNVERIFIED)
@@ -219,18 +219,18 @@ def on_delete(row, era):
 
 
 @pytest.mark.parametrize("row", [EMPTY_A, FULL_A, PROVED_A])
-def test_expire_ends_current_and_keeps_the_floor(row):
+def test_expire_clears_the_current_registration_and_keeps_the_floor(row):
     assert on_expire(row) == LedgerRow(row.floor, None, None, ())
     assert on_expire(GONE) is GONE
 
 
 @pytest.mark.parametrize(("era", "floor"), [(0, 1), (1, 1), (2, 2), (9, 9)])
-def test_delete_ends_current_and_raises_the_floor_never_lowers_it(era, floor):
+def test_delete_clears_the_current_registration_and_never_lowers_the_floor(era, floor):
     assert on_delete(PROVED_A, era) == LedgerRow(floor, None, None, ())
     assert on_delete(GONE, era) == LedgerRow(max(7, era), None, None, ())
 
 
-def test_what_expired_or_was_deleted_never_becomes_current_again():
+def test_an_expired_or_deleted_registration_never_becomes_current_again():
     for row in (on_expire(FULL_A), on_delete(FULL_A, 0)):
         assert on_activate(RULES, ID, row, current(A)) == (row, LedgerAlarm.ACTIVATE_BELOW_FLOOR)
 
@@ -284,7 +284,9 @@ A_PROVEN = LedgerRow(1, current(A), proof(A, 1, 0), ids(1))
         (None, None, delete(0), S.SAME, None),
     ],
 )
-def test_a_row_moves_with_effects_and_replayed_charges_only(row, record, command, status, expected):
+def test_only_effective_commands_and_replayed_charges_change_a_row(
+    row, record, command, status, expected
+):
     said, moved, alarm = moved_by(row, record, command)
     assert said is status
     assert moved == expected
@@ -294,7 +296,7 @@ def test_a_row_moves_with_effects_and_replayed_charges_only(row, record, command
 
 
 @pytest.mark.parametrize("status", [s for s in S if s not in (S.DONE, S.REPLAYED)])
-def test_a_charge_outcome_without_effect_moves_nothing_although_it_carries_a_grant(status):
+def test_a_charge_without_effect_leaves_the_row_unchanged_even_with_a_grant(status):
     _, outcome = apply(RULES, active(), charge(1, 1))
     outcome = msgspec.structs.replace(outcome, status=status)
     moved, alarm = apply_outcome(RULES, ID, EMPTY_A, outcome)
@@ -302,7 +304,7 @@ def test_a_charge_outcome_without_effect_moves_nothing_although_it_carries_a_gra
     assert alarm is None
 
 
-def test_a_replayed_charge_counts_in_the_records_era_not_in_the_era_sent():
+def test_a_replayed_charge_counts_in_the_era_of_the_record_and_not_of_the_request():
     row = LedgerRow(1, current(A), proof(A, 1, 0), ())
     assert moved_by(row, proven(), charge(1, 1)) == (
         S.REPLAYED,
@@ -311,7 +313,7 @@ def test_a_replayed_charge_counts_in_the_records_era_not_in_the_era_sent():
     )
 
 
-def test_a_proof_moves_the_row_by_the_signed_era_not_by_the_one_after_it():
+def test_a_proof_stores_the_signed_era_and_not_the_following_one():
     _, moved, _ = moved_by(A_LISTED, active(1), A.prove(1, att(1)))
     assert moved.proved.era == 1
     _, moved, alarm = moved_by(moved, run(A.prove(1, att(1)), record=active(1)), charge(2, 2))
@@ -319,7 +321,7 @@ def test_a_proof_moves_the_row_by_the_signed_era_not_by_the_one_after_it():
     assert alarm is None
 
 
-def test_delete_raises_the_floor_to_the_era_after_it():
+def test_delete_raises_the_floor_to_the_following_era():
     record = run(
         *(c for n in range(1, 4) for c in (charge(n, n), A.prove(n, att(n)))), record=active()
     )
@@ -504,7 +506,7 @@ REG_NEW = registration(NEW)
         ),
     ],
 )
-def test_snapshot(row, record, expected, alarm):
+def test_a_snapshot_changes_a_row_as_the_table_says(row, record, expected, alarm):
     moved, raised = on_snapshot(RULES, ID, row, record)
     assert moved == expected
     assert raised is alarm
@@ -576,14 +578,14 @@ LISTED = active(1)
         pytest.param(FULL_A, LISTED, A.id, None, id="listed in a full ledger"),
     ],
 )
-def test_may_share(row, record, asked, refusal):
+def test_a_share_is_allowed_or_refused_as_the_table_says(row, record, asked, refusal):
     assert share_refusal(RULES, row, record, asked, att(1)) is refusal
 
 
 # ------------------------------------------------------------------ alarms and stored bytes
 
 
-def test_every_alarm_has_its_sentence():
+def test_every_ledger_alarm_has_a_message():
     assert len({alarm.text for alarm in LedgerAlarm}) == len(LedgerAlarm)
     assert all(len(alarm.text) > 40 for alarm in LedgerAlarm)
 
@@ -592,7 +594,7 @@ ROWS = [NO_ROW, GONE, EMPTY_A, FULL_A, PROVED_A]
 
 
 @pytest.mark.parametrize("row", ROWS)
-def test_a_row_comes_back_from_its_bytes(row):
+def test_a_row_survives_encoding_and_decoding(row):
     assert decode_row(encode_row(row)) == row
 
 
@@ -620,7 +622,7 @@ def test_the_largest_row_is_within_the_bound():
         ({"ids": ids(1, 1)}, "twice"),
     ],
 )
-def test_a_row_that_no_move_leads_to_is_refused(changes, message):
+def test_an_unreachable_row_is_refused(changes, message):
     with pytest.raises(msgspec.ValidationError, match=message):
         decode_row(encode_row(msgspec.structs.replace(PROVED_A, **changes)))
 
@@ -664,7 +666,7 @@ def test_a_row_damaged_in_any_field_is_refused():
             decode_row(msgspec.msgpack.encode(row))
 
 
-def test_bytes_that_are_cut_extended_or_not_canonical_are_refused():
+def test_truncated_extended_or_non_canonical_bytes_are_refused():
     data = encode_row(PROVED_A)
     for cut in range(len(data)):
         with pytest.raises(msgspec.DecodeError):

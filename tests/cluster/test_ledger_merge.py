@@ -49,39 +49,39 @@ def merged(own, *others):
 # ---------------------------------------------------------------- the rule, sentence by sentence
 
 
-def test_no_row_anywhere_stays_no_row():
+def test_merging_only_absent_rows_gives_no_row():
     assert merged(None, None, None, None) == NO_ROW
 
 
-def test_the_floor_is_the_highest():
+def test_the_merge_takes_the_highest_floor():
     assert merged(gone(3), gone(7), None, gone(5)) == gone(7)
 
 
-def test_current_is_that_of_the_rows_with_the_highest_floor():
+def test_the_merge_takes_the_current_registration_from_the_rows_with_the_highest_floor():
     assert A.era < B.era
     assert merged(row(A, 1), row(B, 2), row(A, 3), None) == row(B, 2)
 
 
-def test_current_is_none_if_the_rows_with_the_highest_floor_differ():
+def test_the_merge_has_no_current_registration_if_the_rows_with_the_highest_floor_differ():
     rival = Phone("rival", B.era)
     assert merged(row(B, 1), row(rival, 2), row(B, 1), row(B, 1)) == gone(B.era + 1)
 
 
-def test_none_counts_as_a_difference():
+def test_a_row_without_a_current_registration_counts_as_differing():
     assert merged(row(B, 1), gone(B.era + 1), row(B, 1), row(B, 1)) == gone(B.era + 1)
 
 
-def test_a_row_of_a_lower_floor_adds_nothing():
+def test_a_row_with_a_lower_floor_is_ignored():
     assert merged(row(B, 1), row(A, 2), gone(1), None) == row(B, 1)
 
 
-def test_proved_is_the_highest_among_the_rows_with_this_current():
+def test_the_merge_takes_the_latest_proof_of_the_current_registration():
     early, late = proof(A, 1, 1), proof(A, 4, 2)
     made = merged(row(A, 3, proved=early), row(A, proved=late), row(A, 5), None)
     assert made == row(A, proved=late)
 
 
-def test_ids_are_the_union_of_the_rows_with_this_current_and_this_proved():
+def test_the_merge_unites_the_attempts_of_rows_with_the_same_registration_and_proof():
     late = proof(A, 4, 9)
     made = merged(
         row(A, 1, proved=late), row(A, 2, 1, proved=late), row(A, 3), row(A, 0, proved=late)
@@ -89,18 +89,18 @@ def test_ids_are_the_union_of_the_rows_with_this_current_and_this_proved():
     assert made == row(A, 1, 2, 0, proved=late)
 
 
-def test_without_any_proof_all_ids_of_this_current_are_united():
+def test_without_a_proof_the_merge_unites_all_attempts_of_the_current_registration():
     assert merged(None, row(A, 1), row(A, 2), row(A, 1)) == row(A, 1, 2)
 
 
-def test_two_proofs_of_one_era_count_the_ids_of_both():
+def test_the_merge_keeps_the_attempts_of_two_different_proofs_of_one_era():
     one, other = proof(A, 4, 1), proof(A, 4, 2)
     made = merged(row(A, 5, proved=one), row(A, 6, proved=other), None, None)
     assert set(made.ids) == {att(5), att(6)}
     assert made.proved.era == 4
 
 
-def test_our_own_row_counts_like_any_other():
+def test_the_local_row_is_merged_like_any_other():
     assert merged(row(A, 1), None, None, None) == row(A, 1)
     assert merged(gone(9), row(A, 1), row(A, 1), row(A, 1)) == gone(9)
 
@@ -111,7 +111,7 @@ def holding(*numbers):
     return Record(5, A.era + 1, active, None, tuple(att(n) for n in numbers), None, False)
 
 
-def test_more_than_limit_gives_no_share_at_all():
+def test_a_merged_row_with_more_attempts_than_the_limit_gives_no_share():
     numbers = list(range(LIMIT + 3))
     full = merged(row(A, *numbers[:LIMIT]), row(A, *numbers[3:]), None, None)
     for number in numbers:
@@ -119,7 +119,7 @@ def test_more_than_limit_gives_no_share_at_all():
         assert refused is ShareRefusal.LEDGER_FULL
 
 
-def test_exactly_limit_gives_shares_for_those_and_no_others():
+def test_a_merged_row_at_the_limit_gives_shares_only_for_its_attempts():
     full = merged(None, row(A, *range(LIMIT - 1)), row(A, LIMIT - 1), None)
     record = holding(*range(LIMIT + 1))
     for number in range(LIMIT):
@@ -127,7 +127,7 @@ def test_exactly_limit_gives_shares_for_those_and_no_others():
     assert share_refusal(RULES, full, record, A.id, att(LIMIT)) is ShareRefusal.LEDGER_FULL
 
 
-def test_the_longest_lists_of_liars_make_a_row_that_can_be_stored():
+def test_merging_the_longest_forged_lists_gives_a_row_that_can_be_stored():
     lists = [row(A, *range(start, start + MAX_ROW_IDS)) for start in (0, 1000, 2000)]
     made = merged(row(A, 5000), *lists)
     assert len(made.ids) == LIMIT + 1
@@ -135,7 +135,7 @@ def test_the_longest_lists_of_liars_make_a_row_that_can_be_stored():
 
 
 @pytest.mark.parametrize("seed", range(40))
-def test_the_merge_counts_no_less_than_any_row_and_asks_nobody_s_order(seed):
+def test_the_merge_loses_no_attempt_and_is_independent_of_the_order_of_rows(seed):
     chance = random.Random(seed)
     phones = [A, B, Phone("rival", B.era)]
 
@@ -174,7 +174,7 @@ def test_the_merge_counts_no_less_than_any_row_and_asks_nobody_s_order(seed):
     [NO_ROW, gone(7), row(A), row(A, 1, 2), row(A, 3, proved=proof(A, 1, 1))],
     ids=["none", "deleted", "fresh", "with attempts", "proven"],
 )
-def test_a_row_that_moves_lead_to_is_accepted(honest):
+def test_a_reachable_row_is_accepted(honest):
     assert row_error(RULES, ID, honest) is None
 
 
@@ -193,7 +193,7 @@ def unbound():
     ],
     ids=["unbound", "signature", "another's proof", "another era", "another attempt"],
 )
-def test_a_row_that_could_not_have_come_about_is_refused(forged, words):
+def test_an_unreachable_row_is_refused(forged, words):
     assert words in row_error(RULES, ID, forged)
 
 

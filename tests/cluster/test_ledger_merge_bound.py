@@ -70,14 +70,14 @@ def pairs(*seats):
 
 
 @pytest.mark.parametrize("owned", [0, 1, 2])
-def test_without_a_replacement_the_bound_is_reached_and_not_passed(owned):
+def test_without_a_replacement_the_bound_is_reached_but_not_exceeded(owned):
     game = Game(owned)
     game.exhaust(list(itertools.combinations(game.honest, 3 - owned)))
     assert game.evaluated <= bound(owned)
     assert game.evaluated >= bound(owned) - 1
 
 
-def test_with_two_owned_seats_a_replacement_is_worth_one_more_list():
+def test_with_two_compromised_seats_a_replacement_allows_one_more_list_of_guesses():
     game = Game(2)
     game.exhaust([(3,)])
     game.replace(3, (1, 2, 4))
@@ -85,7 +85,7 @@ def test_with_two_owned_seats_a_replacement_is_worth_one_more_list():
     assert game.evaluated == 40 == bound(2, replacements=1)
 
 
-def test_with_one_owned_seat_a_replacement_is_worth_half_a_list():
+def test_with_one_compromised_seat_a_replacement_allows_half_a_list_of_guesses():
     game = Game(1)
     game.exhaust([(2, 3)])
     game.replace(2, (1, 4, 5))
@@ -93,7 +93,7 @@ def test_with_one_owned_seat_a_replacement_is_worth_half_a_list():
     assert game.evaluated == 25 == bound(1, replacements=1)
 
 
-def test_with_no_owned_seat_whatever_was_evaluated_is_in_the_merged_ledger():
+def test_without_a_compromised_seat_the_merged_ledger_has_every_evaluated_attempt():
     """Three of the four others are asked, so at least one of the two that took part in an
     evaluation.
     """
@@ -109,7 +109,7 @@ def test_with_no_owned_seat_whatever_was_evaluated_is_in_the_merged_ledger():
 
 
 @pytest.mark.parametrize("owned", [0, 1, 2])
-def test_on_an_honest_log_no_number_of_replacements_is_worth_anything(owned):
+def test_with_an_honest_log_replacements_allow_no_extra_guesses(owned):
     """Every seat gets every charge, so the list becomes full on all of them and stays full."""
     game = Game(owned)
     for number in range(LIMIT):

@@ -56,7 +56,7 @@ def test_only_a_restore_begins_another_life():
         assert not extends(other, one)
 
 
-def test_the_life_id_of_a_written_file_stays():
+def test_the_life_id_survives_saving_the_file():
     """Enrolments hold it, so a new field must not change it: its default has to be UNSET."""
     restore = {
         "epoch": 7, "revision": 0, "guesses": 3, "nonce": "0" * 32, "backups": ["AAE="],
@@ -76,7 +76,7 @@ def test_the_life_id_does_not_depend_on_the_order_of_keys():
     )
 
 
-def test_the_members_at_a_restore_found_its_life():
+def test_the_members_at_a_restore_are_the_founders_of_the_new_life():
     assert replaced(restored(REPLACED), 1, place(7, 1)).founders() == (1, 2, 3, 5, 6)
 
 
@@ -92,6 +92,6 @@ def test_the_members_at_a_restore_found_its_life():
         ),
     ],
 )
-def test_a_wrong_level_or_restore_is_named(fields, line):
+def test_an_invalid_level_or_restore_is_named_in_the_error(fields, line):
     with pytest.raises(ClusterFileError, match=line):
         parse(json.dumps(json.loads(encode(FOUNDING)) | fields).encode())

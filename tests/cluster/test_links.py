@@ -68,7 +68,7 @@ async def pair(mesh: Mesh) -> tuple[LinkNode, LinkNode]:
 
 
 @pytest.mark.parametrize("channel", CHANNELS)
-def test_frames_of_a_message_come_out_as_they_went_in(channel: int) -> None:
+def test_frames_survive_packing_into_a_message(channel: int) -> None:
     payloads = [b"", b"a", bytes(70_000)]
     message = b"".join(head(channel, payload) + payload for payload in payloads)
     assert list(frames(message)) == [(channel, payload) for payload in payloads]
@@ -86,7 +86,7 @@ def test_frames_of_a_message_come_out_as_they_went_in(channel: int) -> None:
         (b"\1\0\0\0\1xy", "a truncated frame head"),
     ],
 )
-def test_what_is_not_exactly_frames_is_refused(message: bytes, why: str) -> None:
+def test_a_malformed_message_is_refused(message: bytes, why: str) -> None:
     with pytest.raises(WireError, match=why):
         list(frames(message))
 
@@ -134,14 +134,14 @@ async def test_the_largest_frame_passes_and_a_larger_one_is_never_sent(
         one.links.send(2, 3, b"")
 
 
-async def test_without_a_link_nothing_is_taken(pair: tuple[LinkNode, LinkNode]) -> None:
+async def test_sending_fails_without_a_link(pair: tuple[LinkNode, LinkNode]) -> None:
     one, _ = pair
     assert not one.links.send(3, 1, b"x")
     assert not one.links.send(1, 1, b"x")
     assert not one.links.connected(3)
 
 
-async def test_a_full_buffer_drops_whole_frames_and_says_so(
+async def test_a_full_buffer_drops_whole_frames_and_counts_them(
     pair: tuple[LinkNode, LinkNode],
 ) -> None:
     one, two = pair
@@ -156,7 +156,7 @@ async def test_a_full_buffer_drops_whole_frames_and_says_so(
     assert one.links.send(2, 1, b"again")
 
 
-async def test_a_peer_that_returns_is_linked_again(mesh: Mesh, pair) -> None:
+async def test_a_returning_peer_is_reconnected(mesh: Mesh, pair) -> None:
     one, two = pair
     await two.stop()
     await one.heard.wait_for(lambda: one.heard.down == [2])
@@ -219,7 +219,7 @@ REFUSED = [
 
 
 @pytest.mark.parametrize(("name", "uri", "why"), REFUSED, ids=[case[0] for case in REFUSED])
-async def test_a_certificate_of_nobody_is_refused_before_any_frame(
+async def test_a_certificate_without_an_identity_is_refused_before_any_frame(
     mesh: Mesh, name: str, uri: str, why: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     one = mesh.node(1)
@@ -239,7 +239,7 @@ async def test_a_certificate_of_nobody_is_refused_before_any_frame(
     assert one.heard.frames == []
 
 
-async def test_another_authoritys_certificate_and_none_do_not_get_through_tls(mesh: Mesh) -> None:
+async def test_a_missing_or_untrusted_certificate_fails_the_tls_handshake(mesh: Mesh) -> None:
     one = mesh.node(1)
     await one.start()
     other = write_tls(mesh.root / "other", create_authority("x"), node_uri(CLUSTER_ID, 2))
@@ -278,7 +278,7 @@ async def test_a_peer_that_answers_as_another_node_gets_no_frame(
     assert 2 not in one.heard.up
 
 
-async def test_another_wire_version_is_not_talked_to(mesh: Mesh) -> None:
+async def test_a_peer_with_another_wire_version_is_refused(mesh: Mesh) -> None:
     one = mesh.node(1)
     await one.start()
     with pytest.raises(aiohttp.WSServerHandshakeError) as refused:
@@ -360,7 +360,7 @@ asyncio.run(main())
 """
 
 
-async def test_a_stopped_process_is_noticed_and_taken_back(mesh: Mesh) -> None:
+async def test_a_paused_peer_process_is_detected_and_reconnected(mesh: Mesh) -> None:
     """After SIGSTOP the kernel still accepts bytes, so only missing pongs show that the process
     stopped.
     """
@@ -426,7 +426,7 @@ class Wire:
             writer.transport.abort()
 
 
-async def test_a_line_that_falls_silent_is_noticed_without_a_storm(mesh: Mesh) -> None:
+async def test_a_silent_connection_is_detected_without_rapid_reconnects(mesh: Mesh) -> None:
     two = mesh.node(2)
     await two.start()
     loop = asyncio.get_running_loop()
@@ -447,7 +447,7 @@ async def test_a_line_that_falls_silent_is_noticed_without_a_storm(mesh: Mesh) -
         await one.links.stop()
 
 
-async def test_a_busy_link_is_not_taken_for_dead(pair: tuple[LinkNode, LinkNode]) -> None:
+async def test_a_busy_link_is_not_mistaken_for_a_dead_one(pair: tuple[LinkNode, LinkNode]) -> None:
     one, two = pair
     loop = asyncio.get_running_loop()
     until = loop.time() + DEAD_AFTER_S + 1.0
@@ -474,13 +474,13 @@ async def fetched(node: LinkNode, name: str, size: int, into: str = "in-1") -> b
     ("name", "into"),
     [("out-1", "in-" + "a" * 130), ("out-1", "../in"), ("out-1\n", "in-1"), ("a/b", "in-1")],
 )
-async def test_a_name_that_is_no_files_is_answered_like_any_other_failure(
+async def test_fetching_an_invalid_file_name_fails_normally(
     pair: tuple[LinkNode, LinkNode], name: str, into: str
 ) -> None:
     assert not await fetched(pair[0], name, 10, into)
 
 
-async def test_a_fetch_that_fails_in_an_unknown_way_still_reports_back(
+async def test_a_fetch_that_fails_unexpectedly_still_reports_its_result(
     pair: tuple[LinkNode, LinkNode], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def broken(*_args: object) -> bool:
@@ -490,7 +490,7 @@ async def test_a_fetch_that_fails_in_an_unknown_way_still_reports_back(
     assert not await fetched(pair[0], "out-1", 10)
 
 
-async def test_a_snapshot_streams_beside_the_link(pair: tuple[LinkNode, LinkNode]) -> None:
+async def test_a_snapshot_is_streamed_outside_the_link(pair: tuple[LinkNode, LinkNode]) -> None:
     one, two = pair
     data = os.urandom(3 * MIB + 17)
     (two.directory / "out-1").write_bytes(data)
@@ -519,7 +519,7 @@ async def test_large_snapshots_wait_for_each_other_but_a_ledger_does_not(pair, m
 @pytest.mark.parametrize(
     ("name", "size"), [("out-9", 10), ("out-1", 9), ("out-1", 11), ("private", 10)]
 )
-async def test_what_is_not_the_announced_snapshot_leaves_no_file(
+async def test_a_download_that_differs_from_the_announced_snapshot_leaves_no_file(
     pair: tuple[LinkNode, LinkNode], name: str, size: int
 ) -> None:
     one, two = pair
@@ -556,7 +556,7 @@ def remove_the_file(one: LinkNode, _: LinkNode) -> None:
 
 
 @pytest.mark.parametrize("end", [lose_the_peer, remove_the_file])
-async def test_a_fetch_that_cannot_go_on_ends_and_leaves_no_file(
+async def test_an_interrupted_fetch_ends_and_leaves_no_file(
     pair: tuple[LinkNode, LinkNode], end: Callable[[LinkNode, LinkNode], None]
 ) -> None:
     one, two = pair
@@ -573,7 +573,7 @@ async def test_a_fetch_that_cannot_go_on_ends_and_leaves_no_file(
     assert list(one.directory.iterdir()) == []
 
 
-async def test_a_link_that_ends_in_a_way_nobody_thought_of_is_dialled_again(
+async def test_a_link_that_ends_with_an_unexpected_error_is_dialled_again(
     mesh: Mesh, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     came_up, broken = OutgoingLink._came_up, iter([True])

@@ -46,7 +46,7 @@ async def logged(caplog: pytest.LogCaptureFixture, what: str) -> None:
     await until(lambda: what in caplog.text, 10)
 
 
-async def test_the_replaced_node_is_cut_at_once_and_never_heard_again(
+async def test_the_replaced_node_is_disconnected_at_once_and_permanently(
     three: list[LinkNode], mesh: Mesh
 ) -> None:
     one, two, _old = three
@@ -68,7 +68,7 @@ async def test_the_replaced_node_is_cut_at_once_and_never_heard_again(
             assert "node 3 was replaced by node 4" in await response.text()
 
 
-async def test_a_link_with_the_replaced_node_gives_no_frame_after_the_adoption(
+async def test_no_frame_of_the_replaced_node_is_delivered_after_the_new_file_is_adopted(
     three: list[LinkNode], mesh: Mesh
 ) -> None:
     one, _, old = three
@@ -80,7 +80,7 @@ async def test_a_link_with_the_replaced_node_gives_no_frame_after_the_adoption(
     assert len(one.heard.frames) == before
 
 
-async def test_a_link_that_is_just_being_made_is_not_kept_over_the_adoption(
+async def test_a_link_that_is_opening_while_the_new_file_is_adopted_is_closed(
     mesh: Mesh, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The link was admitted before the change and opened after it, so it must be checked again."""
@@ -101,7 +101,9 @@ async def test_a_link_that_is_just_being_made_is_not_kept_over_the_adoption(
     assert one.heard.frames == []
 
 
-async def test_the_new_node_is_dialled_and_heard(three: list[LinkNode], mesh: Mesh) -> None:
+async def test_the_new_node_is_connected_and_exchanges_frames(
+    three: list[LinkNode], mesh: Mesh
+) -> None:
     one, two, old = three
     await old.stop()
     newer = mesh.cluster = with_four(mesh.cluster)
@@ -117,7 +119,7 @@ async def test_the_new_node_is_dialled_and_heard(three: list[LinkNode], mesh: Me
     await four.heard.wait_for(lambda: (1, 1, b"welcome") in four.heard.frames)
 
 
-async def test_a_moved_node_is_dialled_by_a_name_that_is_resolved_each_time(
+async def test_the_host_name_of_a_peer_is_resolved_on_every_dial(
     three: list[LinkNode], mesh: Mesh, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     one, _, node = three
@@ -154,7 +156,7 @@ async def test_both_sides_say_why_a_node_is_not_known_yet(
     assert four.heard.replaced == []
 
 
-async def test_a_replaced_node_hears_it_from_as_many_as_cannot_all_lie(
+async def test_a_node_believes_that_it_was_replaced_only_when_enough_peers_say_so(
     three: list[LinkNode], mesh: Mesh, caplog: pytest.LogCaptureFixture
 ) -> None:
     one, two, old = three
@@ -167,7 +169,7 @@ async def test_a_replaced_node_hears_it_from_as_many_as_cannot_all_lie(
     assert "shut this one down, or correct its node_id" in old.heard.replaced[0]
 
 
-async def test_the_word_of_one_peer_at_two_addresses_counts_once(
+async def test_one_peer_at_two_addresses_counts_once(
     mesh: Mesh, caplog: pytest.LogCaptureFixture
 ) -> None:
     """A node that takes over a peer's address still counts as one node."""
@@ -183,7 +185,7 @@ async def test_the_word_of_one_peer_at_two_addresses_counts_once(
     assert old.heard.replaced == []
 
 
-async def test_a_peers_reason_is_one_short_printable_line(
+async def test_the_refusal_reason_of_a_peer_is_reduced_to_one_short_printable_line(
     mesh: Mesh, caplog: pytest.LogCaptureFixture
 ) -> None:
     from aiohttp import web
@@ -208,7 +210,7 @@ async def test_a_peers_reason_is_one_short_printable_line(
     await runner.cleanup()
 
 
-async def test_what_does_not_go_on_from_the_present_file_is_never_adopted(mesh: Mesh) -> None:
+async def test_a_file_that_does_not_extend_the_current_one_is_never_adopted(mesh: Mesh) -> None:
     one = mesh.node(1)
     newer = with_four(mesh.cluster)
     one.links.adopt(newer)
@@ -217,7 +219,7 @@ async def test_what_does_not_go_on_from_the_present_file_is_never_adopted(mesh: 
             one.links.adopt(wrong)
 
 
-async def test_an_override_of_an_address_holds_for_the_replacement(mesh: Mesh) -> None:
+async def test_an_address_override_also_applies_to_the_replacement(mesh: Mesh) -> None:
     """If a seat is reached only through a tunnel, this is also true for its new node."""
     newer = with_four(mesh.cluster)
     assert mesh.node(1, addresses={3: "127.0.0.1:9"}).links._addresses[3] == "127.0.0.1:9"

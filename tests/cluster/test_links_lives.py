@@ -49,7 +49,9 @@ async def test_nodes_of_one_life_exchange_frames_and_snapshots(mesh, epoch):
 
 
 @pytest.mark.parametrize("first_release", [False, True])
-async def test_two_lives_with_one_mark_refuse_each_other_and_go_on(mesh, first_release):
+async def test_two_lives_with_the_same_epoch_refuse_each_other_and_keep_running(
+    mesh, first_release
+):
     one, two = node_of(mesh, 1, 7), node_of(mesh, 2, 7, nonce="1")
     if first_release:
         speak_link_1(two)
@@ -63,7 +65,7 @@ async def test_two_lives_with_one_mark_refuse_each_other_and_go_on(mesh, first_r
 
 @pytest.mark.parametrize("path", [LINK_PATH, f"{SNAPSHOT_PATH}/out-1"])
 @pytest.mark.parametrize("epoch", [0, 6])
-async def test_a_lower_mark_is_answered_with_410(mesh, epoch, path):
+async def test_a_peer_with_a_lower_epoch_is_answered_with_410(mesh, epoch, path):
     await node_of(mesh, 1, 7).start()
     tls = node_of(mesh, 2, epoch).tls
     context = client_context(tls.ca, tls.cert, tls.key)
@@ -75,7 +77,9 @@ async def test_a_lower_mark_is_answered_with_410(mesh, epoch, path):
 
 @pytest.mark.parametrize("old_dials", [True, False])
 @pytest.mark.parametrize("epoch", [0, 6])
-async def test_one_higher_mark_ends_a_node_on_either_side(mesh, epoch, old_dials):
+async def test_one_peer_with_a_higher_epoch_stops_a_node_whichever_side_dials(
+    mesh, epoch, old_dials
+):
     new, old = node_of(mesh, 1, 7), node_of(mesh, 2, epoch)
     dialling, listening = (old, new) if old_dials else (new, old)
     await listening.start()

@@ -79,7 +79,9 @@ def decide(cluster, voters, learners=(), *, revision=0, alive=EVERYBODY, promota
         "a node that was replaced twice over goes first",
     ],
 )
-def test_one_step_towards_the_cluster_file(cluster, voters, learners, promotable, change):
+def test_the_next_change_is_one_step_towards_the_cluster_file(
+    cluster, voters, learners, promotable, change
+):
     made = decide(cluster, voters, learners, revision=0, promotable=promotable)
     assert made == (None if change is None else MemberChange(*change, cluster.revision))
 
@@ -102,7 +104,9 @@ def test_a_leader_with_an_older_file_than_the_shard_has_seen_proposes_nothing():
     ],
     ids=["its seat is empty", "its successor learns", "its successor votes", "a later newcomer"],
 )
-def test_a_leader_whose_file_has_whom_another_file_removed_changes_nothing(voters, learners, gone):
+def test_a_leader_whose_file_lists_a_node_that_another_file_removed_changes_nothing(
+    voters, learners, gone
+):
     """Two operators replaced two nodes with two copies of the file.
 
     The shard follows one copy, this leader the other. The leader would remove a third node, and add
@@ -128,14 +132,14 @@ def test_a_leader_whose_file_has_whom_another_file_removed_changes_nothing(voter
         ({1, 2, 4, 6}, False),
     ],
 )
-def test_a_voter_is_removed_only_if_those_that_stay_can_decide_without_it(alive, removed):
+def test_a_voter_is_removed_only_if_the_remaining_voters_have_a_quorum(alive, removed):
     made = decide(REPLACED, (1, 2, 3, 4, 5), alive=alive)
     assert isinstance(made, MemberChange if removed else Blocked)
     if isinstance(made, Blocked):
         assert "node 4 is not removed yet" in made.why
 
 
-def test_a_second_seat_is_not_emptied_while_one_is():
+def test_no_voter_is_removed_while_another_seat_is_empty():
     """Three voters would acknowledge with two disks, so losing two data centers could lose data
     (I4).
     """
@@ -145,17 +149,17 @@ def test_a_second_seat_is_not_emptied_while_one_is():
     assert "another seat is empty" in blocked.why
 
 
-def test_a_replaced_learner_is_removed_whoever_is_away():
+def test_a_replaced_learner_is_removed_even_while_other_nodes_are_down():
     assert decide(AGAIN, (1, 2, 3, 5), (6,), alive={1, 2}) == MemberChange(ChangeKind.REMOVE, 6, 2)
 
 
-def test_nobody_is_promoted_if_the_new_voters_could_not_decide():
+def test_no_learner_is_promoted_if_the_new_voters_would_have_no_quorum():
     assert decide(REPLACED, (1, 2, 3, 5), (6,), alive={1, 6}, promotable=(6,)) is None
     assert decide(REPLACED, (1, 2, 3, 5), (6,), alive={1, 2, 6}, promotable=(6,)) is not None
 
 
 @pytest.mark.parametrize("seed", range(200))
-def test_whatever_happens_no_two_voters_share_a_seat_and_the_file_is_reached(seed):
+def test_random_histories_reach_the_cluster_file_and_never_give_a_seat_two_voters(seed):
     """Leaders with any cluster file, failures, and replacements in the middle of others."""
     chance = random.Random(seed)
     clusters = [FOUNDED]
@@ -200,7 +204,7 @@ def test_whatever_happens_no_two_voters_share_a_seat_and_the_file_is_reached(see
 
 
 @pytest.mark.parametrize("kind", list(ChangeKind))
-def test_a_change_and_its_revision_go_through_the_log(kind):
+def test_a_change_and_its_revision_survive_encoding_and_decoding(kind):
     change = MemberChange(kind, 6, 7)
     assert decode_change(2, encode_change(change)) == change
 
@@ -216,14 +220,14 @@ def test_a_change_and_its_revision_go_through_the_log(kind):
     ],
     ids=["nothing", "garbage", "no revision", "short revision", "a revision beyond every bound"],
 )
-def test_a_change_that_no_leader_of_ours_makes_is_none(data):
+def test_an_invalid_change_decodes_to_none(data):
     assert decode_change(2, data) is None
 
 
 # ---------------------------------------------------------------- cluster files
 
 
-def test_a_newer_file_goes_on_from_an_older_one():
+def test_a_newer_file_extends_an_older_one():
     old, new = FOUNDED.config(1), REPLACED.config(1)
     assert is_newer(old, new)
     assert not is_newer(new, new)
@@ -263,7 +267,7 @@ def config(**changes):
         "another history of the same revision",
     ],
 )
-def test_a_file_that_does_not_go_on_from_ours_stops_the_node(new, words):
+def test_a_file_that_does_not_extend_the_current_one_stops_the_node(new, words):
     with pytest.raises(InvariantError, match=words):
         is_newer(REPLACED.config(1), new)
 
@@ -275,7 +279,7 @@ def test_a_retired_node_is_told_who_replaced_it():
     assert "shut this one down" in line
 
 
-def test_a_group_row_from_before_replacements_is_a_founder_s():
+def test_a_group_row_from_before_replacements_is_read_as_that_of_a_founder():
     row = founding_group((1, 2, 3, 4, 5))
     older = msgspec.msgpack.decode(encode_row(row))[:-2]
     assert decode_group(encode_row(older)) == row
@@ -300,14 +304,14 @@ def test_a_group_row_from_before_replacements_is_a_founder_s():
         (ChangeKind.REMOVE, 9, (1, 2, 3, 4, 5), (), False),
     ],
 )
-def test_only_what_a_leader_of_ours_can_do_from_these_members_has_an_effect(
+def test_only_a_valid_step_from_the_current_members_has_an_effect(
     kind, node, voters, learners, step
 ):
     assert is_valid_step(MemberChange(kind, node, 7), voters, learners, seats=5) is step
 
 
 @pytest.mark.parametrize("cluster", [FOUNDED, REPLACED, TWICE, AGAIN])
-def test_no_step_that_is_due_is_ruled_out_by_any_cluster_file_that_knows_it(cluster):
+def test_every_due_step_passes_the_membership_check_of_each_node(cluster):
     config = cluster.config(1)
     voters, learners = [1, 2, 3, 4, 5], []
     for _ in range(20):

@@ -53,7 +53,7 @@ from tests.support.cluster.record_kit import (
     ],
     ids=["order 4", "identity", "order 2", "not canonical", "all ones", "no point"],
 )
-def test_a_key_that_is_weak_or_no_key_is_rejected(key):
+def test_a_weak_or_invalid_proof_key_is_rejected(key):
     command = msgspec.structs.replace(A.register(), proof_key=key)
     assert apply(RULES, None, command)[1].status is S.REJECTED
 
@@ -96,7 +96,7 @@ def test_a_limit_out_of_range_is_refused(limit):
         (run(B.activate(), record=locked_with_pending()), ("active", LIMIT)),
     ],
 )
-def test_state_of_names_where_an_account_stands(record, expected):
+def test_state_of_returns_the_state_of_the_account(record, expected):
     assert tuple(state_of(record, LIMIT)) == expected
 
 
@@ -129,7 +129,7 @@ def test_an_era_that_would_reach_2_to_53_stops_the_node():
     [{"birth_era": 1}, {"request": h("x")}, {"proof_key": B.key}, {"registration_id": h("y")}],
     ids=lambda c: next(iter(c)),
 )
-def test_a_stored_registration_that_does_not_recompute_is_never_used(change):
+def test_a_stored_registration_with_a_mismatched_id_is_never_used(change):
     def spoil(registration):
         return msgspec.structs.replace(registration, **change)
 

@@ -183,7 +183,7 @@ PROOF = SAMPLE.last_proof
         ),
     ],
 )
-def test_a_state_that_no_command_leads_to_is_refused(changes, message):
+def test_an_unreachable_state_is_refused(changes, message):
     with pytest.raises(msgspec.ValidationError, match=message):
         decode_record(encode_record(msgspec.structs.replace(SAMPLE, **changes)))
 

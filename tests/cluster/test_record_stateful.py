@@ -192,7 +192,7 @@ def live(rng, watched):  # noqa: C901 - one arm for each thing that can be said
 
 @pytest.mark.slow
 @pytest.mark.parametrize("first_seed", range(0, 160, 40))
-def test_likely_lives_reach_every_outcome_and_keep_every_rule(first_seed):
+def test_random_histories_reach_every_outcome_and_keep_every_rule(first_seed):
     seen = Counter()
     for seed in range(first_seed, first_seed + 40):
         rng = random.Random(seed)
@@ -217,7 +217,7 @@ def test_likely_lives_reach_every_outcome_and_keep_every_rule(first_seed):
     assert set(seen) == {(kind, status) for kind, all_ in expected.items() for status in all_}
 
 
-def test_every_message_ever_recorded_sent_again_resets_nothing():
+def test_replaying_every_recorded_message_resets_nothing():
     """All commands of a long history are sent again, forwards and backwards, at the end of each
     era.
     """

@@ -228,7 +228,7 @@ TABLE = [
 @pytest.mark.parametrize(
     ("before", "command", "status"), [row[1:] for row in TABLE], ids=[row[0] for row in TABLE]
 )
-def test_table(before, command, status):
+def test_each_command_has_the_outcome_that_the_table_says(before, command, status):
     record = before()
     after, outcome = apply(RULES, record, command)
     assert outcome.status is status
@@ -244,7 +244,7 @@ def test_table(before, command, status):
 
 
 @pytest.mark.parametrize("row", TABLE, ids=[r[0] for r in TABLE])
-def test_only_what_may_be_evaluated_or_released_carries_a_grant(row):
+def test_only_outcomes_that_allow_an_evaluation_or_a_release_carry_a_grant(row):
     _, before, command, status = row
     outcome = apply(RULES, before(), command)[1]
     if hasattr(outcome, "grant"):

@@ -96,7 +96,7 @@ def test_every_reachable_record_restores_to_a_valid_one_with_at_most_three_guess
 
 
 @pytest.mark.parametrize(("used", "kept"), [(7, []), (9, [7, 8]), (10, [7, 8, 9])])
-def test_attempts_that_a_forger_lists_in_a_backup_are_no_further_guesses(used, kept):
+def test_forged_attempts_in_a_backup_allow_no_extra_guesses(used, kept):
     record = restored(LIFE, 3, active(*range(used)))
     row = derived_row(record)
     assert [n for n in FULL if not ledger.share_refusal(LIFE, row, record, A.id, att(n))] == kept
@@ -141,13 +141,13 @@ def test_an_absent_account_is_in_the_first_era():
         (proven(), Ending(2, locked=True), "active"),
     ],
 )
-def test_an_ending_counts_if_it_came_after_the_backup(record, ending, state):
+def test_a_lock_or_deletion_after_the_backup_applies_to_the_restored_record(record, ending, state):
     after = decode_record(encode_record(restored(LIFE, 3, ended(record, ending))))
     assert state_of(after, LIMIT).state == state
 
 
 @pytest.mark.parametrize("era", [5, FIRST - 1, FIRST + EPOCH_SPAN])
-def test_a_proof_or_registration_of_another_life_moves_no_ledger(era):
+def test_a_proof_or_registration_of_another_life_changes_no_ledger(era):
     refused = (ROW, LedgerAlarm.OTHER_EPOCH)
     assert ledger.on_prove(LIFE, ROW, A.id, proof(A, era, 0)) == refused
     assert ledger.on_activate(LIFE, ID, ROW, current(Phone("other", era))) == refused
@@ -190,5 +190,5 @@ def later(record, **changes):
         (active(), later(proven(), active=replace(registration(A), sealed=bytes(340))), "altered"),
     ],
 )
-def test_a_forged_record_contradicts_an_older_backup(older, newer, why):
+def test_a_forged_record_is_detected_by_comparison_with_an_older_backup(older, newer, why):
     assert why in successor_error(CLUSTER, older, newer)

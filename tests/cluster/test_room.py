@@ -43,7 +43,7 @@ def store(used: int, total: int) -> Space:
         (store(62 * GIB, 64 * GIB), FULL),
     ],
 )
-def test_the_smaller_of_a_share_and_a_fixed_amount_decides_for_disk_and_map(
+def test_the_space_limit_is_the_smaller_of_a_fraction_and_a_fixed_amount(
     space: Space, room: SpaceLevel
 ) -> None:
     assert space_level(ENOUGH, space) is room
@@ -61,14 +61,14 @@ def test_the_smaller_of_a_share_and_a_fixed_amount_decides_for_disk_and_map(
         (FULL, SHORT_BYTES * 5 // 4, ENOUGH),
     ],
 )
-def test_coming_back_asks_for_a_quarter_more_than_leaving(
+def test_recovery_needs_a_quarter_more_free_space_than_the_limit(
     before: SpaceLevel, free: int, after: SpaceLevel
 ) -> None:
     assert space_level(before, disk(free, 1000 * GIB)) is after
 
 
 @pytest.mark.parametrize("total", [16 * MIB, 64 * MIB, GIB, 10 * GIB, 1000 * GIB])
-def test_a_node_that_waited_for_room_starts_with_just_what_it_was_told(total: int) -> None:
+def test_a_waiting_node_starts_with_exactly_the_free_space_that_it_asked_for(total: int) -> None:
     enough = bytes_to_start(disk(0, total))
     assert space_level(FULL, disk(enough - 2, total)) is FULL
     assert space_level(FULL, disk(enough, total)) is not FULL

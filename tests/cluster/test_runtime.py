@@ -147,7 +147,7 @@ def done(result: object) -> bool:
     )
 
 
-async def test_five_nodes_agree_and_survive_one_two_and_all_of_them(tmp_path: Path) -> None:
+async def test_five_nodes_agree_after_restarts_of_one_two_and_all_nodes(tmp_path: Path) -> None:
     vault = Vault(tmp_path)
     await vault.start()
     await until(vault.led)
@@ -196,7 +196,7 @@ async def test_five_nodes_agree_and_survive_one_two_and_all_of_them(tmp_path: Pa
     await vault.stop()
 
 
-async def test_a_node_away_until_the_log_was_cut_comes_back_by_snapshot(
+async def test_a_node_that_missed_compacted_entries_catches_up_by_snapshot(
     vault: Vault, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("cluster.snapshots.compaction.LOG_CUT_ENTRIES", 20)
@@ -232,7 +232,7 @@ async def test_without_a_quorum_nothing_is_acknowledged(vault: Vault) -> None:
     assert done(await vault.register(1, "company"))
 
 
-async def test_a_node_whose_hsm_is_away_follows_and_leads_nothing_new(vault: Vault) -> None:
+async def test_a_node_without_its_hsm_follows_and_wins_no_new_election(vault: Vault) -> None:
     await until(vault.led)
     vault.nodes[1].hsm_away = True
     await vault.stop(2)
@@ -250,7 +250,7 @@ async def test_nodes_ask_each_other_over_the_service_channel(vault: Vault) -> No
     assert two.service == [(1, b"ask")]
 
 
-async def test_a_service_frame_that_cannot_be_taken_cuts_the_link_only(vault: Vault) -> None:
+async def test_an_invalid_service_frame_only_cuts_the_link(vault: Vault) -> None:
     one, two = vault.nodes[1], vault.nodes[2]
     await until(lambda: one.mesh_node.links.connected(2))
     connects = one.mesh_node.links.report()[0].connects
@@ -269,7 +269,7 @@ async def test_a_cancelled_proposal_has_no_effect_on_the_next(vault: Vault) -> N
     assert done(await vault.register(1, "dropped"))
 
 
-async def test_a_drained_node_leads_nothing_and_takes_nothing(vault: Vault) -> None:
+async def test_a_drained_node_leads_no_shard_and_accepts_no_command(vault: Vault) -> None:
     await until(vault.led)
     leader = vault.nodes[1].runtime.host.status().groups[0].leader
     await vault.nodes[leader].runtime.drain()
@@ -287,7 +287,7 @@ async def test_a_stopped_node_answers_that_nothing_was_sent(vault: Vault) -> Non
     assert isinstance(await vault.register(1, "x"), NotAppended)
 
 
-async def test_what_leaves_the_host_ends_the_node_in_one_line(vault: Vault) -> None:
+async def test_an_exception_from_the_host_stops_the_node_with_one_line(vault: Vault) -> None:
     errors = {
         "shard 1: applied beyond commit": InvariantError("shard 1: applied beyond commit"),
         "rolled back": HostStopped("rolled back"),
@@ -309,7 +309,9 @@ async def test_what_leaves_the_host_ends_the_node_in_one_line(vault: Vault) -> N
         node.fatal.clear()
 
 
-async def test_a_store_that_cannot_tell_its_space_ends_the_node(vault: Vault, monkeypatch) -> None:
+async def test_a_store_that_cannot_report_its_free_space_stops_the_node(
+    vault: Vault, monkeypatch
+) -> None:
     def broken(_descriptor: int) -> None:
         raise OSError(errno.EIO, "Input/output error")
 
@@ -322,7 +324,7 @@ async def test_a_store_that_cannot_tell_its_space_ends_the_node(vault: Vault, mo
         node.fatal.clear()
 
 
-async def test_the_loops_stall_is_measured_and_missed_ticks_are_dropped(vault: Vault) -> None:
+async def test_event_loop_stalls_are_measured_and_missed_ticks_are_dropped(vault: Vault) -> None:
     node = vault.nodes[1]
     host = node.runtime._host
     ticks: list[float] = []
@@ -346,7 +348,7 @@ async def test_the_loops_stall_is_measured_and_missed_ticks_are_dropped(vault: V
     assert len(ticks) - before <= on_time + 2, "missed ticks must not be made up for"
 
 
-async def test_a_replaced_node_s_successor_gets_log_ledger_and_vote_over_real_links(
+async def test_a_replacement_node_gets_the_log_the_ledger_and_a_vote_over_real_links(
     tmp_path: Path,
 ) -> None:
     vault = Vault(tmp_path)
@@ -382,7 +384,7 @@ async def test_a_replaced_node_s_successor_gets_log_ledger_and_vote_over_real_li
 
 
 @pytest.mark.parametrize("loss", ["deleted", "replaced", "folder moved"])
-async def test_a_write_to_a_store_that_is_gone_is_not_acknowledged(vault: Vault, loss: str) -> None:
+async def test_a_write_to_a_deleted_store_is_not_acknowledged(vault: Vault, loss: str) -> None:
     """The store goes between two ticks, so only the check after the commit can notice it."""
     await until(vault.led)
     assert done(await vault.register(4, "before"))

@@ -99,18 +99,18 @@ CASES = {
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_guesses(name):
+def test_guesses_are_limited_for_each_sign_in(name):
     Account().play(CASES[name])
 
 
-def test_a_blocked_sign_in_repeats_and_proves_its_attempt_during_the_grace():
+def test_a_blocked_sign_in_can_repeat_and_prove_its_attempt_during_the_grace_period():
     account = Account().play(FULL)
     assert account.do(charge(1, "new"), SignIn(1, 3)).status is S.EXHAUSTED
     assert account.do(charge(1, 1), SignIn(1, 3)).status is S.REPLAYED
     assert account.do(account.phone.prove(1, att(1))).guesses_remaining == LIMIT
 
 
-def test_a_record_is_extended_only_while_it_needs_to_be():
+def test_a_record_uses_the_extended_format_only_while_it_needs_it():
     assert type(Account().play("5 proof").record) is Record
     account = Account().play("unset " * (LIMIT - 1))
     assert type(account.record) is Record
@@ -120,13 +120,13 @@ def test_a_record_is_extended_only_while_it_needs_to_be():
 
 
 @pytest.mark.parametrize("fields", [(0, 0, 0), (5, 5, 1), (0, 5, 0), (0, 5, 2)])
-def test_stored_sign_ins_that_no_command_leads_to_are_refused(fields):
+def test_unreachable_stored_sign_ins_are_refused(fields):
     record = replace(Account().play("5").record, sign_ins=SignIns(*fields))
     with pytest.raises(msgspec.ValidationError):
         decode_record(encode_record(record))
 
 
-def test_the_encodings_stay():
+def test_the_encodings_do_not_change():
     command = Attributed(charge(1, 1), 7, Owner("t", bytes(16)), SignIn(5, 3))
     fields = ["by", ["charge", ID, 1, att(1)], 7, ["t", bytes(16)], [5, 3]]
     assert encode_command(command) == msgspec.msgpack.encode(fields)

@@ -75,7 +75,7 @@ def some_state(random, rules):
 
 @pytest.mark.parametrize("complete", [False, True])
 @pytest.mark.parametrize("rules", [FOUNDED, RESTORED])
-def test_a_snapshot_changes_rows_totals_and_alarms_by_the_rule(rules, complete):
+def test_a_snapshot_changes_rows_totals_and_alarms_as_the_ledger_rules_say(rules, complete):
     records, rows = some_state(Random(1), rules)
     own, keys = pairs(rows, encode_row), list(rows)
     changes, level = ledger_changes(rules, pairs(records, encode_record), own, complete=complete)
@@ -92,7 +92,7 @@ def test_a_snapshot_changes_rows_totals_and_alarms_by_the_rule(rules, complete):
     assert level == FIRST_LEVEL
 
 
-def test_the_crate_settles_an_active_record_whose_row_is_absent_or_up_to_date():
+def test_the_crate_handles_an_active_record_whose_row_is_absent_or_up_to_date():
     records, rows = pairs({ID: record_of(ID, 0, 2, 3, SEED)}, encode_record), pairs({})
     for new in (1, 0):
         rows, others = usual_rows(records, rows, CLUSTER.bytes, LIMIT, (0, EPOCH_SPAN), True)
@@ -112,7 +112,7 @@ VALID, FOREIGN = record_of(ID, 0, EPOCH_SPAN), record_of(bytes(32), 0, EPOCH_SPA
         (replace(VALID, era=EPOCH_SPAN - 1), "before the restore"),
     ],
 )
-def test_a_record_that_no_honest_node_has_is_refused(record, words, row):
+def test_an_impossible_record_is_refused(record, words, row):
     records, own = pairs({ID: record}, encode_record), pairs({ID: row}, encode_row)
     with pytest.raises(SnapshotDamagedError, match=words):
         ledger_changes(RESTORED, records, own, complete=False)
@@ -124,7 +124,7 @@ def test_an_extended_record_raises_the_level():
 
 
 @pytest.mark.parametrize("rules", [FOUNDED, RESTORED])
-def test_a_merge_that_skips_equal_rows_gives_what_the_rule_gives(rules):
+def test_skipping_equal_rows_does_not_change_the_result_of_a_merge(rules):
     random = Random(2)
     records, own = some_state(random, rules)
     seats = [

@@ -33,7 +33,7 @@ def test_the_hash_is_the_sum_of_its_records_in_any_order(shard, random):
 
 @settings(deadline=None, database=None)
 @given(shards, ids, st.none() | st.binary(max_size=80), st.none() | st.binary(max_size=80))
-def test_replace_leads_where_counting_anew_leads(shard, record_id, old, new):
+def test_replacing_a_record_gives_the_same_hash_as_recomputing(shard, record_id, old, new):
     def holding(value):
         rest = {k: v for k, v in shard.items() if k != record_id}
         return whole(rest if value is None else {**rest, record_id: value})
@@ -41,7 +41,7 @@ def test_replace_leads_where_counting_anew_leads(shard, record_id, old, new):
     assert replace(holding(old), record_id, old, new) == holding(new)
 
 
-def test_remove_undoes_add_across_zero():
+def test_remove_undoes_add_when_the_sum_wraps_around():
     first, second = bytes(32), bytes(31) + b"\x01"
     state = add(EMPTY_HASH, first, b"v")
     state = replace(add(state, second, b"w"), first, b"v", None)
@@ -58,12 +58,12 @@ def test_one_changed_byte_of_value_or_id_changes_the_hash():
 
 
 @pytest.mark.parametrize("record_id", [b"", bytes(31), bytes(33)])
-def test_an_id_of_another_length_stops_the_node(record_id):
+def test_an_id_of_the_wrong_length_stops_the_node(record_id):
     with pytest.raises(InvariantError, match="32 bytes"):
         add(EMPTY_HASH, record_id, b"")
 
 
-def test_a_stored_hash_comes_back_and_has_32_bytes():
+def test_a_hash_survives_encoding_and_has_32_bytes():
     state = add(EMPTY_HASH, bytes(32), b"value")
     assert decode_hash(encode_hash(state)) == state
     for size in (0, 31, 33):

@@ -113,7 +113,7 @@ def test_ranges_are_half_open(store: LmdbStore) -> None:
     assert rows(store)["log"] == 0
 
 
-def test_get_sees_each_new_batch_and_reading_stays_where_it_began(store: LmdbStore) -> None:
+def test_get_sees_each_new_batch_and_a_read_transaction_keeps_its_view(store: LmdbStore) -> None:
     store.commit(batch(("put", "log", b"\1", b"old")))
     assert store.get("log", b"\1") == b"old"
     with store.reading() as view:
@@ -127,7 +127,7 @@ def test_get_sees_each_new_batch_and_reading_stays_where_it_began(store: LmdbSto
     assert store.get("log", b"\1") == b"new"
 
 
-def test_random_batches_leave_what_they_leave_in_the_simulator(store, tmp_path: Path) -> None:
+def test_random_batches_give_the_same_contents_as_in_the_simulator(store, tmp_path: Path) -> None:
     dice, model = random.Random(1), SimStore()
     ids = sorted(dice.randbytes(32) for _ in range(2000))
     for _ in range(20):
@@ -152,14 +152,18 @@ def test_random_batches_leave_what_they_leave_in_the_simulator(store, tmp_path: 
             assert b"".join(again.packed(*part)) == b"".join(model.packed(*part))
 
 
-def test_a_long_value_that_shrinks_within_a_batch_is_no_damage(store, tmp_path: Path) -> None:
+def test_a_long_value_that_shrinks_within_a_batch_is_not_reported_as_damage(
+    store, tmp_path: Path
+) -> None:
     store.commit(batch(("put", "log", b"1", bytes(20_000)), ("put", "log", b"1", bytes(5000))))
     store.close()
     with closing(LmdbStore.open(tmp_path / "store", KEY)) as again:
         assert again.get("log", b"1") == bytes(5000)
 
 
-def test_a_read_notices_a_meta_page_that_leads_to_the_batch_before(store, tmp_path: Path) -> None:
+def test_a_read_detects_a_meta_page_that_points_to_the_previous_batch(
+    store, tmp_path: Path
+) -> None:
     store.commit(batch(("put", "ledger", b"1", b"charged")))
     assert store.get("ledger", b"1") == b"charged"
     with (tmp_path / "store" / DATA_FILE).open("r+b") as file:
@@ -174,7 +178,7 @@ def test_incomplete_packed_rows_fail_the_whole_batch(store: LmdbStore) -> None:
     assert rows(store) == dict.fromkeys(TABLES, 0)
 
 
-def test_closing_ends_the_reads_that_are_under_way(store: LmdbStore, tmp_path: Path) -> None:
+def test_closing_ends_running_reads(store: LmdbStore, tmp_path: Path) -> None:
     with store.reading() as view:
         store.close()
         LmdbStore.open(tmp_path / "store", KEY).close()
@@ -191,7 +195,7 @@ def test_released_pages_are_used_again(store: LmdbStore) -> None:
     assert (Path(store._path) / DATA_FILE).stat().st_size < 1_000_000
 
 
-def test_space_names_map_and_disk(store: LmdbStore) -> None:
+def test_space_reports_the_usage_of_the_map_and_the_disk(store: LmdbStore) -> None:
     space = store.space()
     assert 0 < space.map_used < space.map_total == 64 << 30
     assert 0 < space.disk_free <= space.disk_total
@@ -207,7 +211,7 @@ def test_a_second_opener_is_refused_in_one_line(tmp_path: Path) -> None:
         LmdbStore.open(tmp_path / "store", KEY)
 
 
-def test_another_nodes_key_is_told_from_damage(tmp_path: Path) -> None:
+def test_a_wrong_key_is_distinguished_from_damage(tmp_path: Path) -> None:
     LmdbStore.open(tmp_path / "store", KEY).close()
     with pytest.raises(StoreWrongKeyError, match="another node's state key"):
         LmdbStore.open(tmp_path / "store", bytes(32))
@@ -292,7 +296,7 @@ def swapped(txn) -> None:
         (lambda txn: txn.delete(u64(7)), "39 rows where 40 were written"),
     ],
 )
-def test_a_row_changed_moved_copied_or_lost_is_named_at_start(
+def test_a_changed_moved_copied_or_lost_row_is_reported_at_startup(
     filled: Path, table: str, change, message: str
 ) -> None:
     edit(filled, table, change)
@@ -303,7 +307,7 @@ def test_a_row_changed_moved_copied_or_lost_is_named_at_start(
     assert "\n" not in str(refused.value)
 
 
-def test_an_old_value_brought_back_is_noticed(filled: Path) -> None:
+def test_a_rolled_back_value_is_detected(filled: Path) -> None:
     kept: list[bytes] = []
     edit(filled, "ledger", lambda txn: kept.append(txn.get(u64(3))))
     store = LmdbStore.open(filled, KEY)
@@ -331,14 +335,14 @@ def test_a_value_damaged_while_running_raises_at_the_read(filled: Path) -> None:
     store.close()
 
 
-def test_a_truncated_file_is_a_sentence(filled: Path) -> None:
+def test_a_truncated_file_gives_a_readable_error(filled: Path) -> None:
     data = filled / DATA_FILE
     os.truncate(data, data.stat().st_size // 2 // 4096 * 4096)
     with pytest.raises(StoreDamagedError, match=r"page \d+: the file ends before it"):
         LmdbStore.open(filled, KEY)
 
 
-def test_a_failed_commit_lets_nothing_more_be_written(tmp_path: Path) -> None:
+def test_nothing_can_be_written_after_a_failed_commit(tmp_path: Path) -> None:
     store = LmdbStore.open(tmp_path / "store", KEY, map_bytes=1 << 20)
     store.commit(batch(("put", "log", b"\1", b"kept")))
     with pytest.raises(CommitFailedError, match=r"MDB_MAP_FULL.*free space"):
@@ -464,7 +468,7 @@ def test_a_full_disk_ends_the_process_with_one_line(tmp_path: Path) -> None:
         subprocess.run(["umount", str(small)], check=True)  # noqa: S607
 
 
-def test_a_kill_while_the_store_is_being_made_leaves_none_or_a_whole_one(tmp_path: Path) -> None:
+def test_a_kill_during_creation_leaves_no_store_or_a_complete_one(tmp_path: Path) -> None:
     making = tmp_path / "store" / "making"
     making.mkdir(parents=True)
     (making / DATA_FILE).write_bytes(b"half")

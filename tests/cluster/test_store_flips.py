@@ -161,7 +161,7 @@ def judge(store: Path, bits: list[int]) -> Counter[str]:
 
 
 @pytest.mark.parametrize("page", [0, 1])
-def test_a_flip_in_a_meta_page_is_found_or_not_used(store: Path, page: int) -> None:
+def test_a_flipped_bit_in_a_meta_page_is_detected_or_harmless(store: Path, page: int) -> None:
     """Every bit of the transaction number, which selects the meta page, and a random selection of
     the others.
     """
@@ -172,7 +172,7 @@ def test_a_flip_in_a_meta_page_is_found_or_not_used(store: Path, page: int) -> N
 
 
 @pytest.mark.parametrize("kind", ["branch", "leaf", "overflow", "other"])
-def test_a_flip_on_any_page_of_a_kind_is_found_or_not_used(store: Path, kind: str) -> None:
+def test_a_flipped_bit_in_any_kind_of_page_is_detected_or_harmless(store: Path, kind: str) -> None:
     data = (store / DATA_FILE).read_bytes()
     pages = kinds(data)[kind]
     dice = random.Random(kind)

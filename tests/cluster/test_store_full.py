@@ -59,7 +59,7 @@ def small_disk(tmp_path: Path) -> Iterator[NodeDisk]:
 
 
 @pytest.mark.slow
-def test_a_batch_that_a_full_disk_refuses_is_absent_whole_and_the_others_are_there(
+def test_a_batch_refused_by_a_full_disk_is_absent_and_earlier_batches_are_intact(
     small_disk: NodeDisk,
 ) -> None:
     path = small_disk.path / "store"

@@ -48,7 +48,7 @@ class Image:
         ("freed_count", -1, "invalid row in the free list"),
     ],
 )
-def test_a_wrong_number_in_the_structure_is_named(tmp_path, place, step, message):
+def test_damage_to_the_page_structure_is_reported(tmp_path, place, step, message):
     batch = Batch()
     for number in range(40):
         batch.put("log", bytes((number,)), bytes(400))

@@ -63,7 +63,7 @@ def test_a_worker_gets_no_empty_frame():
     assert split_frame(ONLY, 2, payload) == [(1, payload)]
 
 
-def test_with_equal_numbers_nothing_is_decoded():
+def test_frames_are_not_decoded_if_both_nodes_have_the_same_worker_count():
     assert split_frame(HIGH, 2, b"no frame") == [(1, b"no frame")]
     payload = frame(STATUS)
     assert FrameJoiner(HIGH).join(HIGH, payload) is payload
@@ -82,7 +82,7 @@ def test_a_welcome_needs_every_worker_and_has_the_marks_of_each():
     assert whole == [replace(WELCOME, marks=[low, high], voter=False)]
 
 
-def test_one_worker_can_refuse_and_no_other_takes_that_back():
+def test_a_refusal_by_one_worker_is_not_overridden_by_another():
     joiner, refusal = FrameJoiner(ONLY), replace(WELCOME, accepted=False)
     joined(joiner, LOW, WELCOME)
     assert joined(joiner, LOW, refusal) == [refusal]
@@ -100,7 +100,7 @@ def test_parts_of_different_starts_are_not_joined(sender, nonce, incarnation):
     assert joined(joiner, LOW, WELCOME) == [WELCOME]
 
 
-def test_a_status_is_the_worst_of_its_parts_and_ends_with_a_silent_worker():
+def test_a_joined_status_is_the_worst_of_its_parts_and_needs_a_part_from_every_worker():
     joiner = FrameJoiner(ONLY)
     assert joined(joiner, LOW, m.StatusHeartbeat(1, False, True, b"\x01", b"", 6)) == []
     whole = m.StatusHeartbeat(5, False, True, b"\xe1\x03", b"\xe0\x03", 6)
