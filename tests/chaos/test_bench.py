@@ -22,7 +22,7 @@ def run(logins=1000, other=0.0, stolen=0.0, failures=(), before=BEFORE):
     return run_of(Load(), tally, Usage(used, before, AFTER), idle_percent=20)
 
 
-def test_costs_are_those_of_one_login():
+def test_costs_are_reported_per_login():
     found = run()
     assert (found.node_cpu_ms_per_login, found.node_cpu_ms_per_login_without_idle) == (6, 4)
     assert (found.main_thread_ceiling, found.busiest_thread_ceiling) == (500, 400)
@@ -47,13 +47,13 @@ def test_one_flawed_run_makes_the_result_invalid(flaw, monkeypatch):
     assert "| ≥ 300 | invalid |" in table({"logins": runs})
 
 
-def test_time_that_the_host_takes_only_for_disk_work_is_reported_and_valid(monkeypatch):
+def test_cpu_time_stolen_only_during_disk_io_is_reported_and_the_run_stays_valid(monkeypatch):
     monkeypatch.setattr("chaos.bench.report.stolen_without_io_percent", lambda: 1.0)
     found = run(stolen=9)
     assert (found.invalid_because, found.stolen_cpu_percent) == ([], 9)
 
 
-def test_the_table_compares_within_each_round():
+def test_the_table_compares_results_within_each_round():
     etcd = [EtcdRun(rate, 1, 1, []) for rate in (250, 800, 400)]
     text = table({"logins": [run(1000), run(2000), run(3000)], "etcd": etcd, "workers": []})
     assert "etcd's | 0.8 | 0.5 to 1.5 | ≥ 0.7 | met |" in text
@@ -67,7 +67,7 @@ def test_clients_use_every_account_and_share_none():
     assert sorted(int(name) for names in own for name in names) == list(range(10))
 
 
-def test_the_meter_reads_local_servers_only():
+def test_the_cpu_meter_reads_only_local_server_processes():
     meter, until = cpu.CpuMeter([os.getpid()]), time.thread_time() + 0.03
     while time.thread_time() < until:
         pass

@@ -9,13 +9,13 @@ from chaos import bugbank
 ALL = bugbank.bugs()
 
 
-def test_the_bank_holds_every_bug_that_a_reader_would_ask_for():
+def test_the_bank_has_enough_bugs_and_covers_the_main_safety_rules():
     assert len(ALL) >= 26
     assert {bug.breaks for bug in ALL} >= {f"I{number}" for number in (1, 2, 3, 4, 5, 6, 7, 8, 12)}
 
 
 @pytest.mark.parametrize("bug", ALL, ids=[bug.name for bug in ALL])
-def test_a_patch_applies_to_the_tree_as_it_is(bug):
+def test_every_patch_applies_to_the_current_tree(bug):
     where = bugbank.raft_source() if bug.crate else bugbank.ROOT
     assert not bugbank.apply(bug, where, check=True)
 
@@ -27,7 +27,7 @@ def test_a_patch_without_its_header_is_refused(tmp_path, monkeypatch):
         bugbank.bugs()
 
 
-def test_a_patch_that_rotted_is_told_and_not_taken_for_a_catch(tmp_path, monkeypatch):
+def test_an_outdated_patch_is_reported_and_not_counted_as_caught(tmp_path, monkeypatch):
     text = (
         "Bug: b\nOrigin: o\nBreaks: I1\n\n--- a/Makefile\n+++ b/Makefile\n@@ -1 +1 @@\n-gone\n+x\n"
     )
@@ -42,7 +42,7 @@ def test_a_patch_that_rotted_is_told_and_not_taken_for_a_catch(tmp_path, monkeyp
 @pytest.mark.parametrize(
     "name", ["01-", *(pytest.param(name, marks=pytest.mark.release) for name in ("12-", "22-"))]
 )
-def test_a_bug_is_seen_by_the_first_seeds_of_the_simulator(name):
+def test_the_first_seeds_of_the_simulator_detect_a_bug(name):
     (bug,) = bugbank.bugs([name])
     row = bugbank.tried(bug, seeds=3, simulator_only=True)
     assert row.caught.startswith("simulator: ")
@@ -50,12 +50,12 @@ def test_a_bug_is_seen_by_the_first_seeds_of_the_simulator(name):
 
 
 @pytest.mark.release
-def test_the_tree_without_a_patch_is_silent():
+def test_the_tree_without_a_patch_passes_the_checks():
     row = bugbank.tried(None, seeds=1, simulator_only=True)
     assert bugbank.good(row), row
 
 
-def test_a_name_that_no_patch_has_is_refused_before_anything_runs(capsys):
+def test_an_unknown_patch_name_is_refused_before_anything_runs(capsys):
     with pytest.raises(SystemExit) as ended:
         bugbank.main(["01", "nosuch"])
     assert ended.value.code == 2

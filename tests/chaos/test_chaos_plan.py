@@ -50,7 +50,7 @@ def test_the_same_seed_draws_the_same_faults_and_another_seed_draws_others():
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_never_more_than_two_nodes_are_away_and_every_fault_has_its_end(seed: int):
+def test_at_most_two_nodes_are_down_and_every_fault_ends(seed: int):
     schedule = random_schedule(seed, LENGTH_MS, ALL)
     away = away_after(schedule)
     assert max(map(len, away)) == MAX_AWAY
@@ -59,7 +59,7 @@ def test_never_more_than_two_nodes_are_away_and_every_fault_has_its_end(seed: in
     assert all(one.at_ms <= other.at_ms for one, other in pairwise(schedule))
 
 
-def test_a_long_schedule_has_every_kind_that_the_ground_can_do_and_no_other():
+def test_a_long_schedule_has_exactly_the_fault_kinds_that_the_driver_supports():
     wanted = frozenset().union(*(episode.kinds for episode in DECK)) | {"heal"}
     assert {kind(each.fault) for each in random_schedule(1, 1_200_000, ALL)} == wanted
     few = frozenset({"kill", "start", "pause", "resume", "heal"})
@@ -79,7 +79,7 @@ def test_a_replaced_node_is_never_named_again():
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS.values(), ids=SCENARIOS)
-def test_no_scenario_starts_a_node_that_an_image_of_the_same_start_has_ruined(scenario):
+def test_no_scenario_starts_a_node_whose_disk_was_rolled_back_within_one_run(scenario):
     copied, ruined = set(), set()
     for planned in scenario.schedule:
         match planned.fault:
@@ -93,7 +93,7 @@ def test_no_scenario_starts_a_node_that_an_image_of_the_same_start_has_ruined(sc
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS.values(), ids=SCENARIOS)
-def test_a_scenario_is_in_order_survives_json_and_ends_healed(scenario):
+def test_a_scenario_is_sorted_survives_json_and_ends_with_all_faults_healed(scenario):
     schedule = scenario.schedule
     assert from_json(to_json(schedule)) == schedule
     assert all(one.at_ms <= other.at_ms for one, other in pairwise(schedule))
@@ -117,11 +117,11 @@ def test_a_scenario_is_in_order_survives_json_and_ends_healed(scenario):
         (f.Heal(), None),
     ],
 )
-def test_who_a_fault_takes_away_is_told_before_it_is_done(fault, away):
+def test_the_nodes_that_a_fault_takes_down_are_known_in_advance(fault, away):
     assert taken_away(fault, EVERYBODY) == away
 
 
-def test_a_fault_that_the_ground_cannot_do_is_refused_by_name_before_anything_starts(tmp_path):
+def test_an_unsupported_fault_is_refused_by_name_before_anything_starts(tmp_path):
     driver = ProcessDriver(tmp_path / "never", wan="none")
     schedule = (
         f.Planned(1, f.BadWire(0.1, 0.0, 0.0)),
@@ -145,9 +145,7 @@ def test_a_fault_that_the_ground_cannot_do_is_refused_by_name_before_anything_st
         (((1, 2), (2, 3), (3, 1)), (1, 2, 3), {(1, 2), (2, 3), (1, 3)}),
     ],
 )
-def test_a_member_that_a_partition_does_not_know_stays_with_the_largest_side(
-    sides, members, groups
-):
+def test_a_member_that_a_partition_does_not_list_joins_the_largest_side(sides, members, groups):
     """Otherwise it would be cut off from all others, if a replacement came earlier or later than
     planned.
     """

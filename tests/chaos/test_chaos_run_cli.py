@@ -26,7 +26,7 @@ TWO_DEAD = ("--scenario", "two-dead")
         ((*TWO_DEAD, "--root", "tests"), Exit.CONFLICT),
     ],
 )
-def test_a_run_that_cannot_be_is_refused_and_leaves_no_folder(args, code, tmp_path, monkeypatch):
+def test_an_invalid_run_is_refused_and_leaves_no_folder(args, code, tmp_path, monkeypatch):
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     result = CliRunner().invoke(app, ["chaos", "run", *args])
     assert isinstance(result.exception, Failure), result.output
@@ -34,7 +34,7 @@ def test_a_run_that_cannot_be_is_refused_and_leaves_no_folder(args, code, tmp_pa
     assert not list(tmp_path.iterdir())
 
 
-def test_a_disk_that_takes_no_report_does_not_take_the_verdict(tmp_path):
+def test_a_report_that_cannot_be_written_is_noted_and_does_not_stop_the_run(tmp_path):
     lost: list[str] = []
     for path in (Path("/dev/full"), tmp_path / "page.txt"):
         run._write(path, lambda path: path.write_text("x" * 100_000), lost)

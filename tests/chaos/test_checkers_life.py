@@ -20,7 +20,7 @@ def judged(story, limit=LIMIT):
 @pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(st.randoms(use_true_random=False), st.integers(1, 4), st.integers(5, 120))
-def test_an_honest_life_is_never_accused(dice, clients, steps):
+def test_a_valid_random_history_is_never_reported(dice, clients, steps):
     found = judged(Life(dice, clients).run(steps))
     assert not found, "\n".join(map(str, found))
 
@@ -55,7 +55,7 @@ def altered(events, dice):
     return what, [*events[:place], new, *events[place + 1 :]]
 
 
-def test_nearly_every_altered_answer_is_noticed():
+def test_nearly_every_altered_answer_is_detected():
     """Some changes cannot be detected, such as a version that no other answer limits."""
     noticed, made = 0, {}
     for seed in range(200):

@@ -32,12 +32,12 @@ def good():
     return story.deleted(4, 12).looked("none", None, 5, 12, registration="")
 
 
-def test_a_whole_honest_life_passes():
+def test_a_complete_valid_history_passes():
     assert not found(good())
 
 
 @pytest.mark.parametrize("client", [1, 2])
-def test_an_operation_inside_another_of_its_client_is_no_history(client):
+def test_overlapping_operations_of_one_client_make_the_history_invalid(client):
     story = Story().call(1, "observe").call(client, "observe")
     assert (("operations", "history") in found(story)) == (client == 1)
 
@@ -51,7 +51,7 @@ def test_one_attempt_evaluated_beyond_the_limit_is_noticed():
     assert ("budget", "I1") in found(story)
 
 
-def test_two_seats_evaluate_nothing():
+def test_shares_of_two_seats_do_not_count_as_an_evaluation():
     story = Story().enrolled()
     for attempt in "abcd":
         story.call(1, "attempt", attempt_id=name(attempt)).reply(1, "info", charged="unknown")
@@ -59,7 +59,7 @@ def test_two_seats_evaluate_nothing():
     assert not found(story)
 
 
-def test_one_seat_that_gives_beyond_its_ledger_is_noticed_though_nothing_is_evaluated():
+def test_a_seat_that_exceeds_its_ledger_limit_is_noticed_even_without_an_evaluation():
     story = Story().enrolled()
     for attempt in "abcd":
         story.call(1, "attempt", attempt_id=name(attempt)).reply(1, "info", charged="unknown")
@@ -106,12 +106,12 @@ def test_shares_for_an_attempt_that_was_not_charged_are_noticed():
     assert ("one_charge", "I12") in found(story)
 
 
-def test_a_no_that_another_send_makes_up_for_is_no_lie():
+def test_charged_no_is_valid_if_another_send_of_the_attempt_was_charged():
     story = Story().enrolled().refused("a", "no-quorum").guessed("a", 2, 3).gave("a")
     assert not found(story)
 
 
-def test_a_guess_that_was_counted_in_spite_of_no_is_noticed():
+def test_a_guess_that_was_counted_despite_charged_no_is_noticed():
     story = Story().enrolled().refused("a", "no-quorum").looked("active", 2, 1, 3)
     assert ("linearizable", "I7") in found(story)
 
@@ -151,12 +151,12 @@ def test_a_lock_that_is_gone_after_a_restart_is_noticed():
     assert ("linearizable", "I7") in found(story)
 
 
-def test_a_proof_between_exhaustion_and_the_next_attempt_opens_again():
+def test_a_proof_after_exhaustion_allows_new_attempts():
     story = exhausted().proved("c", 6).guessed("d", 2, 7, era=2)
     assert not found(story)
 
 
-def test_an_unanswered_proof_of_another_era_opens_nothing():
+def test_an_unanswered_proof_of_another_era_allows_no_new_attempt():
     story = Story().enrolled().guessed("a", 2, 3)
     story.call(9, "prove", attempt_id=name("a"), era=1, registration_id=name("key"))
     story.reply(9, "info", code="no-quorum", charged="no").proved("a", 4)
@@ -168,17 +168,17 @@ def test_an_unanswered_proof_of_another_era_opens_nothing():
 # ---------------------------------------------------------------- durable
 
 
-def test_a_look_that_goes_back_behind_an_acknowledged_charge_is_noticed():
+def test_a_read_that_misses_an_acknowledged_charge_is_noticed():
     story = Story().enrolled().guessed("a", 2, 3).looked("active", 3, 1, 2, node=5)
     assert ("durable", "I4") in found(story)
 
 
-def test_an_activation_that_is_gone_is_noticed():
+def test_a_lost_activation_is_noticed():
     story = Story().enrolled().looked("none", None, 0, 1, registration="", pending="key")
     assert ("durable", "I4") in found(story)
 
 
-def test_a_proof_that_is_forgotten_is_noticed():
+def test_a_lost_proof_is_noticed():
     story = Story().enrolled().guessed("a", 2, 3).proved("a", 4).looked("active", 2, 1, 5)
     assert ("durable", "I4") in found(story)
 
@@ -188,7 +188,7 @@ def test_a_record_that_comes_back_after_its_deletion_is_noticed():
     assert ("durable", "I4") in found(story)
 
 
-def test_two_answers_that_call_one_version_differently_are_noticed():
+def test_two_different_answers_for_one_record_version_are_noticed():
     story = Story().enrolled().looked("active", 2, 1, 3, client=2).looked("active", 3, 1, 3)
     assert ("durable", "I4") in found(story)
 
@@ -223,7 +223,7 @@ def test_final_reads_that_differ_are_noticed():
         (("active", 8, 4), False),
     ],
 )
-def test_only_the_end_of_a_grace_may_come_between_final_reads(locked, good):
+def test_final_reads_may_differ_only_by_the_end_of_a_grace_period(locked, good):
     state, version, era = locked
     full = (look(1, "exhausted", 7, 3), look(2, "exhausted", 7, 3))
     differing = durable.check([], Final(reads=(*full, look(3, state, version, era))), LIMIT)
@@ -235,12 +235,12 @@ def test_a_node_without_a_final_read_is_noticed():
     assert ("durable", "I4") in found(Story(), final)
 
 
-def test_equal_final_reads_of_every_node_are_good():
+def test_equal_final_reads_of_all_nodes_pass():
     final = Final(reads=(look(1), look(2)), nodes=frozenset({1, 2}))
     assert not found(Story(), final)
 
 
-def test_final_reads_are_part_of_the_order():
+def test_final_reads_are_checked_for_linearizability():
     assert ("linearizable", "I7") in found(Story().enrolled(), Final(reads=(look(1),)))
 
 
@@ -283,7 +283,7 @@ def test_an_attempt_that_crosses_an_era_may_be_counted_in_both():
     assert not found(crossing().reply(1, "info", **lost).looked("active", 3, 2, 5, "new"))
 
 
-def test_within_an_era_it_is_counted_once_however_it_ends():
+def test_an_attempt_is_counted_once_within_an_era_whatever_its_answer():
     again = {"guesses_remaining": 1, "receipt": seen(4), "replayed": False, "era": 1}
     for phase, answer in (
         ("ok", {**again, "registration_id": name("key")}),
@@ -296,20 +296,20 @@ def test_within_an_era_it_is_counted_once_however_it_ends():
         assert ("linearizable", "I7") in found(story), phase
 
 
-def test_what_was_denied_is_counted_in_no_era():
+def test_a_refused_attempt_is_counted_in_no_era():
     told = {"code": "exhausted", "charged": "no"}
     story = crossing().reply(1, "fail", **told)
     assert ("linearizable", "I7") in found(story.looked("active", 2, 2, 6, "new"))
 
 
-def test_a_charge_acknowledged_without_an_answer_must_be_there():
+def test_an_acknowledged_charge_must_be_counted_even_without_an_evaluation():
     story = Story().enrolled()
     told = {"code": "hsm-unavailable", "charged": "yes"}
     story.did("attempt", {"attempt_id": name("a")}, told, phase="info")
     assert ("linearizable", "I7") in found(story.looked("active", 3, 1, 2))
 
 
-def test_two_looks_at_once_may_see_a_charge_in_either_order_but_not_both():
+def test_a_concurrent_charge_may_appear_between_two_reads_but_not_disappear():
     def seen_by(first, second):
         story = Story().enrolled().call(1, "attempt", attempt_id=name("a"))
         story.looked("active", *first, client=2).looked("active", *second, client=3)
@@ -371,7 +371,7 @@ def test_a_deletion_in_an_era_that_is_over_is_noticed():
     assert ("linearizable", "I7") in found(story)
 
 
-def test_a_refusal_that_was_never_true_is_noticed():
+def test_a_refusal_that_fits_no_state_of_the_record_is_noticed():
     assert ("linearizable", "I7") in found(Story().enrolled().refused("a", "exhausted"))
     assert ("linearizable", "I7") in found(Story().enrolled().refused("a", "locked"))
     assert ("linearizable", "I7") in found(Story().enrolled().refused("a", "not-registered"))
@@ -410,13 +410,13 @@ def test_nodes_at_different_indexes_are_not_compared():
     assert not found(Story(), Final(states=states))
 
 
-def test_a_finding_says_what_and_where():
+def test_a_finding_names_the_problem_and_its_location():
     story = Story().enrolled().guessed("a", 2, 3).looked("active", 3, 1, 2, node=5)
     sentences = [str(each) for each in judge(story.events, witness.gathered([]), Final(), LIMIT)]
     assert any("alice" in each and "node 5 observe" in each for each in sentences)
 
 
-def test_sends_of_one_attempt_that_nobody_answered_are_one_choice_of_the_search():
+def test_unanswered_sends_of_one_attempt_are_one_branch_of_the_search():
     """Each copy could be the charged one; a search that tries all of them would never end."""
     story = Story().enrolled()
     for client in range(2, 32):
@@ -430,7 +430,7 @@ def test_sends_of_one_attempt_that_nobody_answered_are_one_choice_of_the_search(
     assert search.configurations < 30
 
 
-def test_an_era_that_was_told_later_rules_out_early_what_cannot_lead_to_it():
+def test_the_search_uses_a_later_era_to_prune_impossible_orders_early():
     """The search finds the one unanswered proof among many unanswered guesses without trying all of
     them.
     """

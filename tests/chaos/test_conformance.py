@@ -74,7 +74,7 @@ def test_the_sdk_passes(name, listeners):
 
 
 @pytest.mark.parametrize("row", client_mistakes.MISTAKES, ids=lambda row: row[0])
-def test_a_client_with_the_mistake_fails(row, listeners, monkeypatch):
+def test_a_client_with_a_known_mistake_fails_its_scenario(row, listeners, monkeypatch):
     name, says, *edits = row
     if not (BY_NAME[name].needs_tls or name in {"status", "other-opaque-key"}):
         use_virtual_time(monkeypatch, listeners)
@@ -98,7 +98,7 @@ def test_every_rule_cites_a_heading():
         assert anchor in {re.sub(r"\W+", "-", each.lower()) for each in headings}
 
 
-def test_the_page_has_the_whole_contract():
+def test_the_page_describes_the_whole_contract():
     page = (ROOT / "docs/conformance.md").read_text()
     fields = contract.Task.__struct_fields__ + contract.Result.__struct_fields__
     for name in (*fields, *get_args(contract.Operation), *get_args(contract.Outcome)):

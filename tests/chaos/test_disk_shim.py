@@ -68,7 +68,7 @@ def test_nothing_fails_while_no_rule_is_set(writer: Writer) -> None:
     assert (writer.shim.hits("write"), writer.shim.hits("sync")) == (0, 0)
 
 
-def test_a_rule_works_while_the_process_runs_as_often_as_told(writer: Writer) -> None:
+def test_a_rule_set_at_run_time_fails_the_requested_number_of_calls(writer: Writer) -> None:
     assert writer.does("sync") == "ok"
     writer.shim.set("sync", error=errno.EIO, times=2)
     assert [writer.does("sync") for _ in range(3)] == [str(errno.EIO)] * 2 + ["ok"]
@@ -76,7 +76,7 @@ def test_a_rule_works_while_the_process_runs_as_often_as_told(writer: Writer) ->
     assert writer.shim.hits("sync") == 2
 
 
-def test_a_rule_without_end_ends_when_healed(writer: Writer) -> None:
+def test_an_unlimited_rule_applies_until_it_is_removed(writer: Writer) -> None:
     writer.shim.set("write", error=errno.ENOSPC)
     assert {writer.does("write") for _ in range(5)} == {str(errno.ENOSPC)}
     writer.shim.heal()
@@ -88,7 +88,7 @@ def test_files_elsewhere_are_left_alone(writer: Writer) -> None:
     assert [writer.does("write", 1), writer.does("write", 0)] == ["ok", str(errno.EIO)]
 
 
-def test_a_slow_sync_takes_its_time_and_passes(writer: Writer) -> None:
+def test_a_slow_sync_is_delayed_and_succeeds(writer: Writer) -> None:
     writer.shim.set("sync", delay_s=0.2)
     began = time.monotonic()
     assert writer.does("sync") == "ok"

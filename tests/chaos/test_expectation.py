@@ -37,7 +37,7 @@ def broken(expect: Expectation, witnessed: witness.Testimony) -> list[str]:
     return [each.partition(": ")[2][:3] for each in verdict([expect], witnessed, LIMIT)]
 
 
-def test_an_honest_run_is_not_accused() -> None:
+def test_a_correct_run_is_not_reported() -> None:
     expect = registered()
     expect.attempted(name("a"), "no")
     expect.attempted(name("a"), "unknown")
@@ -53,14 +53,14 @@ def test_an_honest_run_is_not_accused() -> None:
     assert broken(expect, shares("a", "b")) == []
 
 
-def test_a_charge_that_was_told_as_none_is_noticed() -> None:
+def test_a_charge_that_was_reported_as_uncharged_is_noticed() -> None:
     expect = registered()
     expect.attempted(name("a"), "no")
     expect.attempted(name("a"), "", replayed=True)
     assert broken(expect, shares()) == ["I12"]
 
 
-def test_a_share_for_an_attempt_that_was_told_as_uncharged_is_noticed() -> None:
+def test_a_share_for_an_attempt_that_was_reported_as_uncharged_is_noticed() -> None:
     expect = registered()
     expect.attempted(name("a"), "no")
     assert broken(expect, shares("a", seats=1)) == ["I2:"]
@@ -75,7 +75,7 @@ def test_an_attempt_charged_twice_is_noticed() -> None:
 
 
 @pytest.mark.parametrize(("remaining", "accused"), [(10, True), (9, False), (8, False), (7, True)])
-def test_a_count_outside_what_was_made_is_noticed(remaining: int, accused: bool) -> None:
+def test_a_count_that_does_not_fit_the_attempts_is_noticed(remaining: int, accused: bool) -> None:
     expect = registered()
     expect.attempted(name("sure"), "yes")
     expect.attempted(name("perhaps"), "unknown")

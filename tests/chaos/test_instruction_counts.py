@@ -13,7 +13,7 @@ def counts():
 
 
 @pytest.mark.parametrize("workload", ["apply", "turn"])
-def test_instructions_stay_within_a_tenth_above_the_baseline(counts, workload):
+def test_instruction_counts_stay_within_ten_percent_of_the_baseline(counts, workload):
     name = instructions.interpreter()
     baseline = instructions.baselines().get(name)
     assert baseline, f"{name} has no baselines: run `make bench-baselines` on unchanged code"

@@ -11,7 +11,7 @@ from cluster.types import NodeId
 ONE, TWO = NodeId(1), NodeId(2)
 
 
-async def test_after_a_run_only_who_was_drained_is_taken_back_and_once(monkeypatch):
+async def test_only_drained_nodes_are_undrained_after_a_run_and_only_once(monkeypatch):
     asked = []
     monkeypatch.setattr(operator_faults, "_operate", lambda _, fault: asked.append(fault) or "done")
     operator = operator_faults.Operator(lambda: Path("connection.json"))

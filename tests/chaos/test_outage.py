@@ -29,11 +29,11 @@ def test_an_outage_is_the_time_between_two_successes_of_one_shard():
     assert found.longest_ms(450 * MS, 500 * MS) == 410  # the outage began before this time
 
 
-def test_a_shard_that_is_never_served_again_is_out_until_the_end():
+def test_the_outage_of_a_shard_that_never_recovers_lasts_until_the_end():
     found = Outages(history(a=[0, 100], b=[0, 900]), SHARDS, 1000 * MS)
     assert found.longest_ms(850 * MS, 1000 * MS) == 900
 
 
-def test_each_fault_is_told_the_longest_outage_up_to_the_next_one():
+def test_each_fault_gets_the_longest_outage_before_the_next_fault():
     found = Outages(history(a=[0, 10, 300, 310, 800], b=[0, 800]), {"a": 0}, 800 * MS)
     assert found.spans_ms([5 * MS, 305 * MS], 800 * MS) == [290, 490]

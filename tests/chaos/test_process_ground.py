@@ -46,7 +46,7 @@ print(time.monotonic() - began, time.monotonic() - mono)
 """
 
 
-def test_the_wall_clock_of_a_process_moves_while_it_runs_and_nothing_else_does(tmp_path):
+def test_only_the_wall_clock_of_a_running_process_is_shifted(tmp_path):
     import time
 
     clock = WallClock(build(tmp_path, SOURCE), tmp_path / "clock")
@@ -85,7 +85,7 @@ def disk(tmp_path) -> NodeDisk:
     return made
 
 
-def test_an_old_image_takes_the_place_of_the_right_contents_and_gives_it_back(disk):
+def test_an_old_disk_image_can_be_swapped_in_and_out(disk):
     file = disk.path / STORE_FILE
     old = file.read_bytes()
     disk.copy()
@@ -102,7 +102,7 @@ def test_an_old_image_takes_the_place_of_the_right_contents_and_gives_it_back(di
 
 
 @pytest.mark.parametrize("where", [0.0, 0.5, 1.0])
-def test_a_flip_changes_one_bit_and_the_right_byte_can_come_back(disk, where: float):
+def test_a_flip_changes_one_bit_and_can_be_undone(disk, where: float):
     file = disk.path / STORE_FILE
     right = file.read_bytes()
     assert disk.flip(where).startswith("byte ")
@@ -114,7 +114,7 @@ def test_a_flip_changes_one_bit_and_the_right_byte_can_come_back(disk, where: fl
 
 
 @pytest.mark.slow
-def test_a_flip_in_a_page_with_rows_meets_what_a_start_reads(tmp_path):
+def test_a_flip_aimed_at_a_page_with_rows_is_usually_detected_at_startup(tmp_path):
     """An appended log leaves its pages half full, and a changed bit in a gap has no effect."""
     disk = NodeDisk(tmp_path / "data", tmp_path / "aside")
     disk.path.mkdir()
@@ -142,7 +142,7 @@ def test_a_flip_in_a_page_with_rows_meets_what_a_start_reads(tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.skipif(why_no_mount() is not None, reason=str(why_no_mount()))
-def test_a_disk_of_its_own_is_really_full_until_it_is_freed(tmp_path, monkeypatch):
+def test_a_separately_mounted_disk_is_full_until_it_is_freed(tmp_path, monkeypatch):
     monkeypatch.setattr("chaos.process.disk.FILL_PAUSE_S", 0)
     disk = NodeDisk(tmp_path / "data", tmp_path / "aside")
     disk.mount()
@@ -159,7 +159,7 @@ def test_a_disk_of_its_own_is_really_full_until_it_is_freed(tmp_path, monkeypatc
     assert list(disk.path.iterdir()) == []
 
 
-def test_a_newcomer_counts_as_away_until_it_votes_in_every_shard(tmp_path, monkeypatch):
+def test_a_new_node_counts_as_down_until_it_votes_in_every_shard(tmp_path, monkeypatch):
     """Otherwise a third node could be taken away, in addition to this one and another."""
     answers = {}
 
@@ -178,7 +178,7 @@ def test_a_newcomer_counts_as_away_until_it_votes_in_every_shard(tmp_path, monke
         assert driver._joining == joining
 
 
-def test_only_successors_that_are_members_still_are_waited_for_at_the_end():
+def test_the_end_of_a_run_waits_only_for_successors_that_are_still_members():
     cluster_file = after_replacements((3, 6), (6, 7), (1, 8))
     assert still_joining(cluster_file) == [6, 1]
     assert cluster_file.successor(3) == 6

@@ -6,18 +6,18 @@ from chaos.process.workers import parse_workers, with_workers
 from quorumvault_engines.inputs import InputError
 
 
-def test_one_number_is_for_all_seats():
+def test_a_single_number_applies_to_all_seats():
     assert parse_workers("2", 3) == (2, 2, 2, 2, 2)
     assert parse_workers("1, 2,3,1,2", 3) == (1, 2, 3, 1, 2)
 
 
 @pytest.mark.parametrize("text", ["", "0", "4", "1,2", "two", "²", "1,1,1,1,1,"])
-def test_other_numbers_are_refused(text):
+def test_invalid_worker_counts_are_refused(text):
     with pytest.raises(InputError, match="with 3 shards, give a number from 1 to 3"):
         parse_workers(text, 3)
 
 
-def test_a_number_that_the_user_wrote_is_replaced():
+def test_an_existing_workers_setting_is_replaced():
     config = "node_id = 1\nworkers=2 # cores\n[hsm]\n"
     assert with_workers(config, 3) == "workers = 3\nnode_id = 1\n[hsm]\n"
     assert with_workers(config, 1) == "node_id = 1\n[hsm]\n"

@@ -107,7 +107,7 @@ DEATHS = [
 
 
 @pytest.mark.parametrize(("step", "victim", "batch"), DEATHS)
-def test_an_attempt_is_one_charge_also_when_a_node_is_killed_as(step, victim, batch):
+def test_an_attempt_is_charged_once_if_a_node_is_killed_at_any_step(step, victim, batch):
     stage = Stage()
     guess = Guess(stage)
     dead = guess.who(victim)
@@ -124,7 +124,7 @@ def test_an_attempt_is_one_charge_also_when_a_node_is_killed_as(step, victim, ba
 
 @pytest.mark.parametrize("batch", [LOST, THERE])
 @pytest.mark.parametrize("step", STEPS)
-def test_an_attempt_is_one_charge_also_when_the_power_fails_everywhere_as(step, batch):
+def test_an_attempt_is_charged_once_if_all_nodes_lose_power_at_any_step(step, batch):
     stage = Stage()
     guess = Guess(stage)
 
@@ -149,7 +149,7 @@ def test_an_attempt_is_one_charge_also_when_the_power_fails_everywhere_as(step, 
 
 
 @pytest.mark.parametrize("ms", [30, 120])
-def test_an_acknowledgement_rests_on_three_disks_and_not_on_the_promise_of_slow_ones(ms):
+def test_a_write_is_acknowledged_only_after_three_disks_have_stored_it(ms):
     """All nodes lose power right after the answer, and the two fast disks are destroyed."""
     stage = Stage()
     guess = Guess(stage)
@@ -167,7 +167,7 @@ def test_an_acknowledgement_rests_on_three_disks_and_not_on_the_promise_of_slow_
 
 
 @pytest.mark.parametrize("sends", range(1, 5))
-def test_a_leader_that_dies_after_telling_some_followers_leaves_one_charge_or_none(sends):
+def test_a_leader_that_dies_after_partial_replication_leaves_at_most_one_charge(sends):
     """It proposed the guess itself, so no other node can send it again."""
     stage = Stage(seed=sends)
     account = stage.user("a user")
@@ -197,7 +197,7 @@ def test_a_leader_that_dies_after_telling_some_followers_leaves_one_charge_or_no
 
 
 @pytest.mark.parametrize("step", [step for step in STEPS if STEPS[step][0] != "anybody"])
-def test_the_last_guess_of_the_list_is_the_last_although_its_leader_dies_as(step):
+def test_the_last_guess_stays_the_last_if_the_leader_dies_at_any_step(step):
     stage = Stage(limit=2, grace_s=60.0)
     guess = Guess(stage)
     guess.run_to(step, lambda busy: _end(stage, busy, guess.leader))

@@ -135,7 +135,7 @@ def death_of(stage, victim, batch):
 @pytest.mark.parametrize("victim", ["leader", "follower", "everybody"])
 @pytest.mark.parametrize("step", STEPS)
 @pytest.mark.parametrize("deed", DEEDS)
-def test_it_happens_whole_and_once_also_when_somebody_is_killed_as(deed, step, victim):
+def test_a_command_applies_atomically_and_once_if_a_node_is_killed_at_any_step(deed, step, victim):
     deed = DEEDS[deed]
     cast = Cast()
     stage, account = cast.stage, cast.account
@@ -179,7 +179,7 @@ def test_it_happens_whole_and_once_also_when_somebody_is_killed_as(deed, step, v
 @pytest.mark.parametrize("batch", [LOST, THERE])
 @pytest.mark.parametrize("victim", ["leader", "follower", "everybody"])
 @pytest.mark.parametrize("step", OWN_STEPS)
-def test_a_full_list_is_locked_once_and_for_good_although_somebody_is_killed_as(
+def test_an_exhausted_account_is_locked_permanently_if_a_node_is_killed_at_any_step(
     step, victim, batch
 ):
     cast = Cast(limit=2, grace_s=1.5)
@@ -242,7 +242,7 @@ def test_a_proof_and_the_lock_race_and_exactly_one_of_them_wins():
     assert winners == {True, False}
 
 
-def test_a_lock_that_only_its_leader_had_applied_is_a_lock():
+def test_a_lock_that_only_the_leader_had_applied_is_not_lost():
     """The leader commits and applies the lock, and dies before any other node knows."""
     stage = Stage(limit=2, grace_s=1.5)
     account = _account(stage)

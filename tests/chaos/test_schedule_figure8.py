@@ -73,7 +73,7 @@ class Figure8:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
-def test_an_old_terms_entry_on_a_majority_is_not_committed_and_may_be_replaced(seed):
+def test_an_entry_of_an_old_term_on_a_majority_is_not_committed_and_may_be_replaced(seed):
     play = Figure8(seed)
     stage = play.stage
     # The old entry is on three of five disks, but no node has applied it.
@@ -97,7 +97,7 @@ def test_an_old_terms_entry_on_a_majority_is_not_committed_and_may_be_replaced(s
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_under_an_entry_of_the_new_term_the_old_one_is_committed_for_good(seed):
+def test_an_entry_of_the_new_term_commits_the_old_entry_permanently(seed):
     play = Figure8(seed)
     stage = play.stage
     # (e) The leader's own entry reaches the third as well.
@@ -112,7 +112,7 @@ def test_under_an_entry_of_the_new_term_the_old_one_is_committed_for_good(seed):
     assert all(account.record_id in truth.records for account in play.accounts)
 
 
-def test_who_was_told_nothing_may_send_the_replaced_command_again():
+def test_a_client_without_an_answer_can_resend_the_overwritten_command():
     play = Figure8(7)
     stage = play.stage
     for node in (play.first, play.mate):

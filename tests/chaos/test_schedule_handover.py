@@ -25,7 +25,7 @@ STEPS = {
 
 @pytest.mark.parametrize("proposer_is", ["a follower", "the leader", "the heir"])
 @pytest.mark.parametrize("step", STEPS)
-def test_an_attempt_is_one_charge_although_leadership_is_handed_over_as(step, proposer_is):
+def test_an_attempt_is_charged_once_if_leadership_is_transferred_at_any_step(step, proposer_is):
     stage = Stage()
     account = stage.user("a user")
     stage.run(0.5)
@@ -58,9 +58,7 @@ def test_an_attempt_is_one_charge_although_leadership_is_handed_over_as(step, pr
 
 @pytest.mark.parametrize("delay_ms", [0, 10, 25, 60])
 @pytest.mark.parametrize("victim", ["the leader", "the heir"])
-def test_a_transfer_in_which_one_of_the_two_dies_ends_with_a_leader_and_one_charge(
-    victim, delay_ms
-):
+def test_a_transfer_whose_source_or_target_dies_ends_with_a_leader_and_one_charge(victim, delay_ms):
     stage = Stage()
     account = stage.user("a user")
     stage.run(0.5)
@@ -74,7 +72,7 @@ def test_a_transfer_in_which_one_of_the_two_dies_ends_with_a_leader_and_one_char
     assert judge(stage).count(account) == 1
 
 
-def test_a_transfer_to_a_node_that_just_fell_silent_is_given_up_and_proposals_go_on():
+def test_a_transfer_to_a_silent_node_is_abandoned_and_proposals_continue():
     stage = Stage()
     account = stage.user("a user")
     stage.run(0.5)
@@ -90,7 +88,7 @@ def test_a_transfer_to_a_node_that_just_fell_silent_is_given_up_and_proposals_go
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_a_node_that_drains_under_load_refuses_honestly_and_loses_nothing(seed):
+def test_a_node_that_drains_under_load_reports_charges_correctly_and_loses_nothing(seed):
     stage = Stage(seed, shards=2, limit=90)
     accounts = [stage.user(f"user {shard}", shard=shard) for shard in range(2)]
     stage.run(0.5)
@@ -120,7 +118,7 @@ def test_a_node_that_drains_under_load_refuses_honestly_and_loses_nothing(seed):
     judge(stage)
 
 
-def test_everybody_drains_in_turn_and_the_last_one_leads():
+def test_if_all_nodes_drain_in_turn_the_last_one_leads():
     stage = Stage()
     account = stage.user("a user")
     order = [stage.leader(), *stage.followers]

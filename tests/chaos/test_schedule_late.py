@@ -42,7 +42,7 @@ class Post:
 
 
 @pytest.mark.parametrize("backwards", [False, True])
-def test_every_frame_of_a_life_delivered_again_after_a_new_registration_changes_nothing(backwards):
+def test_replaying_all_frames_after_a_new_registration_changes_nothing(backwards):
     stage = Stage()
     account = Account("a user", 0, 1)
     post = Post(stage, account.record_id)
@@ -80,7 +80,7 @@ def test_a_late_delete_does_not_delete_what_was_registered_after_it():
     assert record.era == 3
 
 
-def test_a_delete_held_up_at_an_old_leader_comes_too_late():
+def test_a_delete_that_was_delayed_at_an_old_leader_has_no_effect():
     """It is only in the log of an old leader; meanwhile the account is deleted and registered
     again.
     """
@@ -157,7 +157,7 @@ def test_a_charge_of_the_old_era_is_stale_and_evaluated_nowhere():
 
 
 @pytest.mark.parametrize("reordered", [False, True])
-def test_resends_across_three_leaders_are_one_charge(reordered):
+def test_resends_across_three_leaders_are_charged_once(reordered):
     """Each leader receives the attempt and is cut off before it can commit it."""
     stage = Stage(limit=3)
     account = stage.user("a user")
@@ -183,7 +183,7 @@ def test_resends_across_three_leaders_are_one_charge(reordered):
     assert judge(stage).count(account) == 1
 
 
-def test_the_last_place_on_the_list_goes_to_one_of_many_who_race_for_it():
+def test_only_one_of_many_concurrent_attempts_gets_the_last_guess():
     stage = Stage(limit=3, grace_s=600.0)
     account = stage.user("a user")
     stage.answered(stage.guess(1, account, 1), stage.guess(1, account, 2))
@@ -204,7 +204,7 @@ def test_the_last_place_on_the_list_goes_to_one_of_many_who_race_for_it():
     assert set(statuses) <= {"done", "replayed", "exhausted", None, "unknown"}
 
 
-def test_with_frames_doubled_and_overtaking_each_other_counts_stay_right():
+def test_duplicated_and_reordered_frames_keep_the_counts_correct():
     stage = Stage(limit=3, grace_s=600.0)
     stage.double, stage.reorder = 0.3, 0.3
     accounts = [stage.user(f"user {n}", node=1 + n) for n in range(3)]

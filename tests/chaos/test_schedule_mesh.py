@@ -67,7 +67,7 @@ def supported(stage, edges):
 @pytest.mark.parametrize(
     ("mesh", "leader"), [(mesh, leader) for mesh in MESHES for leader in LEADERS[mesh]]
 )
-def test_a_mesh_with_holes_has_one_leader_in_bounded_time_and_keeps_it(mesh, leader):
+def test_a_partly_connected_network_elects_a_stable_leader_in_bounded_time(mesh, leader):
     edges = MESHES[mesh]
     stage = Stage()
     account = stage.user("a user")
@@ -98,7 +98,7 @@ def test_a_mesh_with_holes_has_one_leader_in_bounded_time_and_keeps_it(mesh, lea
 
 
 @pytest.mark.slow
-def test_a_hub_that_is_behind_cannot_lead_and_one_link_ends_the_wait():
+def test_a_lagging_hub_cannot_lead_and_one_more_link_allows_an_election():
     """Only the hub reaches a majority, but nodes that reach only the hub have committed more than
     it.
 
@@ -146,7 +146,7 @@ def test_a_link_that_flaps_between_leader_and_follower_costs_no_election(every_m
 
 @pytest.mark.slow
 @pytest.mark.parametrize("every_ms", [200, 700])
-def test_a_leader_that_flaps_is_replaced_or_serves_and_terms_do_not_run_away(every_ms):
+def test_a_flapping_leader_is_replaced_or_serves_and_terms_stay_bounded(every_ms):
     stage = Stage(delay_ms=(2, 40))
     account = stage.user("a user")
     odd = stage.leader()
@@ -168,7 +168,7 @@ def test_a_leader_that_flaps_is_replaced_or_serves_and_terms_do_not_run_away(eve
 
 
 @pytest.mark.slow
-def test_partitions_that_wander_leave_a_leader_each_time_a_majority_stands():
+def test_changing_partitions_elect_a_leader_whenever_there_is_a_majority():
     stage = Stage()
     account = stage.user("a user")
     for number, left in enumerate(itertools.combinations(range(1, 6), 2)):
@@ -182,7 +182,7 @@ def test_partitions_that_wander_leave_a_leader_each_time_a_majority_stands():
     assert len(set(stage.leaders.values())) >= 2
 
 
-def test_in_a_ring_of_one_way_links_nobody_leads_and_terms_stand_still():
+def test_a_ring_of_one_way_links_has_no_leader_and_its_terms_do_not_rise():
     stage = Stage()
     account = stage.user("a user")
     ring = {(n, n % 5 + 1) for n in range(1, 6)}

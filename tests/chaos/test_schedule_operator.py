@@ -37,7 +37,7 @@ def stage():
     return stage
 
 
-def test_the_node_that_was_named_leads_and_an_attempt_under_way_is_one_charge(stage):
+def test_a_transfer_makes_the_target_the_leader_and_a_running_attempt_is_charged_once(stage):
     account = stage.user("a user")
     leader = stage.leader()
     for number, heir in enumerate(stage.followers):
@@ -52,20 +52,20 @@ def test_the_node_that_was_named_leads_and_an_attempt_under_way_is_one_charge(st
     assert judge(stage).count(account) == 2
 
 
-def test_a_leader_that_is_to_lead_leads(stage):
+def test_a_transfer_to_the_current_leader_succeeds_without_an_election(stage):
     leader, term = stage.leader(), stage.terms()
     assert outcome(stage, leader, leader, seconds=0.2) == Transferred(leader)
     assert stage.terms() == term
 
 
-def test_who_does_not_lead_says_who_does(stage):
+def test_a_follower_answers_a_transfer_request_with_the_leader(stage):
     leader, (first, second, *_) = stage.leader(), stage.followers
     assert outcome(stage, first, second, seconds=0.2) == NotLeader(leader)
     assert stage.leader() == leader
 
 
 @pytest.mark.parametrize(("shard", "to"), [(1, 1), (-1, 1), (2**63, 1), (0, 6), (0, 0), (0, -1)])
-def test_no_such_shard_or_voter_is_told_and_nothing_happens(stage, shard, to):
+def test_a_transfer_with_an_unknown_shard_or_voter_is_refused(stage, shard, to):
     leader, term = stage.leader(), stage.terms()
     result = outcome(stage, leader, to, shard, seconds=0.2)
     assert isinstance(result, NotVoter)
@@ -83,7 +83,7 @@ REASONS = {
 
 
 @pytest.mark.parametrize("why", REASONS)
-def test_a_node_that_would_not_lead_is_not_asked(stage, why):
+def test_a_transfer_to_a_node_that_is_not_ready_is_refused(stage, why):
     leader, heir = stage.leader(), stage.followers[0]
     happen, words = REASONS[why]
     happen(stage, heir)
@@ -95,7 +95,7 @@ def test_a_node_that_would_not_lead_is_not_asked(stage, why):
     assert (stage.leader(), stage.group(leader).term) == (leader, term)
 
 
-def test_two_who_want_different_nodes_do_not_pull_at_one_shard(stage):
+def test_of_two_concurrent_transfers_to_different_nodes_the_second_is_refused(stage):
     leader, (first, second, *_) = stage.leader(), stage.followers
     one, other, again = (ask(stage, leader, to) for to in (first, second, first))
     stage.until(lambda: one and other and again, 5.2, "answers")
@@ -104,7 +104,7 @@ def test_two_who_want_different_nodes_do_not_pull_at_one_shard(stage):
     assert f"node {first}" in other[0].reason
 
 
-def test_an_heir_that_falls_silent_is_told_within_the_time_and_the_shard_is_led(stage):
+def test_a_transfer_to_a_silent_node_times_out_and_the_leader_stays(stage):
     account = stage.user("a user")
     leader, heir = stage.leader(), stage.followers[0]
     stage.deaf(heir)
@@ -115,7 +115,7 @@ def test_an_heir_that_falls_silent_is_told_within_the_time_and_the_shard_is_led(
     judge(stage)
 
 
-def test_a_leader_cut_off_in_the_middle_says_in_time_that_it_came_to_nothing(stage):
+def test_a_leader_that_is_isolated_during_a_transfer_reports_the_failure_in_time(stage):
     leader, heir = stage.leader(), stage.followers[0]
     results = ask(stage, leader, heir)
     stage.isolate(leader)
@@ -125,7 +125,7 @@ def test_a_leader_cut_off_in_the_middle_says_in_time_that_it_came_to_nothing(sta
 
 
 @pytest.mark.slow
-def test_a_drained_node_stays_leads_nothing_and_leads_again_when_it_may():
+def test_a_drained_node_leads_no_shard_until_it_is_undrained():
     stage = Stage(shards=3)
     accounts = [stage.user(f"user {shard}", shard=shard) for shard in range(3)]
     stage.run(1)
@@ -159,7 +159,7 @@ def test_a_drained_node_votes_where_its_vote_is_needed(stage):
 
 
 @pytest.mark.slow
-def test_all_five_drained_one_after_another_leave_nothing_without_a_leader():
+def test_draining_all_five_nodes_in_turn_leaves_no_shard_without_a_leader():
     stage = Stage(shards=2)
     account = stage.user("a user")
     for number, node in enumerate(stage.node_ids):
@@ -174,7 +174,7 @@ def test_all_five_drained_one_after_another_leave_nothing_without_a_leader():
     assert judge(stage).count(account) == 2
 
 
-def test_a_restart_is_undrained(stage):
+def test_a_restart_ends_a_drain(stage):
     node = stage.followers[0]
     stage.host(node).set_drained(drained=True)
     stage.run(1)
@@ -185,7 +185,7 @@ def test_a_restart_is_undrained(stage):
 
 
 @pytest.mark.slow
-def test_balance_asks_every_fit_seat_at_once_and_does_not_wait_half_a_minute():
+def test_balance_asks_every_eligible_seat_at_once_without_the_usual_delay():
     stage = Stage(shards=5)
     stage.run(1)
     leader = stage.leader()
@@ -205,7 +205,7 @@ def test_balance_asks_every_fit_seat_at_once_and_does_not_wait_half_a_minute():
     judge(stage)
 
 
-def test_balance_asks_a_seat_again_that_was_asked_in_vain_a_moment_ago():
+def test_balance_retries_a_seat_whose_transfer_just_failed():
     """Automatic balancing avoids such a seat for ten minutes, but an operator may know that it
     works again.
     """
@@ -228,7 +228,7 @@ def test_balance_asks_a_seat_again_that_was_asked_in_vain_a_moment_ago():
     judge(stage)
 
 
-def test_in_a_quiet_vault_who_was_away_is_an_heir_as_soon_as_it_is_back(stage):
+def test_in_an_idle_vault_a_restarted_node_can_take_over_leadership_at_once(stage):
     """Without new entries raft-rs only probes such a follower, but it can become the leader."""
     leader, term = stage.leader(), stage.terms()
     for node in stage.followers:
@@ -243,7 +243,7 @@ def test_in_a_quiet_vault_who_was_away_is_an_heir_as_soon_as_it_is_back(stage):
     judge(stage)
 
 
-def test_in_a_quiet_vault_who_drains_last_in_a_rolling_restart_hands_over(stage):
+def test_in_an_idle_vault_the_last_node_of_a_rolling_restart_hands_over_leadership(stage):
     leader = stage.leader()
     for node in stage.followers:
         stage.kill(node)

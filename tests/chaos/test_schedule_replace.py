@@ -60,7 +60,7 @@ class Replacement:
 @pytest.mark.parametrize("batch", [LOST, THERE])
 @pytest.mark.parametrize("victim", ["the leader", "the new node", "everybody"])
 @pytest.mark.parametrize("step", STEPS)
-def test_a_guess_under_way_is_one_charge_although_somebody_dies_as(step, victim, batch):
+def test_a_running_guess_is_charged_once_if_a_node_dies_at_any_step(step, victim, batch):
     play = Replacement()
     stage = play.stage
     play.begin()
@@ -84,7 +84,7 @@ def test_a_guess_under_way_is_one_charge_although_somebody_dies_as(step, victim,
 
 
 @pytest.mark.parametrize("step", STEPS)
-def test_a_partition_in_the_middle_of_it_stops_the_smaller_side_and_not_the_vault(step):
+def test_a_partition_during_a_replacement_stops_only_the_smaller_side(step):
     play = Replacement()
     stage = play.stage
     play.begin()
@@ -102,7 +102,7 @@ def test_a_partition_in_the_middle_of_it_stops_the_smaller_side_and_not_the_vaul
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_a_full_list_stays_full_through_a_replacement_and_the_new_seat_gives_no_eleventh(seed):
+def test_an_exhausted_account_gets_no_eleventh_guess_from_a_new_node(seed):
     play = Replacement(seed, grace_s=600.0)
     stage, account = play.stage, play.account
     for number in (2, 3):
@@ -118,7 +118,7 @@ def test_a_full_list_stays_full_through_a_replacement_and_the_new_seat_gives_no_
     play.verdict(count=3)
 
 
-def test_the_old_node_that_returns_with_its_old_file_and_a_client_answers_nobody():
+def test_a_replaced_node_that_returns_with_its_old_file_serves_no_client():
     play = Replacement()
     stage = play.stage
     play.new = stage.replace(OLD, tell=[node for node in stage.node_ids if node != OLD])
@@ -138,7 +138,7 @@ def test_the_old_node_that_returns_with_its_old_file_and_a_client_answers_nobody
     play.verdict(count=2)
 
 
-def test_a_lost_node_may_be_replaced_while_another_is_away_and_that_one_comes_back():
+def test_a_lost_node_can_be_replaced_while_another_is_temporarily_down():
     play = Replacement()
     stage = play.stage
     away = next(node for node in stage.followers if node != stage.leader())

@@ -42,7 +42,7 @@ def test_a_node_in_a_restart_loop_does_not_keep_the_others_from_electing_and_ser
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_two_nodes_that_restart_again_and_again_while_two_are_away_lose_nothing(seed):
+def test_two_nodes_that_keep_restarting_while_two_others_are_down_lose_nothing(seed):
     """There is a majority only while both run; every acknowledgement depends on one of them."""
     stage = Stage(seed, limit=50)
     account = stage.user("a user")
@@ -66,7 +66,7 @@ def test_two_nodes_that_restart_again_and_again_while_two_are_away_lose_nothing(
     assert truth.count(account) >= 1
 
 
-def test_all_five_restart_in_turn_for_a_minute_and_the_vault_serves_all_along():
+def test_the_vault_keeps_serving_during_a_minute_of_rolling_restarts():
     """A rolling restart, faster than in practice."""
     stage = Stage(limit=90)
     account = stage.user("a user")
@@ -83,7 +83,7 @@ def test_all_five_restart_in_turn_for_a_minute_and_the_vault_serves_all_along():
 
 
 @pytest.mark.parametrize("gap_ms", [10, 60, 150, 400])
-def test_power_failures_that_hit_the_cluster_while_it_starts_keep_what_was_told(gap_ms):
+def test_power_failures_during_startup_lose_no_acknowledged_write(gap_ms):
     stage = Stage(limit=50)
     account = stage.user("a user")
     stage.answered(stage.guess(1, account, 1))
@@ -96,7 +96,7 @@ def test_power_failures_that_hit_the_cluster_while_it_starts_keep_what_was_told(
 
 
 @pytest.mark.parametrize("who", ["leader", "follower"])
-def test_a_node_that_stood_still_for_thirty_seconds_and_gets_everything_at_once_does_no_harm(who):
+def test_a_node_that_resumes_after_a_pause_of_thirty_seconds_does_no_harm(who):
     """Ticks and frames of half a minute arrive at once, when the others have a new leader."""
     stage = Stage(limit=20)
     account = stage.user("a user")
@@ -132,7 +132,7 @@ def test_a_node_that_stood_still_for_thirty_seconds_and_gets_everything_at_once_
         assert truth.count(account) == 6
 
 
-def test_a_leader_that_stands_still_again_and_again_gives_no_answer_of_its_past():
+def test_a_leader_that_is_paused_repeatedly_gives_no_stale_answer():
     """The old leader runs for a moment every two seconds, and still considers itself the leader."""
     stage = Stage(limit=30)
     account = stage.user("a user")
@@ -154,7 +154,7 @@ def test_a_leader_that_stands_still_again_and_again_gives_no_answer_of_its_past(
 
 
 @pytest.mark.parametrize("ms", [300, 700])
-def test_two_disks_that_are_almost_too_slow_delay_and_never_lose(ms):
+def test_two_very_slow_disks_delay_writes_but_lose_none(ms):
     stage = Stage(limit=20)
     account = stage.user("a user")
     slow = stage.followers[:2]

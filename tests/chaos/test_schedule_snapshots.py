@@ -83,7 +83,7 @@ def flips(what):
 
 @pytest.mark.parametrize("batch", [LOST, THERE])
 @pytest.mark.parametrize("moment", ["batch", "submitted", "fsynced", "durable"])
-def test_a_receiver_that_dies_as_the_snapshot_becomes_its_state_comes_back_whole(moment, batch):
+def test_a_receiver_that_dies_while_it_installs_a_snapshot_recovers(moment, batch):
     play = Absence()
     stage = play.stage
     stage.bring_back(play.away)
@@ -95,7 +95,7 @@ def test_a_receiver_that_dies_as_the_snapshot_becomes_its_state_comes_back_whole
 
 
 @pytest.mark.parametrize("batch", [LOST, THERE])
-def test_a_receiver_that_installed_and_dies_before_it_applies_what_follows_applies_it_once(batch):
+def test_a_receiver_that_dies_after_an_installation_applies_later_entries_once(batch):
     play = Absence()
     stage = play.stage
     stage.bring_back(play.away)
@@ -110,7 +110,7 @@ def test_a_receiver_that_installed_and_dies_before_it_applies_what_follows_appli
     play.verdict()
 
 
-def test_two_snapshots_in_quick_order_leave_the_newer_one(monkeypatch):
+def test_of_two_snapshots_in_quick_succession_the_newer_one_remains(monkeypatch):
     """The log is cut beyond the first snapshot during its transfer; a new leader offers another."""
     play = Absence(seed=3)
     stage = play.stage
@@ -130,7 +130,7 @@ def test_two_snapshots_in_quick_order_leave_the_newer_one(monkeypatch):
     play.verdict()
 
 
-def test_a_snapshot_that_is_outrun_while_it_is_fetched_is_followed_by_the_log_or_another(
+def test_a_snapshot_that_becomes_outdated_during_its_fetch_is_followed_by_newer_data(
     monkeypatch,
 ):
     play = Absence(seed=2)
@@ -148,7 +148,7 @@ def test_a_snapshot_that_is_outrun_while_it_is_fetched_is_followed_by_the_log_or
 
 
 @pytest.mark.parametrize("after_ms", [0, 20, 100, 400])
-def test_a_sender_that_dies_while_its_snapshot_is_on_the_way_is_replaced_by_another_sender(
+def test_another_node_sends_the_snapshot_if_the_sender_dies_during_the_transfer(
     after_ms,
 ):
     play = Absence()
@@ -162,7 +162,7 @@ def test_a_sender_that_dies_while_its_snapshot_is_on_the_way_is_replaced_by_anot
     play.verdict()
 
 
-def test_a_sender_that_comes_back_at_once_does_not_wait_for_word_of_what_it_has_forgotten():
+def test_a_sender_that_restarts_at_once_does_not_wait_for_its_forgotten_transfer():
     play = Absence()
     stage = play.stage
     stage.fetch_ms = 300
@@ -268,7 +268,7 @@ def test_a_follower_that_returns_while_the_leader_cuts_its_log_still_catches_up(
     assert ways == {0, 1}
 
 
-def test_an_era_that_ended_while_a_node_was_away_is_ended_in_its_ledger_by_the_snapshot():
+def test_a_snapshot_ends_an_era_in_the_ledger_of_a_node_that_was_down():
     """A snapshot brings the proof and ten more guesses; after that the node gives shares again."""
     stage = Stage(limit=3, grace_s=600.0)
     account, other = stage.user("a user"), stage.user("somebody else")
@@ -296,7 +296,7 @@ def test_an_era_that_ended_while_a_node_was_away_is_ended_in_its_ledger_by_the_s
     judge(stage)
 
 
-def test_a_lock_that_a_node_learns_from_a_snapshot_alone_is_a_lock_there():
+def test_a_lock_that_a_node_learns_only_from_a_snapshot_is_enforced():
     stage = Stage(limit=2, grace_s=1.5)
     account, other = stage.user("a user"), stage.user("somebody else")
     stage.answered(stage.guess(1, account, 1))

@@ -52,7 +52,7 @@ def test_a_deposed_leader_that_clients_still_reach_acknowledges_nothing_and_give
     assert not stage.gave(account, 3)
 
 
-def test_what_a_deposed_leader_had_appended_does_not_come_back():
+def test_uncommitted_entries_of_a_deposed_leader_do_not_come_back():
     stage = Stage()
     account = stage.user("a user")
     old = stage.leader()
@@ -69,7 +69,7 @@ def test_what_a_deposed_leader_had_appended_does_not_come_back():
     assert not any(stage.gave(account, number) for number in (1, 2, 3))
 
 
-def test_the_same_attempt_at_the_old_leader_and_at_the_new_one_is_one_charge():
+def test_the_same_attempt_at_the_old_and_the_new_leader_is_charged_once():
     stage = Stage()
     account = stage.user("a user")
     old = stage.leader()
@@ -104,7 +104,7 @@ def test_a_proof_at_a_deposed_leader_resets_nothing():
     judge(stage)
 
 
-def test_a_leader_cut_off_with_a_share_listed_gives_it_again_and_never_a_new_one():
+def test_an_isolated_leader_repeats_a_listed_share_and_gives_no_new_one():
     """An attempt that was charged before the cut may be evaluated at any time, without a new
     charge.
     """
@@ -123,7 +123,7 @@ def test_a_leader_cut_off_with_a_share_listed_gives_it_again_and_never_a_new_one
 
 
 @pytest.mark.parametrize("side", ["deaf", "mute"])
-def test_a_leader_that_is_cut_one_way_is_replaced_and_the_rest_goes_on(side):
+def test_a_leader_that_is_cut_off_in_one_direction_is_replaced(side):
     stage = Stage()
     account = stage.user("a user")
     old = stage.leader()
@@ -149,7 +149,7 @@ def test_a_leader_that_is_cut_one_way_is_replaced_and_the_rest_goes_on(side):
 
 
 @pytest.mark.parametrize("side", ["deaf", "mute"])
-def test_a_follower_that_is_cut_one_way_disturbs_nobody(side):
+def test_a_follower_that_is_cut_off_in_one_direction_disturbs_no_other_node(side):
     stage = Stage()
     account = stage.user("a user")
     leader, odd = stage.leader(), stage.followers[0]
@@ -166,7 +166,7 @@ def test_a_follower_that_is_cut_one_way_disturbs_nobody(side):
 
 
 @pytest.mark.parametrize("side", ["to", "from"])
-def test_a_leader_whose_link_with_one_follower_is_cut_one_way_stays_and_the_follower_returns(side):
+def test_a_one_way_cut_between_leader_and_follower_causes_no_election(side):
     stage = Stage()
     account = stage.user("a user")
     leader, odd = stage.leader(), stage.followers[0]

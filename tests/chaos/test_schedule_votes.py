@@ -145,7 +145,7 @@ def test_a_candidate_that_dies_with_its_own_vote_under_way_starts_no_second_elec
 
 
 @pytest.mark.slow
-def test_voters_that_die_as_soon_as_they_voted_are_no_reason_for_a_second_vote():
+def test_voters_that_die_right_after_voting_do_not_vote_twice():
     """Every node that votes is killed at once, and restarts while the votes are counted."""
     stage = Stage()
     deaths = []

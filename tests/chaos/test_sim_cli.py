@@ -37,19 +37,19 @@ def test_seeds_without_a_failure_end_with_totals(tmp_path):
 
 
 @pytest.mark.slow
-def test_the_last_seed_is_the_end_even_if_there_is_time_left():
+def test_a_run_ends_at_the_last_seed_even_if_time_is_left():
     result = run("--seeds", "1..2", *QUICK, "--cpu-minutes", "60", "-o", "json")
     assert json.loads(result.stdout)["seeds"] == 2
 
 
 @pytest.mark.slow
-def test_the_time_is_the_end_even_if_there_are_seeds_left():
+def test_a_run_ends_at_the_time_limit_even_if_seeds_are_left():
     result = run("--seeds", "1..9", *QUICK, "--cpu-minutes", "0.0001", "-o", "json")
     assert json.loads(result.stdout)["seeds"] == 1
 
 
 @pytest.mark.slow
-def test_a_run_into_a_file_says_now_and_then_how_far_it_is(monkeypatch):
+def test_a_run_that_writes_to_a_file_reports_its_progress_periodically(monkeypatch):
     monkeypatch.setattr(chaos, "LOG_INTERVAL_S", 0.0)
     result = run("--seeds", "1..2", *QUICK)
     lines = [line for line in result.stderr.splitlines() if "CPU-seconds" in line]
@@ -57,13 +57,13 @@ def test_a_run_into_a_file_says_now_and_then_how_far_it_is(monkeypatch):
 
 
 @pytest.mark.slow
-def test_only_the_kinds_that_were_asked_for_are_done():
+def test_only_the_requested_kinds_of_fault_are_injected():
     result = run("--seeds", "1..3", *QUICK, "--faults", "kill,pause", "-o", "json")
     assert set(json.loads(result.stdout)["faults"]) <= {"kill", "start", "pause", "resume", "heal"}
 
 
 @pytest.mark.slow
-def test_a_broken_rule_ends_with_1_a_short_plan_and_its_trace(tmp_path, monkeypatch):
+def test_a_violation_exits_with_1_and_gives_a_short_plan_and_its_trace(tmp_path, monkeypatch):
     def hasty(core, rules, record, record_id, attempt_id):
         return Give(RegistrationId(record.active.registration_id), Era(record.era))
 
@@ -98,7 +98,7 @@ def test_a_broken_rule_ends_with_1_a_short_plan_and_its_trace(tmp_path, monkeypa
         ("--seeds", "1..", "--cpu-minutes", "0"),
     ],
 )
-def test_what_is_not_understood_is_refused_in_one_line(args):
+def test_invalid_options_are_refused_in_one_line(args):
     result = run(*args)
     assert isinstance(result.exception, Failure)
     assert result.exception.exit_code == Exit.USAGE
@@ -106,7 +106,7 @@ def test_what_is_not_understood_is_refused_in_one_line(args):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_told_to_stop_it_says_how_far_it_came_and_ends_the_processes_of_its_jobs(number):
+def test_an_interrupted_run_reports_its_progress_and_ends_its_child_processes(number):
     command = [sys.executable, "-m", "quorumvault.cli", "chaos", "sim", "--seeds", "1..", *QUICK]
     with subprocess.Popen([*command, "--jobs", "2"], text=True, stdout=-1, stderr=-1) as running:
         try:

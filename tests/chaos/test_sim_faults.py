@@ -75,7 +75,7 @@ def room(node):
     return node.running.status().room
 
 
-def test_a_disk_that_fills_slowly_makes_its_node_step_aside_and_come_back(bench):
+def test_a_node_whose_disk_fills_slowly_steps_down_and_later_recovers(bench):
     node = bench.follower
     life = node.life
     for free, expected in (
@@ -91,7 +91,7 @@ def test_a_disk_that_fills_slowly_makes_its_node_step_aside_and_come_back(bench)
     assert node.life == life
 
 
-def test_a_commit_without_a_byte_left_ends_the_node_which_waits_for_room_and_starts(bench):
+def test_a_commit_on_a_full_disk_stops_the_node_until_space_is_freed(bench):
     node = bench.follower
     node.space.free = 0
     bench.guess(node)
@@ -104,7 +104,7 @@ def test_a_commit_without_a_byte_left_ends_the_node_which_waits_for_room_and_sta
     bench.world.until(bench.world.settled, 5)
 
 
-def test_a_full_disk_takes_no_snapshot_file(bench):
+def test_a_snapshot_file_cannot_be_written_to_a_full_disk(bench):
     node = bench.follower
     node.space.free = 10
     got = []
@@ -118,7 +118,7 @@ def test_a_full_disk_takes_no_snapshot_file(bench):
         node.running._core.ports.files.create("own").write(b"x" * 11)
 
 
-def test_a_node_whose_own_leftover_copies_fill_its_disk_starts_and_loses_them(bench):
+def test_a_node_whose_leftover_snapshots_fill_its_disk_deletes_them_and_starts(bench):
     node = bench.follower
     node.space.free = 2 * FULL_BYTES
     node.files["out-1"] = bytes(2 * FULL_BYTES)
@@ -165,7 +165,7 @@ def test_slow_hsms_delay_an_evaluation_and_change_nothing_else(bench):
     assert bench.world.now - began >= 700 * MS
 
 
-def test_an_hsm_that_goes_while_it_evaluates_gives_nothing_and_the_guess_stays_charged(bench):
+def test_an_hsm_lost_during_an_evaluation_gives_no_share_and_the_guess_stays_charged(bench):
     node = bench.follower
     bench.do(*(f.HsmSlow(each, 700) for each in bench.world.node_ids))
     replies = bench.guess(node)
@@ -192,7 +192,7 @@ def aged(bench, *nodes):
 
 
 @pytest.mark.parametrize("count", [1, 2])
-def test_an_old_disk_that_somebody_remembers_is_refused_however_soon_it_comes_back(bench, count):
+def test_an_old_disk_image_is_refused_if_a_peer_remembers_newer_state(bench, count):
     nodes = [n for n in bench.world.node_ids if n != bench.world.leader()][:count]
     aged(bench, *nodes)
     bench.do(*(f.DiskRestored(node) for node in nodes))
@@ -200,7 +200,7 @@ def test_an_old_disk_that_somebody_remembers_is_refused_however_soon_it_comes_ba
     assert all("rolled back" in bench.world.nodes[node].stopped for node in nodes)
 
 
-def test_an_image_of_this_very_moment_comes_back_and_nothing_is_lost(bench):
+def test_restoring_an_up_to_date_disk_image_loses_nothing(bench):
     nodes = bench.world.node_ids[:2]
     faults = [make(node) for make in (f.DiskCopied, f.DiskRestored) for node in nodes]
     bench.do(*faults)
@@ -212,7 +212,7 @@ def test_an_image_of_this_very_moment_comes_back_and_nothing_is_lost(bench):
     assert replies[0].ok
 
 
-def test_an_old_disk_that_is_let_in_is_noticed(monkeypatch):
+def test_the_simulator_reports_an_old_disk_that_a_node_accepts(monkeypatch):
     bench = Bench()
     aged(bench, bench.follower.id)
     monkeypatch.setattr(StartGate, "_check", lambda *_: None)
@@ -224,7 +224,7 @@ def test_an_old_disk_that_is_let_in_is_noticed(monkeypatch):
     bench.api.close()
 
 
-def test_an_incarnation_that_has_spoken_is_never_used_again(bench):
+def test_the_simulator_reports_an_incarnation_that_is_used_twice(bench):
     node = bench.follower
     stamp = node.stamp
     for hsm in (node.stamp, stamp):  # the second time, the HSM has its earlier stamp
@@ -236,7 +236,7 @@ def test_an_incarnation_that_has_spoken_is_never_used_again(bench):
     bench.broken.clear()
 
 
-def test_a_commit_that_only_a_killed_node_knew_counts_when_it_starts_again():
+def test_a_commit_that_only_a_killed_node_knew_is_counted_after_its_restart():
     """The last batch was on the disk, but no check had seen its commit, so a share for it must not
     count as uncharged.
     """

@@ -14,7 +14,7 @@ def disk(value):
     return store
 
 
-def test_an_uncommitted_entry_on_former_disks_does_not_outvote_the_one_that_replaced_it():
+def test_an_uncommitted_entry_on_rolled_back_disks_does_not_outvote_its_replacement():
     """Nodes 1 and 2 were rolled back before anybody learned that they had the old entry."""
     disks = {1: [OLD], 2: [OLD, NEW], 3: [NEW], 4: [OLD], 5: [NEW]}
     world, broken = World(shards=1), []

@@ -96,11 +96,11 @@ def test_a_random_run_with_workers_breaks_no_rule(seed):
     assert verdict.totals.moves > 0
 
 
-def test_every_third_seed_has_workers_but_none_of_the_bug_bank():
+def test_every_third_seed_has_workers_except_the_seeds_of_the_bug_bank():
     assert [seed for seed in range(50) if draw(seed, SHORT).workers > 1] == [42, 45, 48]
 
 
-def test_the_fixed_seeds_see_every_kind_of_fault_and_operation():
+def test_the_fixed_seeds_cover_every_kind_of_fault_and_operation():
     plans = [draw(seed, Settings()) for seed in SEEDS]
     kinds = {kind(each.fault) for plan in plans for each in plan.faults}
     assert kinds == set(map(tag, KINDS)) - set(map(tag, NOT_SIMULATED))
@@ -117,7 +117,7 @@ def failure(seeds, settings=SHORT):
     raise AssertionError("no seed noticed")
 
 
-def test_a_share_before_the_own_ledger_is_durable_is_noticed_and_its_plan_is_short(monkeypatch):
+def test_a_share_given_before_the_ledger_is_durable_is_detected_with_a_short_plan(monkeypatch):
     def hasty(core, rules, record, record_id, attempt_id):
         return Give(RegistrationId(record.active.registration_id), Era(record.era))
 

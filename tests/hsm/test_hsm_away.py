@@ -27,7 +27,7 @@ def bring_back(ground):
     (ground.root / "away").rename(ground.tokens)
 
 
-async def test_a_token_away_is_noticed_and_comes_back_without_a_restart(ground):
+async def test_a_removed_token_is_detected_and_used_again_without_a_restart(ground):
     made = ground.started()
     seen = []
     made.on_health(seen.append)
@@ -51,7 +51,7 @@ async def test_a_token_away_is_noticed_and_comes_back_without_a_restart(ground):
     wait_until(lambda: seen == [False, True, False, True])
 
 
-async def test_a_token_gone_is_noticed_under_steady_load(ground):
+async def test_a_removed_token_is_detected_under_steady_load(ground):
     """The session's copies of the keys work without the token: only the health check detects it."""
     made = ground.started()
 
@@ -69,7 +69,7 @@ async def test_a_token_gone_is_noticed_under_steady_load(ground):
     wait_until(lambda: made.healthy)
 
 
-def test_a_listener_that_raises_harms_nothing(ground, monkeypatch):
+def test_an_exception_in_a_health_listener_does_no_harm(ground, monkeypatch):
     reported = []
     monkeypatch.setattr(threading, "excepthook", reported.append)
     made = ground.started()
@@ -88,7 +88,7 @@ def test_a_listener_that_raises_harms_nothing(ground, monkeypatch):
 
 
 @pytest.mark.slow
-def test_a_health_check_that_breaks_counts_as_away(ground, monkeypatch):
+def test_a_health_check_that_raises_marks_the_hsm_as_unavailable(ground, monkeypatch):
     reported = []
     monkeypatch.setattr(threading, "excepthook", reported.append)
     made = ground.started()
@@ -106,7 +106,7 @@ def test_a_health_check_that_breaks_counts_as_away(ground, monkeypatch):
 
 
 @pytest.mark.slow
-async def test_a_call_that_hangs_counts_as_away_until_it_returns(ground, monkeypatch):
+async def test_a_hanging_call_marks_the_hsm_as_unavailable_until_it_returns(ground, monkeypatch):
     """While a device does not answer, no guess may be charged (I9)."""
     monkeypatch.setattr(device, "STUCK_S", 1.0)
     made = ground.started()
@@ -127,7 +127,7 @@ async def test_a_call_that_hangs_counts_as_away_until_it_returns(ground, monkeyp
 
 
 @pytest.mark.slow
-async def test_a_long_queue_of_slow_calls_is_no_call_that_hangs(ground, monkeypatch):
+async def test_a_long_queue_of_slow_calls_is_not_mistaken_for_a_hanging_call(ground, monkeypatch):
     monkeypatch.setattr(device, "STUCK_S", 1.0)
     made = ground.started()
     subset_prfs = requests.subset_prfs
@@ -144,7 +144,7 @@ async def test_a_long_queue_of_slow_calls_is_no_call_that_hangs(ground, monkeypa
     assert len({str(await each) for each in asked}) == 1
 
 
-async def test_one_token_of_several_may_go_and_come_back(ground):
+async def test_removing_one_of_several_tokens_does_not_affect_the_others(ground):
     stays, goes = ground.ready(), ground.ready()
     moved = ground.root / "moved"
     ground.on_token(stays, lambda _: None)
@@ -182,7 +182,7 @@ async def test_a_lost_session_is_opened_again(ground):
     assert made.stats.reopened == 1
 
 
-async def test_waiting_requests_fail_when_the_token_goes(ground):
+async def test_waiting_requests_fail_when_the_token_is_removed(ground):
     made = ground.started()
     made._timer += 1  # no health check: the request itself must detect it
     take_away(ground)
@@ -194,7 +194,7 @@ async def test_waiting_requests_fail_when_the_token_goes(ground):
     assert made.read_stamp() in {b"node 2, incarnation 0", b"lost"}
 
 
-def test_keys_destroyed_behind_its_back_are_noticed(ground):
+def test_keys_destroyed_by_another_program_are_detected(ground):
     settings = ground.ready()
     made = ground.hsm(settings)
     made.start()
@@ -260,7 +260,7 @@ def test_a_pin_that_became_wrong_is_tried_once_and_then_never(ground):
     assert not made.healthy
 
 
-def test_a_stamp_gone_is_noticed(ground):
+def test_a_deleted_stamp_is_detected(ground):
     settings = ground.ready()
     made = ground.hsm(settings)
     made.start()

@@ -24,7 +24,9 @@ def opened(ceremony, seat):
 
 
 @pytest.mark.parametrize(("seats", "threshold", "sets"), [(5, 3, 10), (3, 2, 3), (7, 4, 35)])
-def test_every_seat_holds_its_sets_and_any_threshold_of_seats_all_of_them(seats, threshold, sets):
+def test_each_seat_has_its_subset_keys_and_a_threshold_of_seats_has_all_keys(
+    seats, threshold, sets
+):
     made = hsm.run_ceremony(uuid4(), seats, threshold)
     held = {seat: opened(made, seat) for seat in range(1, seats + 1)}
     everything = set(key_names.shared_names(seats, threshold))
@@ -68,7 +70,7 @@ def test_an_impossible_scheme_is_refused(scheme):
 
 
 @pytest.mark.parametrize("chosen", list(combinations(range(5), 3)), ids=str)
-def test_any_three_custodians_open(chosen):
+def test_any_three_custodians_can_open_a_package(chosen):
     assert join_seat_key([WORDS[number] for number in chosen]) == SEAT_KEY
 
 
@@ -86,13 +88,13 @@ def test_any_three_custodians_open(chosen):
         ([WORDS[0], WORDS[1], ""], "share 3 has 0 words"),
     ],
 )
-def test_words_that_do_not_fit_are_refused_by_what_is_wrong(given, says):
+def test_wrong_words_are_refused_with_the_reason(given, says):
     with pytest.raises(errors.WordsWrong, match=says) as caught:
         join_seat_key(given)
     assert not set(str(caught.value).split()) & (set(WORDS[0].split()) - OUR_WORDS)
 
 
-def test_words_may_be_typed_untidily():
+def test_untidy_typing_of_the_words_is_tolerated():
     untidy = [f"  {words.upper()} ".replace(" ", "  ") for words in WORDS[:3]]
     assert join_seat_key(untidy) == SEAT_KEY
 
@@ -111,7 +113,7 @@ def test_a_file_that_is_no_package_is_refused(content):
         package.read_header(content)
 
 
-def test_a_package_without_exactly_its_seats_keys_is_refused(ceremony):
+def test_a_package_must_have_exactly_the_keys_of_its_seat(ceremony):
     header = package.read_header(ceremony.packages[2])
     keys = opened(ceremony, 3)
     forged = package.close_package(header, SEAT_KEY, keys)

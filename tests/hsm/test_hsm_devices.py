@@ -42,7 +42,9 @@ def stamp_objects(token):
         ("yubihsm", KeyType.SHA512_HMAC, "key"),
     ],
 )
-async def test_a_device_serves_a_seat_without_any_setting(ground, blank, name, key_type, place):
+async def test_every_supported_device_works_without_special_settings(
+    ground, blank, name, key_type, place
+):
     reference = ground.started()
     expected = await reference.subset_prfs(REGISTRATION_ID)
     reference.close()
@@ -75,7 +77,9 @@ async def test_a_device_serves_a_seat_without_any_setting(ground, blank, name, k
         ("cloudhsm", {"stamp_storage": "data-object"}, "CKR_ATTRIBUTE_VALUE_INVALID"),
     ],
 )
-def test_what_a_device_cannot_do_is_named_and_leaves_nothing(ground, blank, name, setting, words):
+def test_a_missing_capability_is_named_and_leaves_no_objects_behind(
+    ground, blank, name, setting, words
+):
     settings = replace(blank(name), **setting)
     with pytest.raises(errors.HsmRefused, match=f"refuses permanently.*{words}"):
         ground.provision(settings)
@@ -91,7 +95,7 @@ def test_doctor_names_a_device_that_cannot_import_keys(ground, blank):
 
 @pytest.mark.parametrize("late", [False, True])
 @pytest.mark.parametrize("function", ["C_CreateObject", "C_GenerateKey"])
-def test_a_busy_device_gets_each_key_once(ground, blank, vendor, function, late):
+def test_a_busy_device_imports_each_key_only_once(ground, blank, vendor, function, late):
     settings = blank("cloudhsm")
     self_test_calls = 1 if function == "C_CreateObject" else 0
     vendor.fail(function, BUSY, 3, skip=self_test_calls, late=late)
@@ -114,7 +118,7 @@ async def test_a_busy_device_is_asked_again_in_the_same_session(ground, blank, v
     assert (made.stats.lost, vendor["logins"]) == (0, logins)
 
 
-async def test_a_device_that_stays_busy_is_away(ground, blank, vendor, monkeypatch):
+async def test_a_device_that_stays_busy_counts_as_unavailable(ground, blank, vendor, monkeypatch):
     made = ground.start_on(blank("plain"))
     monkeypatch.setattr(calls, "STUCK_S", 0.02)
     vendor.fail("C_Sign", BUSY, ALWAYS)
@@ -175,7 +179,7 @@ def test_a_write_that_fails_at_any_call_loses_no_stamp(ground, blank, vendor, be
     ground.on_token(blank("plain"), play)
 
 
-def test_a_device_that_cuts_ids_keeps_its_old_stamp(ground, blank):
+def test_a_device_that_truncates_ids_keeps_its_old_stamp(ground, blank):
     settings = blank("short-ids")
     ground.on_token(settings, lambda token: stamps.write(token, b"old"))
     moved = replace(settings, stamp_storage="key-ids")
@@ -184,7 +188,7 @@ def test_a_device_that_cuts_ids_keeps_its_old_stamp(ground, blank):
     assert ground.on_token(moved, stamps.read) == b"old"
 
 
-def test_an_object_that_needs_no_login_is_no_stamp(ground):
+def test_an_object_that_is_readable_without_login_is_not_accepted_as_a_stamp(ground):
     def play(token):
         stamps.write(token, b"private")
         token.calls.create(

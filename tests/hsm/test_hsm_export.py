@@ -13,7 +13,7 @@ NAMES = [*held_names(2, 5, 3), "node"]
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_reading_copying_weakening_and_wrapping_all_fail(ground, name):
+def test_reading_copying_weakening_and_wrapping_a_key_all_fail(ground, name):
     settings = ground.ready()
 
     def attack(token):

@@ -30,7 +30,7 @@ def with_pin_file(ground, settings, pin):
     return replace(settings, pin_source=source)
 
 
-def test_the_final_try_is_never_used(ground, blank, vendor):
+def test_the_last_pin_try_before_a_lockout_is_never_used(ground, blank, vendor):
     settings = blank("cloudhsm")
     for number in range(7):
         with pytest.raises(errors.PinWrong if number < 4 else errors.PinFinalTry):
@@ -49,7 +49,7 @@ def test_restarts_with_a_wrong_pin_file_cost_one_try(ground, blank, vendor):
     assert not settings.pin_source.refusal_file.exists()
 
 
-def test_a_try_that_the_token_counted_is_not_repeated_whatever_it_answered(ground, blank, vendor):
+def test_a_pin_try_that_the_token_counted_is_not_repeated_whatever_the_error(ground, blank, vendor):
     settings = replace(blank("plain"), pin=Pin("wrong-pin"))
     vendor.fail("C_Login", BUSY, 2, late=True)
     for _ in range(2):
@@ -58,7 +58,7 @@ def test_a_try_that_the_token_counted_is_not_repeated_whatever_it_answered(groun
     assert vendor["logins"] == 1
 
 
-def test_a_running_node_tries_its_old_pin_once_and_then_follows_its_file(ground, blank, vendor):
+def test_a_running_node_tries_its_old_pin_once_and_then_reads_its_pin_file(ground, blank, vendor):
     settings = blank("plain")
     made = ground.start_on(with_pin_file(ground, settings, settings.pin.reveal()))
     change_pin(settings, Pin(NEW))
@@ -88,7 +88,7 @@ def test_the_command_changes_the_pin_and_can_be_repeated(ground, blank, name):
 
 
 @pytest.mark.parametrize("took_effect", [False, True])
-def test_an_interrupted_change_is_finished_by_its_repetition(blank, vendor, took_effect):
+def test_repeating_an_interrupted_pin_change_completes_it(blank, vendor, took_effect):
     settings = blank("plain")
     vendor.fail("C_SetPIN", BUSY, late=took_effect)
     with pytest.raises(errors.PinChangeUnconfirmed, match="keep both files"):

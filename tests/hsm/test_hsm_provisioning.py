@@ -72,7 +72,7 @@ def test_the_package_of_another_cluster_is_refused(ground):
 
 
 @pytest.mark.parametrize("name", held_names(2, 5, 3))
-def test_a_check_value_that_differs_names_the_key(ground, name):
+def test_a_mismatched_check_value_is_reported_with_the_name_of_its_key(ground, name):
     values = {**ground.ceremony.check_values, name: b"8 bytes!"}
     settings = ground.blank()
     refused_untouched(ground, settings, errors.KeyMismatch, f"key {name} ", check_values=values)
@@ -86,12 +86,12 @@ def test_another_scheme_is_refused(ground):
     )
 
 
-def test_a_stamp_too_long_is_refused_before_the_token_is_touched(ground):
+def test_an_oversized_stamp_is_refused_before_the_token_is_changed(ground):
     long = bytes(stamps.MAX_STAMP_BYTES + 1)
     refused_untouched(ground, ground.blank(), ValueError, "at most 4096", enrolment=long)
 
 
-def test_a_token_is_made_only_when_package_and_words_are_good(ground):
+def test_a_token_is_created_only_if_package_and_words_are_valid(ground):
     """A token that was created for a wrong package would prevent the next try."""
     made = ground.ceremony
     label = "made when all is good"
@@ -120,7 +120,7 @@ def test_a_second_provisioning_is_refused_and_changes_nothing(ground):
     assert again.state_key == before
 
 
-def test_a_seat_is_reused_after_its_keys_were_destroyed(ground):
+def test_a_token_can_be_provisioned_again_after_its_keys_were_destroyed(ground):
     settings = ground.ready(2)
     first = ground.hsm(settings, 2)
     first.start()

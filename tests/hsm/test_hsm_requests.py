@@ -43,7 +43,7 @@ def expected_prfs(keys, registration_id):
 
 
 @pytest.mark.slow
-async def test_the_soak_of_mixed_requests_has_no_wrong_answer(ground, keys):
+async def test_a_long_run_of_mixed_requests_has_no_wrong_answer(ground, keys):
     made = ground.started()
 
     async def client(rounds):
@@ -112,7 +112,7 @@ async def test_a_full_queue_refuses_instead_of_growing(ground):
     await made.subset_prfs(REGISTRATION_ID)
 
 
-async def test_a_cancelled_request_costs_nothing_and_hurts_nobody(ground):
+async def test_a_cancelled_request_is_skipped_and_does_not_affect_others(ground):
     made = ground.started()
     gate = threading.Event()
     ground.module().thread.post(gate.wait)
@@ -127,7 +127,7 @@ async def test_a_cancelled_request_costs_nothing_and_hurts_nobody(ground):
         await cancelled
 
 
-def test_a_loop_that_is_gone_does_not_stop_the_lane(ground):
+def test_a_closed_event_loop_does_not_stop_the_hsm_thread(ground):
     made = ground.started()
     gate = threading.Event()
     leaving = []
@@ -168,7 +168,7 @@ async def test_nothing_is_answered_before_start_and_after_close(ground):
         await made.subset_prfs(REGISTRATION_ID)
 
 
-async def test_stamps_are_written_in_the_order_asked(ground):
+async def test_stamps_are_written_in_the_order_of_the_requests(ground):
     made = ground.started()
     await asyncio.gather(*(made.write_stamp(b"%d" % number) for number in range(20)))
     assert made.read_stamp() == b"19"

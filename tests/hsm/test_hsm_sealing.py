@@ -26,7 +26,7 @@ contents = st.builds(
 
 
 @given(contents)
-def test_what_is_sealed_opens(given_contents):
+def test_sealed_contents_can_be_unsealed(given_contents):
     sealed = sealing.seal(with_key, 1, RECORD_ID, REGISTRATION_ID, given_contents)
     assert sealing.MIN_SEALED_BYTES <= len(sealed) <= sealing.MAX_SEALED_BYTES
     assert sealing.unseal(with_key, RECORD_ID, REGISTRATION_ID, sealed) == given_contents
@@ -51,7 +51,9 @@ def test_any_changed_byte_is_noticed(position, difference):
     ],
     ids=["another key", "another record", "another registration", "ids exchanged"],
 )
-def test_it_opens_only_where_it_belongs(key, record_id, registration_id):
+def test_sealed_contents_open_only_for_their_own_record_and_registration(
+    key, record_id, registration_id
+):
     sealed = sealing.seal(with_key, 1, RECORD_ID, REGISTRATION_ID, CONTENTS)
     with pytest.raises(SealBroken):
         sealing.unseal(partial(prf.prf, key), record_id, registration_id, sealed)
@@ -82,7 +84,7 @@ def test_inner_lengths_must_add_up(plaintext):
         sealing.unpack(plaintext)
 
 
-def test_contents_are_not_shown():
+def test_the_repr_of_contents_shows_no_secret():
     assert "R" * 8 not in repr(CONTENTS)
 
 

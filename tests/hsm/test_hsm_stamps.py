@@ -23,7 +23,7 @@ PER_ROUND = 12
 
 
 @given(st.integers(min_value=0, max_value=2**64 - 1), st.binary(max_size=stamps.MAX_STAMP_BYTES))
-def test_a_packed_stamp_unpacks(sequence, data):
+def test_a_stamp_survives_packing_and_unpacking(sequence, data):
     assert stamps.unpack(stamps.pack(sequence, data)) == (sequence, data)
 
 
@@ -37,7 +37,7 @@ def test_a_cut_or_changed_stamp_does_not_unpack(position, difference, data):
     assert stamps.unpack(whole + b"x") is None
 
 
-def test_the_highest_complete_stamp_counts_and_the_next_write_clears_the_rest(ground):
+def test_the_newest_complete_stamp_is_used_and_the_next_write_removes_the_others(ground):
     settings = ground.ready()
 
     def play(token):
@@ -57,7 +57,7 @@ def test_the_highest_complete_stamp_counts_and_the_next_write_clears_the_rest(gr
     ground.on_token(settings, play)
 
 
-def test_the_old_stamp_goes_only_when_the_new_one_is_synced(ground, monkeypatch):
+def test_the_old_stamp_is_deleted_only_after_the_new_one_is_synced(ground, monkeypatch):
     settings = ground.ready()
     there = []
 

@@ -37,7 +37,7 @@ def test_a_provisioned_token_starts_and_holds_the_derived_keys(ground):
     assert made.read_stamp() == b"node 2, incarnation 0"
 
 
-def test_seats_share_identity_and_never_the_node_key(ground):
+def test_seats_share_the_identity_key_but_never_the_node_key(ground):
     one, two = ground.started(1), ground.started(2)
     assert one.record_key == two.record_key
     assert one.ake_seed == two.ake_seed
@@ -59,7 +59,7 @@ def test_a_library_that_is_not_pkcs11_is_named(ground):
     assert str(libc) in message
 
 
-def test_a_library_whose_token_directory_is_gone_says_so(ground):
+def test_a_missing_token_directory_is_reported(ground):
     settings = ground.ready()
     ground.tokens.rename(ground.root / "away")
     made = ground.hsm(settings)
@@ -159,7 +159,7 @@ def test_the_keys_of_another_seat_are_refused(ground):
 @pytest.mark.parametrize(
     "weakness", [{Attribute.EXTRACTABLE: True}, {Attribute.SENSITIVE: False}], ids=str
 )
-def test_a_key_that_could_leave_the_token_is_refused(ground, weakness):
+def test_an_extractable_key_is_refused(ground, weakness):
     settings = ground.ready()
 
     def weaken(token):
@@ -211,7 +211,7 @@ def test_an_absent_check_value_is_refused_before_the_token_is_touched(ground):
         ground.hsm(ground.blank(), check_values=values)
 
 
-def test_a_child_forked_after_loading_is_told_so(ground):
+def test_using_the_hsm_in_a_child_forked_after_loading_raises_a_clear_error(ground):
     settings = ground.ready()
     child = os.fork()
     if child == 0:
@@ -223,7 +223,7 @@ def test_a_child_forked_after_loading_is_told_so(ground):
     assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 7
 
 
-def test_a_pin_shows_itself_nowhere(ground):
+def test_a_pin_appears_in_no_text_or_repr(ground):
     settings = ground.blank()
     for text in (
         repr(settings),

@@ -54,7 +54,7 @@ def with_vector_keys(ground, seat):
     return made
 
 
-def test_derived_keys_are_the_vectors(ground):
+def test_derived_keys_match_the_vectors(ground):
     made = with_vector_keys(ground, 1)
     assert made.record_key.hex() == IDS["record_key"]
     private, public = _engines.opaque_derive_key_pair(made.ake_seed)
@@ -69,12 +69,12 @@ def test_derived_keys_are_the_vectors(ground):
     assert mac.hex() == STATE["mac"]
 
 
-def test_check_values_are_the_vectors():
+def test_check_values_match_the_vectors():
     assert prf.check_value(KEYS["identity"]).hex() == IDS["kcv_identity"]
 
 
 @pytest.mark.parametrize("seat", [1, 2, 3, 4, 5])
-async def test_each_seats_share_is_the_vectors(ground, seat):
+async def test_the_share_of_each_seat_matches_the_vectors(ground, seat):
     made = with_vector_keys(ground, seat)
     subset_prfs = await made.subset_prfs(REGISTRATION)
     assert [group for group, _ in subset_prfs] == sorted(group for group, _ in subset_prfs)
@@ -83,7 +83,7 @@ async def test_each_seats_share_is_the_vectors(ground, seat):
     assert share.hex() == SCHEME["shares"][seat - 1]["share"]
 
 
-async def test_the_token_seals_to_the_vectors_bytes_and_opens_them(ground):
+async def test_sealing_and_unsealing_match_the_vectors(ground):
     made = with_vector_keys(ground, 1)
     registration_id = bytes.fromhex(IDS["registration_id"])
     sealed = await made.seal(RECORD_ID, registration_id, CONTENTS)
