@@ -37,7 +37,7 @@ SMALL_ORDER_KEYS = {
 
 @settings(max_examples=40, deadline=None)
 @given(st.binary(min_size=32, max_size=32), st.binary(max_size=300))
-def test_signatures_are_those_of_other_libraries(seed: bytes, message: bytes) -> None:
+def test_signatures_match_those_of_other_libraries(seed: bytes, message: bytes) -> None:
     signature = _engines.ed25519_sign(seed, message)
     assert signature == SigningKey(seed).sign(message).signature
     assert signature == Ed25519PrivateKey.from_private_bytes(seed).sign(message)

@@ -14,12 +14,12 @@ FIELDS = st.lists(st.binary(max_size=300), max_size=40)
 
 
 @given(LABELS, FIELDS)
-def test_the_independent_client_encodes_alike(label: str, fields: list[bytes]) -> None:
+def test_the_independent_client_produces_the_same_encoding(label: str, fields: list[bytes]) -> None:
     assert encoding.enc(label, *fields) == sodium_client.encode(label, *fields)
 
 
 @given(LABELS, FIELDS, LABELS, FIELDS)
-def test_different_input_never_encodes_alike(
+def test_different_inputs_never_have_the_same_encoding(
     label: str, fields: list[bytes], other_label: str, other_fields: list[bytes]
 ) -> None:
     same_input = (label, fields) == (other_label, other_fields)
@@ -28,7 +28,7 @@ def test_different_input_never_encodes_alike(
 
 
 @pytest.mark.parametrize("count", [0, 1, 254, 255])
-def test_up_to_255_fields_are_encoded_alike(count: int) -> None:
+def test_both_clients_encode_up_to_255_fields_identically(count: int) -> None:
     fields = [bytes((i,)) for i in range(count)]
     assert encoding.enc("many", *fields) == sodium_client.encode("many", *fields)
 
@@ -44,13 +44,13 @@ def test_up_to_255_fields_are_encoded_alike(count: int) -> None:
     ],
     ids=["label too long", "256 fields", "not ASCII", "above ASCII", "lone surrogate"],
 )
-def test_what_does_not_fit_is_refused(label: str, fields: list[bytes]) -> None:
+def test_input_beyond_the_limits_is_refused(label: str, fields: list[bytes]) -> None:
     with pytest.raises(ValueError):
         encoding.enc(label, *fields)
 
 
 @given(st.binary(max_size=80))
-def test_base64url_comes_back_as_it_went(data: bytes) -> None:
+def test_base64url_survives_encoding_and_decoding(data: bytes) -> None:
     text = encoding.b64u_encode(data)
     assert encoding.b64u_decode(text) == data
     assert encoding.b64u_decode(text, len(data)) == data

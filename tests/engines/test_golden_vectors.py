@@ -89,7 +89,7 @@ def test_signatures_are_the_golden_ones() -> None:
 @pytest.mark.parametrize(
     "case", VECTORS["threshold"], ids=lambda case: f"{case['t']} of {case['n']}"
 )
-def test_shares_points_and_evaluation_are_the_golden_ones(case) -> None:
+def test_shares_points_and_evaluation_match_the_golden_vectors(case) -> None:
     vault, element = vault_of(case), H(case["element"])
     for expected in case["shares"]:
         seat = expected["seat"]
@@ -162,7 +162,7 @@ def test_the_sealed_registration_is_the_golden_one() -> None:
     assert b"\x01" + epoch + salt + box == H(BLOBS["sealed"])
 
 
-def test_content_is_the_golden_hash() -> None:
+def test_the_content_hash_matches_the_golden_vector() -> None:
     fields = tuple(H(BLOBS[name]) for name in ("record", "proof_box", "wrapped_key"))
     assert identifiers.content(ids("registration_id"), *fields).hex() == BLOBS["content"]
     assert sodium_client.content_hash(ids("registration_id"), *fields).hex() == BLOBS["content"]

@@ -70,7 +70,7 @@ def test_five_nodes_elect_one_leader_and_all_know_it():
         assert status.learners == []
 
 
-def test_the_node_with_the_earliest_slot_is_elected():
+def test_the_node_with_the_shortest_election_timeout_is_elected():
     _world, leader = elected()
     assert (leader.id + SHARD + 0) % 5 == 0
 
@@ -155,7 +155,7 @@ def test_a_leader_that_hears_no_quorum_steps_down():
         leader.raft.propose(SHARD, b"late")
 
 
-def test_losing_two_nodes_with_the_leader_elects_another_within_the_slots():
+def test_a_new_leader_is_elected_in_time_after_two_nodes_including_the_leader_are_lost():
     world, leader = elected()
     world.propose(b"before")
     leader.crash()
@@ -215,7 +215,7 @@ def test_an_empty_proposal_is_refused():
         leader.raft.propose(SHARD, b"")
 
 
-def test_the_uncommitted_log_has_a_limit_and_room_comes_back():
+def test_the_uncommitted_log_is_limited_and_frees_space_after_a_commit():
     world, leader = elected(max_uncommitted=64 * 1024)
     world.isolate(leader.id)
     world.cut.discard((leader.id, leader.id))
@@ -259,7 +259,7 @@ def test_a_follower_acknowledges_entries_only_when_they_are_durable():
     assert [packet.to for packet in world.network] == [leader.id]
 
 
-def test_only_durable_entries_are_given_out_to_apply():
+def test_only_durable_entries_are_returned_for_applying():
     world = World(nodes=(1,))
     world[1].raft.campaign(SHARD)
     world.settle()
@@ -303,7 +303,7 @@ def test_a_conflicting_tail_is_replaced_from_the_first_different_entry():
     world.check_logs_match()
 
 
-def test_entries_batched_behind_a_waiting_empty_append_never_leave_a_hole():
+def test_entries_batched_behind_a_pending_empty_append_leave_no_gap_in_the_log():
     """raft-rs 0.7 appends them to a message whose index they do not follow."""
     world, leader = elected()
     late, *others = followers(world, leader)
@@ -344,7 +344,7 @@ def test_every_shard_has_its_own_term_leader_and_log():
 # ---------------------------------------------------------------- restart
 
 
-def test_a_restarted_cluster_goes_on_from_what_was_stored():
+def test_a_restarted_cluster_continues_from_its_stored_state():
     world, _ = elected()
     for at in range(5):
         world.propose(b"%d" % at)
@@ -389,7 +389,7 @@ def test_a_restart_applies_nothing_twice():
 # ---------------------------------------------------------------- snapshots and compaction
 
 
-def test_without_a_manifest_no_snapshot_is_sent_and_the_host_is_told_who_needs_one():
+def test_without_a_manifest_no_snapshot_is_sent_and_the_host_learns_who_needs_one():
     world, leader = elected()
     late = make_lag(world, leader)
     world.trace.clear()
@@ -481,7 +481,7 @@ def test_a_lost_snapshot_is_sent_again_only_after_it_is_reported():
     assert world.state(late.id) == world.state(leader.id)
 
 
-def test_a_manifest_below_the_cut_is_not_handed_out():
+def test_a_manifest_older_than_the_compacted_log_is_not_sent():
     world, leader = elected()
     world.propose(b"one")
     leader.offer_snapshot()
@@ -492,7 +492,7 @@ def test_a_manifest_below_the_cut_is_not_handed_out():
     assert leader.raft.snapshots_wanted() == [(SHARD, late.id)]
 
 
-def test_a_cleared_manifest_is_not_handed_out():
+def test_a_cleared_manifest_is_not_sent():
     world, leader = elected()
     late = make_lag(world, leader)
     leader.offer_snapshot()
@@ -533,7 +533,7 @@ def test_ticks_and_a_timeout_now_while_a_snapshot_is_being_installed_do_no_harm(
 @pytest.mark.parametrize(
     ("index_off", "term_off"), [(1, 0), (0, 1), (-100, 0)], ids=["ahead", "other term", "zero"]
 )
-def test_a_snapshot_that_is_not_of_this_log_is_refused(index_off, term_off):
+def test_a_snapshot_of_another_log_is_refused(index_off, term_off):
     world, leader = elected()
     world.propose(b"x")
     status = leader.raft.status(SHARD)
@@ -542,7 +542,7 @@ def test_a_snapshot_that_is_not_of_this_log_is_refused(index_off, term_off):
         leader.raft.set_snapshot(SHARD, b"m", index, status.term + term_off, [1, 2, 3], [])
 
 
-def test_compaction_never_passes_what_is_applied():
+def test_compaction_never_removes_unapplied_entries():
     world, leader = elected()
     world.propose(b"x")
     applied = leader.raft.status(SHARD).applied
@@ -554,7 +554,7 @@ def test_compaction_never_passes_what_is_applied():
     assert (status.first_index, status.last_index) == (applied + 1, applied)
 
 
-def test_a_compacted_log_still_knows_the_term_of_its_cut():
+def test_a_compacted_log_remembers_the_term_of_its_last_removed_entry():
     world, leader = elected()
     for at in range(5):
         world.propose(b"%d" % at)
@@ -658,7 +658,7 @@ def test_a_second_change_waits_for_the_first():
         ([(0, 0)], "node 0"),
     ],
 )
-def test_a_change_of_other_than_one_real_node_cannot_be_encoded(changes, why):
+def test_only_a_change_of_exactly_one_valid_node_can_be_encoded(changes, why):
     with pytest.raises(ValueError, match=why):
         encode_conf_change(changes)
 
@@ -689,7 +689,7 @@ def test_a_context_has_at_most_64_bytes():
     ],
     ids=["normal entry", "unknown kind", "leave joint", "garbage", "two nodes"],
 )
-def test_what_is_no_single_change_reads_as_none(kind, data):
+def test_anything_but_a_single_change_decodes_to_none(kind, data):
     assert decode_conf_change(kind, data) is None
 
 
@@ -710,7 +710,7 @@ def test_a_change_that_would_leave_no_voter_is_refused_before_it_is_appended():
     [b"", b"\xff", bytes.fromhex("12021006") + bytes.fromhex("12021007"), b"\x08\x01"],
     ids=["leave joint", "garbage", "two nodes", "joint"],
 )
-def test_a_committed_change_that_does_not_apply_changes_nothing(data):
+def test_a_committed_change_that_is_invalid_has_no_effect(data):
     _, leader = elected()
     assert leader.raft.apply_conf_change(SHARD, 2, data) == (list(NODES), [])
 
@@ -721,7 +721,7 @@ def test_an_old_style_change_of_one_node_is_applied():
     assert leader.raft.apply_conf_change(SHARD, 1, node_six_as_learner) == (list(NODES), [6])
 
 
-def test_a_normal_entry_is_no_change_of_members():
+def test_a_normal_entry_is_not_a_membership_change():
     _, leader = elected()
     with pytest.raises(ValueError, match="kind 0"):
         leader.raft.apply_conf_change(SHARD, 0, b"")
@@ -833,7 +833,7 @@ def hold_ready() -> tuple[Node, int]:
         lambda raft, _: raft.compact(SHARD, 0),
     ],
 )
-def test_nothing_touches_a_group_while_its_ready_is_out(call):
+def test_a_group_refuses_all_calls_while_its_ready_is_outstanding(call):
     node, number = hold_ready()
     with pytest.raises(RuntimeError, match="Ready 1 is out"):
         call(node.raft, number)
@@ -854,7 +854,7 @@ def test_persisting_a_ready_that_was_never_taken_is_refused():
         node.raft.on_persist_ready(SHARD, number + 1)
 
 
-def test_applying_what_was_not_given_out_or_going_back_is_refused():
+def test_applying_beyond_the_returned_entries_or_backwards_is_refused():
     _world, leader = elected()
     applied = leader.raft.status(SHARD).applied
     for wrong in (applied + 1, applied - 1):
@@ -879,7 +879,7 @@ GOOD = {
 }
 
 
-def test_a_stored_group_comes_back_as_it_was():
+def test_a_stored_group_is_loaded_unchanged():
     raft = MultiRaft(1, **CONFIG)
     raft.add_group(7, **GOOD)
     status = raft.status(7)
@@ -914,7 +914,7 @@ def test_a_stored_group_comes_back_as_it_was():
     ],
     ids=str,
 )
-def test_a_stored_group_that_does_not_hold_together_is_refused(broken):
+def test_an_inconsistent_stored_group_is_refused(broken):
     raft = MultiRaft(1, **CONFIG)
     with pytest.raises(ValueError, match=r"MultiRaft\.add_group"):
         raft.add_group(7, **{**GOOD, **broken})
@@ -944,7 +944,7 @@ def test_an_impossible_configuration_is_refused(wrong):
         MultiRaft(1, **{**CONFIG, **wrong})
 
 
-def test_node_zero_is_no_node():
+def test_node_id_zero_is_refused():
     with pytest.raises(ValueError, match="invalid node id"):
         MultiRaft(0, **CONFIG)
 

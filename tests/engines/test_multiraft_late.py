@@ -51,7 +51,7 @@ def test_votes_of_an_earlier_term_elect_nobody():
     assert node.raft.status(SHARD).role == LEADER
 
 
-def test_acknowledgements_of_an_earlier_term_move_nothing():
+def test_acknowledgements_of_an_earlier_term_have_no_effect():
     node, voters, term = candidate()
     for voter in voters:
         answer(node, voter, VOTE_RESPONSE, term)

@@ -39,13 +39,13 @@ LOCAL_OR_FORWARDED = {
 }
 
 
-def test_peek_tells_the_fields_that_the_host_checks_before_it_steps():
+def test_peek_returns_the_header_fields_of_a_message():
     message = wire_message(APPEND, sender=4, to=2, term=7, log_term=6, index=20, commit=19)
     assert World()[1].raft.peek(message) == (APPEND, 4, 2, 7, 20, 6, 19)
 
 
 @pytest.mark.parametrize("garbage", [b"\xff", b"\x08\x63", b"\x0a\x05abc"])
-def test_peek_refuses_what_is_no_message(garbage):
+def test_peek_refuses_invalid_bytes(garbage):
     with pytest.raises(ValueError, match=r"MultiRaft\.peek"):
         World()[1].raft.peek(garbage)
 
@@ -122,7 +122,7 @@ REFUSED = {
 
 
 @pytest.mark.parametrize(("message", "why"), REFUSED.values(), ids=REFUSED.keys())
-def test_what_no_honest_peer_sends_cuts_the_link(message, why):
+def test_a_message_that_no_correct_peer_sends_cuts_the_link(message, why):
     raft = World()[1].raft
     with pytest.raises(ValueError, match=f"cut the link to node 2.*{why}"):
         raft.step_frame(2, [(SHARD, message)])
@@ -131,7 +131,7 @@ def test_what_no_honest_peer_sends_cuts_the_link(message, why):
     assert raft.has_ready() == []
 
 
-def test_an_unknown_shard_cuts_the_link_and_what_came_before_is_stepped():
+def test_an_unknown_shard_cuts_the_link_after_earlier_messages_are_processed():
     raft = World()[1].raft
     good = wire_message(HEARTBEAT, term=4)
     with pytest.raises(ValueError, match="cut the link to node 2: unknown shard 99"):
@@ -148,7 +148,7 @@ def test_a_snapshot_is_handed_to_the_stager_and_not_stepped():
     assert raft.has_ready() == []
 
 
-def test_a_staged_snapshot_comes_out_of_ready_with_the_log_behind_it():
+def test_a_staged_snapshot_appears_in_ready_with_the_entries_after_it():
     raft = World()[1].raft
     message = wire_message(SNAPSHOT, snapshot=GOOD_SNAPSHOT)
     assert raft.step_snapshot(SHARD, message) is True
@@ -183,7 +183,7 @@ def test_the_same_snapshot_twice_and_one_for_other_nodes_are_declined():
     assert raft.step_snapshot(SHARD, elsewhere) is False
 
 
-def test_step_snapshot_takes_nothing_but_a_snapshot_for_this_node():
+def test_step_snapshot_accepts_only_a_snapshot_for_this_node():
     raft = World()[1].raft
     for message in (
         wire_message(HEARTBEAT),
@@ -260,7 +260,7 @@ ENDS = {
 
 
 @pytest.mark.parametrize(("deed", "reason"), ENDS.values(), ids=ENDS.keys())
-def test_a_core_that_cannot_be_trusted_ends_the_process_with_a_reason(deed, reason):
+def test_a_corrupted_raft_core_ends_the_process_with_a_reason(deed, reason):
     script = textwrap.dedent(SETUP) + deed
     script += "\nprint('still alive')\n"
     done = subprocess.run(

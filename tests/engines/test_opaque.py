@@ -94,7 +94,7 @@ def test_no_flipped_bit_of_ke2_opens(bit: int) -> None:
         open_ke2(bytes(changed))
 
 
-def test_an_open_error_is_no_value_error() -> None:
+def test_the_error_for_a_failed_login_is_not_a_value_error() -> None:
     assert not issubclass(_engines.OpaqueOpenError, ValueError)
 
 
@@ -156,7 +156,7 @@ def test_a_private_key_is_a_canonical_scalar_other_than_zero(private: bytes) -> 
         _engines.opaque_ke2(KE1, RECORD, KE2[:32], private, SERVER_KEY)
 
 
-def test_a_damaged_state_is_a_value_error() -> None:
+def test_a_damaged_state_raises_value_error() -> None:
     with pytest.raises(ValueError, match="state"):
         _engines.opaque_login_finish(b"\xff" * 192, PASSWORD, KE2)
     with pytest.raises(ValueError, match="state"):
@@ -193,7 +193,7 @@ def test_errors_quote_no_secret() -> None:
         assert secret.hex() not in str(caught.value)
 
 
-def test_argon2id_runs_without_the_interpreter_lock() -> None:
+def test_argon2id_releases_the_gil() -> None:
     def finish() -> None:
         _engines.opaque_registration_finish(STATE, PASSWORD, RESPONSE)
 

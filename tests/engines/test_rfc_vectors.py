@@ -89,6 +89,6 @@ def test_rfc9807_login_holds(vector: dict) -> None:
     assert opened.server_public_key.hex() == inputs["server_public_key"]
 
 
-def test_key_pairs_are_derived_alike_by_both() -> None:
+def test_both_implementations_derive_the_same_key_pairs() -> None:
     for seed in (bytes(32), b"\xff" * 32, bytes(range(32))):
         assert _engines.opaque_derive_key_pair(seed) == sodium_client.derive_dh_key_pair(seed)

@@ -40,7 +40,7 @@ def test_any_three_seats_in_any_order_give_the_same_evaluation(seats: tuple[int,
     assert VAULT.evaluate(ELEMENT, seats) == EVALUATION
 
 
-def test_the_evaluation_is_by_the_sum_of_all_subset_scalars() -> None:
+def test_the_evaluation_uses_the_sum_of_all_subset_scalars() -> None:
     total = sum(
         int.from_bytes(prf, "little")
         for seats in VAULT.keys
@@ -58,7 +58,7 @@ def test_two_seats_miss_exactly_one_subset_key(pair: tuple[int, int]) -> None:
 
 
 @pytest.mark.parametrize("pair", list(itertools.combinations(range(1, 6), 2)))
-def test_everything_that_two_seats_hold_fits_every_evaluation(pair: tuple[int, int]) -> None:
+def test_the_keys_of_two_seats_do_not_determine_the_evaluation(pair: tuple[int, int]) -> None:
     (missing,) = set(VAULT.keys) - set(VAULT.held_by(pair[0]) | VAULT.held_by(pair[1]))
     worlds = [VAULT.with_key(missing, bytes((world,)) * 64) for world in range(3)]
     for seat in pair:
@@ -67,7 +67,7 @@ def test_everything_that_two_seats_hold_fits_every_evaluation(pair: tuple[int, i
 
 
 @pytest.mark.parametrize("pair", list(itertools.combinations(SHARES, 2)))
-def test_two_shares_combine_to_something_else(pair: tuple[tuple[int, bytes], ...]) -> None:
+def test_two_shares_do_not_give_the_evaluation(pair: tuple[tuple[int, bytes], ...]) -> None:
     assert _engines.threshold_combine(pair) != EVALUATION
 
 
@@ -79,7 +79,9 @@ def test_shares_of_another_registration_or_element_do_not_combine() -> None:
 
 @settings(max_examples=30, deadline=None)
 @given(st.data())
-def test_every_scheme_up_to_seven_seats_evaluates_alike(data: st.DataObject) -> None:
+def test_all_seats_agree_on_the_evaluation_in_every_scheme_up_to_seven_seats(
+    data: st.DataObject,
+) -> None:
     n = data.draw(st.integers(1, 7))
     t = data.draw(st.integers(1, n))
     vault = TableVault(n, t, subset_keys(n, t, str(data.draw(st.integers()))))
@@ -98,7 +100,7 @@ def test_every_scheme_up_to_seven_seats_evaluates_alike(data: st.DataObject) -> 
 
 @pytest.mark.parametrize("liar", VAULT.seats)
 @pytest.mark.parametrize("lie", [OTHER, sodium_client.multiply(scalar(2), ELEMENT)])
-def test_of_five_shares_a_single_liar_is_named(liar: int, lie: bytes) -> None:
+def test_one_wrong_share_among_five_is_identified(liar: int, lie: bytes) -> None:
     shares = with_share(liar, lie)
     assert not _engines.threshold_consistent(3, shares)
     assert _engines.threshold_liars(3, shares) == (EVALUATION, [liar])
@@ -106,7 +108,7 @@ def test_of_five_shares_a_single_liar_is_named(liar: int, lie: bytes) -> None:
 
 
 @pytest.mark.parametrize("seats", list(itertools.combinations(range(5), 4)))
-def test_four_shares_detect_a_liar_but_cannot_name_it(seats: tuple[int, ...]) -> None:
+def test_one_wrong_share_among_four_is_detected_but_not_identified(seats: tuple[int, ...]) -> None:
     honest = [SHARES[i] for i in seats]
     assert _engines.threshold_consistent(3, honest)
     assert _engines.threshold_liars(3, honest) == (EVALUATION, [])
@@ -115,12 +117,12 @@ def test_four_shares_detect_a_liar_but_cannot_name_it(seats: tuple[int, ...]) ->
     assert _engines.threshold_liars(3, lying) == (None, [])
 
 
-def test_two_liars_who_do_not_agree_leave_it_undecided() -> None:
+def test_two_independent_wrong_shares_cannot_be_identified() -> None:
     shares = [(1, OTHER), (2, ELEMENT), *SHARES[2:]]
     assert _engines.threshold_liars(3, shares) == (None, [])
 
 
-def test_two_who_collude_can_frame_a_third_which_is_denial_of_service_only() -> None:
+def test_two_colluding_seats_can_frame_a_third_which_only_denies_service() -> None:
     # Seat 1 sends a wrong share; seat 2 chooses its own on the polynomial through those of 1, 3 and
     # 4.
     lie, points = OTHER, {3: SHARES[2][1], 4: SHARES[3][1]}
@@ -146,7 +148,7 @@ def forge(at: int, points: dict[int, bytes]) -> bytes:
 
 
 @pytest.mark.parametrize("count", [0, 1, 2, 3])
-def test_consistency_of_no_more_than_t_shares_is_no_question(count: int) -> None:
+def test_a_consistency_check_needs_more_shares_than_the_threshold(count: int) -> None:
     for function in (_engines.threshold_consistent, _engines.threshold_liars):
         with pytest.raises(ValueError, match="more than t=3"):
             function(3, SHARES[:count])
@@ -177,7 +179,7 @@ def test_a_share_with_its_proof_verifies_and_is_the_plain_share(seat: int) -> No
     assert verify(seat)
 
 
-def test_every_proof_is_drawn_afresh() -> None:
+def test_every_proof_uses_fresh_randomness() -> None:
     again = VAULT.proven(1, ELEMENT)
     assert again[:2] == PROVEN[1][:2]
     assert again[2] != PROVEN[1][2]
@@ -211,7 +213,7 @@ def test_every_proof_is_drawn_afresh() -> None:
     ],
     ids=lambda change: next(iter(change)),
 )
-def test_a_proof_is_bound_to_everything_that_it_speaks_of(change: dict[str, Any]) -> None:
+def test_a_proof_is_bound_to_all_its_inputs(change: dict[str, Any]) -> None:
     assert not verify(1, **change)
 
 
@@ -242,7 +244,7 @@ def test_a_share_under_another_key_has_no_proof() -> None:
 
 
 @pytest.mark.parametrize("bad", BAD_ELEMENTS.values(), ids=BAD_ELEMENTS)
-def test_no_function_takes_a_bad_element(bad: bytes) -> None:
+def test_every_function_refuses_an_invalid_element(bad: bytes) -> None:
     assert not _engines.element_is_valid(bad)
     for field in ("element", "share", "point"):
         assert not verify(1, **{field: bad})
@@ -260,7 +262,7 @@ def test_no_function_takes_a_bad_element(bad: bytes) -> None:
                 function(*arguments, with_share(seat, bad))
 
 
-def test_good_elements_are_taken() -> None:
+def test_valid_elements_are_accepted() -> None:
     for element in (ELEMENT, OTHER, EVALUATION, sodium_client.multiply_base(scalar(1))):
         assert _engines.element_is_valid(element)
 
@@ -289,7 +291,9 @@ def test_a_combination_to_the_identity_is_refused() -> None:
     ],
     ids=["none", "repeated", "seat 0", "seat 10", "seat 256", "seat -1", "repeated, other"],
 )
-def test_shares_of_no_or_doubled_seats_are_refused(shares: list[tuple[int, bytes]]) -> None:
+def test_shares_with_invalid_or_duplicate_seats_are_refused(
+    shares: list[tuple[int, bytes]],
+) -> None:
     with pytest.raises(ValueError):
         _engines.threshold_combine(shares)
     with pytest.raises(ValueError):
@@ -317,7 +321,7 @@ BAD_PRFS: dict[str, list[tuple[bytes, bytes]]] = {
 
 
 @pytest.mark.parametrize("prfs", BAD_PRFS.values(), ids=BAD_PRFS)
-def test_anything_but_exactly_the_seats_sets_is_refused(prfs: list[tuple[bytes, bytes]]) -> None:
+def test_a_share_needs_exactly_the_subset_keys_of_its_seat(prfs: list[tuple[bytes, bytes]]) -> None:
     with pytest.raises(ValueError, match=r"subset PRF"):
         _engines.threshold_share(1, 5, 3, prfs, ELEMENT)
     with pytest.raises(ValueError, match=r"subset PRF"):
@@ -346,7 +350,7 @@ def test_a_proof_is_made_only_for_ids_of_the_exact_length(field: str) -> None:
         _engines.threshold_share_proven(*ids.values(), 1, 5, 3, PRFS, ELEMENT)
 
 
-def test_other_types_are_type_errors() -> None:
+def test_arguments_of_the_wrong_type_raise_type_error() -> None:
     with pytest.raises(TypeError):
         _engines.element_is_valid("text")  # type: ignore[arg-type]
     with pytest.raises(TypeError):

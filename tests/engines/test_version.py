@@ -24,7 +24,7 @@ def test_an_installed_program_does_not_run_git(tmp_path, monkeypatch, written, s
 
 
 @pytest.mark.slow
-def test_in_a_clone_it_is_the_head_and_shows_uncommitted_changes(tmp_path):
+def test_the_version_of_a_clone_names_head_and_uncommitted_changes(tmp_path):
     def git(*words):
         command = ["git", "-c", "user.name=test", "-c", "user.email=test@example.com", *words]
         return subprocess.check_output(command, cwd=tmp_path, text=True).strip()
