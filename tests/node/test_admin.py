@@ -31,7 +31,7 @@ async def test_a_web_page_cannot_act_with_an_operators_certificate(http, origin)
         assert "browsers are refused" in (await answer.json(content_type=None))["detail"]
 
 
-async def test_without_a_certificate_nothing_is_done(http):
+async def test_a_call_without_a_client_certificate_is_refused(http):
     async with http.post("/v1/drain") as answer:
         assert answer.status == 403
         assert "certificate" in (await answer.json(content_type=None))["detail"]

@@ -148,7 +148,7 @@ async def test_a_field_with_a_wrong_value_is_named_and_nothing_is_proposed(edge,
 
 
 @pytest.mark.parametrize(("shape", "name"), FIELDS, ids=lambda v: getattr(v, "__name__", v))
-async def test_a_field_that_is_missing_or_there_twice_is_named(edge, shape, name):
+async def test_a_missing_or_duplicate_field_is_named(edge, shape, name):
     method, path = CALLS[shape]
     good = good_values(shape)
     if KINDS[shape][name] is not bool:
@@ -258,7 +258,7 @@ async def test_an_id_in_a_url_that_is_not_canonical_is_named(edge, bad):
         (ProofBody, "ke1", 0),
     ],
 )
-async def test_an_invalid_group_element_is_refused_uncharged(edge, element, shape, name, at):
+async def test_an_invalid_group_element_is_refused_without_a_charge(edge, element, shape, name, at):
     method, path = CALLS[shape]
     good = good_values(shape)
     data = bytearray(b64u_decode(good[name]))
@@ -293,7 +293,7 @@ async def test_a_bad_token_is_refused_on_every_call(edge):
     assert edge.world.log.entries == []
 
 
-async def test_a_call_without_a_token_is_401_and_says_how(edge):
+async def test_a_call_without_a_token_is_401_and_explains_how_to_authenticate(edge):
     for method, path in EVERY_CALL:
         status, body, headers = await edge.ask(method, path, token=None)
         assert (status, body["code"]) == (401, "token")
@@ -304,14 +304,14 @@ async def test_a_call_without_a_token_is_401_and_says_how(edge):
     "authorization",
     ["", "Bearer", "Bearer ", "Basic YTpi", "Bearer a b", "Bearer a.b.c", "x" * 5000],
 )
-async def test_an_authorization_that_is_no_token_is_401(edge, authorization):
+async def test_an_authorization_header_without_a_token_is_401(edge, authorization):
     body = await edge.problem(
         "GET", "/v1/record", token=None, headers={"Authorization": authorization}
     )
     assert (body["status"], body["code"]) == (401, "token")
 
 
-async def test_the_algorithm_is_the_keys_and_never_the_headers(edge):
+async def test_the_algorithm_comes_from_the_key_and_never_from_the_token_header(edge):
     now = int(time.time())
     claims = jwt.decode(edge.token, options={"verify_signature": False})
     pem = edge.world.public_pem()
@@ -358,7 +358,7 @@ async def test_the_algorithm_is_the_keys_and_never_the_headers(edge):
         ),
     ],
 )
-async def test_each_scope_opens_its_own_calls_only(edge, scope, allowed):
+async def test_each_scope_allows_only_its_own_calls(edge, scope, allowed):
     token = edge.world.token(time.time(), scope=scope)
     for method, path in EVERY_CALL:
         status, _, _ = await edge.ask(method, path, token=token)
@@ -368,7 +368,7 @@ async def test_each_scope_opens_its_own_calls_only(edge, scope, allowed):
 # ---------------------------------------------------------------- other requests
 
 
-async def test_the_open_documents_need_no_token(edge):
+async def test_the_public_documents_need_no_token(edge):
     status, vault, headers = await edge.ask("GET", "/v1/vault", token=None)
     assert status == 200
     assert vault["cluster_id"] == str(CLUSTER_ID)
@@ -381,7 +381,7 @@ async def test_the_open_documents_need_no_token(edge):
     assert len(document["paths"]) == 9
 
 
-async def test_only_a_restored_vault_names_a_restore(edge):
+async def test_the_vault_document_mentions_a_restore_only_after_one(edge):
     assert "restored" not in (await edge.ask("GET", "/v1/vault"))[1]
     edge.world.nodes[1].api.adopt(restored(edge.world.cluster, epoch=358))
     assert (await edge.ask("GET", "/v1/vault"))[1]["restored"] == {"epoch": 358, "guesses": 3}
@@ -407,7 +407,7 @@ async def test_a_delete_needs_exactly_one_canonical_era(edge, query):
     assert edge.world.log.entries == []
 
 
-async def test_a_query_or_a_body_that_a_call_does_not_have_is_refused(edge):
+async def test_an_unexpected_query_or_body_is_refused(edge):
     for method, path in (("GET", "/v1/record?x=1"), ("POST", "/v1/attempts?x=1")):
         assert (await edge.problem(method, path))["code"] == "malformed"
     assert (await edge.problem("GET", "/v1/record", raw=b"{}"))["code"] == "malformed"
@@ -423,7 +423,7 @@ async def test_a_valid_request_id_is_returned_and_any_other_replaced(edge, given
     assert headers["X-Request-Id"]
 
 
-async def test_a_draining_node_takes_nothing_new_and_charges_nothing(edge):
+async def test_a_draining_node_refuses_new_requests_and_charges_nothing(edge):
     edge.world.nodes[1].assembly.gate.draining = True
     status, body, headers = await edge.ask("POST", "/v1/attempts", good_values(AttemptBody))
     assert (status, body["code"], body["charged"]) == (503, "draining", "no")
@@ -452,7 +452,7 @@ async def test_an_account_over_its_rate_gets_retry_after(tmp_path):
     world.close()
 
 
-async def test_a_node_whose_slots_are_taken_answers_busy(tmp_path):
+async def test_a_node_without_free_request_slots_answers_busy(tmp_path):
     world = World(tmp_path, limits=Limits(concurrent_requests=1, account_per_minute=0))
     async with listening(world) as session:
         edge = ApiClient(world, session)
@@ -463,7 +463,7 @@ async def test_a_node_whose_slots_are_taken_answers_busy(tmp_path):
     world.close()
 
 
-async def test_bodies_that_never_end_take_no_slot_from_others(tmp_path):
+async def test_unfinished_request_bodies_hold_no_request_slot(tmp_path):
     world = World(tmp_path, limits=Limits(concurrent_requests=1, account_per_minute=0))
     async with listening(world) as session:
         edge = ApiClient(world, session)
@@ -481,7 +481,7 @@ async def test_bodies_that_never_end_take_no_slot_from_others(tmp_path):
     world.close()
 
 
-async def test_a_failure_inside_is_a_plain_500_with_an_honest_charge(edge, monkeypatch):
+async def test_an_internal_error_is_a_plain_500_with_the_correct_charged_field(edge, monkeypatch):
     def broken(*_args):
         raise RuntimeError("secret detail")
 
@@ -491,7 +491,7 @@ async def test_a_failure_inside_is_a_plain_500_with_an_honest_charge(edge, monke
     assert "secret" not in json.dumps(body)
 
 
-async def test_the_whole_life_of_an_account_over_http(edge, world):
+async def test_the_whole_lifecycle_of_an_account_works_over_http(edge, world):
     phone = Phone(world)
     made = await phone.prepare()
     registration = f"/v1/registrations/{b64u_encode(made.registration_id)}"
@@ -553,12 +553,12 @@ async def test_the_whole_life_of_an_account_over_http(edge, world):
 
 
 @pytest.mark.parametrize(("token", "error"), [(None, ""), ("a.b.c", ', error="invalid_token"')])
-async def test_only_a_token_that_was_sent_is_called_invalid(edge, token, error):
+async def test_a_missing_token_is_not_reported_as_invalid(edge, token, error):
     _, _, headers = await edge.ask("GET", "/v1/record", token=token)
     assert headers["WWW-Authenticate"] == f'Bearer realm="quorumvault"{error}'
 
 
-async def test_only_pages_of_allowed_origins_may_ask_and_read_problems(edge):
+async def test_cors_allows_only_the_configured_origins_also_for_errors(edge):
     page, node = {"Origin": "https://app.test"}, edge.world.nodes[1]
     preflight = {"Access-Control-Request-Method": "DELETE"}
     assert (await edge.ask("OPTIONS", "/v1/record", headers=page | preflight))[0] == 405

@@ -34,7 +34,7 @@ async def test_a_wrong_password_is_counted_and_opens_nothing(phone):
         assert (await phone.look(node)).guesses_remaining == LIMIT - 1
 
 
-async def test_a_proof_empties_the_list(phone):
+async def test_a_proof_resets_the_attempts(phone):
     await phone.register()
     await phone.attempt(phone.guess(b"wrong")[1])
     await phone.recover(2)
@@ -54,7 +54,7 @@ async def test_the_same_ke1_sent_to_all_nodes_is_charged_once_and_evaluates_to_o
     assert len({w["element_sha256"] for w in combined}) == 1
 
 
-async def test_a_hundred_concurrent_guesses_are_evaluated_exactly_limit_times(phone, world):
+async def test_of_a_hundred_concurrent_guesses_exactly_the_limit_is_evaluated(phone, world):
     await phone.register()
     guesses = [phone.guess(b"wrong %d" % n)[1] for n in range(100)]
     results = await asyncio.gather(
@@ -73,7 +73,7 @@ async def test_a_hundred_concurrent_guesses_are_evaluated_exactly_limit_times(ph
     assert (await phone.look(4)).state == "exhausted"
 
 
-async def test_the_right_password_on_the_last_guess_may_be_asked_again_and_proven(phone):
+async def test_a_correct_last_guess_can_be_repeated_and_proven(phone):
     await phone.register()
     for n in range(LIMIT - 1):
         await phone.attempt(phone.guess(b"wrong %d" % n)[1], n % 5 + 1)
@@ -112,7 +112,9 @@ async def test_with_fewer_than_three_share_servers_nothing_is_charged(phone, wor
     assert len(world.log.entries) == before
 
 
-async def test_three_nodes_away_are_no_quorum_and_not_a_fault_of_hsms(phone, world, monkeypatch):
+async def test_three_unreachable_nodes_are_reported_as_no_quorum_and_not_as_an_hsm_fault(
+    phone, world, monkeypatch
+):
     await phone.register()
     for node in (3, 4, 5):
         world.nodes[node].device.healthy = False
@@ -121,7 +123,7 @@ async def test_three_nodes_away_are_no_quorum_and_not_a_fault_of_hsms(phone, wor
     assert (problem.code, problem.charged) == (Code.NO_QUORUM, Charged.NO)
 
 
-async def test_the_own_hsm_away_spends_nothing(phone, world):
+async def test_no_guess_is_charged_while_the_local_hsm_is_unavailable(phone, world):
     await phone.register()
     world.nodes[1].device.healthy = False
     problem = await refused(phone.attempt(phone.guess()[1], 1))
@@ -129,7 +131,7 @@ async def test_the_own_hsm_away_spends_nothing(phone, world):
     assert (await phone.look(2)).guesses_remaining == LIMIT
 
 
-async def test_two_data_centers_gone_are_enough_left_to_evaluate(phone, world):
+async def test_an_attempt_is_evaluated_with_two_data_centers_down(phone, world):
     await phone.register()
     for node in (2, 3):
         world.nodes[node].device.healthy = False
@@ -146,14 +148,14 @@ async def test_peers_behind_cut_links_are_replaced_by_the_next_nearest(phone, wo
     assert problem.guesses_remaining == LIMIT - 1
 
 
-async def test_a_peer_that_hangs_is_hedged(phone, world):
+async def test_another_peer_is_asked_if_one_hangs(phone, world):
     await phone.register()
     world.nodes[2].host.held = True
     assert await phone.recover(1) == KEY
     assert world.nodes[1].assembly.metrics.hedges._value.get() >= 1
 
 
-async def test_full_ledgers_are_named(phone, world):
+async def test_full_ledgers_of_the_peers_are_reported_as_ledger_full(phone, world):
     await phone.register()
     for node in (2, 3, 4, 5):
         world.nodes[node].host.full_ledger = True
@@ -185,7 +187,7 @@ async def test_a_proven_attempt_sent_again_is_superseded(phone):
     assert (problem.code, problem.charged) == (Code.SUPERSEDED, Charged.NO)
 
 
-async def test_a_peer_in_a_later_era_than_the_outcome_supersedes_and_tells_the_charge(phone, world):
+async def test_an_attempt_is_superseded_and_charged_if_the_peers_are_in_a_later_era(phone, world):
     await phone.register()
     _, ke1 = phone.guess()
     record_id = phone.record_id
@@ -255,7 +257,7 @@ async def test_charged_is_right_for_every_result_of_a_charge(phone, world, resul
         (1, True, True, UNKNOWN),
     ],
 )
-async def test_a_charge_without_enough_shares_still_says_whether_it_was_spent(
+async def test_an_attempt_without_enough_shares_reports_whether_it_was_charged(
     phone, world, sends, jumped, replayed, charged
 ):
     await phone.register()
@@ -285,7 +287,7 @@ async def test_verify_with_five_seats_answers_verified(phone):
     phone.opened(state, answer)
 
 
-async def test_verify_with_three_seats_says_so(phone, world):
+async def test_verify_with_three_seats_answers_unverified(phone, world):
     await phone.register()
     for node in (4, 5):
         world.nodes[node].device.healthy = False
@@ -325,7 +327,7 @@ async def test_without_verify_a_wrong_share_gives_a_wrong_answer_that_verify_rep
     assert again.replayed
 
 
-async def test_a_client_that_goes_away_leaves_nothing_waiting_and_stays_charged(phone, world):
+async def test_a_disconnected_client_leaves_no_waiting_task_and_stays_charged(phone, world):
     await phone.register()
     for node in (2, 3, 4, 5):
         world.nodes[node].host.held = True
@@ -341,7 +343,7 @@ async def test_a_client_that_goes_away_leaves_nothing_waiting_and_stays_charged(
     assert (await phone.look(2)).guesses_remaining == LIMIT - 1
 
 
-async def test_the_collection_gives_up_when_its_time_is_over(phone, world, monkeypatch):
+async def test_collecting_shares_ends_at_its_deadline(phone, world, monkeypatch):
     await phone.register()
     monkeypatch.setattr(combine, "COLLECT_S", 0.05)
     for node in (2, 3, 4, 5):

@@ -135,7 +135,9 @@ def rewrite_head(folder):
         (rewrite_head, "is kept in"),
     ],
 )
-async def test_the_chain_continues_after_a_lost_file_and_says_so(world, tmp_path, damage, reason):
+async def test_the_hash_chain_continues_after_a_lost_file_and_records_the_loss(
+    world, tmp_path, damage, reason
+):
     with Audited(tmp_path, world) as node:
         await node.lines()
     shutil.copy(tmp_path / "audit/trail.sqlite", tmp_path / "copy")
@@ -151,7 +153,7 @@ async def test_the_chain_continues_after_a_lost_file_and_says_so(world, tmp_path
     assert gap.after < deleted.index == gap.index
 
 
-async def test_retention_limits_the_size_and_names_a_sink_that_lacks_lines(node):
+async def test_retention_limits_the_size_and_names_a_sink_that_missed_lines(node):
     (registered,) = await node.lines()
     await node.trail.set_consumers(["quick", "away"])
     head = await node.trail.append([Line(kind="request", actor="x" * 3000)] * 300)

@@ -89,7 +89,7 @@ async def test_a_second_backup_is_refused_until_the_first_client_is_gone(source)
 @pytest.mark.parametrize(
     ("leader", "paced_s", "paced"), [(2, 600, True), (0, 600, False), (2, 0, False)]
 )
-async def test_a_node_pauses_while_it_has_clients_and_time(
+async def test_a_backup_is_paced_while_the_node_serves_clients_and_has_time_left(
     source, reader, monkeypatch, leader, paced_s, paced
 ):
     pauses = asyncio.Queue()
@@ -115,7 +115,7 @@ async def test_the_store_does_not_grow_while_the_node_waits_for_its_client(sourc
     assert pages[-1] - pages[0] < 10
 
 
-async def test_the_client_sees_a_cut_file_when_the_disk_gets_short_meanwhile(source, reader):
+async def test_the_client_gets_a_truncated_file_if_disk_space_becomes_short(source, reader):
     nearly_short = Space(0, 100, 11, 100)
     # One look before the shard, one for each of its three segments, one before the first is sent.
     reader.space = iter([*[ROOMY] * 5, nearly_short]).__next__

@@ -44,7 +44,7 @@ async def test_messages_of_any_size_arrive_in_order_and_get_their_own_answers(pa
     assert (pair.seen, answers) == (["first", *texts], [text * 2 for text in texts])
 
 
-async def test_a_slow_request_delays_no_other_and_is_cancelled_with_its_asker(pair):
+async def test_a_slow_request_delays_no_other_and_is_cancelled_with_its_caller(pair):
     held = asyncio.create_task(pair.near.ask("hold", str))
     await until(lambda: pair.seen)
     assert await pair.near.ask("a", str) == "aa"
@@ -54,7 +54,7 @@ async def test_a_slow_request_delays_no_other_and_is_cancelled_with_its_asker(pa
 
 
 @pytest.mark.parametrize("text", ["fail", "x" * (MOST - 9)], ids=["raises", "answer too large"])
-async def test_a_failure_ends_one_request_and_never_counts_as_not_sent(pair, text):
+async def test_a_failure_ends_one_request_and_is_never_reported_as_not_sent(pair, text):
     with pytest.raises(ChannelError, match=r"raised \w+$") as raised:
         await pair.near.ask(text, str)
     assert (raised.type, len(pair.errors)) == (ChannelError, 1)

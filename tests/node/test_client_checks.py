@@ -31,7 +31,9 @@ from tests.support.cluster.reissue import DAY, reissue
         ([-120, -120, -120, 0], "120 s behind"),
     ],
 )
-def test_only_three_peers_can_show_that_a_clock_is_wrong(ahead_of_peers_s, problem):
+def test_a_clock_is_reported_as_wrong_only_if_three_peers_disagree_with_it(
+    ahead_of_peers_s, problem
+):
     found = client_checks.clock_problem(client_checks.clock_offset_s(ahead_of_peers_s, 5))
     assert found.partition(" the other")[0] == problem
 
@@ -45,7 +47,7 @@ def test_only_three_peers_can_show_that_a_clock_is_wrong(ahead_of_peers_s, probl
         (50, "the authority's certificate expired"),
     ],
 )
-def test_the_dates_of_the_own_chain_count_but_not_those_of_a_former_authority(day, problem):
+def test_only_the_dates_of_the_current_certificate_chain_are_checked(day, problem):
     former, authority = create_authority("former", days=5), create_authority("own", days=40)
     own = reissue(authority, node_uri(UUID(int=1), 1), ["localhost"], begins_in=DAY)
     chain = [load_pem_x509_certificate(each.cert_pem) for each in (own, former, authority)]
@@ -54,7 +56,7 @@ def test_the_dates_of_the_own_chain_count_but_not_those_of_a_former_authority(da
     assert found.partition(" 20")[0] == problem
 
 
-def test_saved_keys_of_a_tenant_are_enough():
+def test_saved_keys_of_a_tenant_pass_the_check():
     saved, without = TenantLine("one", 1, "is down"), TenantLine("two", 0, "is down")
     assert not client_checks.tenant_keys_problem([saved])
     assert "tenant two: jwks_url is down" in client_checks.tenant_keys_problem([saved, without])

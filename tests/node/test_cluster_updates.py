@@ -98,7 +98,7 @@ def stored(tmp_path: Path) -> FileOnDisk:
     return FileOnDisk(tmp_path / "node" / "cluster.json")
 
 
-async def test_a_newer_file_is_on_disk_before_it_is_followed(stored: FileOnDisk) -> None:
+async def test_a_newer_file_is_stored_before_it_is_applied(stored: FileOnDisk) -> None:
     assert await stored.cluster_file.store(encode(TWO))
     assert load(stored.path) == TWO
     assert stored.followed == []
@@ -108,7 +108,7 @@ async def test_a_newer_file_is_on_disk_before_it_is_followed(stored: FileOnDisk)
 
 
 @pytest.mark.parametrize("offered", [FOUNDING, OTHERWISE, FOREIGN])
-async def test_a_file_that_is_no_continuation_changes_nothing(
+async def test_a_file_that_does_not_extend_the_current_one_changes_nothing(
     stored: FileOnDisk, offered: ClusterFile
 ) -> None:
     await stored.cluster_file.store(encode(ONE))
@@ -120,7 +120,7 @@ async def test_a_file_that_is_no_continuation_changes_nothing(
     assert stored.cluster_file.current == ONE
 
 
-async def test_a_file_that_cannot_be_written_is_not_followed(stored: FileOnDisk) -> None:
+async def test_a_file_that_cannot_be_written_is_not_applied(stored: FileOnDisk) -> None:
     stored.path.unlink()
     stored.path.mkdir()  # not even root can replace a directory by a file
     with pytest.raises(ClusterFileError, match="cannot be written"):
@@ -212,7 +212,7 @@ async def test_the_operator_is_answered_before_the_replaced_node_ends(listener: 
     assert await listener.put(encode(ONE)) == (200, {"revision": 1, "changed": True})
 
 
-async def test_a_node_follows_the_file_although_the_operator_hung_up(
+async def test_a_node_applies_the_file_even_if_the_operator_disconnects(
     listener: Listener, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The file is on disk, so at the next try the node would consider it unchanged and never follow
@@ -327,7 +327,9 @@ async def test_a_cancelled_write_does_not_overwrite_a_newer_file(tmp_path, monke
     assert followed[0] == 1, "what was kept for him is followed, though he heard nothing of it"
 
 
-async def test_acts_and_refusals_are_in_the_audit_trail(listener: Listener, audited) -> None:
+async def test_operator_actions_and_refusals_are_in_the_audit_trail(
+    listener: Listener, audited
+) -> None:
     await listener.put(encode(ONE))
     await listener.put(encode(OTHERWISE))
     await listener.put(encode(TWO), "peer")
@@ -342,7 +344,9 @@ async def test_acts_and_refusals_are_in_the_audit_trail(listener: Listener, audi
     assert sorted(lines[0].details["members"]) == [1, 2, 3, 5, 6]
 
 
-async def test_an_act_that_cannot_be_recorded_is_not_done(listener: Listener, stored, audited):
+async def test_an_action_that_cannot_be_audited_is_not_performed(
+    listener: Listener, stored, audited
+):
     audited.set_writable(writable=False)
     status, problem = await listener.put(encode(ONE))
     assert (status, problem["code"]) == (503, "disk")

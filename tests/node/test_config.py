@@ -76,7 +76,7 @@ def test_a_good_file_has_absolute_paths_and_defaults(folder):
         ("[hsm]", "[hsm", "is not TOML"),
     ],
 )
-def test_a_mistake_is_one_line_that_names_it(folder, old, new, named):
+def test_each_mistake_is_reported_in_one_line_that_names_it(folder, old, new, named):
     assert old in GOOD
     assert named in refused(folder, GOOD.replace(old, new))
 
@@ -86,14 +86,14 @@ def test_a_missing_file_is_named(folder):
     assert str(folder / "node.toml") in refused(folder)
 
 
-def test_a_tenant_twice_without_key_ids_is_refused(folder):
+def test_a_duplicate_tenant_without_key_ids_is_refused(folder):
     tenant = GOOD[GOOD.index("[[tenants]]") :]
     assert "another kid" in refused(folder, GOOD + tenant)
     (folder / "node.toml").write_text(GOOD + tenant + 'kid = "b"\n')
     assert len(load(folder / "node.toml", {}).tenants) == 2
 
 
-def test_no_tenant_at_all_is_refused(folder):
+def test_a_configuration_without_tenants_is_refused(folder):
     assert "tenants" in refused(folder, GOOD[: GOOD.index("[[tenants]]")])
 
 
@@ -172,7 +172,7 @@ def test_a_tenant_key_that_is_no_public_key_is_refused(tmp_path):
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_files_that_windows_saved_mean_the_same(folder, encoding):
+def test_files_saved_on_windows_are_read_the_same(folder, encoding):
     before = load(folder / "node.toml", {})
     for path in folder.iterdir():
         path.write_text(path.read_text(), encoding, newline="\r\n")
@@ -183,7 +183,7 @@ def test_a_key_of_500_parts_is_refused(folder):
     assert "a key of over" in refused(folder, "a." * 499 + "a = 1\n" + GOOD)
 
 
-def test_a_short_address_that_the_system_understands_is_valid_but_a_wrong_one_is_not(folder):
+def test_an_abbreviated_address_is_valid_only_if_the_system_can_parse_it(folder):
     config = load(folder / "node.toml", {"QUORUMVAULT_LISTEN_OPS": "0:9090"})
     assert config.listen.ops == ("0", 9090)
     assert "listen.ops: an IPv4" in refused(folder, node_toml(ops="127.0.0.256:9090"))
@@ -199,7 +199,7 @@ def test_a_tenant_key_may_be_der_or_openssh(tmp_path, form):
     assert load_public_key(tmp_path / "key", "EdDSA") == key
 
 
-def test_several_workers_need_the_level_and_a_shard_each(folder):
+def test_several_workers_need_a_high_enough_level_and_at_least_one_shard_each(folder):
     assert "cannot be checked" in refused(folder, f"workers = {FOUNDING.shards}\n{GOOD}")
     save(folder / "cluster.json", at_level(FOUNDING, 3))
     assert "has level 3; use 1 until 'quorumvault cluster finalize'" in refused(folder)
@@ -233,7 +233,7 @@ def test_a_sign_in_limit_that_would_not_be_enforced_is_refused(folder):
         ("[hsm]", "drain_s = 3\n[hsm]", set()),
     ],
 )
-def test_a_shared_setting_changes_its_own_digest(folder, old, new, names):
+def test_changing_a_shared_setting_changes_only_its_digest(folder, old, new, names):
     path, found = folder / "node.toml", []
     for text in (GOOD, GOOD.replace(old, new)):
         path.write_text(text)

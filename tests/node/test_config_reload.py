@@ -125,7 +125,9 @@ def run_with(ground, **dates):
 
 
 @pytest.mark.parametrize(("days_left", "loads"), [(151, 0), (149, 1), (-1, 1)])
-async def test_a_node_loads_only_the_tls_files_and_only_when_due(ground, days_left, loads):
+async def test_automatic_renewal_loads_only_the_tls_files_and_only_when_due(
+    ground, days_left, loads
+):
     run_with(ground, ends_in=days_left * DAY)
     await ground.reloader.load_renewal()
     ground.put(ground.renewed())
@@ -134,7 +136,7 @@ async def test_a_node_loads_only_the_tls_files_and_only_when_due(ground, days_le
     assert [each.changed for each in ground.used] == [("tls.cert", "tls.key")] * loads
 
 
-async def test_half_a_renewal_is_reported_once_and_only_if_it_lasts(ground):
+async def test_an_incomplete_renewal_is_reported_once_and_only_if_it_persists(ground):
     run_with(ground, ends_in=DAY)
     new = ground.renewed()
     ground.tls.cert.write_bytes(new.cert_pem)
@@ -147,7 +149,9 @@ async def test_half_a_renewal_is_reported_once_and_only_if_it_lasts(ground):
 
 
 @pytest.mark.parametrize(("days_left", "loads"), [(1, 0), (-1, 1)])
-async def test_only_an_expired_node_changes_authority_and_pair_at_once(ground, days_left, loads):
+async def test_only_an_expired_node_loads_a_new_authority_and_certificate_together(
+    ground, days_left, loads
+):
     run_with(ground, ends_in=days_left * DAY)
     write_tls(ground.root, create_authority("next"), NODE)
     await ground.reloader.load_renewal()
@@ -421,7 +425,7 @@ def test_other_settings_reload_although_the_certificate_in_use_has_expired(groun
     assert ground.reloader._plan().changed == ("limits.body_bytes",)
 
 
-def test_a_key_is_in_no_repr(ground):
+def test_no_repr_shows_a_private_key(ground):
     key = ground.tls.key.read_bytes()
     running = ground.reloader.running
     assert key == running.pair.key_pem
@@ -431,7 +435,7 @@ def test_a_key_is_in_no_repr(ground):
 
 @pytest.mark.parametrize("field", ["ca", "cert"])
 @pytest.mark.parametrize("words", ["cannot be read", "not a PEM"])
-def test_a_missing_or_malformed_tls_file_is_named_with_its_key(ground, field, words):
+def test_a_missing_or_malformed_tls_file_is_reported_with_its_setting(ground, field, words):
     path = getattr(ground.tls, field)
     path.unlink() if words == "cannot be read" else path.write_text("x")
     with pytest.raises(ConfigError, match=f"tls.{field}_file .*{words}"):
@@ -441,7 +445,7 @@ def test_a_missing_or_malformed_tls_file_is_named_with_its_key(ground, field, wo
 # ---- the parts that use the new values
 
 
-def test_fewer_slots_count_those_under_way(ground):
+def test_a_lowered_slot_limit_counts_the_running_requests(ground):
     slots = RequestSlots(3)
     with slots, slots:
         slots.resize(1)
@@ -451,7 +455,7 @@ def test_fewer_slots_count_those_under_way(ground):
         pass
 
 
-def test_an_accounts_rate_changes_and_what_it_sent_counts_on():
+def test_changing_the_account_rate_limit_keeps_earlier_requests_counted():
     rate = AccountRate(2, lambda: 0.0)
     account = b"a"
     for _ in range(2):
@@ -466,7 +470,7 @@ def test_an_accounts_rate_changes_and_what_it_sent_counts_on():
         rate.admit(account)
 
 
-def test_a_token_of_a_key_that_is_trusted_no_more_is_refused_though_it_was_remembered(ground):
+def test_a_cached_token_is_refused_once_its_key_is_no_longer_trusted(ground):
     old = ground.write_tenant()
     tenants = read_config(ground.path).config.tenants
     tokens = Tokens(tenants, "demo", lambda _iss, _sub: b"", lambda: 1000.0)

@@ -91,7 +91,7 @@ async def stand(world: World, monkeypatch):
         yield made
 
 
-async def test_five_that_answer_are_a_healthy_cluster(stand):
+async def test_five_answering_nodes_are_a_healthy_cluster(stand):
     found = await stand.survey().state()
     assert (found.verdict, found.failures_tolerated, found.threshold) == ("healthy", 2, 3)
     assert [node.reachable for node in found.nodes] == [True] * 5
@@ -101,7 +101,7 @@ async def test_five_that_answer_are_a_healthy_cluster(stand):
     assert msgspec.json.decode(msgspec.json.encode(found), type=type(found)) == found
 
 
-async def test_concurrent_requests_share_a_round_and_one_that_is_cancelled_does_not_end_it(stand):
+async def test_concurrent_requests_share_one_survey_and_cancelling_one_does_not_end_it(stand):
     survey = stand.survey()
     first = asyncio.ensure_future(survey.state())
     others = [asyncio.ensure_future(survey.state()) for _ in range(20)]
@@ -207,7 +207,7 @@ HOSTILE = {
     "case",
     [pytest.param(case, marks=[pytest.mark.slow] if case == "slow" else []) for case in HOSTILE],
 )
-async def test_a_malformed_answer_makes_the_node_silent_with_a_reason(stand, case, monkeypatch):
+async def test_a_malformed_answer_marks_the_node_as_silent_with_a_reason(stand, case, monkeypatch):
     make, reason = HOSTILE[case]
     if reason == "no answer":
         monkeypatch.setattr(state, "ASK_S", 3.0)
@@ -222,7 +222,7 @@ async def test_a_malformed_answer_makes_the_node_silent_with_a_reason(stand, cas
     assert MAX_ANSWER_BYTES == 1_048_576
 
 
-async def test_a_closed_port_says_so(stand):
+async def test_a_closed_port_is_reported(stand):
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
         stand.addresses[4] = f"127.0.0.1:{taken.getsockname()[1]}"
@@ -259,7 +259,7 @@ async def test_the_survey_uses_no_proxy_and_sends_no_cookie(stand, monkeypatch):
     assert head.startswith(b"get /console/node.json http/1.1")
 
 
-async def test_texts_of_other_nodes_are_cut(stand):
+async def test_long_texts_of_other_nodes_are_truncated(stand):
     nasty = "<script>alert(1)</script>\n\x1b[31m" + "x" * 5_000
     await stand.serve(4, http(msgspec.json.encode(view(4, stand.cluster_id, alarms=[nasty]))))
     found = await stand.survey().state()
@@ -269,7 +269,7 @@ async def test_texts_of_other_nodes_are_cut(stand):
     assert all(len(line) <= 200 and line.isprintable() for line in found.why)
 
 
-async def test_without_any_answer_there_is_still_a_state(stand, monkeypatch):
+async def test_a_state_is_returned_even_if_no_node_answers(stand, monkeypatch):
     monkeypatch.setattr(state, "ASK_S", 0.05)
     for node in (2, 3, 4, 5):
         await stand.serve(node, mute)

@@ -70,7 +70,7 @@ def test_config_show_gives_an_equivalent_file_without_secrets(write):
     assert load(file, {}) == config
 
 
-def test_validate_refuses_a_sink_that_is_away_and_creates_no_file(write, tmp_path):
+def test_validate_refuses_an_unreachable_sink_and_creates_no_file(write, tmp_path):
     command = ["validate", "--config", str(write(SINK + 'file = "logs/audit"'))]
     assert "sinks[0] ('s')" in str(CliRunner().invoke(app, command).exception)
     assert CliRunner().invoke(app, [*command, "--offline"]).exit_code == 0

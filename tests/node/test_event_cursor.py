@@ -80,7 +80,7 @@ async def test_a_foreign_or_damaged_cursor_is_refused(nodes):
             await read(nodes[0], cursor=cursor)
 
 
-async def test_a_node_without_quorum_does_not_answer_that_nothing_happened(nodes):
+async def test_a_node_without_quorum_does_not_return_an_empty_page(nodes):
     with pytest.raises(Problem, match="ask another node"):
         await read(nodes[0], quorum=False)
 

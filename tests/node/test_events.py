@@ -171,7 +171,7 @@ async def test_a_waiting_reader_is_woken_by_the_next_event(events):
         ([("limit", "1000"), ("after", "0")], Query(0, 1000)),
     ],
 )
-def test_a_query_is_understood(pairs, query):
+def test_a_valid_query_is_parsed(pairs, query):
     assert parse_query(pairs) == query
 
 
@@ -321,7 +321,7 @@ CASES = {
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_the_events_between_two_observations(case):
+def test_events_are_derived_from_two_consecutive_observations(case):
     before, now, told = CASES[case]
     found = list(transitions(before, now))
     assert [(each.kind, each.level) for each in found] == told
@@ -331,7 +331,7 @@ def test_the_events_between_two_observations(case):
 @pytest.mark.parametrize(
     ("locked", "text"), [(1, "1 account was locked"), (3, "3 accounts were locked")]
 )
-def test_lockouts_are_only_a_count(locked, text):
+def test_lockouts_are_reported_only_as_a_count(locked, text):
     (told,) = transitions(WELL, observed(counters={"lockouts": locked}))
     assert (told.text, told.shard, told.peer) == (text, None, None)
 

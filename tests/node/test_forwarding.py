@@ -74,7 +74,7 @@ def counted(node, name, **labels):
     )
 
 
-async def test_the_owner_charges_and_all_else_happens_once(two):
+async def test_the_owning_worker_charges_and_the_request_is_counted_once(two):
     two.owner.api._tokens.adopt([])
     status, body, _ = await two.edge.ask(*two.attempt)
     assert (status, body["guesses_remaining"]) == (200, LIMIT - 1)
@@ -84,13 +84,13 @@ async def test_the_owner_charges_and_all_else_happens_once(two):
     assert [counted(each, "tenant_guesses") for each in workers] == [0, 1]
 
 
-def test_the_limits_of_a_sign_in_reach_the_owner():
+def test_the_limits_of_a_sign_in_reach_the_owning_worker():
     caller = Caller("demo", "é", frozenset({"a"}), 1.5, bytes(32), SignInLimits(60, 3), 7)
     sent = msgspec.msgpack.encode(forwarding.Call("GET", b"/", caller, b""))
     assert msgspec.msgpack.decode(sent, type=forwarding.Call).caller == caller
 
 
-async def test_the_owner_limits_the_rate_of_the_account(two):
+async def test_the_owning_worker_limits_the_rate_of_the_account(two):
     two.owner.api._rate.retune(1)
     await two.edge.ask(*two.attempt)
     status, body, headers = await two.edge.ask(*two.attempt)
@@ -98,7 +98,7 @@ async def test_the_owner_limits_the_rate_of_the_account(two):
     assert int(headers["Retry-After"]) > 30
 
 
-async def test_the_owner_says_what_was_charged(two):
+async def test_the_owning_worker_reports_what_was_charged(two):
     two.owner.host.scripted.append(Unknown("lost", sends=1))
     assert (await two.edge.problem(*two.attempt))["charged"] == "unknown"
     two.owner.device.break_seals = True
@@ -106,7 +106,7 @@ async def test_the_owner_says_what_was_charged(two):
     assert (body["charged"], body["guesses_remaining"]) == ("yes", LIMIT - 1)
 
 
-async def test_an_owner_that_ends_may_have_charged_only_what_was_sent(two):
+async def test_if_the_owning_worker_ends_only_forwarded_requests_have_an_unknown_charge(two):
     held = await held_attempt(two)
     await two.end_owner()
     assert (await held)[1]["charged"] == "unknown"
@@ -114,7 +114,7 @@ async def test_an_owner_that_ends_may_have_charged_only_what_was_sent(two):
     assert (body["code"], body["charged"]) == ("busy", "no")
 
 
-async def test_a_silent_owner_may_have_charged(two, monkeypatch):
+async def test_the_charge_is_unknown_if_the_owning_worker_does_not_answer(two, monkeypatch):
     monkeypatch.setattr(forwarding, "ANSWER_S", 0.05)
     two.owner.host.held = True
     body = await two.edge.problem(*two.attempt)
@@ -127,7 +127,7 @@ async def test_a_client_that_hangs_up_frees_its_slot_and_is_counted(two):
     assert counted(two.owner, "tenant_guesses", charged="unknown") == 1
 
 
-async def test_both_workers_drain_a_request_under_way(two):
+async def test_both_workers_wait_for_a_forwarded_request_when_they_drain(two):
     held = await held_attempt(two)
     idle = [asyncio.create_task(x.assembly.slots.until_idle()) for x in (two.entry, two.owner)]
     two.owner.assembly.gate.draining = True
@@ -141,7 +141,7 @@ async def test_both_workers_drain_a_request_under_way(two):
 
 
 @pytest.mark.parametrize(("token", "status"), [(b"right", b"200"), (b"\xff", b"401")])
-async def test_worker_0_answers_tenants(world, two, token, status):
+async def test_worker_0_answers_the_event_requests_of_tenants(world, two, token, status):
     two.owner.api.events = TenantEvents(None, world.cluster, bytes(32), lambda: True)
     two.owner.api.events.adopt([SimpleNamespace(tenant="demo", tokens=["right"])])
     reader, writer = await asyncio.open_connection("127.0.0.1", two.port)

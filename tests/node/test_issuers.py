@@ -138,7 +138,9 @@ APPLE = {
         ("photos", APPLE, 86_400),
     ],
 )
-async def test_a_providers_token_counts_only_for_its_own_app(documented, name, claims, lifetime):
+async def test_the_token_of_a_provider_is_valid_only_for_its_own_app(
+    documented, name, claims, lifetime
+):
     token = documented.sign("rsa", claims, lifetime)
     assert {documented.account(token, scope) for scope in Scope} == {(name, claims["sub"])}
     for other in ({"aud": "another-app"}, {"iss": claims["iss"] + "5"}):
@@ -155,7 +157,7 @@ async def test_a_mapped_claim_replaces_the_default_one(documented):
         assert documented.account(documented.sign("rsa", claims)) == status
 
 
-async def test_accounts_stay_when_the_issuer_moves(documented):
+async def test_accounts_are_kept_when_the_issuer_url_changes(documented):
     old, new = (
         documented.sign("rsa", PLAIN | {"iss": f"https://{host}.example.com"})
         for host in ("old", "new")
@@ -167,7 +169,7 @@ async def test_accounts_stay_when_the_issuer_moves(documented):
     assert moved == {documented.account(old)} == {("https://old.example.com", "al")}
 
 
-async def test_a_file_gives_only_its_signing_keys_and_the_account_may_be_any_claim(node):
+async def test_only_signing_keys_are_read_from_a_key_file_and_any_claim_can_name_the_account(node):
     weak = jwk(rsa.generate_private_key(65537, 1024), "RS256", "weak")  # noqa: S505
     changes = ({"use": "enc"}, {"alg": "PS256"}, {"key_ops": []}, {"d": "AQ"}, {"n": "!"}, {"e": 3})
     others = (7, weak, {"kty": "oct", "k": "AA"}, {"kty": "EC"}, JWK["old"] | {"crv": "X25519"})
@@ -191,7 +193,7 @@ async def test_a_new_key_is_fetched_once_and_no_request_waits_for_it(node):
 
 
 @pytest.mark.parametrize(("left", "status"), [([JWK["new"]], 401), ([], 503)])
-async def test_a_withdrawn_key_ends_even_for_a_token_in_the_cache(node, left, status):
+async def test_a_withdrawn_key_is_refused_even_for_a_cached_token(node, left, status):
     await node.start()
     token = node.sign("old")
     assert node.account(token) == AL
@@ -210,7 +212,7 @@ OUTAGES = {
 
 
 @pytest.mark.parametrize("reason", OUTAGES)
-async def test_the_last_keys_serve_for_a_week_of_outage_also_after_a_restart(node, reason):
+async def test_saved_keys_are_used_for_a_week_of_outage_even_after_a_restart(node, reason):
     await node.start()
     node.issuer.status, node.issuer.body = OUTAGES[reason]
     await node.after(MAX_AGE_S - 1)
@@ -236,14 +238,14 @@ async def test_a_fetch_has_a_time_limit(node, monkeypatch):
     assert "does not answer within" in node.sets.report()[0].error
 
 
-async def test_keys_that_were_saved_without_the_nodes_key_are_not_used(node):
+async def test_saved_keys_that_the_node_did_not_authenticate_are_not_used(node):
     await node.start(state_key=b"x" * 32)
     node.issuer.status = 500
     await node.start()
     assert node.under("old") == 503
 
 
-async def test_keys_serve_although_they_cannot_be_saved(node):
+async def test_fetched_keys_are_used_even_if_they_cannot_be_saved(node):
     await node.start()
     (saved,) = node.folder.glob("jwks-*")
     saved.unlink()

@@ -233,7 +233,7 @@ async def test_a_connection_with_a_complete_request_is_never_closed_for_another(
         assert await here.answer() == b"served"
 
 
-async def test_a_body_that_does_not_come_keeps_nobody_out() -> None:
+async def test_a_missing_request_body_does_not_block_other_clients() -> None:
     async with ground(1) as here:
         reader, writer = await here.tls()
         writer.write(b"POST /body HTTP/1.1\r\nHost: vault\r\nContent-Length: 9\r\n\r\nh")
@@ -252,7 +252,7 @@ async def test_a_client_is_served_while_many_idle_connections_come() -> None:
             assert await until_closed(reader)
 
 
-async def test_whoever_leaves_is_counted_no_more() -> None:
+async def test_closed_connections_no_longer_count_against_the_limit() -> None:
     async with ground(8) as here:
         _, gone = await here.plain()
         _, wrong = await here.plain()

@@ -38,7 +38,7 @@ def test_lines_for_a_full_disk_are_counted():
     assert writer.dropped == 100
 
 
-def test_a_line_after_the_end_of_the_log_raises_nothing():
+def test_logging_after_the_log_is_closed_raises_nothing():
     writer = LogWriter(sys.__stderr__.fileno())
     writer.close()
     assert writer.write(LINE) == len(LINE)
@@ -59,7 +59,7 @@ def test_a_service_ends_although_nobody_reads_its_output():
         assert service.wait(60) == 0
 
 
-def test_a_node_that_may_start_no_thread_still_says_why_it_ends(monkeypatch, capfd):
+def test_a_node_that_cannot_start_threads_still_logs_why_it_ends(monkeypatch, capfd):
     def refuse(_thread):
         raise RuntimeError("can't start new thread")
 

@@ -64,7 +64,7 @@ def assert_one_copy(node, workers):
     assert json.loads((node.data / "identity.json").read_text())["format"] == min(workers, 2)
 
 
-def test_a_released_directory_opens_unchanged_and_moves(tmp_path, monkeypatch):
+def test_a_directory_of_a_released_version_opens_unchanged_and_can_be_moved(tmp_path, monkeypatch):
     node = unpacked(tmp_path, monkeypatch)
     file = node.data / "store/data.mdb"
     released, before = file.read_bytes(), node.contents(1)
@@ -110,7 +110,9 @@ def crash_images(node, workers, folder):
 
 
 @pytest.mark.parametrize(("source", "target", "then"), [(1, 2, 2), (2, 1, 3)])
-def test_after_a_crash_at_any_step_one_whole_copy_counts(node, tmp_path, source, target, then):
+def test_a_crash_at_any_step_of_a_move_leaves_one_complete_active_copy(
+    node, tmp_path, source, target, then
+):
     before = node.contents(source)
     counting = []
     for image in crash_images(node, target, tmp_path):
@@ -123,7 +125,7 @@ def test_after_a_crash_at_any_step_one_whole_copy_counts(node, tmp_path, source,
     assert 3 < switch < len(counting) - 3
 
 
-def test_a_move_is_not_cleaned_up_while_the_copy_that_counts_is_damaged(node, tmp_path):
+def test_a_move_is_not_cleaned_up_while_the_active_copy_is_damaged(node, tmp_path):
     node.save(tmp_path)
     node.contents(2)
     node.put_back(tmp_path, "data/store")
@@ -134,7 +136,7 @@ def test_a_move_is_not_cleaned_up_while_the_copy_that_counts_is_damaged(node, tm
 
 
 @pytest.mark.parametrize("table", TABLES)
-def test_a_copy_that_lacks_a_row_never_counts(node, monkeypatch, table):
+def test_a_copy_that_lacks_a_row_never_becomes_active(node, monkeypatch, table):
     def lossy(*args):
         for index, batch in regroup.regroup(*args):
             batch.ops.remove(next(op for op in batch.ops if op[1] == table))
@@ -185,7 +187,7 @@ def test_a_move_measures_the_disk_that_gets_the_copies(node, monkeypatch, source
     assert f"free in {place}, which has {1 << 30}:" in refusal(node, target, EXIT_CONFIGURATION)
 
 
-def test_the_latest_audit_head_and_peer_start_of_any_worker_count(node):
+def test_a_move_keeps_the_latest_audit_head_and_peer_incarnation_of_all_workers(node):
     with node.opened(3) as workers:
         for worker, number in zip(workers, (90, 100, 80), strict=True):
             put(worker, "meta", schema.META_AUDIT_HEAD, b'{"seq":%d}' % number)
@@ -198,7 +200,7 @@ def test_the_latest_audit_head_and_peer_start_of_any_worker_count(node):
     assert joined["marks", schema.marks_key(2)] == (100, bytes([100]))
 
 
-def test_an_incarnation_is_used_up_once_any_worker_has_stamped_it(node):
+def test_an_incarnation_is_not_reused_once_any_worker_has_stamped_it(node):
     first = node.start(3)
     taken = [node.start(3, stamped=stamped) - first for stamped in (0, 1, 1, 2, 0)]
     assert taken == [1, 1, 2, 3, 4]
@@ -206,7 +208,7 @@ def test_an_incarnation_is_used_up_once_any_worker_has_stamped_it(node):
     assert node.start(1) - first == 4
 
 
-def test_a_new_node_starts_with_several_workers_once(node):
+def test_a_new_node_can_start_with_several_workers_but_not_again_from_an_empty_disk(node):
     node.enrol_again()
     assert node.start(4) == 1
     shutil.rmtree(node.data)

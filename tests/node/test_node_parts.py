@@ -71,7 +71,7 @@ async def test_each_check_fails_for_its_own_reason(inputs, changes, status, name
     assert failing(changed) == [name]
 
 
-async def test_a_shard_without_a_leader_or_behind_is_named(inputs):
+async def test_a_shard_that_lags_or_has_no_leader_is_named(inputs):
     first, *rest = inputs.status.groups
     for changes, name in (({"leader": 0}, "quorum"), ({"catching_up": True}, "caught-up")):
         groups = (msgspec.structs.replace(first, **changes), *rest)
@@ -80,7 +80,7 @@ async def test_a_shard_without_a_leader_or_behind_is_named(inputs):
         assert (check.name, check.detail.endswith("shard 0")) == (name, True)
 
 
-async def test_a_leader_that_is_heard_but_not_reached_does_not_count(inputs):
+async def test_a_leader_that_is_reachable_in_only_one_direction_does_not_count(inputs):
     change = msgspec.structs.replace
     status = change(
         inputs.status,
@@ -110,7 +110,7 @@ async def test_a_node_that_applies_nothing_while_its_leader_is_ahead_is_not_read
     assert [failing(health.refresh()[0]) for _ in reads] == [behind, [], [], behind, []]
 
 
-async def test_probes_share_a_result_and_an_operator_gets_a_new_one(inputs):
+async def test_probes_share_a_cached_result_and_an_operator_gets_a_fresh_one(inputs):
     taken = []
     clock = SimpleNamespace(now=0.0)
 
@@ -145,7 +145,7 @@ async def ask(ops: OpsListener, path: str, method: str = "GET") -> web.Response:
     return await ops.serve(make_mocked_request(method, path))
 
 
-async def test_livez_and_readyz(world, inputs):
+async def test_livez_and_readyz_report_the_health_of_the_node(world, inputs):
     ops = listener(inputs, world)
     assert (await ask(ops, "/livez")).status == 200
     assert (await ask(ops, "/readyz")).status == 200
@@ -171,7 +171,7 @@ async def test_a_load_balancer_can_ignore_a_few_shards(world, inputs, leaderless
     assert (await ask(ops, "/readyz")).status == (503 if leaderless else 200)
 
 
-async def test_metrics_have_no_account(phone, world):
+async def test_metrics_name_no_account(phone, world):
     await phone.register()
     await phone.attempt(phone.guess()[1])
     text = (await rendered(world)).decode()
@@ -210,7 +210,7 @@ async def test_the_draining_metric_is_1_for_a_stopping_node_and_a_drained_one(in
     assert found["quorumvault_ready"] == [[1.0], [0.0]]
 
 
-def test_slots_are_given_back_whatever_happens():
+def test_request_slots_are_always_released():
     slots = RequestSlots(1)
     with pytest.raises(RuntimeError), slots:
         raise RuntimeError
@@ -228,7 +228,7 @@ async def test_until_idle_waits_for_the_last_request():
     await slots.until_idle()
 
 
-def test_the_rate_refills_evenly_and_forgets_the_quiet(monkeypatch):
+def test_the_rate_limit_refills_evenly_and_forgets_idle_accounts(monkeypatch):
     from node.api import admission
 
     monkeypatch.setattr(admission, "MAX_ACCOUNTS", 10)
@@ -252,13 +252,13 @@ def test_the_rate_refills_evenly_and_forgets_the_quiet(monkeypatch):
     assert set(rate._full_at) <= {b"new %d" % n for n in range(10)}
 
 
-def test_a_limit_of_zero_is_none():
+def test_a_rate_limit_of_zero_means_no_limit():
     rate = AccountRate(0)
     for _ in range(1000):
         rate.admit(b"a")
 
 
-def test_the_hedge_learns_and_stays_within_its_bounds():
+def test_the_hedge_delay_adapts_and_stays_within_its_bounds():
     hedge = Hedge()
     assert hedge.after_s == MIN_HEDGE_S
     for _ in range(200):
@@ -270,7 +270,7 @@ def test_the_hedge_learns_and_stays_within_its_bounds():
 
 
 @pytest.mark.parametrize("code", Code)
-def test_every_problem_has_its_whole_document(code):
+def test_every_problem_code_has_a_complete_problem_document(code):
     problem = Problem(code, "x: y", charged=Charged.UNKNOWN, guesses_remaining=3)
     body = json.loads(problem.body())
     assert body == {
@@ -296,11 +296,11 @@ def test_charges_of_one_request_combine(one, other, both):
     assert Charged(other).combined(Charged(one)) == both
 
 
-def test_shares_that_are_no_elements_settle_to_nothing():
+def test_invalid_shares_give_no_evaluation():
     assert settle(3, {1: b"\xff" * 32, 2: b"\xff" * 32, 3: b"\xff" * 32}, thorough=False) is None
 
 
-def test_the_witness_survives_and_names_only_hashes(tmp_path):
+def test_the_witness_file_is_appended_to_and_has_only_hashes(tmp_path):
     path = tmp_path / "witness.jsonl"
     for _ in range(2):
         witness = Witness(path, 1, 2)

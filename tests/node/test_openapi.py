@@ -23,7 +23,7 @@ def test_every_field_is_described_with_its_exact_length(shape):
             assert schema["properties"][name]["maxLength"] == -(-kind.MAX * 8 // 6)
 
 
-def test_every_reference_points_somewhere():
+def test_every_reference_resolves():
     def references(node):
         if isinstance(node, dict):
             if "$ref" in node:
@@ -39,7 +39,7 @@ def test_every_reference_points_somewhere():
         assert reference.rpartition("/")[2] in schemas
 
 
-def test_every_problem_is_reachable_or_outside_the_calls():
+def test_every_problem_code_is_documented_for_a_call_except_404_and_405():
     described = {
         code
         for calls in DOCUMENT["paths"].values()

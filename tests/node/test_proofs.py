@@ -27,7 +27,7 @@ def proposals(world) -> int:
     return sum(isinstance(c, Prove) for c, _ in world.log.entries)
 
 
-async def test_a_lost_answer_may_be_asked_again_at_any_node(phone, proven):
+async def test_a_proof_whose_answer_was_lost_can_be_repeated_at_any_node(phone, proven):
     answer, seed, ke1 = proven
     body = phone.proof(answer, seed, ke1)
     answers = [await phone.prove(body, n) for n in (1, 2, 3, 4, 5)]
@@ -78,7 +78,7 @@ async def test_a_wrong_signature_reaches_neither_log_nor_hsm(phone, world, prove
     assert world.nodes[1].device.calls == []
 
 
-async def test_another_era_is_superseded(phone, world, proven):
+async def test_a_proof_for_another_era_is_superseded(phone, world, proven):
     answer, seed, ke1 = proven
     good = phone.proof(answer, seed, ke1)
     problem = await refused(phone.prove(ProofBody(ke1, good.era + 1, good.signature)))
@@ -97,7 +97,7 @@ async def test_an_attempt_id_of_another_ke1_or_account_is_named(phone, world, pr
     assert problem.code is Code.MALFORMED
 
 
-async def test_an_attempt_that_was_never_charged_costs_one_barrier_and_no_hsm(phone, world):
+async def test_a_proof_of_an_uncharged_attempt_costs_one_barrier_and_no_hsm_call(phone, world):
     made = await phone.register()
     _, ke1 = phone.guess()
     era = (await phone.look()).era
@@ -113,7 +113,7 @@ async def test_an_attempt_that_was_never_charged_costs_one_barrier_and_no_hsm(ph
     assert device.calls == []
 
 
-async def test_a_node_that_lags_looks_again_behind_a_barrier(phone, world):
+async def test_a_lagging_node_reads_the_record_again_after_a_barrier(phone, world):
     await phone.register()
     world.nodes[5].host.held = True
     state, ke1 = phone.guess()
@@ -124,7 +124,7 @@ async def test_a_node_that_lags_looks_again_behind_a_barrier(phone, world):
     assert released.registration_id == answer.registration_id
 
 
-async def test_the_own_hsm_away_proposes_nothing(phone, world, proven):
+async def test_no_proof_is_proposed_while_the_local_hsm_is_unavailable(phone, world, proven):
     answer, seed, ke1 = proven
     world.nodes[2].device.healthy = False
     problem = await refused(phone.prove(phone.proof(answer, seed, ke1), 2))
@@ -132,7 +132,7 @@ async def test_the_own_hsm_away_proposes_nothing(phone, world, proven):
     assert proposals(world) == 0
 
 
-async def test_an_hsm_lost_after_the_proof_leaves_the_answer_to_any_other_node(
+async def test_if_the_hsm_fails_after_a_proof_another_node_can_release_the_key(
     phone, world, proven
 ):
     answer, seed, ke1 = proven

@@ -26,7 +26,7 @@ async def test_a_start_at_every_node_gives_the_same_answer_and_stores_nothing(ph
     assert (await phone.look()).state == "none"
 
 
-async def test_a_start_with_three_seats_is_unverified_and_with_two_refused(phone, world):
+async def test_a_start_is_unverified_with_three_seats_and_refused_with_two(phone, world):
     world.nodes[4].device.healthy = world.nodes[5].device.healthy = False
     _, _, answer = await phone.start(1, b"pw", os.urandom(32))
     assert not answer.verified
@@ -147,7 +147,7 @@ async def test_an_activation_with_a_wrong_signature_proposes_nothing(phone, worl
     assert len(world.log.entries) == before
 
 
-async def test_a_put_without_the_own_hsm_proposes_nothing(phone, world):
+async def test_no_put_is_proposed_while_the_local_hsm_is_unavailable(phone, world):
     made = await phone.prepare()
     world.nodes[2].device.healthy = False
     before = len(world.log.entries)
@@ -155,7 +155,7 @@ async def test_a_put_without_the_own_hsm_proposes_nothing(phone, world):
     assert len(world.log.entries) == before
 
 
-async def test_an_exhausted_account_registers_anew_with_a_full_list(phone, world):
+async def test_an_exhausted_account_can_register_again_and_gets_all_guesses(phone, world):
     await phone.register()
     for n in range(LIMIT):
         await phone.attempt(phone.guess(b"wrong %d" % n)[1])

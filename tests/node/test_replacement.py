@@ -79,7 +79,7 @@ def test_nothing_else_changes_before_the_file_is_saved(office: Office) -> None:
     assert connection["admin"]["urls"][3] == f"https://{place(6, 4).admin}"
 
 
-def test_a_second_run_keeps_the_folder_of_the_first(office: Office) -> None:
+def test_a_second_run_keeps_the_folder_of_the_first_run(office: Office) -> None:
     _, folder = office.replace(4, 6)
     key = (folder / "key.pem").read_bytes()
     office.replace(4, 6)

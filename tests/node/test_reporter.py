@@ -37,7 +37,7 @@ def test_before_the_first_batch_there_is_no_p99():
         ([0.001] * 980 + [0.03] * 20, 30.0),
     ],
 )
-def test_the_p99_of_the_batches(batches, p99_ms):
+def test_the_p99_of_batch_durations_is_reported(batches, p99_ms):
     timings = Timings()
     for seconds in batches:
         timings.batch(seconds)

@@ -83,7 +83,7 @@ async def test_an_uncharged_attempt_gets_no_share(phone, world, peer):
     assert refusals(world)[-1]["reason"].startswith("timeout")
 
 
-async def test_another_element_under_a_charged_attempts_name_gets_no_share(phone, world, peer):
+async def test_another_element_under_the_id_of_a_charged_attempt_gets_no_share(phone, world, peer):
     await phone.register()
     _, ke1 = phone.guess()
     await phone.attempt(ke1, 1)
@@ -104,7 +104,7 @@ async def test_a_charged_attempt_of_another_record_gets_no_share(phone, world, p
     assert refusals(world)[-1]["record_id"] == "00" * 32
 
 
-async def test_the_active_registrations_id_on_the_registration_path_evaluates_no_other_element(
+async def test_a_registration_request_with_the_active_id_evaluates_no_other_element(
     phone, world, peer
 ):
     made = await phone.register()
@@ -131,7 +131,9 @@ async def test_the_active_registrations_id_on_the_registration_path_evaluates_no
     assert all("does not match" in line["reason"] for line in refusals(world, "registration"))
 
 
-async def test_an_element_evaluated_for_a_fresh_id_is_under_another_key(phone, world, peer):
+async def test_an_element_for_a_new_registration_id_is_evaluated_under_another_key(
+    phone, world, peer
+):
     """Requests for registration shares do not help to guess: each element gets a key that depends
     on its own id.
     """
@@ -180,7 +182,7 @@ async def test_an_invalid_or_identity_element_is_refused(phone, world, peer, ele
     assert await peer.ask(ask) == Declined(9016, Reason.REFUSED)
 
 
-async def test_the_hsm_away_is_said(phone, world, peer):
+async def test_an_unavailable_hsm_is_reported_to_the_asking_peer(phone, world, peer):
     await phone.register()
     _, ke1 = phone.guess()
     await phone.attempt(ke1, 1)
@@ -190,7 +192,7 @@ async def test_the_hsm_away_is_said(phone, world, peer):
     )
 
 
-async def test_a_cancelled_ask_is_forgotten(phone, world, peer):
+async def test_a_cancelled_request_is_forgotten(phone, world, peer):
     await phone.register()
     world.nodes[1].assembly.exchange._service._max_wait_s = 60
     peer.send(AttemptAsk(9018, phone.record_id, 1, phone.guess()[1]))
@@ -201,7 +203,7 @@ async def test_a_cancelled_ask_is_forgotten(phone, world, peer):
     assert world.nodes[1].host.watchers[phone.record_id] == []
 
 
-async def test_a_lost_link_answers_what_was_asked_and_drops_what_it_asked(phone, world, peer):
+async def test_a_lost_link_fails_outgoing_requests_and_drops_incoming_ones(phone, world, peer):
     await phone.register()
     exchange = world.nodes[1].assembly.exchange
     exchange._service._max_wait_s = 60
@@ -265,7 +267,7 @@ def test_a_frame_of_the_largest_messages_fits(world):
     assert isinstance(ShareFrame([ask]), msgspec.Struct)
 
 
-async def test_asks_of_one_pass_travel_in_one_frame(phone, world):
+async def test_requests_of_one_loop_iteration_travel_in_one_frame(phone, world):
     await phone.register()
     before = world.nodes[1].frames
     guesses = [phone.guess(b"%d" % n)[1] for n in range(5)]

@@ -38,7 +38,7 @@ async def refused(call, code="sign-in-required"):
     return raised.value
 
 
-async def test_a_stolen_token_gets_three_guesses_and_a_new_sign_in_goes_on(world, phone):
+async def test_a_stolen_token_gets_three_guesses_and_a_new_sign_in_can_continue(world, phone):
     await phone.register()
     thief = signed_in(world, GUESSES, 100)
     for node in (1, 2, 3):
@@ -96,7 +96,7 @@ async def test_an_old_sign_in_is_not_charged_when_a_proof_overtakes_its_replay(w
     assert (await refused(replay)).guesses_remaining == LIMIT
 
 
-async def test_a_wrong_auth_time_is_an_invalid_token_only_where_it_is_used(world):
+async def test_a_wrong_auth_time_invalidates_a_token_only_if_limits_use_it(world):
     for value in (time.time() + 50, time.time() * 1000, "1700000000", True, -1, [], float("nan")):
         with pytest.raises(Problem, match="auth_time: must be a time") as raised:
             with_claim(world, GUESSES, value)
@@ -104,7 +104,7 @@ async def test_a_wrong_auth_time_is_an_invalid_token_only_where_it_is_used(world
         assert with_claim(world, SignInLimits(), value).caller.auth_time is None
 
 
-async def test_below_level_3_no_new_command_is_proposed_and_no_limit_ignored(world, phone):
+async def test_below_level_3_no_new_command_is_proposed_and_no_limit_is_ignored(world, phone):
     world.nodes[1].host.level = lambda: 2
     await phone.register()
     await refused(signed_in(world, AGE, 700).recover())

@@ -106,7 +106,7 @@ async def test_syslog_over_tcp_counts_octets(node, mutual_tls, secure):
         assert HEADER.fullmatch(message)[1] == line
 
 
-def test_a_syslog_server_that_closed_without_reading_has_not_accepted(monkeypatch):
+def test_lines_that_a_syslog_server_never_read_count_as_undelivered(monkeypatch):
     with socket.create_server(("127.0.0.1", 0)) as server:
         address = server.getsockname()
         channel = socket.create_connection(address)
@@ -117,7 +117,7 @@ def test_a_syslog_server_that_closed_without_reading_has_not_accepted(monkeypatc
 
 
 @pytest.mark.parametrize("fault", ["refuses the client", "does not read"])
-def test_a_tls_syslog_server_that_drops_the_data_has_not_accepted(mutual_tls, fault):
+def test_lines_that_a_tls_syslog_server_dropped_count_as_undelivered(mutual_tls, fault):
     context, tls = mutual_tls
 
     def serve():

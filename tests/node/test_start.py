@@ -153,7 +153,7 @@ def test_a_directory_in_use_is_a_conflict(ground, tmp_path):
     assert code == EXIT_CONFLICT
 
 
-def test_after_a_refusal_nothing_stays_open(ground):
+def test_a_refused_start_leaves_nothing_open(ground):
     with socket.create_server(("127.0.0.1", 0)) as other:
         ground.write(ops=f"127.0.0.1:{other.getsockname()[1]}")
         refused(ground)
@@ -174,7 +174,7 @@ def test_the_command_prints_one_line_and_the_exit_code(ground):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("under_systemd", "code"), [(False, EXIT_CONFIGURATION), (True, 75)])
-def test_a_token_that_is_not_there_is_one_line(ground, monkeypatch, under_systemd, code):
+def test_a_missing_hsm_token_is_reported_in_one_line(ground, monkeypatch, under_systemd, code):
     monkeypatch.setenv("NOTIFY_SOCKET", str(ground.root / "notify") if under_systemd else "")
     ended = ground.run()
     assert (ended.returncode, ended.stdout) == (code, "")

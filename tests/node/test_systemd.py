@@ -43,7 +43,7 @@ async def test_nothing_is_sent_without_a_watchdog_for_this_process(
         manager.recv(100)
 
 
-def test_a_manager_that_does_not_read_or_is_gone_does_not_stop_the_node(manager):
+def test_a_stalled_or_missing_service_manager_does_not_stop_the_node(manager):
     for _ in range(1000):
         systemd.notify("READY=1")
     assert manager.recv(100) == b"READY=1"

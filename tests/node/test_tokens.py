@@ -71,7 +71,7 @@ def test_each_algorithm_verifies_under_its_own_key(key, alg):
     assert "alice" not in repr(caller)
 
 
-def test_an_account_is_its_tenant_and_its_name_whatever_else_the_token_claims():
+def test_only_tenant_and_name_identify_an_account():
     verifier = tokens(tenant(ED, "EdDSA"))
     others = {"jti": "7", "nickname": "al", "azp": "app", "nonce": "n", "sid": "s", "email": "a@b"}
     named = {
@@ -83,14 +83,14 @@ def test_an_account_is_its_tenant_and_its_name_whatever_else_the_token_claims():
 
 @pytest.mark.parametrize(("key", "alg"), [(ED, "EdDSA"), (EC, "ES256"), (RSA, "RS256")])
 @pytest.mark.parametrize(("held", "held_alg"), [(ED, "EdDSA"), (EC, "ES256"), (RSA, "RS256")])
-def test_another_algorithm_than_the_keys_is_refused(key, alg, held, held_alg):
+def test_an_algorithm_that_does_not_match_the_key_is_refused(key, alg, held, held_alg):
     if alg == held_alg:
         return
     problem = refused(tokens(tenant(held, held_alg)), sign(key, alg))
     assert (problem.code, problem.detail[:5]) == (Code.TOKEN, "alg: ")
 
 
-def test_kid_picks_among_the_tenants_own_keys():
+def test_kid_selects_only_among_the_keys_of_the_tenant():
     verifier = tokens(tenant(ED, "EdDSA", "a"), tenant(ED2, "EdDSA", "b"))
     for key, kid in ((ED, "a"), (ED2, "b"), (ED, None), (ED2, None)):
         headers = {"kid": kid} if kid else None
@@ -110,7 +110,7 @@ def test_a_critical_header_is_refused():
     assert refused(tokens(tenant(ED, "EdDSA")), token).code is Code.TOKEN
 
 
-def test_a_token_of_exactly_24_hours_is_the_longest():
+def test_a_token_may_be_valid_for_at_most_24_hours():
     verifier = tokens(tenant(ED, "EdDSA"))
     verifier.caller(f"Bearer {sign(ED, 'EdDSA', exp=int(NOW) + 86_400)}", BOTH)
     too_long = sign(ED, "EdDSA", exp=int(NOW) + 86_401)
@@ -217,7 +217,7 @@ def test_the_audience_may_be_a_list_with_this_cluster(aud):
     tokens(tenant(ED, "EdDSA")).caller(f"Bearer {sign(ED, 'EdDSA', aud=aud)}", BOTH)
 
 
-def test_a_token_over_the_limit_is_refused_unread():
+def test_an_oversized_token_is_refused_without_parsing():
     problem = refused(tokens(tenant(ED, "EdDSA")), sign(ED, "EdDSA", pad="x" * MAX_TOKEN_BYTES))
     assert problem.detail.startswith("token: is over")
 

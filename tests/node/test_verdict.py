@@ -256,7 +256,7 @@ CASES = {
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_the_verdict_its_reasons_and_the_tolerated_failures(case):
+def test_each_situation_has_its_verdict_reasons_and_tolerated_failures(case):
     change, verdict, tolerated, lines = CASES[case]
     told = f.five()
     change(told)
@@ -284,7 +284,7 @@ def test_a_leader_that_does_not_answer_is_known_from_its_followers():
     assert [line.leader for line in judge(f.PLACES, told).shards] == [None, 2, 3]
 
 
-def test_links_of_a_node_that_is_cut_off_have_no_alarms_of_their_own():
+def test_the_links_of_an_isolated_node_raise_no_separate_alarms():
     told = f.five()
     dc_cut_off(5)(told)
     assert not [line for line in judge(f.PLACES, told).why if "no link" in line]
@@ -336,7 +336,7 @@ def test_a_shard_without_a_leader_is_reported_once():
     assert judge(f.PLACES, told).why == ["no leader for shard 2"]
 
 
-def test_a_node_that_alone_knows_no_leader_is_named():
+def test_a_node_that_is_the_only_one_without_a_leader_is_named():
     told = f.five()
     no_leader(told, 5)
     assert judge(f.PLACES, told).why == [
@@ -443,7 +443,7 @@ def test_a_budget_violation_has_its_runbook():
         ((0, 90, None, None, None), []),
     ],
 )
-def test_a_clock_that_differs_from_most_is_a_reason(clocks, reasons):
+def test_a_clock_that_differs_from_the_majority_is_reported(clocks, reasons):
     told = {n: f.changed(report, clock_s=clocks[n - 1]) for n, report in f.five().items()}
     assert [line.partition(";")[0] for line in judge(f.PLACES, told).why] == reasons
 
@@ -482,7 +482,9 @@ def test_a_handover_does_not_degrade_the_cluster():
         ("certificate", 5, "no-quorum", 0, "NodeNotReady"),
     ],
 )
-def test_a_node_that_clients_cannot_use_is_no_reserve(check, nodes, verdict, tolerated, runbook):
+def test_a_node_that_clients_cannot_use_lowers_the_tolerated_failures(
+    check, nodes, verdict, tolerated, runbook
+):
     told = {
         n: f.failing(each, check, "why") if n <= nodes else each for n, each in f.five().items()
     }
@@ -526,7 +528,7 @@ def test_without_a_quorum_the_vault_is_called_down_with_a_next_step(change, step
     assert f"docs/runbooks/{step}.md" in found.next_step
 
 
-def test_unequal_settings_are_shown_without_holding_up_a_rolling_change():
+def test_differing_settings_are_shown_without_blocking_a_rolling_change():
     told = f.five()
     for node, digest in {1: "a", 2: "a", 3: "b", 4: "a"}.items():  # node 5 is of an older version
         told[node] = f.changed(told[node], settings={"tenants": "a", "sign-in limits": digest})
@@ -546,7 +548,7 @@ def test_unequal_settings_are_shown_without_holding_up_a_rolling_change():
         ([0, 0, 0, 0, 99_400], "the storage has none of this vault", ["BackupOld"]),
     ],
 )
-def test_the_backup_is_as_old_as_most_nodes_say(times, text, alarms):
+def test_the_backup_age_is_the_one_that_most_nodes_report(times, text, alarms):
     told = {n: f.changed(r, clock_s=1e5, backup_at_s=times[n - 1]) for n, r in f.five().items()}
     found = judge(f.PLACES, told)
     assert (found.verdict, found.backup.text) == ("healthy", text)
@@ -562,7 +564,7 @@ def test_the_backup_is_as_old_as_most_nodes_say(times, text, alarms):
         ((3, 4, 5), False, "do not restart it", "follow docs/runbooks/FilesGone.md"),
     ],
 )
-def test_a_halted_node_is_not_taken_for_a_fault_of_the_network(nodes, is_back, advice, step):
+def test_a_halted_node_is_not_mistaken_for_a_network_fault(nodes, is_back, advice, step):
     told = f.five()
     for node in nodes:
         f.cut_off(told, node)

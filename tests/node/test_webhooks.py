@@ -112,7 +112,7 @@ async def test_a_damaged_position_repeats_events_and_loses_none(app, nodes):
     await until(lambda: summary(app.events) == [1, 2])
 
 
-def test_a_malformed_report_is_not_taken():
+def test_a_malformed_report_is_ignored():
     assert decode_report(FRAME_PREFIX + b"\x91\xa1\xff") is None
 
 

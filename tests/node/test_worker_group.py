@@ -56,7 +56,7 @@ async def test_a_refusal_reaches_the_caller_and_a_closed_group_counts_as_stopped
         await groups[0].call(1, Sample.refuse)
 
 
-async def test_a_worker_that_cannot_do_what_it_is_told_ends_the_node(groups, monkeypatch):
+async def test_a_worker_that_cannot_carry_out_a_command_stops_the_node(groups, monkeypatch):
     lines = []
     monkeypatch.setattr("node.workers.group.end_process", lines.append)
     groups[1].provide(Sample, Sample())
@@ -139,7 +139,7 @@ async def test_a_fault_of_one_worker_fails_the_check_of_the_node(world, check, i
     assert [each.name for each in checks(merged) if not each.ok] == [check]
 
 
-async def test_the_metrics_have_the_present_lag_of_the_slowest_worker(world, monkeypatch):
+async def test_the_metrics_have_the_current_lag_of_the_slowest_worker(world, monkeypatch):
     state, lags = WorkerState(world.nodes[1].assembly.check(), (), ()), [1.0, 2.0, 3.0]
     monkeypatch.setattr(Worker, "check", lambda _: state)
     monkeypatch.setattr(Worker, "activity", lambda i: Activity(msgspec.Struct(), None, lags[i]))
@@ -155,5 +155,5 @@ async def test_the_metrics_have_the_present_lag_of_the_slowest_worker(world, mon
         assert b"\nquorumvault_loop_late_max_seconds 1.5\n" in await overview.render_metrics()
 
 
-def test_the_stores_of_a_node_are_as_full_as_the_fullest():
+def test_a_node_reports_the_usage_of_its_fullest_store():
     assert merge.space([Space(80, 100, 7, 9), Space(40, 100, 7, 9)]) == Space(120, 150, 7, 9)

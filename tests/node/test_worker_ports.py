@@ -187,7 +187,7 @@ async def test_an_unfinished_hello_has_a_time_limit(nodes, monkeypatch, sent):
     assert (peer_listener(first).open, peer_listener(first).closed["handshake"]) == (0, 1)
 
 
-async def test_an_unfinished_hello_makes_room_for_a_peer(nodes, monkeypatch):
+async def test_an_unfinished_hello_is_dropped_to_make_room_for_a_peer(nodes, monkeypatch):
     monkeypatch.setattr(dealer, "HELLO_S", 600)
     first, _ = await nodes.start(1, 2)
     listener = first.listeners._open["peer"]
@@ -202,7 +202,7 @@ async def test_an_unfinished_hello_makes_room_for_a_peer(nodes, monkeypatch):
     assert peer_listener(first).closed["room"]
 
 
-async def test_clients_are_dealt_out_evenly_to_the_workers_that_listen(nodes):
+async def test_clients_are_distributed_evenly_among_the_listening_workers(nodes):
     async def served_by():
         async with aiohttp.request("GET", f"http://{nodes.cluster.node(1).client}") as answer:
             return int(await answer.text())
