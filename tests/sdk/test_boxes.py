@@ -28,7 +28,7 @@ def test_the_same_nonces_give_the_golden_bytes(monkeypatch):
     assert _sealing.seal_backup_key(EXPORT, RID, BLOBS["backup_key"]) == BLOBS["wrapped_key"]
 
 
-def test_no_changed_byte_opens():
+def test_a_box_with_any_changed_byte_does_not_open():
     box = BLOBS["proof_box"]
     for place in range(len(box)):
         changed = bytearray(box)
@@ -43,7 +43,7 @@ def test_another_key_or_registration_opens_nothing(export_key, registration):
         _sealing.open_backup_key(export_key, registration, BLOBS["wrapped_key"])
 
 
-def test_one_box_is_not_taken_for_the_other():
+def test_one_kind_of_box_does_not_open_as_the_other():
     with pytest.raises(ValueError, match="not sealed"):
         _sealing.open_backup_key(EXPORT, RID, BLOBS["proof_box"])
 

@@ -14,7 +14,7 @@ from quorumvault_engines.durable_file import remove_file, replace_file, write_ne
 KEY = bytes(range(32))
 
 
-def test_what_a_killed_write_left_is_removed_by_the_next_write_or_removal(tmp_path):
+def test_leftovers_of_a_killed_write_are_deleted_by_the_next_write_or_removal(tmp_path):
     path = tmp_path / "key.next"
     (tmp_path / ".key.next.new").write_bytes(b"half a key")
     replace_file(path, KEY)
@@ -43,7 +43,7 @@ def test_a_file_is_synced_before_it_replaces_the_old_one(tmp_path, monkeypatch):
     assert seen == ["file", "rename", "folder"]
 
 
-def test_a_write_that_was_killed_leaves_the_old_file_and_nothing_after_the_next(tmp_path):
+def test_a_killed_write_keeps_the_old_file_and_the_next_write_cleans_up(tmp_path):
     path = tmp_path / "x"
     replace_file(path, b"old")
     child = os.fork()
@@ -61,7 +61,7 @@ def test_a_write_that_was_killed_leaves_the_old_file_and_nothing_after_the_next(
     assert [(each.name, each.read_bytes()) for each in tmp_path.iterdir()] == [("x", b"newer")]
 
 
-def test_a_new_file_never_takes_the_place_of_another(tmp_path):
+def test_creating_a_new_file_never_replaces_an_existing_one(tmp_path):
     path = tmp_path / "digits"
     path.write_bytes(b"old")
     with pytest.raises(FileExistsError):
@@ -69,7 +69,7 @@ def test_a_new_file_never_takes_the_place_of_another(tmp_path):
     assert path.read_bytes() == b"old"
 
 
-def test_nothing_is_left_of_a_new_file_for_which_the_disk_had_no_room(tmp_path, monkeypatch):
+def test_a_new_file_that_does_not_fit_on_the_disk_leaves_nothing_behind(tmp_path, monkeypatch):
     def full(_: int) -> None:
         raise OSError(28, "No space left on device")
 

@@ -79,7 +79,7 @@ def test_new_objects_without_a_state_file_continue_the_guess_of_their_process(re
 
 
 @pytest.mark.slow
-def test_hasty_processes_without_a_state_file_leave_the_last_guesses(registered):
+def test_processes_without_a_state_file_do_not_use_up_the_last_guesses(registered):
     registered.vault.interfere = lose_attempts
     for kind in [errors.Unavailable] * 7 + [errors.LastGuesses]:
         with open_vault(registered, None, timeout_s=9) as phone, pytest.raises(kind) as caught:
@@ -131,7 +131,9 @@ async def test_a_call_that_is_cancelled_while_it_saves_ends_after_the_write(
         assert await phone.recover("right") == KEY
 
 
-async def test_a_verdict_that_its_caller_never_got_is_not_paid_for_again(registered, monkeypatch):
+async def test_a_result_that_the_caller_never_received_costs_no_second_guess(
+    registered, monkeypatch
+):
     loop, real = asyncio.get_running_loop(), _state.replace_file
 
     def cancel_at_the_last_write(path, data):
@@ -184,7 +186,7 @@ def test_a_registration_that_is_active_is_reported_although_the_disk_is_full(
 @pytest.mark.parametrize(
     ("writes", "charged", "says"), [(0, "no", "not sent"), (1, "yes", "was counted")]
 )
-def test_a_full_disk_tells_the_truth_about_the_guess(
+def test_the_error_for_a_full_disk_says_correctly_whether_the_guess_was_charged(
     vault, tmp_path, monkeypatch, writes, charged, says
 ):
     phone = Client(vault, tmp_path / "state")
@@ -248,7 +250,7 @@ def test_change_password_keeps_the_key(registered):
 # ---------------------------------------------------------------- other devices, clocks, networks
 
 
-def test_guesses_that_other_devices_hold_are_waited_for(vault):
+def test_recover_waits_while_open_attempts_of_other_devices_hold_all_guesses(vault):
     others = [Client(vault, None) for _ in range(10)]
     vault.interfere = lose_attempts
     for other in others:
@@ -266,7 +268,7 @@ def test_guesses_that_other_devices_hold_are_waited_for(vault):
     assert phone.recover() == KEY
 
 
-def test_two_data_centers_that_deny_a_proof_get_no_second_one(vault):
+def test_no_second_proof_is_sent_after_two_data_centers_refuse_the_first(vault):
     def deny(call, answer):
         reply = answer()
         return problem(409, "superseded") if call.path.endswith("/proof") else reply
@@ -277,7 +279,7 @@ def test_two_data_centers_that_deny_a_proof_get_no_second_one(vault):
     assert Client(vault, None).status().era == 2
 
 
-def test_a_proof_that_a_new_password_overtook_costs_no_guess_of_that_one(vault):
+def test_a_proof_overtaken_by_a_password_change_costs_no_guess_of_the_new_password(vault):
     def overtake(call, answer):
         if call.path.endswith("/proof"):
             vault.interfere = None
@@ -354,14 +356,14 @@ async def test_a_proxy_tunnels_tls_to_the_node(served, monkeypatch):
 
 
 @pytest.mark.parametrize("token", ["abc\r\n", " Bearer abc", "\ufeffabc"])
-def test_a_token_is_taken_as_files_and_headers_have_it(served, token):
+def test_a_token_is_accepted_in_the_forms_found_in_files_and_headers(served, token):
     with open_vault(served, token=token) as phone:
         phone.status()
     assert set(served.tokens) == {None, "Bearer abc"}
 
 
 @pytest.mark.parametrize("token", ["", "a\nb", "a\0b\0", lambda: None])
-def test_what_is_no_token_is_refused_at_once(served, token):
+def test_a_malformed_token_is_refused_at_once(served, token):
     with (
         open_vault(served, token=token) as phone,
         pytest.raises(errors.Denied, match="the token is"),
@@ -370,7 +372,7 @@ def test_what_is_no_token_is_refused_at_once(served, token):
 
 
 @pytest.mark.parametrize("is_async", [False, True])
-async def test_one_token_serves_a_call_and_never_blocks_the_loop(served, is_async):
+async def test_a_token_is_fetched_once_for_each_call_without_blocking_the_loop(served, is_async):
     in_loop = []
 
     def plain():
@@ -413,7 +415,7 @@ def test_an_error_and_the_log_name_the_request_and_the_node(served, caplog):
     assert "canary" not in caplog.text
 
 
-def test_accounts_share_connections_and_what_is_known_of_the_nodes(served):
+def test_accounts_share_connections_and_knowledge_about_the_nodes(served):
     with Vault([served.urls[1]], ca_file=served.ca, token="a", state_file=None) as first:
         first.status()
         sockets = first._vault._account.pool.transport._sockets
@@ -476,19 +478,19 @@ def test_help_says_what_a_call_does():
         (NFD.encode(), NFD, None),
     ],
 )
-def test_the_forms_of_a_password(typed, first, second):
+def test_a_password_has_a_normalized_form_and_possibly_a_second_unicode_form(typed, first, second):
     assert password_bytes(typed) == first.encode()
     assert other_form(typed) == (second and second.encode())
 
 
 @pytest.mark.parametrize("registered_as", [NFC, NFD, NFD.encode()])
-def test_a_password_opens_from_either_keyboard(served, registered_as):
+def test_a_password_works_in_composed_and_decomposed_unicode(served, registered_as):
     with open_vault(served) as phone:
         phone.register(registered_as, KEY)
         assert phone.recover(NFC) == phone.recover(NFD) == KEY
 
 
-def test_the_other_form_is_counted_and_spares_the_last_guesses(vault):
+def test_the_second_unicode_form_costs_a_guess_and_is_skipped_for_the_last_guesses(vault):
     phone, outcomes = Client(vault, None), []
     for _ in range(6):
         with pytest.raises(errors.WrongPassword) as caught:
@@ -497,7 +499,7 @@ def test_the_other_form_is_counted_and_spares_the_last_guesses(vault):
     assert outcomes == [(8, True), (6, True), (4, True), (2, True), (1, False), (0, False)]
 
 
-def test_an_interrupted_other_form_is_continued_without_the_first(vault):
+def test_an_interrupted_try_of_the_second_form_resumes_without_repeating_the_first(vault):
     def lose_the_second(call, answer):
         reply = answer()
         return None if used(vault) == 2 else reply
@@ -567,7 +569,7 @@ def test_a_token_that_expires_during_a_call_is_renewed(served):
         assert phone.status().state == "none"
 
 
-def test_a_vault_that_is_dropped_is_freed(served):
+def test_an_unreferenced_vault_is_garbage_collected(served):
     phone = open_vault(served)
     phone.status()
     freed = threading.Event()

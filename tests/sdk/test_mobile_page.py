@@ -85,7 +85,7 @@ def test_the_page_shows_every_call_with_the_vectors_bytes():
     assert fences("http") == [vector.shown_exchange(each) for each in CALLS.values()]
 
 
-def test_every_call_of_the_page_is_one_that_the_node_takes():
+def test_the_node_accepts_every_request_on_the_page():
     shapes = {
         "Started": api.RegistrationStartBody,
         "Stored": api.RegistrationBody,
@@ -114,7 +114,7 @@ def test_every_call_of_the_page_is_one_that_the_node_takes():
         ("Deleted", api.DeletionAnswer),
     ],
 )
-def test_every_answer_of_the_page_is_one_that_the_node_gives_and_the_sdk_takes(name, ours):
+def test_every_response_on_the_page_matches_the_node_and_is_accepted_by_the_sdk(name, ours):
     answer = CALLS[name].answer
     fields = {each.encode_name for each in msgspec.structs.fields(ours)}
     assert answer.keys() == fields - {"restored"}  # the vault of the page was never restored
@@ -132,7 +132,7 @@ def test_each_call_of_the_page_has_its_heading():
 # ------------------------------------------------------------------ the product takes the vector
 
 
-def test_identifiers_and_contents_are_the_products():
+def test_identifiers_and_contents_match_the_product():
     fields_ = (V["record_id"], vector.BIRTH_ERA, V["request"], V["proof_key"])
     assert identifiers.registration_id(*fields_) == RID
     assert identifiers.attempt_id(V["record_id"], V["ke1"]) == V["attempt_id"]
@@ -144,7 +144,7 @@ def test_identifiers_and_contents_are_the_products():
 
 
 @pytest.mark.parametrize("name", ["activation", "prove"])
-def test_signatures_are_the_products_and_pass_its_strict_check(name):
+def test_signatures_match_the_product_and_pass_its_strict_check(name):
     message, signature = V[f"{name}_message"], V[f"{name}_signature"]
     assert _engines.ed25519_public_key(V["proof_seed"]) == V["proof_key"]
     assert _engines.ed25519_sign(V["proof_seed"], message) == signature
@@ -198,14 +198,14 @@ def test_the_product_opens_the_vectors_ke2():
 
 
 @pytest.mark.parametrize("place", [0, 40, 64, 191, 192, 224, 319])
-def test_a_changed_byte_of_ke2_opens_nowhere(place):
+def test_a_ke2_with_a_changed_byte_opens_in_neither_client(place):
     changed = bytearray(V["ke2"])
     changed[place] ^= 1
     with pytest.raises((_engines.OpaqueOpenError, ValueError)):
         _engines.opaque_login_finish(client_state(), PASSWORD, bytes(changed))
 
 
-def test_the_products_vault_answers_a_ke2_that_the_page_opens():
+def test_the_client_of_the_page_opens_a_ke2_from_the_real_vault():
     ke2 = _engines.opaque_ke2(
         V["ke1"],
         V["record"],
@@ -217,7 +217,7 @@ def test_the_products_vault_answers_a_ke2_that_the_page_opens():
     assert sodium.login_finish(state, PASSWORD, ke2).export_key == V["export_key"]
 
 
-def test_what_both_ways_lead_to_is_the_same():
+def test_registration_and_login_derive_the_same_keys():
     for name in ("unblinded", "oprf_output", "stretched", "randomized_password", "export_key"):
         assert V[f"login_{name}"] == V[name]
 
@@ -253,7 +253,7 @@ def test_the_sdk_resumed_with_the_pages_attempt_sends_the_pages_proof_and_gets_t
     assert session.state.attempt is None
 
 
-def test_the_backups_names_and_digits_are_the_products():
+def test_backup_names_and_digits_match_the_product():
     of = keys.Keys.of(V["backup_key"])
     assert of.key_id == V["key_id"]
     assert f"`{of.folder}`" in PAGE
@@ -263,7 +263,7 @@ def test_the_backups_names_and_digits_are_the_products():
 # ------------------------------------------------------------------ the page's tables
 
 
-def test_the_vectors_of_enc_are_the_products():
+def test_the_enc_vectors_match_the_product():
     shown = next(each for each in fences("text") if each.startswith('enc("wrap-proof")'))
     parts = re.split(r"^enc\(.*\)$", shown, flags=re.MULTILINE)[1:]
     told = ["".join(part.split()) for part in parts]
@@ -306,7 +306,7 @@ def test_every_part_of_a_message_is_where_the_page_says():
     assert len(ends) == 6
 
 
-def test_time_outs_and_limits_on_the_page_are_the_sdks_and_the_nodes():
+def test_timeouts_and_limits_on_the_page_match_the_sdk_and_the_node():
     assert dict(table("| what | value |")) == {
         "to connect (TCP and TLS)": f"{_transport.CONNECT_TIMEOUT_S:g} s",
         "answer to `GET /v1/vault`": f"{_failover.INFO_TIMEOUT_S:g} s",
@@ -322,7 +322,7 @@ def test_time_outs_and_limits_on_the_page_are_the_sdks_and_the_nodes():
     }
 
 
-def test_other_figures_in_the_pages_prose_are_the_codes():
+def test_other_figures_in_the_text_of_the_page_match_the_code():
     for figure in (
         f"`guesses_remaining` is at least {_recovery.LAST_GUESSES},",
         f"after {', '.join(f'{each:g}' for each in _recovery.GRACE_WAITS_S)} s;",
@@ -345,7 +345,7 @@ def test_other_figures_in_the_pages_prose_are_the_codes():
         assert f"`{scope}`" in PAGE
 
 
-def test_the_ksf_on_the_page_is_the_products():
+def test_the_key_stretching_function_on_the_page_matches_the_product():
     told = "Argon2id version 0x13, 3 passes, 65,536 KiB, 4 lanes, salt 16 zero bytes,"
     told += " output 64 bytes"
     assert f"| key stretching (KSF) | {told} |" in PAGE
@@ -365,7 +365,7 @@ def test_the_page_says_what_to_do_about_every_refusal():
         assert user
 
 
-def test_the_page_believes_a_single_node_as_the_sdk_does():
+def test_the_page_trusts_a_single_node_in_the_same_cases_as_the_sdk():
     told = "Believed from one node: `forbidden`, `malformed`, `too-large`"
     assert told in PROSE
     assert set(re.findall(r"`([^`]+)`", told)) == _failover.ABOUT_THE_REQUEST

@@ -60,7 +60,7 @@ def test_a_proof_is_not_signed_for_an_era_that_another_data_center_does_not_know
     assert len({c.body["ke1"] for c in vault.calls if c.path == "/v1/attempts"}) == 1
 
 
-def test_an_era_that_another_data_center_has_left_behind_is_not_signed(vault, tmp_path):
+def test_no_proof_is_signed_for_an_era_that_is_over_at_another_data_center(vault, tmp_path):
     other, once = Client(vault, None), []
 
     def overtaken(call, answer):
@@ -105,7 +105,7 @@ def test_a_client_that_gets_an_answer_from_one_data_center_only_still_gets_its_k
     assert not phone.pauses  # the client asked another node without a pause
 
 
-def test_while_the_nearest_other_data_center_is_silent_the_next_is_asked(vault, tmp_path):
+def test_the_next_data_center_is_asked_while_the_nearest_one_is_silent(vault, tmp_path):
     liar = owned(5, "/v1/attempts", era=vault.era + 1)
     vault.interfere = lambda call, answer: None if call.node in {1, 2} else liar(call, answer)
     with pytest.raises(errors.Tampered, match="era"):
@@ -113,7 +113,7 @@ def test_while_the_nearest_other_data_center_is_silent_the_next_is_asked(vault, 
     assert proofs(vault) == []
 
 
-def test_a_proof_that_was_signed_already_is_repeated_without_another_look(vault, tmp_path):
+def test_a_signed_proof_is_repeated_without_looking_up_the_era_again(vault, tmp_path):
     vault.interfere = lambda call, answer: None if call.path.endswith("/proof") else answer()
     phone = Client(vault, tmp_path / "s")
     with pytest.raises(errors.Unavailable):
@@ -185,7 +185,7 @@ def test_one_node_behind_three_addresses_is_one_data_center(tmp_path):
     assert vault.record is None
 
 
-def test_data_centers_that_disagree_on_who_sits_where_confirm_nothing(tmp_path):
+def test_data_centers_that_disagree_about_the_seats_confirm_nothing(tmp_path):
     vault = HonestVault()
     phone = Client(vault, tmp_path / "s", nodes=(1, 2, 3))
 
@@ -216,7 +216,9 @@ def unconfirmed_phone(vault, path, *, pinned):
 
 
 @pytest.mark.parametrize("pinned", [True, False])
-def test_a_node_of_the_start_cannot_confirm_it_by_saying_verified(tmp_path, pinned):
+def test_a_node_that_took_part_in_the_start_cannot_confirm_it_by_claiming_verified(
+    tmp_path, pinned
+):
     vault = HonestVault()
     unconfirmed_phone(vault, tmp_path / "s", pinned=pinned)
     vault.interfere = owned(5, "/v1/attempts", verified=True)
@@ -226,7 +228,7 @@ def test_a_node_of_the_start_cannot_confirm_it_by_saying_verified(tmp_path, pinn
 
 
 @pytest.mark.parametrize("nodes", [(5,), (5, 1)])
-def test_a_node_of_the_start_cannot_confirm_it_by_moving_to_another_seat(tmp_path, nodes):
+def test_a_node_that_took_part_in_the_start_cannot_confirm_it_from_another_seat(tmp_path, nodes):
     vault = HonestVault()
     unconfirmed_phone(vault, tmp_path / "s", pinned=False)
     rows = [{"id": n, "seat": {5: 3, 3: 5}.get(n, n), "dc": "x"} for n in range(1, 6)]
@@ -268,7 +270,7 @@ def test_two_different_refusals_do_not_confirm_each_other(exhausted, tmp_path, l
         Client(exhausted, tmp_path / "s", nodes=nodes).recover(b"right")
 
 
-def test_the_same_node_behind_two_addresses_does_not_agree_with_itself(vault, tmp_path):
+def test_one_node_behind_two_addresses_does_not_count_as_two_that_agree(vault, tmp_path):
     def liar(call, answer):
         mine = call.node == 5 and call.path == "/v1/attempts"
         return problem(423, "locked") if mine else answer()
@@ -277,7 +279,7 @@ def test_the_same_node_behind_two_addresses_does_not_agree_with_itself(vault, tm
     assert Client(vault, tmp_path / "s", nodes=(5, 5, 1)).recover(b"right") == KEY
 
 
-def test_a_wrong_password_that_one_node_told_twice_is_not_called_verified(vault, tmp_path):
+def test_a_wrong_password_that_one_node_reported_twice_is_not_called_verified(vault, tmp_path):
     with pytest.raises(errors.WrongPassword) as caught:
         Client(vault, tmp_path / "s", nodes=(5, 5)).recover(b"wrong")
     assert not caught.value.verified

@@ -105,7 +105,7 @@ def test_without_a_second_data_center_to_ask_a_password_is_not_called_wrong(vaul
     assert wrong.value.remaining == 9  # the first attempt was finished; there was no second one
 
 
-def test_not_registered_is_believed_from_two_nodes(phone):
+def test_not_registered_is_believed_when_two_nodes_say_so(phone):
     phone.delete()
     phone.vault.calls.clear()
     with pytest.raises(errors.NotRegistered):
@@ -156,7 +156,9 @@ def recover_effects(vault) -> int:
 
 
 @pytest.mark.parametrize("before", [True, False])
-def test_killed_at_any_moment_the_same_password_costs_one_guess_in_all(vault, tmp_path, before):
+def test_after_a_kill_at_any_moment_the_same_password_costs_one_guess_in_total(
+    vault, tmp_path, before
+):
     for step in range(recover_effects(vault)):
         phone = Client(vault, tmp_path / f"{before}-{step}", kill_at=step, kill_before=before)
         vault.calls.clear()
@@ -171,9 +173,7 @@ def test_killed_at_any_moment_the_same_password_costs_one_guess_in_all(vault, tm
 
 
 @pytest.mark.parametrize("before", [True, False])
-def test_killed_at_any_moment_with_a_wrong_password_the_right_one_still_works(
-    vault, tmp_path, before
-):
+def test_after_a_kill_during_a_wrong_guess_the_right_password_still_works(vault, tmp_path, before):
     for step in range(7):
         phone = Client(vault, tmp_path / f"{before}-{step}", kill_at=step, kill_before=before)
         with contextlib.suppress(Killed, errors.WrongPassword):
@@ -182,7 +182,9 @@ def test_killed_at_any_moment_with_a_wrong_password_the_right_one_still_works(
 
 
 @pytest.mark.parametrize("before", [True, False])
-def test_killed_at_any_moment_the_same_wrong_password_costs_one_guess_in_all(tmp_path, before):
+def test_after_a_kill_at_any_moment_the_same_wrong_password_costs_one_guess_in_total(
+    tmp_path, before
+):
     costs = set()
     for step in range(9):
         vault = HonestVault()
@@ -293,7 +295,7 @@ def test_no_quorum_says_that_nothing_was_counted_and_keeps_no_attempt(vault, pho
         (["yes", "unknown"], "yes"),
     ],
 )
-def test_the_charge_of_all_sends_is_combined_yes_over_unknown_over_no(vault, phone, says, combined):
+def test_charged_combines_all_sends_with_yes_before_unknown_before_no(vault, phone, says, combined):
     def refuse(call, answer):
         if call.path != "/v1/attempts":
             return answer()
@@ -329,7 +331,7 @@ def test_retry_after_is_honoured(vault, phone):
     assert max(phone.pauses) > 3.5
 
 
-def test_an_attempt_that_never_opened_is_repeated_but_never_replaced(vault, phone):
+def test_an_unanswered_attempt_is_repeated_and_never_replaced(vault, phone):
     vault.interfere = lambda call, answer: (
         problem(409, "superseded", "yes") if call.path == "/v1/attempts" else answer()
     )
@@ -370,7 +372,7 @@ OTHER = b64u_encode(b"\x07" * 32)
         {"receipt": None},
     ],
 )
-def test_a_falsified_attempt_answer_is_tampered_and_signs_nothing(vault, phone, lie):
+def test_a_falsified_attempt_answer_raises_tampered_and_nothing_is_signed(vault, phone, lie):
     vault.interfere = lambda call, answer: (
         answer().but(**lie) if call.path == "/v1/attempts" else answer()
     )
@@ -382,7 +384,7 @@ def test_a_falsified_attempt_answer_is_tampered_and_signs_nothing(vault, phone, 
 @pytest.mark.parametrize(
     "lie", [{"wrapped_key": b64u_encode(b"\x01" + b"\x00" * 60)}, {"registration_id": OTHER}]
 )
-def test_a_falsified_proof_answer_is_tampered(vault, phone, lie):
+def test_a_falsified_proof_answer_raises_tampered(vault, phone, lie):
     vault.interfere = lambda call, answer: (
         answer().but(**lie) if call.path.endswith("/proof") else answer()
     )
@@ -419,7 +421,7 @@ def test_a_vault_that_shows_another_opaque_key_is_refused_before_a_password_is_u
 
 @pytest.mark.parametrize("field", ["index", "version"])
 @pytest.mark.parametrize("call_path", ["/v1/attempts", "/v1/record", "proof"])
-def test_a_receipt_that_goes_back_is_a_rollback(vault, phone, field, call_path):
+def test_an_older_receipt_is_reported_as_a_rollback(vault, phone, field, call_path):
     phone.register(b"right", KEY)
     phone.recover()
 
@@ -436,7 +438,7 @@ def test_a_receipt_that_goes_back_is_a_rollback(vault, phone, field, call_path):
         call()
 
 
-def test_a_receipt_of_another_cluster_is_tampered(vault, phone):
+def test_a_receipt_of_another_cluster_raises_tampered(vault, phone):
     lie = {"cluster_id": "ffffffff-ffff-ffff-ffff-ffffffffffff"}
     vault.interfere = lambda call, answer: (
         answer().but(receipt=answer().json()["receipt"] | lie)
@@ -451,7 +453,7 @@ def test_a_receipt_of_another_cluster_is_tampered(vault, phone):
     ("call", "charged"),
     [("status", "no"), ("delete", "no"), ("register", "no"), ("recover", "yes")],
 )
-def test_a_state_file_of_another_account_is_reported_as_that(
+def test_a_state_file_of_another_account_is_reported_as_such(
     vault, phone, tmp_path, monkeypatch, call, charged
 ):
     phone.recover()
@@ -465,7 +467,7 @@ def test_a_state_file_of_another_account_is_reported_as_that(
         assert re.search("from shard 3, but .* in shard 7", str(caught.value))
 
 
-def test_a_version_that_goes_back_may_be_another_accounts(vault, phone):
+def test_the_error_for_a_lower_version_mentions_that_the_account_may_differ(vault, phone):
     phone.recover()
     vault.record = None
     with pytest.raises(errors.RollbackDetected, match=r"version.* belongs to another account"):

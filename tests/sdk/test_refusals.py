@@ -23,7 +23,7 @@ GET = Request("GET", "/v1/record")
         ("locked", "", "HTTP 423. Next: the old key is gone for ever; register a new one"),
     ],
 )
-def test_the_next_step_is_said_once(code, detail, says):
+def test_the_next_step_appears_once_in_the_message(code, detail, says):
     session = Session((Endpoint("https://node-1"),), State())
     body = msgspec.json.encode({"code": code, "detail": detail})
     error = session.record_reply(Answer(0, 1, UUID(int=7), 423, body, None, 0.0), GET).error
@@ -31,7 +31,7 @@ def test_the_next_step_is_said_once(code, detail, says):
     assert str(error).count("register first") <= 1
 
 
-def test_no_word_of_a_node_moves_the_cursor_of_a_terminal():
+def test_the_text_of_a_node_cannot_move_the_terminal_cursor():
     session = Session((Endpoint("https://node-1"),), State())
     nasty = "no\x1b[2J\x07\n" + "x" * 10_000
     body = msgspec.json.encode({"code": nasty, "detail": nasty, "charged": "no"})

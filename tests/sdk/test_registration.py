@@ -143,7 +143,9 @@ OTHER = b64u_encode(b"\x07" * 32)
         ({"era": -1}, "malformed"),
     ],
 )
-def test_a_start_that_one_node_falsifies_is_tampered_and_nothing_is_stored(vault, phone, lie, says):
+def test_a_start_that_one_node_falsifies_raises_tampered_and_stores_nothing(
+    vault, phone, lie, says
+):
     vault.interfere = at_node(2, "/v1/registrations", lambda _, answer: answer().but(**lie))
     with pytest.raises(errors.Tampered, match=says):
         phone.register()
@@ -164,7 +166,7 @@ def test_a_node_that_evaluates_under_its_own_key_is_exposed_by_the_other_two(vau
         phone.register()
 
 
-def test_when_only_the_era_differs_the_start_is_made_once_more(vault, phone):
+def test_the_start_is_repeated_if_only_the_era_differs(vault, phone):
     phone.register(b"old")
     moved = []
 
@@ -178,7 +180,7 @@ def test_when_only_the_era_differs_the_start_is_made_once_more(vault, phone):
     assert len(starts(vault)) == 9
 
 
-def test_an_era_that_keeps_moving_is_a_conflict_and_stores_nothing(vault, phone):
+def test_an_era_that_keeps_changing_is_a_conflict_and_nothing_is_stored(vault, phone):
     phone.register(b"old")
     before = vault.record
 
@@ -194,7 +196,7 @@ def test_an_era_that_keeps_moving_is_a_conflict_and_stores_nothing(vault, phone)
 
 
 @pytest.mark.parametrize("phase", ["before", "after"])
-def test_other_content_at_one_seat_is_tampered(vault, phone, phase):
+def test_different_content_at_one_seat_raises_tampered(vault, phone, phase):
     def other_content(_call, answer):
         reply = answer()
         fields = reply.json()
@@ -280,7 +282,7 @@ def register_effects(tmp_path) -> int:
 
 @pytest.mark.parametrize("before", [True, False])
 @pytest.mark.parametrize("old", [False, True])
-def test_killed_at_any_moment_it_resumes_the_same_registration(tmp_path, before, old):
+def test_after_a_kill_at_any_moment_the_same_registration_is_resumed(tmp_path, before, old):
     for step in range(register_effects(tmp_path)):
         vault = HonestVault()
         phone = Client(vault, tmp_path / f"{old}-{before}-{step}")
@@ -308,7 +310,7 @@ def test_killed_at_any_moment_it_resumes_the_same_registration(tmp_path, before,
 
 
 @pytest.mark.parametrize("before", [True, False])
-def test_killed_at_any_moment_the_status_knows_whether_the_new_registration_came_through(
+def test_after_a_kill_at_any_moment_status_tells_whether_the_new_registration_is_active(
     tmp_path, before
 ):
     for step in range(register_effects(tmp_path)):
@@ -325,7 +327,7 @@ def test_killed_at_any_moment_the_status_knows_whether_the_new_registration_came
         assert phone.recover(right) == (b"O" if right == b"old" else b"N") * 32
 
 
-def test_a_registration_of_another_phone_is_not_mine(vault, phone, tmp_path):
+def test_status_does_not_report_the_registration_of_another_phone_as_mine(vault, phone, tmp_path):
     assert not phone.status().mine
     phone.register()
     assert phone.status().mine

@@ -52,7 +52,7 @@ def test_a_restore_is_reported_until_the_next_registration(phone, caplog):
 
 
 @pytest.mark.parametrize("call", [Client.status, Client.recover, Client.register, Client.delete])
-def test_after_any_call_to_the_restored_vault_an_old_node_is_a_rollback(phone, call):
+def test_after_contact_with_the_restored_vault_an_old_node_is_reported_as_a_rollback(phone, call):
     old_life = copy.copy(phone.vault)
     restore(phone.vault, phone.vault.record)
     call(phone)
@@ -75,7 +75,7 @@ def test_two_nodes_cannot_invent_a_restore(phone):
 
 
 @pytest.mark.parametrize("step", ["attempt", "proof"])
-def test_an_open_attempt_ends_with_the_key_and_all_guesses(phone, step):
+def test_an_attempt_interrupted_before_a_restore_recovers_the_key_and_all_guesses(phone, step):
     backup = phone.vault.record
     interrupt(phone, step, phone.recover)
     restore(phone.vault, backup)

@@ -45,7 +45,9 @@ def replace(served, old, *, seat):
         ((7, 3), 3, 6, 3, False),
     ],
 )
-def test_only_the_pinned_node_or_a_later_one_in_its_seat_passes(pins, node, own_id, seat, accepted):
+def test_only_the_pinned_node_or_a_successor_in_its_seat_is_accepted(
+    pins, node, own_id, seat, accepted
+):
     units = [(("organizationalUnitName", f"seat {seat}"),)] if seat else []
     certificate = {
         "subject": (*units, (("commonName", str(own_id)),)),
@@ -60,14 +62,14 @@ def test_only_the_pinned_node_or_a_later_one_in_its_seat_passes(pins, node, own_
 
 
 @pytest.mark.parametrize("pinned", [True, False])
-def test_a_running_client_registers_through_the_node_that_replaced_one(served, pinned):
+def test_a_running_client_registers_through_a_replacement_node(served, pinned):
     with open_vault(served, pinned=pinned) as vault:
         vault.register("first")
         replace(served, 3, seat=3)
         assert vault.register("second").confirmed
 
 
-def test_a_second_node_of_one_seat_is_no_third_data_center_whatever_the_tables_say(served):
+def test_two_nodes_of_one_seat_never_count_as_two_data_centers(served):
     replace(served, 3, seat=2)
     with (
         open_vault(served, pinned=False) as vault,
@@ -77,7 +79,7 @@ def test_a_second_node_of_one_seat_is_no_third_data_center_whatever_the_tables_s
     assert served.vault.record is None
 
 
-def test_a_running_client_follows_its_authority_file(served):
+def test_a_running_client_reloads_its_authority_file(served):
     new = create_authority("new")
     with open_vault(served) as vault:
         vault.status()

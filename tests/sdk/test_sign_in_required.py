@@ -24,7 +24,7 @@ def refuse(phone, when):
     )
 
 
-def test_the_refusal_costs_nothing_and_the_same_call_goes_on(phone):
+def test_the_refusal_costs_no_guess_and_the_call_can_be_continued(phone):
     refuse(phone, lambda call: call.step == "attempt")
     with pytest.raises(SignInRequired, match="sign in again") as raised:
         phone.recover()
@@ -40,7 +40,7 @@ def test_one_node_with_a_wrong_clock_is_not_believed(phone):
     assert phone.recover() == KEY
 
 
-def test_the_second_unicode_form_goes_on_without_another_guess_for_the_first(phone):
+def test_the_second_unicode_form_resumes_without_another_guess_for_the_first(phone):
     vault = phone.vault
     refuse(phone, lambda call: call.step == "attempt" and len(vault.evaluated) == 2)
     with pytest.raises(SignInRequired, match="only the other form") as raised:

@@ -20,7 +20,7 @@ def test_what_is_saved_is_loaded_by_the_next_process(tmp_path):
     assert StateFile(tmp_path / "s").load() == state
 
 
-def test_only_its_owner_may_read_it_and_nothing_else_is_left_behind(tmp_path):
+def test_the_state_file_is_private_and_leaves_no_temporary_file(tmp_path):
     path = tmp_path / "s"
     old_mask = os.umask(0)
     try:
@@ -55,7 +55,7 @@ def test_a_damaged_file_is_refused_and_left_as_it_is(tmp_path, text):
     assert path.read_bytes() == text
 
 
-def test_a_file_of_a_newer_version_says_update(tmp_path):
+def test_a_file_of_a_newer_version_asks_for_an_update(tmp_path):
     path = tmp_path / "s"
     path.write_text(json.dumps({"format": 2, "anything": "else"}))
     with pytest.raises(StateFileError, match="update quorumvault"):
@@ -103,5 +103,5 @@ def test_without_a_path_the_state_lives_in_memory():
     assert file.load().attempt == ATTEMPT
 
 
-def test_a_state_never_shows_its_bytes():
+def test_the_repr_of_a_state_shows_no_bytes():
     assert "x01" not in repr(State(attempt=ATTEMPT))

@@ -126,7 +126,7 @@ def test_after_a_kill_at_any_step_the_next_login_finishes_the_move(phone_is_lost
 
 
 @pytest.mark.slow
-def test_a_killed_change_of_password_leaves_one_that_works():
+def test_a_killed_password_change_leaves_a_working_password():
     for both in killed_everywhere(lambda phone: phone.change_password(b"right", b"new")):
         both.phone.resume()
         assert both.phone.recover(b"new" if both.new.active else b"right") == KEY
@@ -149,7 +149,9 @@ def test_a_wrong_password_costs_one_guess_however_it_is_interrupted():
     ("end", "error"),
     [(lock, errors.Locked), (lambda vault: Client(vault, None).delete(), errors.NotRegistered)],
 )
-def test_a_key_that_ended_in_the_new_vault_does_not_come_back(both, end, error, restored):
+def test_a_key_that_was_locked_or_deleted_in_the_new_vault_does_not_come_back(
+    both, end, error, restored
+):
     both.leave_in_both()
     end(both.new)
     if restored:
@@ -162,13 +164,13 @@ def test_a_key_that_ended_in_the_new_vault_does_not_come_back(both, end, error, 
     assert both.old.calls == []
 
 
-def test_a_phone_that_has_only_looked_at_the_new_vault_can_go_back(both):
+def test_a_phone_that_only_read_its_status_can_return_to_the_old_vault(both):
     both.phone.status()
     both.phone.vault, both.phone.previous = both.old, None
     assert both.phone.status().mine
 
 
-def test_a_restored_new_vault_still_takes_keys(both):
+def test_a_restored_new_vault_still_accepts_moved_keys(both):
     restore(both.new, None)
     assert both.phone.recover() == KEY
     assert both.holders() == ["new"]
@@ -185,7 +187,7 @@ def test_a_key_that_was_locked_in_the_old_vault_is_not_activated_in_the_new_one(
 
 
 @pytest.mark.parametrize("step", ["start", "put", "activation"])
-def test_a_deletion_during_the_move_holds(both, step):
+def test_a_deletion_during_the_move_stays_in_effect(both, step):
     before(both.new, step, both.device().delete)
     both.phone.recover()
     with pytest.raises(errors.NotRegistered):
@@ -222,7 +224,7 @@ def test_two_devices_move_at_once(both, where):
     assert both.phone.recover() == KEY
 
 
-def test_a_status_that_a_move_overtakes_finds_the_key(both):
+def test_status_finds_the_key_even_if_it_moves_during_the_call(both):
     before(both.old, "record", both.device().recover)
     status = both.phone.status()
     assert (status.state, status.move) == ("active", "elsewhere")
@@ -235,7 +237,7 @@ def test_a_move_does_not_replace_a_key_that_has_just_arrived(both):
     assert both.old_app().recover() == KEY
 
 
-def test_the_password_that_an_old_app_has_set_before_the_activation_is_moved(both):
+def test_a_password_that_an_old_app_set_before_the_activation_moves_with_the_key(both):
     both.kill_at(both.new, "activation", both.phone.recover)
     both.old_app().register(b"new")
     assert both.phone.recover(b"new") == KEY
@@ -244,7 +246,9 @@ def test_the_password_that_an_old_app_has_set_before_the_activation_is_moved(bot
 
 
 @pytest.mark.parametrize("password", [b"right", b"new"])
-def test_what_an_old_app_has_registered_since_is_neither_deleted_nor_locked(both, password, caplog):
+def test_a_key_that_an_old_app_registered_after_the_move_is_neither_deleted_nor_locked(
+    both, password, caplog
+):
     both.leave_in_both()
     both.old_app().register(password, OTHER_KEY)
     for device in (both.phone, both.device(), both.device()):
@@ -277,7 +281,7 @@ def test_a_registration_from_before_the_update_is_resumed_or_abandoned(both, res
 
 @pytest.mark.parametrize("away", ["old", "new"])
 @pytest.mark.parametrize("call", [Client.status, Client.recover, Client.register, Client.delete])
-def test_before_the_move_a_vault_that_is_away_is_not_taken_for_empty(both, away, call):
+def test_before_the_move_an_unreachable_vault_is_not_treated_as_empty(both, away, call):
     getattr(both, away).down = set(SEATS)
     with pytest.raises(errors.Unavailable) as caught:
         call(both.phone)
@@ -303,7 +307,7 @@ def test_a_moved_key_does_not_wait_long_for_the_old_vault(both):
     assert both.phone.status().move == "unfinished"
 
 
-def test_the_old_copy_stays_until_an_unconfirmed_registration_has_opened(both):
+def test_the_old_copy_stays_until_an_unconfirmed_registration_has_been_recovered_once(both):
     both.new.down = {4, 5}
     both.phone.recover()
     assert both.holders() == ["old", "new"]
@@ -381,7 +385,7 @@ def test_the_key_moves_again_after_both_vaults_were_restored(both):
     assert both.holders() == ["new"]
 
 
-def test_a_new_password_ends_the_old_one_in_a_copy_that_another_device_has_left(both):
+def test_a_new_password_also_deletes_the_copy_that_another_device_left_in_the_old_vault(both):
     tablet = both.old_app()
     tablet.recover()
     tablet.vault, tablet.previous = both.new, both.old
@@ -397,7 +401,7 @@ def test_an_error_of_the_new_vault_reports_the_guess_in_the_old_one(both):
     assert caught.value.charged == "yes"
 
 
-def test_no_attempt_stays_in_the_file_when_the_old_record_is_left_alone(both):
+def test_no_open_attempt_stays_in_the_state_file_when_the_old_record_is_kept(both):
     device = both.device()
     both.kill_at(both.old, "attempt", device.recover)
     both.leave_in_both()

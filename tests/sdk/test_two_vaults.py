@@ -109,7 +109,7 @@ def test_a_profile_moves_with_tokens_in_place_of_the_tenants_keys(served, new):
     assert run(backup, "status")["lock"]["code"] == "held"
 
 
-def test_record_goes_on_with_its_state_file(new):
+def test_record_commands_keep_their_state_file_when_a_new_vault_is_added(new):
     for file in (OLD, "both.json"):
         assert run(record, f"status --connection {file} --account alice")["state"] == "none"
     assert len([*Path("xdg").rglob("*.json")]) == 1

@@ -36,7 +36,7 @@ async def test_the_async_client_registers_and_recovers(served):
         assert (await vault.status()).state == "none"
 
 
-def test_the_blocking_client_does_the_same(served):
+def test_the_blocking_client_registers_and_recovers(served):
     with open_vault(served) as vault:
         key = vault.register("right", b"K" * 16).backup_key
         assert vault.recover("right") == key == b"K" * 16
@@ -92,7 +92,7 @@ def test_data_centers_that_hang_when_asked_for_the_era_leave_time_for_the_proof(
         assert vault.recover("right") == key
 
 
-def test_with_every_node_gone_it_says_unreachable_and_not_charged(served, monkeypatch):
+def test_with_all_nodes_down_the_error_says_unreachable_and_not_charged(served, monkeypatch):
     skip_pauses(monkeypatch)
     with open_vault(served) as vault:
         for node in range(1, 6):
@@ -118,7 +118,7 @@ def test_a_node_under_another_authority_gets_no_request(served):
     "uri",
     [operator_uri(CLUSTER, "eve"), f"quorumvault://{'f' * 8}-ffff-4fff-8fff-{'f' * 12}/node/1"],
 )
-def test_a_certificate_of_no_node_of_this_cluster_gets_no_token(unstarted, uri):
+def test_a_server_whose_certificate_names_no_node_of_this_cluster_gets_no_token(unstarted, uri):
     unstarted.uris[1] = uri
     unstarted.start()
     with (
@@ -164,7 +164,7 @@ def test_an_endless_answer_is_cut_off(served, monkeypatch):
         vault.status()
 
 
-def test_hanging_nodes_end_with_the_deadline(served):
+def test_a_call_to_hanging_nodes_ends_at_the_deadline(served):
     served.hanging_path = "/v1/record"
     with (
         open_vault(served, timeout_s=0.5) as vault,
@@ -174,7 +174,7 @@ def test_hanging_nodes_end_with_the_deadline(served):
     assert caught.value.reason == "timeout"
 
 
-def test_busy_nodes_name_their_retry_after(served):
+def test_the_error_for_busy_nodes_has_their_retry_after(served):
     served.vault.interfere = lambda call, answer: (
         answer() if call.path == "/v1/vault" else problem(429, "busy", retry_after=30)
     )
@@ -221,7 +221,7 @@ def test_impossible_arguments_are_refused_before_anything_is_sent(served, call, 
 
 
 @pytest.mark.parametrize("call", [lambda v, p: v.register(p), lambda v, p: v.recover(p)])
-def test_a_password_that_has_no_utf_8_is_in_no_part_of_the_error(served, call):
+def test_a_password_that_is_not_valid_utf_8_does_not_appear_in_the_error(served, call):
     # The error of str.encode contains the whole password, and crash reports may show it.
     with open_vault(served) as vault, pytest.raises(ValueError, match="half a character") as caught:
         call(vault, "canary\udce4")
@@ -243,7 +243,7 @@ def test_a_missing_authority_names_the_file(tmp_path):
         Vault(["https://127.0.0.1:1"], ca_file=tmp_path / "nowhere.pem", token="t", state_file=None)
 
 
-def test_everything_public_is_there_and_typed():
+def test_every_public_name_exists_and_is_typed():
     assert all(hasattr(quorumvault, name) for name in quorumvault.__all__)
     methods = {n for n in vars(AsyncVault) if not n.startswith("_")}
     assert methods == {n for n in vars(Vault) if not n.startswith("_")}

@@ -36,7 +36,7 @@ def phone(vault: Vault5, account: str, *nodes: int) -> Vault:
     return Vault.from_connection(path, account, state_file=None)
 
 
-def test_the_key_comes_back_through_every_node_and_with_two_dead(stormy_vault: Vault5):
+def test_the_key_is_recovered_through_every_node_and_with_two_nodes_down(stormy_vault: Vault5):
     with phone(stormy_vault, "acceptance-anna") as old:
         key = old.register(RIGHT).backup_key
     for node in stormy_vault.ids:

@@ -27,7 +27,9 @@ def reader_with(vault, token):
     return EventReader.from_connection(vault.connection_file, token=token)
 
 
-def test_no_event_is_lost_when_the_app_is_away_and_the_sender_dies(disk_vault, tmp_path, capsys):
+def test_no_event_is_lost_when_the_app_is_down_and_the_sending_node_dies(
+    disk_vault, tmp_path, capsys
+):
     vault, desk, user = disk_vault, AdminSession(disk_vault), Account(disk_vault, "alice")
     user.client.token = vault.token("alice", iss="app")
     with (

@@ -10,7 +10,7 @@ from quorumvault.cli import app
 pytestmark = pytest.mark.system
 
 
-def test_it_reads_the_processes_and_metrics_of_the_nodes(shared_vault):
+def test_bench_reads_the_processes_and_metrics_of_the_nodes(shared_vault):
     options = ["--clients=2", "--accounts=4", "--seconds=1", "--runs=1"]
     done = CliRunner().invoke(
         app, ["bench", f"--connection={shared_vault.connection_file}", *options]

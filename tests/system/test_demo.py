@@ -151,7 +151,7 @@ def check_a_moved_folder_without_a_terminal(root):
         assert staying.wait(timeout=30) == 0
 
 
-def test_exec_ends_with_the_commands_code(tmp_path: Path):
+def test_exec_ends_with_the_exit_code_of_the_command(tmp_path: Path):
     cluster = SimpleNamespace(connection_file=tmp_path / "connection.json")
     command = f'test "$QUORUMVAULT_CONNECTION" = "{cluster.connection_file}" && exit 17'
     assert asyncio.run(_exec(command, cluster, None)) == 17

@@ -48,7 +48,7 @@ def disk_vault(vault_with_shims: DiskVault) -> Iterator[DiskVault]:
 
 
 @pytest.mark.parametrize("call", ["sync", "write"])
-async def test_a_failed_sync_or_write_ends_the_leader_and_it_restarts(
+async def test_a_failed_sync_or_write_stops_the_leader_which_can_then_restart(
     disk_vault: DiskVault, seeded: random.Random, call: str
 ) -> None:
     vault = disk_vault

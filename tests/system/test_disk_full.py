@@ -80,7 +80,7 @@ async def test_a_node_with_a_full_disk_hands_over_and_returns_when_there_is_room
         await judge(vault, load.clients)
 
 
-async def test_a_node_short_of_space_refuses_clients_and_still_follows(
+async def test_a_node_short_of_space_refuses_clients_and_still_replicates(
     disk_vault: DiskVault, seeded: random.Random
 ) -> None:
     vault = disk_vault

@@ -40,7 +40,7 @@ def save(vault, node, saved):
     subprocess.run(["/bin/sh", "-c", commands], env=os.environ | names, check=True)
 
 
-def test_a_file_without_data_raises_an_alarm_and_the_audit_trail_fails_the_check(vault):
+def test_a_vanished_file_without_data_raises_an_alarm_and_the_audit_trail_fails_the_check(vault):
     lock, trail = vault.data_dir(5) / "node.lock", vault.data_dir(5) / "audit"
     aside = lock.rename(lock.with_name("aside"))
     says(vault, 5, "node.lock was deleted, moved or replaced", "/console/node.json")

@@ -67,7 +67,7 @@ def operator(shared_vault: Vault5) -> Iterator[Operator]:
     made.types(f"node undrain {DRAINED}")
 
 
-def test_commands_on_a_healthy_cluster(operator: Operator):
+def test_operator_commands_work_on_a_healthy_cluster(operator: Operator):
     shown = operator.until_healthy()
     assert shown.startswith("healthy: 2 more nodes may fail\n\nnode ")
     assert max(map(len, shown.splitlines())) <= 80
@@ -84,7 +84,9 @@ def test_commands_on_a_healthy_cluster(operator: Operator):
     assert kinds & {"ready", "leader", "reload"}
 
 
-def test_an_export_has_the_operators_acts_and_a_cut_one_is_noticed(operator: Operator, tmp_path):
+def test_an_export_has_the_operator_actions_and_truncating_it_is_detected(
+    operator: Operator, tmp_path
+):
     earlier = operator.gets("audit export --node 1")
     operator.gets("node undrain 1")
     assert "POST /v1/undrain" in operator.gets("audit show --node 1 --kind request --last 1")
@@ -96,7 +98,7 @@ def test_an_export_has_the_operators_acts_and_a_cut_one_is_noticed(operator: Ope
     assert "node 2: the files have none of its lines" in told
 
 
-def test_a_certificate_that_is_no_operators_is_refused(operator: Operator, tmp_path: Path):
+def test_a_certificate_without_the_operator_role_is_refused(operator: Operator, tmp_path: Path):
     folder = operator.vault.root / "cluster"
     told = operator.vault.connection
     told["admin"] |= {
@@ -110,7 +112,9 @@ def test_a_certificate_that_is_no_operators_is_refused(operator: Operator, tmp_p
     assert "does not accept this operator certificate" in peer.is_told("node drain 1", 6)
 
 
-def test_commands_with_one_node_dead_and_one_drained(operator: Operator, stormy_vault: Vault5):
+def test_operator_commands_work_with_one_node_dead_and_one_drained(
+    operator: Operator, stormy_vault: Vault5
+):
     stormy_vault.kill(DEAD)
     assert "leads nothing after" in operator.is_told(f"node drain {DRAINED} --wait 30", 0)
 

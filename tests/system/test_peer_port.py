@@ -440,7 +440,7 @@ def test_forged_commands_do_not_change_a_record(scene: Scene, believed: Intruder
         assert account.seen() == before, name
 
 
-def test_forged_charges_use_up_the_guesses_and_give_no_more(
+def test_forged_charges_use_up_the_guesses_and_allow_no_extra_ones(
     scene: Scene, believed: Intruder
 ) -> None:
     account, made = scene.accounts["full"], scene.made["full"]
@@ -543,7 +543,7 @@ PEER_PATHS = (LINK_PATH, "/peer/snapshots/out-0-0")
 
 
 @pytest.mark.parametrize("who", ["operator", "another cluster's node", "an unknown node", "itself"])
-async def test_the_peer_port_is_for_peers_of_this_cluster(
+async def test_the_peer_port_accepts_only_peers_of_this_cluster(
     scene: Scene, tmp_path: Path, who: str
 ) -> None:
     cluster = scene.vault.cluster.cluster_id
@@ -572,7 +572,7 @@ async def test_a_certificate_of_another_authority_is_refused(
             await get(scene, 2, listener, path, files)
 
 
-async def test_the_admin_port_is_not_for_nodes(scene: Scene, tmp_path: Path) -> None:
+async def test_the_admin_port_refuses_node_certificates(scene: Scene, tmp_path: Path) -> None:
     uri = "quorumvault://00112233-4455-6677-8899-aabbccddeeff/operator/eve"
     foreign = issued(scene, tmp_path, uri)
     for files in (node_files(scene, 1), node_files(scene, 2), foreign):
@@ -675,7 +675,7 @@ def test_a_forged_log_gets_no_more_than_the_limit_from_an_honest_ledger(
 # ------------------------------------------------------------------ two data centers owned
 
 
-def test_all_secrets_of_two_seats_do_not_allow_a_guess_and_those_of_three_do(
+def test_the_secrets_of_three_seats_allow_an_offline_guess_and_those_of_two_do_not(
     scene: Scene, intruder: Intruder
 ) -> None:
     """Reads the disk and HSM of every node, so the vault cannot be used afterwards."""

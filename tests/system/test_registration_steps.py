@@ -147,7 +147,7 @@ def test_an_unfinished_first_registration_allows_no_guess(shared_vault: Vault5) 
     account.close()
 
 
-def test_a_proof_between_start_and_put_makes_the_put_stale_and_between_put_and_activation_not(
+def test_a_proof_makes_a_registration_stale_only_before_its_put(
     account: Account,
 ) -> None:
     made = account.prepare(1, NEW, b"new key")

@@ -146,7 +146,7 @@ def check_trails(root: Path) -> None:
     )
 
 
-async def test_stores_of_workers_trails_and_all_backups_of_the_second_release_open(tmp_path: Path):
+async def test_worker_stores_audit_trails_and_backups_of_the_second_release_open(tmp_path: Path):
     facts = facts_of(level=4)
     async with released_vault(tmp_path / "vault", level=4) as vault:
         await vault.start()
@@ -162,7 +162,7 @@ async def test_stores_of_workers_trails_and_all_backups_of_the_second_release_op
 
 
 @pytest.mark.parametrize("level", [1, 4])
-async def test_released_words_open_their_packages_and_the_cluster_file_keeps_its_bytes(
+async def test_released_mnemonics_open_their_packages_and_the_cluster_file_is_unchanged(
     tmp_path, level
 ):
     async with released_vault(tmp_path / "vault", level) as vault:

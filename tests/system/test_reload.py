@@ -411,7 +411,7 @@ def test_a_public_certificate_is_served_only_under_its_names_and_can_be_renewed(
     assert shown("one.test") == own
 
 
-def test_a_reload_adds_an_issuer_with_a_key_set_to_a_tenant_and_its_accounts_stay(desk, tmp_path):
+def test_a_reload_adds_an_issuer_to_a_tenant_and_keeps_its_accounts(desk, tmp_path):
     vault, issuer = desk.vault, Issuer(tmp_path)
     key = load_pem_private_key((vault.root / "tenant" / "private.pem").read_bytes(), None)
     issuer.publish(jwk(key, "EdDSA", "one"))

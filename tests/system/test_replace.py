@@ -213,7 +213,7 @@ def test_a_dry_run_shows_the_quorum_at_each_step_and_changes_nothing(vault: Vaul
     assert {status.revision for status in statuses(vault).values()} == {revision}
 
 
-def test_it_is_refused_when_the_quorum_would_be_lost(vault: Vault5) -> None:
+def test_a_replacement_is_refused_if_the_quorum_would_be_lost(vault: Vault5) -> None:
     old, *others = vault.ids
     down = others[:2]
     before = files(directory(vault))

@@ -37,7 +37,7 @@ async def operate(drill):
     await replacement.replace(cluster, 5)  # the next restore has node 6 as a survivor and founder
 
 
-def test_a_vault_survives_the_loss_of_everything_and_of_a_majority(tmp_path):
+def test_a_vault_is_restored_after_losing_all_nodes_or_a_majority(tmp_path):
     async def play():
         async with running(tmp_path, accounts=20, shards=2, clients=1) as drill:
             await drill.fill()

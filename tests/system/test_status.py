@@ -26,7 +26,7 @@ def overview(vault: Vault5) -> dict[str, Any]:
     return json.loads(status(vault, "-o", "json").stdout)
 
 
-def test_of_a_healthy_cluster_it_shows_leaders_hashes_and_two_tolerated_failures(
+def test_status_of_a_healthy_cluster_shows_leaders_hashes_and_two_tolerated_failures(
     shared_vault: Vault5,
 ) -> None:
     # Nodes exchange hashes every 10 s; until then the agreement is "unknown".
@@ -58,7 +58,7 @@ def test_of_a_healthy_cluster_it_shows_leaders_hashes_and_two_tolerated_failures
     wait_until(lambda: status(shared_vault).returncode == 0, "the table ends with exit code 0")
 
 
-def test_it_counts_a_dead_node_and_a_lost_hsm_and_then_shows_the_lost_quorum(
+def test_status_counts_a_dead_node_and_a_lost_hsm_and_then_shows_the_lost_quorum(
     stormy_vault: Vault5,
 ) -> None:
     vault = stormy_vault
@@ -95,7 +95,7 @@ def test_it_counts_a_dead_node_and_a_lost_hsm_and_then_shows_the_lost_quorum(
     wait_until(lambda: overview(vault)["failures_tolerated"] == 2, "all nodes are counted again")
 
 
-def test_a_missing_or_foreign_connection_file_is_one_line(tmp_path):
+def test_a_missing_or_foreign_connection_file_is_reported_in_one_line(tmp_path):
     for content, what in ((None, "No such file"), ("{}", "not a connection file")):
         path = tmp_path / "connection.json"
         if content is not None:

@@ -52,7 +52,7 @@ def register_and_delete(vault):
         return account.client.record(account.url(1))["receipt"]
 
 
-def test_each_backup_is_of_another_node_and_has_all_that_was_acknowledged(shared_vault, repository):
+def test_backups_rotate_among_the_nodes_and_have_every_acknowledged_write(shared_vault, repository):
     began = time.time()
     first = back_up(shared_vault, repository)
     receipt = register_and_delete(shared_vault)
@@ -99,7 +99,7 @@ def test_the_service_waits_for_its_storage_and_ends_cleanly(shared_vault, reposi
     assert repository.age_s(time.time()) is not None
 
 
-def test_the_service_replaces_backups_that_vanish_at_once(shared_vault, repository, tmp_path):
+def test_the_service_at_once_replaces_backups_that_were_deleted(shared_vault, repository, tmp_path):
     folder, log = repository.storage.folder, tmp_path / "log"
     command = [sys.executable, "-m", "quorumvault.cli", "cluster", "backup", folder, "--service"]
     command += ["--ended-every", "1", "--connection", shared_vault.connection_file]
@@ -117,7 +117,7 @@ def test_the_service_replaces_backups_that_vanish_at_once(shared_vault, reposito
     assert overview.backup.state == "recent"
 
 
-def test_a_restarted_survivor_gives_its_state_without_a_quorum(stormy_vault, repository):
+def test_a_restarted_survivor_can_be_backed_up_without_a_quorum(stormy_vault, repository):
     vault = stormy_vault
     register_and_delete(vault)
     vault.kill(1)

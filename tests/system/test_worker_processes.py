@@ -76,7 +76,7 @@ def last_line(vault, node):
     return code, line
 
 
-def test_every_node_serves_every_shard_and_reports_as_one(vault, accounts):
+def test_every_node_serves_every_shard_and_reports_one_status_for_its_workers(vault, accounts):
     for node, status in statuses(vault).items():
         assert status.workers == len(vault.cluster.nodes[node].pids) == WORKERS[node - 1]
         assert [group.shard for group in status.groups] == list(range(SHARDS))
@@ -88,7 +88,9 @@ def test_every_node_serves_every_shard_and_reports_as_one(vault, accounts):
         assert after["quorumvault_build_info", status.commit, status.version] == 1
 
 
-def test_ten_guesses_lock_and_trail_webhook_and_backup_have_it(vault, admin, accounts, tmp_path):
+def test_a_lockout_appears_in_the_audit_trail_the_webhook_and_the_backup(
+    vault, admin, accounts, tmp_path
+):
     def trail():
         return map(decode_line, admin.call(1, "GET", "/v1/audit?limit=1000").splitlines())
 
@@ -128,7 +130,7 @@ def test_a_hung_worker_makes_the_node_not_ready_and_a_killed_one_ends_it(vault):
     assert f"worker 2 (process {worker}) ended by signal 9" in line
 
 
-def test_the_refusal_of_one_worker_is_that_of_the_node(vault):
+def test_a_refusal_by_one_worker_refuses_for_the_whole_node(vault):
     vault.kill(1)
     store = vault.cluster.nodes[1].data_dir / "store-3" / "2" / "data.mdb"
     aside = store.rename(vault.root / "aside")
@@ -140,7 +142,7 @@ def test_the_refusal_of_one_worker_is_that_of_the_node(vault):
     aside.replace(store)
 
 
-def test_the_number_is_raised_at_a_restart_and_counts_stay(vault, accounts):
+def test_the_worker_count_can_be_raised_at_a_restart_and_guess_counts_are_kept(vault, accounts):
     node = vault.cluster.nodes[2]
     until_linked(vault)
     with closing(accounts[3]) as account:
