@@ -6,11 +6,11 @@ import os
 from dataclasses import dataclass
 
 import pytest
-from node.api.problems import Problem
 
 from node.api import proofs, records, registrations
 from node.api.attempts import Attempt
 from node.api.tokens import Caller
+from node.problems import Problem
 from quorumvault import _sealing
 from quorumvault_engines import _engines, identifiers
 from quorumvault_engines.api import (
