@@ -7,6 +7,12 @@ do not list these errors under "Raises", because almost every function can raise
 
 from __future__ import annotations
 
+from contextlib import contextmanager
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+
 
 class AdminError(Exception):
     """An operation failed. This class itself is raised only if no subclass fits."""
@@ -46,3 +52,20 @@ class IncompleteError(AdminError):
 
 class TimedOutError(AdminError):
     """The operation did not finish in time."""
+
+
+class CancelledError(AdminError):
+    """The caller stopped the operation, or declined to confirm it."""
+
+
+@contextmanager
+def translating(kinds: Mapping[type[Exception], type[AdminError]]) -> Iterator[None]:
+    """Raise the errors of other packages as errors of this library, with the same message.
+
+    An error is looked up in `kinds` by its class, or else by its nearest base class.
+    """
+    try:
+        yield
+    except tuple(kinds) as error:
+        kind = next(kinds[each] for each in type(error).__mro__ if each in kinds)
+        raise kind(str(error)) from error

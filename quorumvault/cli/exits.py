@@ -42,6 +42,7 @@ EXIT_CODES: Final[Mapping[type[Exception], Exit]] = {
     errors.ConflictError: Exit.CONFLICT,
     errors.IncompleteError: Exit.PARTIAL,
     errors.TimedOutError: Exit.TIMEOUT,
+    errors.CancelledError: Exit.CANCELLED,
     InputError: Exit.USAGE,
 }
 """Every command that raises one of these errors ends with its message and this exit code."""
