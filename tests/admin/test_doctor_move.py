@@ -9,9 +9,8 @@ import pytest
 
 from cluster.storage import layout
 from cluster.storage.format import DATA_FILE
-from quorumvault.admin.doctor import gather
+from quorumvault.admin.doctor import examine, gather
 from quorumvault.admin.doctor.facts import Level, SyncFacts
-from quorumvault.cli import doctor
 
 MIB = 1 << 20
 
@@ -38,5 +37,5 @@ def test_a_move_without_room_fails(tmp_path, monkeypatch, on_disk, workers, free
     monkeypatch.setattr(os, "statvfs", lambda _: disk)
     monkeypatch.setattr(gather, "sync", lambda _: SyncFacts())
     config = SimpleNamespace(data_dir=tmp_path, workers=workers, map_bytes=map_bytes)
-    failed = [each for each in doctor._examine_disk(config, 8) if each.level is Level.FAIL]
+    failed = [each for each in examine._examine_disk(config, 8) if each.level is Level.FAIL]
     assert [(each.check, each.next_step) for each in failed] == ([("move", step)] if step else [])

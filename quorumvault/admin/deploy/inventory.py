@@ -44,7 +44,7 @@ class _File(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Package(NamedTuple):
-    """A file of `make package`."""
+    """A Debian package that `make package` has built."""
 
     path: Path
     version: str
@@ -62,7 +62,7 @@ class Machine:
     config_source: Path
     """The operator's node.toml."""
     files: Mapping[str, bytes] = field(repr=False)
-    """Its configuration, by path below the machine's root."""
+    """The contents of the configuration files, by their paths on the machine relative to `/`."""
 
     def __str__(self) -> str:
         return f"seat {self.entry.seat} (node {self.entry.id}, {self.destination})"
@@ -80,7 +80,7 @@ class Inventory:
 
 
 def load(path: Path) -> Inventory:
-    """Read and check the inventory; raises InputError."""
+    """Read and check the inventory, and the configuration files that it names."""
     try:
         file = msgspec.convert(read_toml(path, "inventory"), _File)
     except msgspec.ValidationError as error:
@@ -128,7 +128,10 @@ def _package(path: Path) -> Package:
 
 
 def _config_files(folder: Path, *, shared: bool) -> dict[str, Path]:
-    """The files of a folder by name, without hidden files and editors' backups."""
+    """List the files to copy from a folder, leaving out hidden files and editors' backups.
+
+    A `shared` folder is copied to every machine, so it must not contain a private key.
+    """
     try:
         paths = sorted(each for each in folder.iterdir() if not re.search(r"^\.|~$", each.name))
     except OSError as error:
@@ -158,7 +161,7 @@ def _content(path: Path) -> bytes:
 
 
 def _node_toml(source: Path, entry: NodeEntry) -> str:
-    """The operator's file, after the settings that follow from the package and the cluster file."""
+    """Build a machine's node.toml: first the settings that deploy makes, then the operator's."""
     table = read_toml(source, "configuration")
     if fixed := sorted(table.keys() & {"node_id", "cluster_file", "data_dir", "tls"}):
         raise InputError(f"configuration {source}: remove {', '.join(fixed)}; deploy sets that")

@@ -31,28 +31,32 @@ PIN_FILE: Final = "/run/credentials/quorumvault.service/pin"
 LOGS: Final = "/var/log/quorumvault"
 TLS: Final = f"{HOME}/tls"
 Action = Literal["none", "provision", "start", "restart", "reload"]
-"""What the node needs after the files are in place; only custodians can provision it."""
+"""What must happen to the node once its files are in place. "provision" is left to custodians."""
 
 
 class Facts(Struct, frozen=True):
-    """The answer of `inspect` in remote.sh. Lists are words; what a machine lacks is empty."""
+    """What a machine has, as reported by the step `inspect` of remote.sh.
+
+    A list is one string with spaces between its items. A field is empty if the machine does not
+    have the thing yet.
+    """
 
     machine_id: str
     addresses: str
     resolved: str
-    """The addresses of the node's host in the cluster file."""
+    """The IP addresses to which the machine resolves the node's host name from the cluster file."""
     architecture: str
     installed: str
     running: str
     """The package version of the node's process."""
     enabled: bool
-    """Provisioning enables the unit."""
+    """Whether the systemd unit is enabled, which shows that the HSM has been provisioned."""
     cluster: bytes
     certificate: bytes
     certificate_written: int
-    """Unix time."""
+    """When the certificate file was last written, in Unix time."""
     digests: str
-    """PATH:SHA256 of each file."""
+    """A list with PATH:SHA256 for each file that deploy manages."""
 
 
 @dataclass(frozen=True)
@@ -73,7 +77,7 @@ class Change:
 
 
 def changes(wanted: Inventory, machines: Sequence[Machine], facts: Sequence[Facts]) -> list[Change]:
-    """One change for each machine."""
+    """Work out what each machine needs. `facts` has the same order as `machines`."""
     seen: dict[tuple[str, str], Machine] = {}
     for machine, has in zip(machines, facts, strict=True):
         # Clones of one disk image may have the same machine id.
@@ -116,7 +120,7 @@ def _change(wanted: Inventory, machine: Machine, has: Facts) -> Change:
 
 
 def _identity_problem(wanted: Inventory, machine: Machine, has: Facts) -> str | None:
-    """Why this machine must not get the node's key."""
+    """Return the reason why this machine must not get the node's key, if there is one."""
     entry = machine.entry
     step = "correct the inventory, or clear the machine (docs/install.md, Reuse a machine)"
     if has.cluster:
@@ -140,7 +144,10 @@ def _identity_problem(wanted: Inventory, machine: Machine, has: Facts) -> str | 
 
 
 def _cluster_files(wanted: Inventory, machine: Machine, has: Facts) -> dict[str, bytes]:
-    """This node's files of the cluster's directory. A certificate renewed on the machine stays."""
+    """Read the files that this node needs from the cluster's directory.
+
+    The certificate and its key are left out if the machine has renewed its own since.
+    """
     directory, entry = wanted.directory, machine.entry
     paths = {f"{TLS}/ca.pem": directory / "ca.pem"}
     if not has.cluster or cluster_file.parse(has.cluster) != wanted.cluster:
@@ -155,10 +162,11 @@ def _cluster_files(wanted: Inventory, machine: Machine, has: Facts) -> dict[str,
 
 
 def _is_current(certificate: Path, has: Facts) -> bool:
-    """Whether the certificate is at least as new as the machine's."""
+    """Whether the certificate in this file is at least as new as the one on the machine."""
     ours = read_certificates(certificate, "certificate")[0].not_valid_before_utc
     theirs = x509.load_pem_x509_certificate(has.certificate).not_valid_before_utc
-    # The vault's authority backdates certificates, and an external one may not.
+    # The vault's own authority backdates certificates by CLOCK_SKEW, and an external one may not.
+    # So ours can look older although it was issued after the machine's file was written.
     return ours >= theirs or (ours + CLOCK_SKEW).timestamp() > has.certificate_written
 
 
@@ -188,7 +196,7 @@ def _config_problem(wanted: Inventory, machine: Machine, *, with_certificate: bo
         tls_ca=wanted.directory / "ca.pem",
         tls_cert=pair / "cert.pem",
         tls_key=pair / "key.pem",
-        public_cert=None,  # it may be only on the machine, which checks it
+        public_cert=None,  # this file may exist only on the machine, which checks it later
         public_key=None,
     )
     return next(preflight.problems(local), None) if with_certificate else None

@@ -15,10 +15,10 @@ fail() {
     exit 2
 }
 
-# In the node's folder root would follow the node's symbolic links.
+# Work in the node's folder as the node's user. Root would follow any symbolic link that the node put there.
 as_node() { setpriv --reuid quorumvault --regid quorumvault --clear-groups "$@"; }
 
-# inspect HOST FILE...: one line for each fact; a missing one is empty.
+# inspect HOST FILE...: print one NAME=VALUE line for each fact. The value is empty if the machine lacks the thing.
 inspect() {
     [[ -d /run/systemd/system && -x /usr/bin/apt-get ]] || fail "it needs Debian with systemd"
     exec 2>/dev/null
@@ -49,9 +49,9 @@ install_package() {
     rm $STAGE/package.deb
 }
 
-# The new files, completed by the present ones, must pass the checks of the new release.
+# Run the checks of the new release on the staged files. Links to the installed files stand in for those that do not change.
 validate() {
-    # A sink that is away must not hold up a start or new certificates.
+    # Contact sinks and webhooks only if node.toml changes. An unreachable one must not block a start or new certificates.
     local options=(--offline)
     [ ! -e $STAGE/$etc/node.toml ] || options=()
     find $etc -mindepth 1 -maxdepth 1 ! -name secrets -printf '%f\n' | while read -r name; do
@@ -102,5 +102,5 @@ activate() {
     esac
 }
 
-# One line, so that bash reads no further.
+# Keep both commands on one line. Otherwise bash would read the step's data as more of this script.
 "$@"; exit

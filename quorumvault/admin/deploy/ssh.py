@@ -25,18 +25,18 @@ if TYPE_CHECKING:
     from quorumvault.admin.deploy.plan import Change
 
 OPTIONS: Final = (
-    *("-T", "-a", "-x"),  # no terminal; a machine gets neither the operator's agent nor display
+    *("-T", "-a", "-x"),  # no terminal, no agent forwarding, no X11 forwarding
     *("-o", "BatchMode=yes", "-o", "ConnectTimeout=15", "-o", "ServerAliveInterval=15"),
 )
 TIMEOUTS_S: Final = {"inspect": 120, "prepare": 1800, "activate": 2400}
-"""The unit allows 35 minutes for a start."""
+"""The time limit of each step. "activate" must outlast the 35 minutes that a start may take."""
 SSH_FAILED: Final = 255
 MAX_LINES: Final = 20
 MAX_LINE_CHARS: Final = 500
 
 
 def inspect_all(machines: Sequence[Machine]) -> list[Facts]:
-    """What each machine has; changes nothing."""
+    """Ask all machines at the same time what they have. This changes nothing on them."""
     with ThreadPoolExecutor(len(machines)) as pool:
         return list(pool.map(_inspect, machines))
 

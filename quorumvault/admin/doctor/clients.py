@@ -1,4 +1,7 @@
-"""Checks of what clients need: addresses, readiness, key sets of issuers, public certificate."""
+"""Checks that a node can serve clients.
+
+They cover its addresses, its readiness, the keys of the token issuers and its public certificate.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +34,10 @@ if TYPE_CHECKING:
 
 
 def addresses(config: NodeConfig, entry: NodeEntry) -> list[Finding]:
-    """Compare the listeners with the cluster file; a port mapping may explain a difference."""
+    """Compare the addresses on which the node listens with those in the cluster file.
+
+    A difference is only a warning, because a port mapping may explain it.
+    """
     return [
         warn(f"address {each.listener}", each.found, each.next_step)
         for each in preflight.mismatches(config, entry)
@@ -39,7 +45,7 @@ def addresses(config: NodeConfig, entry: NodeEntry) -> list[Finding]:
 
 
 def readiness(config: NodeConfig) -> Finding:
-    """Ask the node that runs on this machine for its own checks."""
+    """Ask the node that runs on this machine whether it is ready."""
     host, port = config.listen.ops
     url = f"http://{f'[{host}]' if ':' in host else host}:{port}/readyz"
     (answer,) = https.get_all(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), [url])
@@ -52,7 +58,10 @@ def readiness(config: NodeConfig) -> Finding:
 
 
 def key_sets(config: NodeConfig) -> list[Finding]:
-    """Fetch each `jwks_url` as the node does. A node starts without it, so a failure warns."""
+    """Download each tenant's keys from its `jwks_url`, as the node does.
+
+    A failure is only a warning, because the node can start without these keys.
+    """
     return [
         _key_set(each.name, each.keys)
         for each in config.tenants
@@ -72,7 +81,7 @@ def _key_set(name: str, source: KeySetUrl) -> Finding:
 
 
 def certificate(config: NodeConfig, own: x509.Certificate, now: dt.datetime) -> list[Finding]:
-    """Check the second certificate of the client listener, if there is one."""
+    """Check the public certificate (`clients.cert_file`), if the node has one beside its own."""
     check, step = "public certificate", "check the job that renews and copies it"
     try:
         public = public_certificate.read(config, own)

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 class Level(StrEnum):
-    """Severity."""
+    """How serious a finding is."""
 
     OK = "ok"
     WARN = "warn"
@@ -35,7 +35,7 @@ class Finding(Struct, frozen=True):
 
 
 class FileFacts(Struct, frozen=True):
-    """A file in the configuration; `error` is empty when this user can read it."""
+    """A file that the setting `key` names. `error` is empty if the current user can read it."""
 
     key: str
     path: str
@@ -46,7 +46,7 @@ class FileFacts(Struct, frozen=True):
 
 
 class UserFacts(Struct, frozen=True):
-    """This user, and the owner of the data directory (None if that does not exist yet)."""
+    """The ids of the current user and of the data directory's owner, if that directory exists."""
 
     me: int
     owner: int | None
@@ -55,17 +55,18 @@ class UserFacts(Struct, frozen=True):
 
 
 class DirectoryFacts(Struct, frozen=True):
-    """The data directory. `holder`: the process that has it locked; 0: none."""
+    """The state of the data directory."""
 
     path: str
     exists: bool
     error: str = ""
     identity: str = ""
-    """"node N of cluster ID", from identity.json; empty without that file."""
+    """The owner in identity.json, as "node N of cluster ID". It is empty without that file."""
     format: int = 0
     others: str = ""
     """If there is no identity.json: the name of some other file in the directory."""
     holder: int = 0
+    """The id of the process that has locked the directory, or 0 if it is not locked."""
 
 
 class DiskFacts(Struct, frozen=True):
@@ -78,16 +79,16 @@ class DiskFacts(Struct, frozen=True):
 
 
 class MoveFacts(Struct, frozen=True):
-    """The move that the next start makes, from `source` to `target` workers."""
+    """At its next start, the node will move its shards from `source` workers to `target`."""
 
     source: int
     target: int
     refusal: str = ""
-    """Why it would not begin, with the next step."""
+    """Why the node would refuse the move, and what to do about it."""
 
 
 class SyncFacts(Struct, frozen=True):
-    """The times of `count` fsyncs, in milliseconds; `error` says why there are none."""
+    """The durations of `count` fsyncs. If they could not be measured, `error` says why."""
 
     count: int = 0
     p50_ms: float = 0.0
@@ -96,11 +97,11 @@ class SyncFacts(Struct, frozen=True):
 
 
 class ClockFacts(Struct, frozen=True):
-    """The wall clock; `synchronised` None: unknown."""
+    """The state of the wall clock. `synchronised` is None if the kernel does not tell."""
 
     now: dt.datetime
     newest: dt.datetime
-    """The latest modification time of the node's files, which cannot be in the future."""
+    """When a file of the node was last modified. If that is after `now`, the clock is behind."""
     newest_path: str
     synchronised: bool | None
 
@@ -123,20 +124,20 @@ class HsmFacts(Struct, frozen=True):
     sign_ms: float = 0.0
     stamp_error: str = ""
     stamp_holder: str = ""
-    """"node N of cluster ID", from the stamp."""
+    """The node that the stamp belongs to, as "node N of cluster ID"."""
     stamped: int = 0
-    """The incarnation in the stamp."""
+    """The incarnation (the number of starts of the node) that the stamp records."""
     stored: int | None = None
-    """The incarnation in the data directory; None: not read, or empty."""
+    """The incarnation that the store records, or None if the store is empty or was not read."""
     stored_error: str = ""
     store: str = "the data directory"
-    """What `stamped` and `stored` describe: one worker's store, if that one is wrong."""
+    """The store's name in messages. With several workers, it is the first store with a problem."""
     refusal: str = ""
-    """Why a start would refuse this set of stores, with the next step."""
+    """Why the node would refuse to start with these stores, and what to do about it."""
 
 
 class MachineFacts(Struct, frozen=True):
-    """Limits of the operating system, in bytes, and versions.
+    """The limits of the operating system, the available memory in bytes, and the versions.
 
     `core_bytes` is -1 if there is no limit.
     """

@@ -56,11 +56,11 @@ SYNC_MAX_S: Final = 3.0
 TIME_ERROR: Final = 5
 """Returned by adjtimex(2) while the kernel's clock is not synchronised."""
 TIMEX_BYTES: Final = 512
-"""More than the size of struct timex on any Linux; all zero: read the clock, set nothing."""
+"""Enough for struct timex on any Linux. Given only zeros, adjtimex(2) changes nothing."""
 
 
 def file(key: str, path: Path, *, secret: bool) -> FileFacts:
-    """The file in the setting `key`."""
+    """Try to open the file that the setting `key` names, and read its mode and owner."""
     try:
         with path.open("rb") as opened:
             found = os.fstat(opened.fileno())
@@ -70,7 +70,7 @@ def file(key: str, path: Path, *, secret: bool) -> FileFacts:
 
 
 def files(config: NodeConfig) -> list[FileFacts]:
-    """Every file that a node reads when it starts."""
+    """Inspect every file that a node reads when it starts."""
     return [
         file("cluster_file", config.cluster_file, secret=False),
         file("hsm.module", config.hsm_module, secret=False),
@@ -82,7 +82,7 @@ def files(config: NodeConfig) -> list[FileFacts]:
 
 
 def user(config: NodeConfig) -> UserFacts:
-    """This user, and whether it can update the cluster file."""
+    """Find out who the current user is, and whether that user can update the cluster file."""
     owner = None
     with contextlib.suppress(OSError):
         owner = config.data_dir.stat().st_uid
@@ -91,7 +91,7 @@ def user(config: NodeConfig) -> UserFacts:
 
 
 def directory(path: Path) -> DirectoryFacts:
-    """The data directory's identity, and the process that has locked it."""
+    """Find out which node the data directory belongs to, and which process has locked it."""
     try:
         names = sorted(entry.name for entry in path.iterdir())
     except FileNotFoundError:
@@ -115,7 +115,7 @@ def directory(path: Path) -> DirectoryFacts:
 
 
 def _holder(lock: Path) -> int:
-    """The process that holds the lock; 0: none, or it is invisible from here.
+    """Return the id of the process that holds the lock, or 0 if no visible process does.
 
     This reads the kernel's list of locks, because trying to lock could prevent a node from
     starting.
@@ -134,7 +134,7 @@ def _holder(lock: Path) -> int:
 
 
 def disk(path: Path, map_bytes: int) -> DiskFacts:
-    """The file system of the data directory, which may not exist yet.
+    """Inspect the file system of the data directory. The directory need not exist yet.
 
     Raises:
         OSError: its properties cannot be read.
@@ -144,16 +144,18 @@ def disk(path: Path, map_bytes: int) -> DiskFacts:
     found = os.statvfs(place)
     used = 0
     with contextlib.suppress(OSError):
-        used = max((file.stat().st_size for file in data_files(path)), default=0)  # a map each
+        # Each store has its own LMDB map, so the largest store reaches the limit first.
+        used = max((file.stat().st_size for file in data_files(path)), default=0)
     space = Space(used, map_bytes, found.f_bavail * found.f_frsize, found.f_blocks * found.f_frsize)
     kind = _file_system(place)
     return DiskFacts(str(place), kind, bool(found.f_flag & os.ST_RDONLY), space)
 
 
 def move(config: NodeConfig, shards: int) -> MoveFacts | None:
-    """The pending move, if the directory has the stores of one other number of workers.
+    """Describe the move that the next start makes, if the number of workers has been changed.
 
-    The sizes of the files stand for the pages in use, which only an open store knows.
+    The space that the move needs is estimated from the sizes of the stores' files, because only an
+    open store knows how many of its pages are in use.
 
     Raises:
         OSError: the properties of a disk cannot be read.
@@ -162,7 +164,7 @@ def move(config: NodeConfig, shards: int) -> MoveFacts | None:
     try:
         found = layouts(config.data_dir)
         used = sum(file.stat().st_size for stores in found.values() for file in stores)
-    except OSError:  # `directory` reports it
+    except OSError:  # the check of the data directory reports this error
         return None
     if len(found) != 1 or config.workers in found:
         return None
@@ -182,7 +184,11 @@ def existing(path: Path) -> Path:
 
 
 def _file_system(place: Path) -> str:
-    """The file system's type, by the longest matching mount point; the last mount there counts."""
+    """Return the type of the file system that contains `place`.
+
+    That is the one with the longest matching mount point. If several are mounted at that point, the
+    last one hides the others.
+    """
     real = place.resolve()
     best, kind = -1, "unknown"
     with contextlib.suppress(OSError):
@@ -229,7 +235,7 @@ def _unnamed_file(place: Path) -> Iterator[int]:
 
 
 def clock(config: NodeConfig) -> ClockFacts:
-    """The wall clock, the newest of the node's files, and whether the clock is synchronised."""
+    """Read the wall clock, its synchronisation, and the time of the node's newest file."""
     newest, newest_path = 0.0, ""
     stores = data_files(config.data_dir)
     for path in (config.cluster_file, config.tls_cert, config.data_dir / IDENTITY_NAME, *stores):

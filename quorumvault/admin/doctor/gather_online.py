@@ -30,7 +30,7 @@ READY_STATUSES: Final = (200, 503)
 
 
 class PublicInfo(Struct, frozen=True):
-    """The checked part of GET /v1/vault."""
+    """The fields in the answer to GET /v1/vault that the doctor checks."""
 
     name: str
     node: int
@@ -39,7 +39,7 @@ class PublicInfo(Struct, frozen=True):
 class NodeFacts(Struct, frozen=True):
     """The answers of one node.
 
-    `client`, `admin` and `ops` have the error of a listener, or are empty.
+    `client`, `admin` and `ops` each hold the error of that listener, and are empty if it works.
     """
 
     node: int
@@ -52,14 +52,14 @@ class NodeFacts(Struct, frozen=True):
     not_after: dt.datetime | None
     """When the certificate for clients expires; None if there was none."""
     clock_ahead_s: float | None
-    """By how much the node's clock is ahead at least; negative if behind."""
+    """A lower bound on how far the node's clock is ahead of ours. It is negative if behind."""
     report: StatusReport | None
     key_exchange: str | None = None
-    """What the client listener chose for this machine."""
+    """The TLS key exchange group that the client listener chose for this machine."""
 
     @property
     def name(self) -> str:
-        """`node 3 (paris)`."""
+        """The node's name in messages, such as `node 3 (paris)`."""
         return f"node {self.node} ({self.dc})"
 
 
@@ -127,7 +127,11 @@ def _client_error(node: ClusterNode, name: str, answer: HttpResponse | Silent) -
 
 
 def _own_id(der: bytes | None) -> int | None:
-    """The id in a verified certificate's subject; clients may be shown that of a former node."""
+    """Return the node id in the subject of a verified certificate.
+
+    It can differ from the id in GET /v1/vault, because a replacement node may show clients the id
+    of the node that it replaced.
+    """
     if der is None:
         return None
     subject = x509.load_der_x509_certificate(der).subject

@@ -82,7 +82,7 @@ _STEPS: Final[tuple[tuple[type[HsmError], str], ...]] = (
 
 
 class _Stores(NamedTuple):
-    """The stores of a node that does not run."""
+    """Where the stores of a stopped node are, and how many shards they hold."""
 
     data_dir: Path
     shards: int
@@ -91,7 +91,8 @@ class _Stores(NamedTuple):
 def round_trip(config: NodeConfig, cluster: ClusterFile, entry: NodeEntry, holder: int) -> HsmFacts:
     """Open the token as the node does, sign, and read the stamp.
 
-    Kills the library's process after TIMEOUT_S. `holder`: the process of the running node, or 0.
+    This happens in a child process, which is killed after TIMEOUT_S. `holder` is the process id of
+    the running node, or 0 if the node is stopped. Only the stores of a stopped node are read.
     """
     try:
         settings = hsm_settings(config)
@@ -126,7 +127,7 @@ def round_trip(config: NodeConfig, cluster: ClusterFile, entry: NodeEntry, holde
 
 
 def _probe(sender: Connection, settings: HsmSettings, seat: Seat, stores: _Stores | None) -> None:
-    """Runs in the separate process."""
+    """Use the token and send the facts to the parent. This runs in the child process."""
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # this process has the PIN in memory
     sender.send_bytes(msgspec.json.encode(_round_trip(settings, seat, stores)))
 
@@ -174,7 +175,7 @@ def _on_thread(
         stamp_holder=f"node {stamped[0].node_id} of cluster {_uuid(stamped[0].cluster_id)}",
         stamped=max(stamp.incarnation for stamp in stamped),
     )
-    if stores is None or not os.path.exists(stores.data_dir):  # noqa: PTH110 - it must not raise
+    if stores is None or not os.path.exists(stores.data_dir):  # noqa: PTH110 - Path.exists can raise
         return facts
     try:
         return _compare(facts, stamped, stores, keys.state_key)
@@ -186,7 +187,10 @@ def _on_thread(
 
 
 def _compare(facts: HsmFacts, stamped: list[Stamp], stores: _Stores, state_key: bytes) -> HsmFacts:
-    """Add the incarnation of the only store, or of the first that does not fit its stamp."""
+    """Add the stored incarnation to the facts.
+
+    With several workers, the facts describe the first store that does not match its stamp.
+    """
     workers = len(stamped)
     check_layout(stores.data_dir, workers, stores.shards)
     for index, path in enumerate(store_paths(stores.data_dir, workers)):
@@ -224,7 +228,7 @@ def _stamps(token: OpenToken) -> list[bytes]:
 
 
 def _stored(store: Path, state_key: bytes, shards: int) -> tuple[int | None, list[bytes]]:
-    """The incarnation in a store that is not open, and the keys of its shards."""
+    """Read the incarnation of a closed store, and the row keys of the shards that it holds."""
     if not (store / DATA_FILE).exists():
         return None, []
     file = StoreFile(store / DATA_FILE)

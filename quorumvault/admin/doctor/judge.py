@@ -1,7 +1,7 @@
-"""Turns the facts about a node into findings with next steps (pure); one function per check.
+"""Turns the facts about a node into findings with next steps. Each check is a pure function.
 
-A warning is a problem that will come; a failure prevents the node from starting or from being
-trusted by its peers.
+A warning means that there will be a problem later. A failure means that the node cannot start, or
+that its peers will not trust it.
 """
 
 from __future__ import annotations
@@ -38,20 +38,20 @@ if TYPE_CHECKING:
     )
 
 CERTIFICATE_WARN_DAYS: Final = 30
-"""A certificate that is renewed every year still has a month left then."""
+"""The doctor warns this many days before a certificate expires."""
 SYNC_WARN_P50_MS: Final = 20.0
 SYNC_WARN_P99_MS: Final = 200.0
-"""An attempt waits for two consecutive fsyncs, here and at two peers."""
+"""Slow fsyncs delay clients: a recovery attempt waits for two in a row on each of three nodes."""
 SYNC_FAIL_P50_MS: Final = 250.0
-"""Each turn of the Raft host waits for one fsync; with four turns a second clients time out. (A
-running node hands over its shards at SLOW_DISK_MS, which is much higher.)"""
+"""Each turn of the Raft host waits for one fsync, and clients time out if it manages only four
+turns a second. A running node gives up leading its shards only at SLOW_DISK_MS, which is higher."""
 CLOCK_AHEAD_OK: Final = dt.timedelta(minutes=5)
 """Half of the clock skew that certificates allow (cluster.transport.certificates)."""
 EARLIEST_YEAR: Final = 2025
 HSM_WARN_MS: Final = 50.0
-"""An evaluation computes six PRFs, and must finish in two seconds."""
+"""One evaluation of a password computes six PRFs in the HSM, and must finish in two seconds."""
 MEMORY_WARN_BYTES: Final = 512 << 20
-"""For Python and its packages, a thousand requests, and the pages of a small store."""
+"""A node needs this much for Python, a thousand requests and the pages of a small store."""
 VOLATILE: Final = frozenset({"tmpfs", "ramfs"})
 NETWORKED: Final = frozenset(
     {"nfs", "nfs4", "cifs", "smb3", "9p", "ceph", "fuse.sshfs", "glusterfs"}
@@ -59,7 +59,7 @@ NETWORKED: Final = frozenset(
 
 
 def ok(check: str, found: str) -> Finding:
-    """All is well."""
+    """A finding that needs no action."""
     return Finding(Level.OK, check, found)
 
 
@@ -69,7 +69,7 @@ def warn(check: str, found: str, next_step: str) -> Finding:
 
 
 def fail(check: str, found: str, next_step: str) -> Finding:
-    """The node does not start, or its peers reject it."""
+    """A finding that keeps the node from starting, or makes its peers reject it."""
     return Finding(Level.FAIL, check, found, next_step)
 
 
@@ -97,7 +97,7 @@ def file(facts: FileFacts, me: int) -> Finding:
 
 
 def user(facts: UserFacts) -> list[Finding]:
-    """Check that this is the node's user, and can update the cluster file."""
+    """Check that the current user owns the data directory and can update the cluster file."""
     findings = []
     if facts.owner is not None and facts.owner != facts.me:
         findings.append(
@@ -151,7 +151,7 @@ def directory(facts: DirectoryFacts, wanted: str) -> Finding:
 
 
 def disk(facts: DiskFacts) -> list[Finding]:
-    """Check the space with the limits of the node, and the type of the file system."""
+    """Check the free space against the node's own thresholds, and the type of the file system."""
     space = facts.space
     found = f"{size(space.disk_free)} free of {size(space.disk_total)} at {facts.place}"
     level = space_level(SpaceLevel.ENOUGH, space)
@@ -182,7 +182,7 @@ def disk(facts: DiskFacts) -> list[Finding]:
 
 
 def move(facts: MoveFacts) -> Finding:
-    """Check that the next start has room to move the shards."""
+    """Check that the disk has room to move the shards to the new number of workers."""
     if facts.refusal:
         found, _, step = facts.refusal.rpartition(": ")
         return fail("move", f"{found} (estimated from the sizes of the stores' files)", step)
@@ -267,14 +267,14 @@ def tls(pair: TlsPair, cluster: ClusterFile, entry: NodeEntry, now: dt.datetime)
 
 
 def _issuers(pair: TlsPair) -> list[x509.Certificate]:
-    """The authorities in tls.ca_file that signed the node's certificate."""
+    """Return the authorities in tls.ca_file that signed the node's certificate."""
     return authorities_of(pair.own, pair.chain, pair.authorities)
 
 
 def _certificate(
     pair: TlsPair, cluster: ClusterFile, entry: NodeEntry, files: str, renew: str
 ) -> Finding:
-    """Check the issuer, the identity and the purposes."""
+    """Check the certificate's issuer, the node that it names, and its extended key usage."""
     check = "certificate"
     if not _issuers(pair):
         return fail(check, "tls.ca_file did not issue tls.cert_file", files)
@@ -306,7 +306,10 @@ def _dates(
 
 
 def port(facts: PortFacts, holder: int) -> Finding:
-    """Check that an address is free, or used by the running node with process `holder` (or 0)."""
+    """Check that an address is free, unless the node is running.
+
+    `holder` is the process id of the running node, or 0 if the node is stopped.
+    """
     check = f"port {facts.name}"
     if facts.taken and holder:
         return ok(check, f"{facts.address} is used by the running node")
@@ -324,8 +327,9 @@ def hsm(
 ) -> list[Finding]:
     """Check the token, its keys, and its stamp.
 
-    `wanted` is as in `directory`, but with the life id; the stamp must match that directory.
-    `epoch` is that of the restore, which a `founder` has to load.
+    The stamp must belong to `wanted`, which is "node N of cluster LIFE_ID", and must match the data
+    directory `data`. `epoch` is the vault's restore epoch, or 0 if it was never restored. A
+    `founder` is one of the first nodes after a restore, and must load the backup before it starts.
     """
     if facts.error:
         return [fail("HSM", facts.error, facts.next_step)]
@@ -392,7 +396,7 @@ def _stamp(facts: HsmFacts, wanted: str, data: DirectoryFacts) -> Finding:
 
 
 def machine(facts: MachineFacts, needed: int) -> list[Finding]:
-    """Check the limits of the operating system (`needed`: open files) and the memory."""
+    """Check the memory and the limits of the process. The node may open `needed` files."""
     if facts.open_files < needed:
         step = (
             f"ulimit -n {2 * needed} (LimitNOFILE= of systemd, --ulimit of Docker),"

@@ -1,7 +1,7 @@
-"""Turns the answers of a running cluster into findings with next steps (pure).
+"""Turns the answers of a running cluster into findings with next steps.
 
-One function per check. A check that all nodes pass is one finding; otherwise each node that fails
-it has its own.
+Each check is a pure function. If all nodes pass a check, it gives one finding. Otherwise it gives
+one finding for each node that fails.
 """
 
 from __future__ import annotations
@@ -31,14 +31,14 @@ if TYPE_CHECKING:
 
 CLOCK_WARN_S: Final = 2.0
 CLOCK_FAIL_S: Final = 10.0
-"""From here on `cluster status` calls the cluster degraded (node.monitoring.alarms)."""
+"""At this clock difference, `cluster status` reports a degraded cluster."""
 ON_ITS_MACHINE: Final = "run 'quorumvault doctor --config node.toml' on its machine"
 CONFIGURATION: Final = "configuration: "
 """The beginning of the alarm about a refused reload (node.reload)."""
 
 
 def judge(nodes: Sequence[NodeFacts], now: dt.datetime) -> list[Finding]:
-    """All findings: the cluster, its listeners, then the nodes' status."""
+    """Check the cluster as a whole, then its listeners, then the status that each node reports."""
     found = judge_cluster(
         [NodeLocation(each.node, each.seat, each.dc) for each in nodes],
         {each.node: each.report or Silent(each.admin) for each in nodes},
@@ -66,7 +66,7 @@ def judge(nodes: Sequence[NodeFacts], now: dt.datetime) -> list[Finding]:
 
 
 def cluster(found: Overview) -> Finding:
-    """The verdict of `cluster status`."""
+    """Report the verdict of `cluster status`."""
     if found.verdict == "healthy":
         return ok("cluster", found.headline)
     step = "solve the problems below; quorumvault cluster status shows when the cluster is healthy"
@@ -75,7 +75,7 @@ def cluster(found: Overview) -> Finding:
 
 
 def listeners(nodes: Sequence[NodeFacts]) -> list[Finding]:
-    """Whether every listener answers."""
+    """Check whether every listener answers."""
     findings = []
     for name in ("client", "admin"):
         failed = [
@@ -98,7 +98,7 @@ def listeners(nodes: Sequence[NodeFacts]) -> list[Finding]:
 
 
 def key_exchanges(nodes: Sequence[NodeFacts]) -> list[Finding]:
-    """What the client listeners negotiate with this machine."""
+    """Report which TLS key exchange each client listener negotiates with this machine."""
     chosen: dict[str, list[str]] = {}
     for each in nodes:
         if each.key_exchange and not each.client:
@@ -116,7 +116,7 @@ def _next_step(error: str) -> str:
 
 
 def certificates(nodes: Sequence[NodeFacts], now: dt.datetime) -> list[Finding]:
-    """The certificates for clients, and the nodes' CA certificates."""
+    """Check when the certificates of the client listeners and of the authorities expire."""
     findings = []
     days = {each.name: (each.not_after - now).days for each in nodes if each.not_after}
     step = "quorumvault certs renew, copy the files to the node, quorumvault node reload"
@@ -172,7 +172,7 @@ def _difference(seconds: float) -> str:
 
 
 def readiness(found: Overview) -> list[Finding]:
-    """The state of each node that answers, as in `cluster status`."""
+    """Check the state of each node that answers, as shown by `cluster status`."""
     failed = []
     for each in found.nodes:
         check = f"readiness node {each.node}"
@@ -187,7 +187,7 @@ def readiness(found: Overview) -> list[Finding]:
 
 
 def versions(reports: Reports) -> list[Finding]:
-    """Whether all nodes run one version, as they do except during an upgrade."""
+    """Check whether all nodes run one version, as they do except during an upgrade."""
     nodes: dict[str, list[int]] = {}
     for _, report in reports:
         nodes.setdefault(describe(report.version, report.commit), []).append(report.node)
@@ -198,7 +198,7 @@ def versions(reports: Reports) -> list[Finding]:
 
 
 def revisions(reports: Reports) -> list[Finding]:
-    """Whether all nodes have the newest cluster file."""
+    """Check whether all nodes have the newest cluster file."""
     newest = max(report.revision for _, report in reports)
     return [
         warn(
@@ -212,7 +212,7 @@ def revisions(reports: Reports) -> list[Finding]:
 
 
 def links(reports: Reports) -> list[Finding]:
-    """The links between nodes that answer."""
+    """Check that the nodes which answer are connected to each other."""
     names = {each.node: each.name for each, _ in reports}
     return [
         fail(
@@ -227,7 +227,7 @@ def links(reports: Reports) -> list[Finding]:
 
 
 def hashes(found: Overview) -> Finding:
-    """Whether the nodes have the same state at the same index (I8)."""
+    """Check whether the nodes have the same state at the same index (I8)."""
     differing = [line.shard for line in found.shards if line.state_hash == "differs"]
     if differing:
         step = "docs/runbooks/StateHashMismatch.md; do not change any disk"
@@ -237,7 +237,7 @@ def hashes(found: Overview) -> Finding:
 
 
 def leaders(nodes: Sequence[NodeFacts], found: Overview) -> list[Finding]:
-    """Whether each shard has a leader. It should be the preferred node, if that one is ready."""
+    """Check that each shard has a leader, and that this is its preferred node if that is ready."""
     findings = []
     leaderless = [line.shard for line in found.shards if line.leader is None]
     if leaderless:
@@ -264,7 +264,7 @@ def leaders(nodes: Sequence[NodeFacts], found: Overview) -> list[Finding]:
 
 
 def disks(reports: Reports) -> list[Finding]:
-    """The disk space, with the limits of the nodes."""
+    """Check whether any node reports that it is short of disk space."""
     failed = []
     for each, report in reports:
         if report.room != "enough":
@@ -277,7 +277,7 @@ def disks(reports: Reports) -> list[Finding]:
 
 
 def hsms(reports: Reports) -> list[Finding]:
-    """Whether the HSMs work."""
+    """Check whether the HSMs work."""
     return [
         fail(
             f"HSM node {each.node}",
@@ -290,7 +290,7 @@ def hsms(reports: Reports) -> list[Finding]:
 
 
 def configurations(reports: Reports) -> list[Finding]:
-    """Whether a node refused to reload its configuration."""
+    """Check whether a node refused to reload its configuration."""
     return [
         warn(
             f"configuration node {each.node}",
@@ -303,7 +303,7 @@ def configurations(reports: Reports) -> list[Finding]:
 
 
 def settings(reports: Reports) -> list[Finding]:
-    """Whether the settings that must be equal on all nodes are."""
+    """Check whether the nodes agree on the settings that must be equal on all of them."""
     step = "make them equal, then run 'quorumvault node reload' for each node that you changed"
     compared = {each.node: report for each, report in reports if report.settings}
     return [warn("shared settings", text, step) for text in unequal_settings(compared)] or [
@@ -312,14 +312,14 @@ def settings(reports: Reports) -> list[Finding]:
 
 
 def backup(found: Overview) -> Finding:
-    """The age of the newest backup. A vault that never had one, such as a demo, passes."""
+    """Check the age of the newest backup. A vault that never had one, such as a demo, passes."""
     if found.backup.state in ("old", "missing"):
         return warn("backup", found.backup.text, "docs/runbooks/BackupOld.md")
     return ok("backup", found.backup.text)
 
 
 def alarms(reports: Reports) -> list[Finding]:
-    """Other alarms of the nodes."""
+    """Report the nodes' alarms, except for a refused reload, which has its own check."""
     failed = []
     for each, report in reports:
         others = [line for line in report.alarms if not line.startswith(CONFIGURATION)]

@@ -1,7 +1,8 @@
 """The key exchange that a TLS server chooses, read from its ServerHello (RFC 8446, 4.1.3).
 
-The `ssl` module names it only from Python 3.15 on. The ServerHello is not encrypted, and it is the
-server's first answer, so the handshake is not completed.
+The `ssl` module reports the key exchange only from Python 3.15 on, so this module parses the
+ServerHello itself. That message is the server's first answer and is not encrypted, so there is no
+need to complete the handshake.
 """
 
 from __future__ import annotations
@@ -26,16 +27,16 @@ HYBRID: Final = {
     0x11ED: "SecP384r1MLKEM1024",
 }
 GROUPS: Final = {23: "P-256", 24: "P-384", 25: "P-521", 29: "X25519", 30: "X448", **HYBRID}
-"""By their numbers in IANA's registry of TLS groups."""
+"""The names of the key exchange groups, by their numbers in IANA's registry."""
 SERVER_HELLO: Final = 2
 KEY_SHARE: Final = 51
 SESSION_ID_AT: Final = 38
-"""It follows the message's type and length, the version, and 32 random bytes."""
+"""The offset of the session id, after the message's type, length, version and 32 random bytes."""
 TIMEOUT_S: Final = 2.0
 
 
 def with_listener(url: str) -> str | None:
-    """What the listener at this URL chooses for this machine; None if it does not answer."""
+    """Return the group that the listener at this URL chooses, or None if it does not answer."""
     try:
         parts = urlsplit(url)
         with socket.create_connection((parts.hostname, parts.port or 443), TIMEOUT_S) as channel:
@@ -47,12 +48,12 @@ def with_listener(url: str) -> str | None:
 
 
 def on_this_machine(pair: Issued) -> list[Finding]:
-    """What a listener with this certificate chooses for a client with the same TLS library."""
+    """Report the group that this machine's TLS library chooses, by a handshake in memory."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     try:
         replace_certificate([context], pair.cert_pem, pair.key_pem)
     except CertificateError:
-        return []  # the checks of the certificate say why
+        return []  # the certificate checks already report this error
     incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
     incoming.write(_client_hello(None))
     with contextlib.suppress(ssl.SSLError):
@@ -62,7 +63,11 @@ def on_this_machine(pair: Issued) -> list[Finding]:
 
 
 def finding(partners: dict[str, str]) -> Finding:
-    """Name each group, and with whom it is used. A classical one is no fault of the node."""
+    """Report each group, and with whom it is used.
+
+    A group that is not post-quantum causes no warning, because it depends on the version of OpenSSL
+    on both sides and not on the node's configuration.
+    """
     found = "; ".join(
         f"{group} with {whom}" + (" (post-quantum)" if group in HYBRID.values() else "")
         for group, whom in partners.items()
@@ -85,7 +90,7 @@ def _client_hello(host: str | None) -> bytes:
 
 
 def _group(hello: bytes) -> str | None:
-    """The group of the extension key_share, which a HelloRetryRequest has in the same place."""
+    """Read the group from the key_share extension of a ServerHello or a HelloRetryRequest."""
     with contextlib.suppress(IndexError, struct.error):
         # After the session id come the cipher, the compression, and the extensions' length.
         at = SESSION_ID_AT + 1 + hello[SESSION_ID_AT] + 5

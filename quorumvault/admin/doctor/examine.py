@@ -1,0 +1,103 @@
+"""Runs all checks of one node on its own machine.
+
+They cover everything that a node checks at its start, and what will cause trouble later. They start
+no node, write nothing in the data directory and take no lock, so they can run beside the node.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from cluster.membership import cluster_file
+from cluster.storage.disk_space import SpaceLevel, space_level
+from cluster.transport.certificates import Issued, TlsFiles
+from node.config import node_toml, tls_files
+from node.config.files import ConfigError
+from node.hardening import files_needed
+from quorumvault.admin.doctor import clients, gather, hsm, judge, key_exchange
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from cluster.membership.cluster_file import ClusterFile
+    from node.config.node_toml import NodeConfig
+    from quorumvault.admin.doctor.facts import Finding
+
+LISTENERS: Final = ("client", "peer", "admin", "ops")
+
+
+def examine_node(path: Path) -> list[Finding]:
+    """Check the node that this node.toml configures, in the order of the node's own start."""
+    try:
+        config = node_toml.load(path)
+    except ConfigError as error:
+        step = "docs/node.md describes all keys; the other checks need a valid configuration"
+        return [judge.fail("configuration", str(error), step)]
+    findings = [judge.ok("configuration", f"{path}: every key is known and valid")]
+    user = gather.user(config)
+    findings += [judge.file(facts, user.me) for facts in gather.files(config)]
+    findings += judge.user(user)
+    step = "copy the cluster.json of the running nodes; some other checks need it"
+    try:
+        cluster = cluster_file.load(config.cluster_file)
+        replaced = cluster.retirement(config.node_id)
+        if replaced is None:
+            cluster.node(config.node_id)
+    except cluster_file.ClusterFileError as error:
+        findings.append(judge.fail("cluster file", str(error), step))
+    else:
+        if replaced is None:
+            found = f"{cluster.name}, revision {cluster.revision}, has node {config.node_id}"
+            findings.append(judge.ok("cluster file", found))
+            findings += _examine_member(config, cluster)
+        else:
+            step = "wipe this node; its successor has its seat"
+            findings.append(judge.fail("cluster file", replaced, step))
+    return findings + judge.machine(
+        gather.machine(), files_needed(config.limits.client_connections)
+    )
+
+
+def _examine_member(config: NodeConfig, cluster: ClusterFile) -> list[Finding]:
+    """Run the checks that need the node's entry in the cluster file."""
+    entry = cluster.node(config.node_id)
+    wanted = f"node {entry.id} of cluster {cluster.cluster_id}"
+    data = gather.directory(config.data_dir)
+    findings = [judge.directory(data, wanted)]
+    findings += _examine_disk(config, cluster.shards)
+    clock = gather.clock(config)
+    try:
+        pair = tls_files.read(TlsFiles(config.tls_ca, config.tls_cert, config.tls_key))
+    except ConfigError as error:
+        step = f"copy the files of nodes/{entry.id} again"
+        findings += [*judge.clock(clock, None), judge.fail("certificate", str(error), step)]
+    else:
+        findings += judge.clock(clock, pair) + judge.tls(pair, cluster, entry, clock.now)
+        findings += clients.certificate(config, pair.own, clock.now)
+        findings += key_exchange.on_this_machine(Issued(pair.cert_pem, pair.key_pem))
+    findings += clients.key_sets(config)
+    listen = {name: getattr(config.listen, name) for name in LISTENERS}
+    findings += [judge.port(facts, data.holder) for facts in gather.ports(listen)]
+    findings += clients.addresses(config, entry)
+    if data.holder:
+        findings.append(clients.readiness(config))
+    trip = hsm.round_trip(config, cluster, entry, data.holder)
+    enrolled = f"node {entry.id} of cluster {cluster.life_id}"
+    founder = entry.id in cluster.founders()
+    return findings + judge.hsm(trip, enrolled, data, cluster.epoch, founder=founder)
+
+
+def _examine_disk(config: NodeConfig, shards: int) -> list[Finding]:
+
+    try:
+        disk = gather.disk(config.data_dir, config.map_bytes)
+        move = gather.move(config, shards)
+    except OSError as error:
+        step = "mount the disk of data_dir"
+        return [judge.fail("disk space", f"{config.data_dir}: {error.strerror}", step)]
+    findings = judge.disk(disk)
+    if move is not None:
+        findings.append(judge.move(move))
+    if disk.read_only or space_level(SpaceLevel.ENOUGH, disk.space) is SpaceLevel.FULL:
+        return findings  # skip the fsync test: it would use the space that a running node needs
+    return [*findings, judge.sync(gather.sync(gather.existing(config.data_dir)))]
