@@ -1,8 +1,4 @@
-"""``quorumvault cluster deploy``: install and update the machines of an inventory, over SSH.
-
-`inventory` reads what is wanted, `ssh` asks each machine what it has, `plan` compares the two, and
-`rollout` changes one machine at a time. PINs and custodians' words never pass through here.
-"""
+"""``quorumvault cluster deploy``: install and update the machines of an inventory, over SSH."""
 
 from __future__ import annotations
 
@@ -10,8 +6,6 @@ from pathlib import Path
 from typing import Annotated
 
 import typer
-
-from quorumvault.admin import directory as cluster_directory
 
 
 def deploy(
@@ -36,15 +30,14 @@ def deploy(
     invalid, 3 when a machine is unreachable, 4 when a node is not ready or serves no client, 8 when
     a machine belongs to another node.
     """
-    from quorumvault.admin.deploy import plan, ssh
-    from quorumvault.admin.deploy.inventory import load
-    from quorumvault.admin.deploy.rollout import Rollout
+    from quorumvault.admin.deploy import rollout
 
-    wanted = load(inventory)
-    machines = [each for each in wanted.machines if not seat or each.entry.seat in seat]
-    with cluster_directory.exclusive(wanted.directory):
-        changes = plan.changes(wanted, machines, ssh.inspect_all(machines))
-        for change in changes:
-            typer.echo(f"{change.machine}: {change}")
-        if not dry_run:
-            Rollout(wanted, wait, force=force).run(changes)
+    rollout.deploy(
+        inventory,
+        seats=seat or (),
+        dry_run=dry_run,
+        force=force,
+        wait_s=wait,
+        show_plan=lambda changes: typer.echo("\n".join(f"{one.machine}: {one}" for one in changes)),
+        report=lambda machine, text: typer.echo(f"{machine}: {text}", err=True),
+    )

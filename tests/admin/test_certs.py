@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import datetime as dt
 import json
 import shutil
 import ssl
+from pathlib import Path
 
 import pytest
 from cryptography import x509
@@ -14,9 +16,8 @@ from typer.testing import CliRunner
 from cluster.membership.cluster_file import NodeEntry
 from cluster.transport import certificates
 from cluster.transport.certificates import NodeIdentity, OperatorIdentity, peer_identity
-from quorumvault.admin.certs import key_pair
 from quorumvault.admin.create import create_cluster
-from quorumvault.cli import certs
+from quorumvault.cli import app
 from quorumvault.cli.exits import Failure
 from tests.support.cluster.link_mesh import free_ports
 
@@ -38,7 +39,7 @@ def directory(created, tmp_path):
 
 
 def run(*arguments, said=""):
-    result = CliRunner().invoke(certs.app, [str(each) for each in arguments])
+    result = CliRunner().invoke(app, ["certs", *map(str, arguments)])
     if said:
         assert isinstance(result.exception, Failure)
         assert said in str(result.exception)
@@ -87,7 +88,7 @@ def test_all_renews_every_node_and_the_operator(created, directory):
 def test_an_interrupted_renewal_keeps_a_matching_pair(directory, monkeypatch, cut_at):
     folder = directory / "nodes" / "1"
     original = (folder / "key.pem").read_bytes()
-    real = key_pair.Path.replace
+    real = Path.replace
 
     def cut(path, target):
         if target.name == cut_at:
@@ -95,7 +96,7 @@ def test_an_interrupted_renewal_keeps_a_matching_pair(directory, monkeypatch, cu
         return real(path, target)
 
     with monkeypatch.context() as patched:
-        patched.setattr(key_pair.Path, "replace", cut)
+        patched.setattr(Path, "replace", cut)
         assert run("renew", directory, "--node", 1).exit_code != 0
     assert fits(folder) or fits(folder, ".old")
     assert original in [(folder / name).read_bytes() for name in ("key.pem", "key.pem.old")]
@@ -126,14 +127,12 @@ def test_renewing_unknown_nodes_or_without_the_ca_key_fails(created, directory):
 
 
 def test_an_expired_ca_issues_no_certificates(directory, monkeypatch):
-    later = certs.dt.datetime.now(certs.dt.UTC) + certs.dt.timedelta(
-        days=certificates.AUTHORITY_DAYS + 1
-    )
+    later = dt.datetime.now(dt.UTC) + dt.timedelta(days=certificates.AUTHORITY_DAYS + 1)
 
-    class Later(certs.dt.datetime):
+    class Later(dt.datetime):
         @classmethod
         def now(cls, tz=None):
             return later
 
-    monkeypatch.setattr(certs.dt, "datetime", Later)
+    monkeypatch.setattr(dt, "datetime", Later)
     run("renew", directory, "--all", said="can issue nothing valid")

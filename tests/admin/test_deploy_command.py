@@ -21,8 +21,13 @@ from quorumvault.admin.create import issue_for_node
 from quorumvault.admin.deploy import inventory, plan, ssh
 from quorumvault.admin.deploy.inventory import HOME
 from quorumvault.admin.deploy.rollout import Rollout
+from quorumvault.admin.errors import (
+    ConflictError,
+    DegradedError,
+    InvalidInputError,
+    UnreachableError,
+)
 from quorumvault.cli import app
-from quorumvault.cli.exits import Exit, Failure
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.keys import private_pem
 from tests.support import ROOT
@@ -102,7 +107,7 @@ def running_machines(**fields):
 )
 def test_a_mistake_in_a_file_is_named(file, old, new, message):
     file.write_text(file.read_text().replace(old, new))
-    with pytest.raises((InputError, Failure), match=re.escape(message)):
+    with pytest.raises((InputError, InvalidInputError), match=re.escape(message)):
         planned(new_machines())
 
 
@@ -134,7 +139,7 @@ def test_a_machine_gets_only_its_own_secrets():
 def test_a_wrong_machine_is_refused(field, message):
     facts = running_machines()
     facts[4] = structs.replace(facts[4], **{field: getattr(facts[0], field)})
-    with pytest.raises(Failure, match=f"seat 5.*{message}"):
+    with pytest.raises(ConflictError, match=f"seat 5.*{message}"):
         planned(facts)
 
 
@@ -176,9 +181,8 @@ def test_an_unreachable_machine_is_named():
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         address = f"ssh://127.0.0.1:{closed.getsockname()[1]}"
-        with pytest.raises(Failure, match=r"seat 3 .*Connection refused") as refused:
+        with pytest.raises(UnreachableError, match=r"seat 3 .*Connection refused"):
             ssh.inspect_all([replace(machine, destination=address, ssh_config=Path("/dev/null"))])
-    assert refused.value.exit_code == Exit.CONNECTION
 
 
 @pytest.mark.parametrize(
@@ -211,8 +215,8 @@ def test_the_order_of_a_rollout_and_where_it_stops(
     monkeypatch.setattr(ssh, "activate", lambda change: activated.append(change.machine.entry.id))
     monkeypatch.setattr(Rollout, "_probe", lambda _, node: "refused" if node == broken else "")
     changes = planned(running_machines(running=running))
-    with pytest.raises(Failure, match=message) if message else nullcontext():
-        Rollout(inventory.load(INVENTORY), 0, force=False).run(changes)
+    with pytest.raises(DegradedError, match=message) if message else nullcontext():
+        Rollout(inventory.load(INVENTORY), 0, force=False, report=print).run(changes)
     assert activated == order
 
 
@@ -223,7 +227,7 @@ def test_not_even_force_restarts_a_node_whose_files_are_gone(monkeypatch):
     ]
     monkeypatch.setattr(AdminClient, "overview", lambda _: (SimpleNamespace(nodes=lines), {}))
     monkeypatch.setattr(ssh, "prepare", lambda _: pytest.fail("the machine was changed"))
-    with pytest.raises(Failure, match=r"seat 2 .* was not restarted.*FilesGone"):
-        Rollout(inventory.load(INVENTORY), 0, force=True).run(
+    with pytest.raises(DegradedError, match=r"seat 2 .* was not restarted.*FilesGone"):
+        Rollout(inventory.load(INVENTORY), 0, force=True, report=print).run(
             planned(running_machines(running="1"))
         )

@@ -17,7 +17,7 @@ from cluster.transport.certificates import Authority, CertificateError, NodeIden
 from node.config import node_toml
 from quorumvault.admin.create import create_cluster
 from quorumvault.admin.members import new_node
-from quorumvault.cli import certs, hsm
+from quorumvault.cli import app
 from quorumvault.cli.exits import Failure
 from tests.support.cluster.table_cluster import place
 
@@ -154,16 +154,13 @@ def test_nothing_is_issued_or_provisioned_for_a_replaced_node(
     new_node.save_directory(office.directory, after)
     file = str(office.directory / "cluster.json")
     tries = [
-        (certs.app, ["issue", str(office.directory), "--out", str(tmp_path / "4"), "--node", "4"]),
-        (
-            hsm.app,
-            [
-                *("provision", "--cluster-file", file, "--node", "4", "--package", file),
-                *("--module", file, "--token-label", "seat-4", "--pin-file", file),
-            ],
-        ),
+        ["certs", "issue", str(office.directory), "--out", str(tmp_path / "4"), "--node", "4"],
+        [
+            *("hsm", "provision", "--cluster-file", file, "--node", "4", "--package", file),
+            *("--module", file, "--token-label", "seat-4", "--pin-file", file),
+        ],
     ]
-    for app, arguments in tries:
+    for arguments in tries:
         result = CliRunner().invoke(app, arguments)
         assert isinstance(result.exception, Failure), result.output
         assert "node 4 was replaced by node 6" in str(result.exception)

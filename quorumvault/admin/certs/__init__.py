@@ -1,1 +1,1 @@
-"""Issuing and renewing certificates, and replacing the certificate authority."""
+"""Issues, renews and lists certificates, and replaces the certificate authority."""

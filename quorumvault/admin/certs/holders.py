@@ -1,4 +1,4 @@
-"""Whose certificate `certs renew` replaces, and where its files are."""
+"""Finds the holders of certificates, which are nodes and operators, and their files."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from quorumvault.admin.create import (
     issue_for_operator,
     staggered_days,
 )
-from quorumvault.cli.exits import Exit, Failure
+from quorumvault.admin.errors import ConflictError
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.keys import read_certificates
 
@@ -34,7 +34,11 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, kw_only=True)
 class Holder:
-    """A node or an operator; `name` is `node-3` or `operator-ada`, `days` the default validity."""
+    """A node or an operator, with the files of its certificate and key.
+
+    `name` is like `node-3` or `operator-ada`. `days` is the default validity of a new certificate.
+    Only a node has an `entry` in the cluster file, and the vault's restore `epoch`.
+    """
 
     name: str
     uri: str
@@ -46,29 +50,28 @@ class Holder:
     epoch: int = 0
 
     def is_due(self) -> bool:
-        """Whether the pair is unusable, or old enough to be renewed."""
+        """Whether the certificate is old enough to be renewed, or it or its key is unusable."""
         if not key_pair.match(self.cert, self.key):
             return True
         chain = read_certificates(self.cert, "certificate")
         return tls_files.is_due(chain, self.entry, dt.datetime.now(dt.UTC))
 
     def check_owner(self) -> None:
-        """Refuse to overwrite the pair of somebody else, or of another life of the vault."""
+        """Refuse to overwrite a certificate of another holder, or from another restore epoch."""
         try:
             present = key_pair.certificate(self.cert)
         except InputError:
             return
         mark = certificates.restore_mark(present.public_bytes(Encoding.DER))
         if key_pair.uris(present) != [self.uri] or mark != self.epoch:
-            raise Failure(
+            raise ConflictError(
                 f"{self.cert} is not the certificate of {self.name} in this life of this vault: "
-                "nothing was changed; correct the path or the id, or move the file away",
-                Exit.CONFLICT,
+                "nothing was changed; correct the path or the id, or move the file away"
             )
 
 
 def of_node(cluster: ClusterFile, node: int, cert: Path, key: Path) -> Holder:
-    """A member of the cluster."""
+    """Return the holder for a node of the cluster."""
     entry = cluster.node(node)
     return Holder(
         name=f"node-{node}",
@@ -83,7 +86,7 @@ def of_node(cluster: ClusterFile, node: int, cert: Path, key: Path) -> Holder:
 
 
 def of_operator(cluster_id: UUID, name: str, cert: Path, key: Path) -> Holder:
-    """An operator of this name."""
+    """Return the holder for the operator with this name."""
     return Holder(
         name=f"operator-{name}",
         uri=certificates.operator_uri(cluster_id, name),
@@ -96,7 +99,10 @@ def of_operator(cluster_id: UUID, name: str, cert: Path, key: Path) -> Holder:
 def in_directory(
     directory: Path, node: int | None, operator: str | None, folder: Path | None
 ) -> list[Holder]:
-    """This node or this operator, or else everybody; `folder` replaces theirs in `directory`."""
+    """Return the given node or operator of a cluster's directory, or all holders if none is given.
+
+    With `folder`, the certificate and the key are there, and not at their place in `directory`.
+    """
     cluster = load(directory / "cluster.json")
     ids = [each.id for each in cluster.nodes if operator is None] if node is None else [node]
     found = [
@@ -111,13 +117,13 @@ def in_directory(
 
 
 def of_config(path: Path) -> tuple[Holder, Path]:
-    """The node of a node.toml, and its file of authorities."""
+    """Return the node that a node.toml configures, and the path of its CA certificates."""
     config = node_toml.load(path)
     holder = of_node(load(config.cluster_file), config.node_id, config.tls_cert, config.tls_key)
     return holder, config.tls_ca
 
 
 def of_connection(path: Path) -> tuple[Holder, Path]:
-    """The operator of a connection file, and its file of authorities."""
+    """Return the operator of a connection file, and the path of its CA certificates."""
     cluster_id, ca, cert, key = operator_files(path)
     return of_operator(cluster_id, key_pair.operator_name(cert, cluster_id, None), cert, key), ca

@@ -1,4 +1,4 @@
-"""A certificate and its key on disk: read, and replaced by new ones.
+"""Reads and replaces a certificate and its key on disk.
 
 Two files cannot be replaced atomically. So both new files are durable on disk before either
 replaces an old one, and the old pair is kept as `.old`. After a crash between the two renames, the
@@ -17,7 +17,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from cluster.transport.certificates import Authority, OperatorIdentity, peer_identity
-from quorumvault.cli.exits import Exit, Failure
+from quorumvault.admin.errors import InvalidInputError
 from quorumvault_engines.durable_file import sync_directory
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.keys import (
@@ -38,17 +38,17 @@ KEY_NAME = "key.pem"
 
 
 def certificate(path: Path) -> x509.Certificate:
-    """Read one certificate."""
+    """Read the first certificate in a PEM file."""
     return read_certificates(path, "certificate")[0]
 
 
 def files(folder: Path) -> tuple[Path, Path]:
-    """The certificate and the key in a folder."""
+    """Return the paths of the certificate and the key in a folder."""
     return folder / CERT_NAME, folder / KEY_NAME
 
 
 def uris(found: x509.Certificate) -> list[str]:
-    """The URIs in a certificate."""
+    """Return the URIs among a certificate's alternative names."""
     try:
         names = found.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except x509.ExtensionNotFound:
@@ -57,12 +57,12 @@ def uris(found: x509.Certificate) -> list[str]:
 
 
 def authority(directory: Path, key_file: Path | None = None) -> Authority:
-    """The authority in the directory of 'cluster create'."""
+    """Load the authority in the directory of 'cluster create'."""
     return read_authority(directory / "ca.pem", key_file or directory / "offline" / "ca.key")
 
 
 def read_authority(path: Path, key_file: Path) -> Authority:
-    """The CA's key, and the certificate in `path` that belongs to it."""
+    """Load the CA's key, and the certificate in `path` that belongs to that key."""
     found = read_certificates(path, "CA certificate")
     key = read_private_key(key_file, "CA key")
     own = [each for each in found if each.public_key() == key.public_key()]
@@ -82,26 +82,25 @@ def read_authority(path: Path, key_file: Path) -> Authority:
 
 
 def operator_name(path: Path, cluster_id: UUID, wanted: str | None) -> str:
-    """The operator's name in a certificate, which must be `wanted` if given."""
+    """Return the operator's name in a certificate. If `wanted` is given, it must be that name."""
     der = certificate(path).public_bytes(Encoding.DER)
     identity = peer_identity(der, cluster_id)
     if not isinstance(identity, OperatorIdentity) or wanted not in (None, identity.name):
         who = f"operator {wanted}" if wanted else "an operator"
-        raise Failure(
+        raise InvalidInputError(
             f"{path} is not the certificate of {who}: create one for another operator "
-            "with 'quorumvault certs issue --operator'",
-            Exit.USAGE,
+            "with 'quorumvault certs issue --operator'"
         )
     return identity.name
 
 
 def exchange(folder: Path, issued: Issued) -> None:
-    """Replace the pair in a folder, which is created if needed."""
+    """Replace the certificate and the key in a folder, which is created if needed."""
     exchange_files(*files(folder), issued)
 
 
 def exchange_files(cert: Path, key: Path, issued: Issued) -> None:
-    """Replace a certificate and its key; keep the old ones as `.old` if they match.
+    """Replace a certificate and its key. If the old ones are a valid pair, keep them as `.old`.
 
     Raises:
         OSError: the folder cannot be written; the old files are still there.
@@ -133,7 +132,11 @@ def complete(cert: Path, key: Path) -> None:
 
 
 def _write_new(path: Path, data: bytes, mode: int) -> Path:
-    """Keep owner and group: a node must be able to read what root has renewed."""
+    """Write `data` durably to PATH.new, and return that path.
+
+    The new file gets the owner and group of the old one, so that the node can still read it after
+    root has renewed it.
+    """
     new = path.with_name(f"{path.name}.new")
     new.unlink(missing_ok=True)
     with open(new, "xb", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:

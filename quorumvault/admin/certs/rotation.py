@@ -1,7 +1,10 @@
-"""The files of a rotation of the certificate authority (docs/rotation.md).
+"""Replaces the certificate authority in three steps (docs/rotation.md).
 
-The files themselves say which step is due. Each step ends with one rename, and until then it can be
-repeated:
+A step would cut nodes off if it were taken before all of them have loaded the files of the previous
+step. So `rotate` first tries the TLS handshakes that must work afterwards.
+
+No state is stored: the files themselves show which step is due. Each step takes effect with its
+last rename, and can be repeated if it was interrupted before that:
 
     step      before                                        last rename
     next      ca.pem has one generation                     ca.pem, with both
@@ -11,22 +14,32 @@ repeated:
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, Literal
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
+from cluster.membership.cluster_file import load
 from cluster.transport.certificates import (
+    client_context,
     create_authority,
+    files_in_memory,
     generation,
     is_issued_by,
     is_own_authority,
     to_pem,
 )
+from node.monitoring.verdict import Silent
+from quorumvault.admin import https
+from quorumvault.admin.audit.commands import record_command
 from quorumvault.admin.certs import key_pair
+from quorumvault.admin.certs.file_errors import as_invalid_input
 from quorumvault.admin.create import issue_for_node, issue_for_operator
+from quorumvault.admin.directory import exclusive
+from quorumvault.admin.errors import ConflictError, DegradedError, UnreachableError
 from quorumvault_engines.durable_file import replace_file, sync_directory
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.keys import read_certificates, read_private_key
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
     from pathlib import Path
 
     from cluster.membership.cluster_file import ClusterFile
@@ -35,7 +48,86 @@ if TYPE_CHECKING:
 Step = Literal["next", "switch", "finish"]
 
 FORMER_NAME: Final = "former-ca.pem"
-"""Dropped authorities: no connection trusts them, but older backups are signed under them."""
+"""The file of retired authorities. TLS does not trust them, but they verify older backups."""
+STATES: Final = {
+    "next": "no rotation is in progress",
+    "switch": "the new authority is in ca.pem and is not in use yet",
+    "finish": "the new authority is in use, and the old one is still in ca.pem",
+}
+"""The state of the rotation in words, by the step that is due."""
+
+
+class RotationState(NamedTuple):
+    """The step that is due, and the files of the authority's present key and of its next one."""
+
+    due: Step
+    key_file: Path
+    next_key_file: Path
+
+
+@as_invalid_input()
+def rotate(
+    directory: Path,
+    step: Step | None,
+    key_file: Path | None,
+    *,
+    offline: bool,
+    confirm: Callable[[Step], None],
+) -> RotationState:
+    """Take the step if one is given, and return the state after it.
+
+    Before "switch" and "finish", which can lock clients out, the nodes are checked unless `offline`
+    is set. Then `confirm` is called, which may raise to cancel the step.
+    """
+    with exclusive(directory):
+        cluster = load(directory / "cluster.json")
+        rotation = Rotation(directory, cluster, key_file)
+        if step is not None:
+            if step != (due := rotation.due()):
+                raise ConflictError(
+                    f"--{step} is out of order: {STATES[due]}; the next step is --{due} "
+                    "(docs/rotation.md)"
+                )
+            if step != "next":
+                if not offline:
+                    _check_nodes(rotation, step)
+                confirm(step)
+            record_command(directory, f"certs authority --{step}")
+            {"next": rotation.publish, "switch": rotation.switch, "finish": rotation.finish}[step]()
+            rotation = Rotation(directory, cluster, key_file)  # read the changed ca.pem
+        return RotationState(rotation.due(), rotation.key_file, rotation.next_key_file)
+
+
+def _check_nodes(rotation: Rotation, step: Step) -> None:
+    """Try with every node the TLS handshake that must work after the step.
+
+    The client's certificate is from the new authority, so the node must trust that authority.
+    Before `finish`, the node's own certificate must be from the new authority, too.
+    """
+    new, nodes = rotation.new_authority(), rotation.cluster.nodes
+    pair = issue_for_operator(new, rotation.cluster.cluster_id, "rotation", days=1)
+    with files_in_memory(new.cert_pem, pair.cert_pem, pair.key_pem) as files:
+        trusted = files.ca if step == "finish" else rotation.directory / "ca.pem"
+        context = client_context(trusted, files.cert, files.key)
+    urls = [f"https://{each.admin}/v1/cluster" for each in nodes]
+    answers = https.get_all(context, urls, nodes=[each.id for each in nodes])
+    failed = {n.id: a for n, a in zip(nodes, answers, strict=True) if isinstance(a, Silent)}
+    if behind := [str(node) for node, why in failed.items() if isinstance(why, https.Rejected)]:
+        lacks, files_to_copy = (
+            ("trusted", "ca.pem") if step == "switch" else ("used", "nodes/N/cert.pem and key.pem")
+        )
+        raise ConflictError(
+            f"the new authority is not {lacks} by node {', '.join(behind)}, so nothing was "
+            f"changed: copy {rotation.directory}/{files_to_copy} there, then run 'quorumvault "
+            "node reload N'"
+        )
+    if failed:
+        kind = UnreachableError if len(failed) == len(nodes) else DegradedError
+        raise kind(
+            f"no answer from node {', '.join(map(str, failed))} "
+            f"({failed[min(failed)].reason}), so nothing was changed: start all nodes, or check "
+            "the files yourself and add --offline"
+        )
 
 
 class Rotation:
@@ -52,7 +144,7 @@ class Rotation:
         self._older = [each for each in own if generation(each) < generation(self._newest)]
 
     def due(self) -> Step:
-        """The only step that may follow; raises InputError without the new authority's key."""
+        """Return the step that must be taken next. During a rotation this needs the new key."""
         if not self._older:
             return "next"
         if self._is_newest_key(self.next_key_file):
@@ -69,7 +161,7 @@ class Rotation:
         return path.exists() and read_private_key(path, "CA key").public_key() == wanted
 
     def new_authority(self) -> Authority:
-        """The authority that `publish` made."""
+        """Load the authority that `publish` created."""
         key_file = self.next_key_file if self.due() == "switch" else self.key_file
         return key_pair.authority(self.directory, key_file)
 
@@ -103,7 +195,7 @@ class Rotation:
         sync_directory(self.key_file.parent)
 
     def _check_key_file(self) -> None:
-        """`switch` overwrites this file, so it must not be the key of something else."""
+        """Refuse a key file that is not this cluster's, because `switch` will overwrite it."""
         if self.key_file.exists():
             public = read_private_key(self.key_file, "CA key").public_key()
             if all(each.public_key() != public for each in self._trusted):
@@ -113,7 +205,10 @@ class Rotation:
                 )
 
     def _is_switched(self, folder: Path) -> bool:
-        """A repeated step must keep `*.old`, which is the way back."""
+        """Whether an interrupted `switch` has already replaced the certificate in this folder.
+
+        Replacing it again would overwrite the files `*.old`, which the operator needs to go back.
+        """
         cert, key = key_pair.files(folder)
         key_pair.complete(cert, key)
         return key_pair.match(cert, key) and is_issued_by(key_pair.certificate(cert), self._newest)
@@ -126,6 +221,6 @@ class Rotation:
         self._trust(to_pem(each for each in self._trusted if each not in self._older))
 
     def _trust(self, pem: bytes) -> None:
-        """Write ca.pem, after its copies in the folders of new nodes."""
+        """Write the copies of ca.pem in the nodes' folders, and then ca.pem itself."""
         for path in (*self.directory.glob("nodes/*/ca.pem"), self.directory / "ca.pem"):
             replace_file(path, pem, 0o644, concurrent=True)

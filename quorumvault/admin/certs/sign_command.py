@@ -1,7 +1,8 @@
 """Gets a certificate from an external authority, by a command of the operator's choice.
 
-The command reads a signing request and prints a chain; it never sees the key. Authorities rewrite
-requests by their own templates, so the answer is compared with the request before it is stored.
+The command reads a signing request and prints a certificate chain. It never sees the private key.
+An authority may change the requested names and usages according to its own templates, so the
+certificate is compared with the request before it is stored.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ from cluster.transport.chains import MAX_INTERMEDIATES, intermediates_of
 from node.config.tls_files import try_handshake
 from node.monitoring.untrusted import cut
 from quorumvault.admin.create import LOCAL_HOSTS
-from quorumvault.cli.exits import Exit, Failure
+from quorumvault.admin.errors import InvalidInputError, TimedOutError, UnreachableError
 from quorumvault_engines.inputs.keys import parse_certificates, private_pem
 
 if TYPE_CHECKING:
@@ -54,25 +55,29 @@ _USAGES: Final = {
 
 
 class SignCommand:
-    """The value of --sign-command, and the authorities under which its answers must verify."""
+    """Runs the command of --sign-command. Its certificates must chain to a `trusted` authority."""
 
     def __init__(self, text: str, trusted: Sequence[x509.Certificate]) -> None:
         try:
             self._words = shlex.split(text)
         except ValueError as error:
-            raise Failure(f"--sign-command: {error}; correct its quotes", Exit.USAGE) from None
+            raise InvalidInputError(f"--sign-command: {error}; correct its quotes") from None
         program = next(iter(self._words), "")
         if shutil.which(program) is None:
-            raise Failure(
-                f"--sign-command: {program!r} is not an executable program; give its full path",
-                Exit.USAGE,
+            raise InvalidInputError(
+                f"--sign-command: {program!r} is not an executable program; give its full path"
             )
-        self._name = f"--sign-command {program}"  # arguments may be secret
+        self._name = f"--sign-command {program}"  # without arguments, which may be secret
         self._trusted = trusted
 
     def issue(self, holder: Holder, days: int) -> Issued:
-        """A new key with its chain; a node with `known_as` takes two calls of the command."""
-        # What our own authority would issue is the model for request and answer.
+        """Generate a key, and have the command sign a certificate for it.
+
+        A node that clients know by the id of a former node (`known_as`) needs a second certificate,
+        so the command is run twice for it.
+        """
+        # A throwaway authority issues the certificates that we want. They are the models from which
+        # the requests are built, and with which the answers are compared.
         models = holder.issue(create_authority("model"), days).cert_pem
         key = ec.generate_private_key(ec.SECP256R1())
         addresses = holder.entry.addresses if holder.entry else {}
@@ -95,10 +100,9 @@ class SignCommand:
                 x509.DuplicateExtension,
                 x509.UnsupportedGeneralNameType,
             ) as error:
-                raise Failure(
+                raise InvalidInputError(
                     f"the certificate from {self._name} is refused, and {holder.cert} is "
-                    f"unchanged: {cut(str(error), 600)} (docs/certificates.md)",
-                    Exit.USAGE,
+                    f"unchanged: {cut(str(error), 600)} (docs/certificates.md)"
                 ) from None
         return Issued(to_pem(dict.fromkeys(chain)), private_pem(key))
 
@@ -137,7 +141,7 @@ class SignCommand:
         return chain
 
     def _run(self, request: bytes, variables: Mapping[str, str]) -> bytes:
-        """The command's output. Its messages go to our stderr."""
+        """Run the command and return its output. It writes its own messages to our stderr."""
         deadline = time.monotonic() + TIMEOUT_S
         with tempfile.TemporaryFile() as stdin:
             stdin.write(request)
@@ -153,20 +157,18 @@ class SignCommand:
                     output = self._read(cast("IO[bytes]", process.stdout), deadline)
                     code = process.wait(deadline - time.monotonic())
                 except (TimeoutError, subprocess.TimeoutExpired):
-                    raise Failure(
+                    raise TimedOutError(
                         f"{self._name} did not end within {TIMEOUT_S:g} s: check that the "
-                        "authority answers, and that the command asks for no password",
-                        Exit.TIMEOUT,
+                        "authority answers, and that the command asks for no password"
                     ) from None
                 finally:
                     if process.returncode is None:
                         with contextlib.suppress(ProcessLookupError):
                             os.killpg(process.pid, signal.SIGKILL)
         if code != 0:
-            raise Failure(
+            raise UnreachableError(
                 f"{self._name} ended with exit code {code}, so the certificate was not renewed: "
-                "see its messages above",
-                Exit.CONNECTION,
+                "see its messages above"
             )
         return output
 
@@ -179,10 +181,9 @@ class SignCommand:
                     return output
                 output += piece
                 if len(output) > MAX_OUTPUT_BYTES:
-                    raise Failure(
+                    raise InvalidInputError(
                         f"{self._name} printed more than {MAX_OUTPUT_BYTES:,} bytes: let it "
-                        "print only the chain",
-                        Exit.USAGE,
+                        "print only the chain"
                     )
         raise TimeoutError
 
@@ -194,7 +195,7 @@ def _request(model: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> bytes:
 
 
 def _claims(certificate: x509.Certificate) -> set[str]:
-    """Everything in a certificate that nodes and clients act on, in words for a message."""
+    """List the fields of a certificate that nodes and clients rely on, worded for a message."""
     claims = {
         each.rfc4514_string()
         for each in certificate.subject

@@ -17,7 +17,7 @@ from cluster.transport.certificates import CLOCK_SKEW, CertificateError, NodeIde
 from node.config import node_toml, preflight
 from node.config.files import ConfigError
 from quorumvault.admin.deploy.inventory import HOME
-from quorumvault.cli.exits import Exit, Failure
+from quorumvault.admin.errors import AdminError, ConflictError, InvalidInputError
 from quorumvault.cli.probe import ISSUER
 from quorumvault_engines.inputs.files import read_bytes
 from quorumvault_engines.inputs.keys import read_certificates, read_private_key
@@ -86,15 +86,15 @@ def changes(wanted: Inventory, machines: Sequence[Machine], facts: Sequence[Fact
     return [_change(wanted, *each) for each in zip(machines, facts, strict=True)]
 
 
-def _refusal(machine: Machine, reason: str, code: Exit = Exit.CONFLICT) -> Failure:
-    return Failure(f"{machine}: {reason}. Nothing was changed", code)
+def _refusal(machine: Machine, reason: str, kind: type[AdminError] = ConflictError) -> AdminError:
+    return kind(f"{machine}: {reason}. Nothing was changed")
 
 
 def _change(wanted: Inventory, machine: Machine, has: Facts) -> Change:
     package = wanted.package
     if has.architecture != package.architecture:
         reason = f"it is {has.architecture!r}; build the package on that architecture"
-        raise _refusal(machine, reason, Exit.USAGE)
+        raise _refusal(machine, reason, InvalidInputError)
     try:
         problem = _identity_problem(wanted, machine, has)
     except (ValueError, CertificateError, cluster_file.ClusterFileError) as error:
@@ -103,7 +103,7 @@ def _change(wanted: Inventory, machine: Machine, has: Facts) -> Change:
         raise _refusal(machine, problem)
     files = {**machine.files, **_cluster_files(wanted, machine, has)}
     if problem := _config_problem(wanted, machine, with_certificate=f"{TLS}/cert.pem" in files):
-        raise _refusal(machine, problem, Exit.USAGE)
+        raise _refusal(machine, problem, InvalidInputError)
     files = {
         name: data
         for name, data in files.items()

@@ -7,35 +7,67 @@ import sys
 import time
 from typing import TYPE_CHECKING, Final
 
-import typer
-
 from quorumvault.admin.answers import Reloaded
 from quorumvault.admin.client import AdminClient
-from quorumvault.admin.deploy import ssh
-from quorumvault.cli.exits import Exit, Failure
+from quorumvault.admin.deploy import inventory, plan, ssh
+from quorumvault.admin.directory import exclusive
+from quorumvault.admin.errors import DegradedError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Collection, Sequence
+    from pathlib import Path
 
     from quorumvault.admin.deploy.inventory import Inventory, Machine
     from quorumvault.admin.deploy.plan import Change
 
 POLL_S: Final = 2.0
 SETTLE_S: Final = 30
-"""How long the other nodes may take to be ready, after the previous restart."""
+"""How long to wait for the other nodes to become ready again after the previous restart."""
+
+
+def deploy(
+    path: Path,
+    *,
+    seats: Collection[int],
+    dry_run: bool,
+    force: bool,
+    wait_s: float,
+    show_plan: Callable[[Sequence[Change]], None],
+    report: Callable[[Machine, str], None],
+) -> None:
+    """Bring the machines of these seats, or all if none is given, up to the inventory in `path`.
+
+    `show_plan` is called before anything changes, and `report` with each machine's progress.
+    """
+    wanted = inventory.load(path)
+    machines = [each for each in wanted.machines if not seats or each.entry.seat in seats]
+    with exclusive(wanted.directory):
+        changes = plan.changes(wanted, machines, ssh.inspect_all(machines))
+        show_plan(changes)
+        if not dry_run:
+            Rollout(wanted, wait_s, force=force, report=report).run(changes)
 
 
 class Rollout:
-    """Applies changes; the first failure ends the command."""
+    """Applies the planned changes, and stops at the first failure."""
 
-    def __init__(self, inventory: Inventory, wait_s: float, *, force: bool) -> None:
-        self._inventory = inventory
-        self._admin = AdminClient.from_directory(inventory.directory, inventory.cluster.nodes)
+    def __init__(
+        self,
+        wanted: Inventory,
+        wait_s: float,
+        *,
+        force: bool,
+        report: Callable[[Machine, str], None],
+    ) -> None:
+        """A node has `wait_s` to serve a client. `force` restarts it even if others are down."""
+        self._inventory = wanted
+        self._admin = AdminClient.from_directory(wanted.directory, wanted.cluster.nodes)
         self._wait_s = wait_s
         self._force = force
+        self._report = report
 
     def run(self, changes: Sequence[Change]) -> None:
-        """Begin with the nodes that are not ready, since the change may be their repair."""
+        """Change the machines. Nodes that are not ready go first: the change may repair them."""
         cluster = self._inventory.cluster
         overview, _ = self._admin.overview()
         ready = {each.node for each in overview.nodes if each.ready}
@@ -44,66 +76,76 @@ class Rollout:
         for change in sorted(changes, key=lambda each: each.machine.entry.id in ready):
             self._apply(change)
             if change.action == "provision":
-                _say(change.machine, "run 'sudo quorumvault-local provision' there; deploy again")
+                text = "run 'sudo quorumvault-local provision' there; deploy again"
+                self._report(change.machine, text)
             elif len(ready) >= cluster.threshold or (
                 change.action == "restart" and not self._force
             ):
-                self._verify(change)  # also an unchanged one: the last run may have failed here
+                # An unchanged machine is verified too, because the last run may have failed at it.
+                self._verify(change)
             else:
-                postponed.append(change)  # it cannot serve before the others are back
+                postponed.append(change)  # it cannot serve clients until enough nodes are running
         running = answering | {each.machine.entry.id for each in postponed}
         for change in postponed:
             if len(running) >= cluster.threshold:
                 self._verify(change)
             else:
-                _say(change.machine, f"runs, but serves no client until {cluster.threshold} do")
+                text = f"runs, but serves no client until {cluster.threshold} do"
+                self._report(change.machine, text)
 
     def _apply(self, change: Change) -> None:
         if not (change.package or change.files or change.action in ("start", "restart")):
             return
         self._require_files(change)
         self._require_others(change)
-        _say(change.machine, "installing and validating" if change.package else "validating")
+        self._report(
+            change.machine, "installing and validating" if change.package else "validating"
+        )
         ssh.prepare(change)
-        self._require_others(change)  # an installation may take minutes
+        # Check again, because the installation may have taken minutes.
+        self._require_others(change)
         self._require_files(change)
         ssh.activate(change)
 
     def _require_files(self, change: Change) -> None:
-        """Not even --force restarts a node whose process has the only copy of its data."""
+        """Refuse to restart a node whose open files were deleted, even with `force`.
+
+        Its process then holds the only copy of their data.
+        """
         if change.action != "restart":
             return
         for each in self._admin.overview()[0].nodes:
             if each.node == change.machine.entry.id and "files" in each.problem.split(", "):
-                raise Failure(
+                raise DegradedError(
                     f"{change.machine} was not restarted, because files that it keeps open are "
-                    "gone and their data would be lost. Follow docs/runbooks/FilesGone.md first",
-                    Exit.DEGRADED,
+                    "gone and their data would be lost. Follow docs/runbooks/FilesGone.md first"
                 )
 
     def _require_others(self, change: Change) -> None:
+        """Refuse to restart a node while another one is not ready."""
         if change.action != "restart" or self._force:
             return
         others = {int(each.id) for each in self._inventory.cluster.nodes}
         others.remove(change.machine.entry.id)
         if problem := _wait(lambda: self._not_ready(others), min(SETTLE_S, self._wait_s)):
-            raise Failure(
+            raise DegradedError(
                 f"{change.machine} was not restarted, because {problem}. Repair that first, or "
-                "accept a possible outage with --force",
-                Exit.DEGRADED,
+                "accept a possible outage with --force"
             )
 
     def _verify(self, change: Change) -> None:
+        """Wait until the node is ready and has served the probe."""
         node = change.machine.entry.id
         if problem := _wait(lambda: self._not_ready({node}) or self._probe(node), self._wait_s):
-            raise Failure(
+            raise DegradedError(
                 f"{change.machine} serves no client after {self._wait_s} s: {problem}. No further "
-                "machine was changed; see 'journalctl -u quorumvault' there",
-                Exit.DEGRADED,
+                "machine was changed; see 'journalctl -u quorumvault' there"
             )
-        if change.action == "reload":  # SIGHUP works with an expired certificate, but has no answer
+        if change.action == "reload":
+            # remote.sh reloads by SIGHUP, which works even with an expired certificate but reports
+            # no result. Reloading again through the admin API shows whether the files are accepted.
             self._admin.ask(node, "POST", "/v1/reload", Reloaded)
-        _say(change.machine, "ready, and served a client")
+        self._report(change.machine, "ready, and served a client")
 
     def _not_ready(self, nodes: set[int]) -> str:
         return "; ".join(
@@ -122,12 +164,8 @@ class Rollout:
 
 
 def _wait(check: Callable[[], str], seconds: float) -> str:
-    """Repeat `check` until it finds no problem or the time is over; returns its last result."""
+    """Repeat `check` until it finds no problem or the time is up, and return its last result."""
     deadline = time.monotonic() + seconds
     while (problem := check()) and time.monotonic() < deadline:
         time.sleep(POLL_S)
     return problem
-
-
-def _say(machine: Machine, text: str) -> None:
-    typer.echo(f"{machine}: {text}", err=True)

@@ -16,7 +16,7 @@ from cluster.membership.cluster_file import split_address
 from node.monitoring.untrusted import cut
 from quorumvault.admin.deploy.inventory import HOME
 from quorumvault.admin.deploy.plan import Facts
-from quorumvault.cli.exits import Exit, Failure
+from quorumvault.admin.errors import AdminError, InvalidInputError, TimedOutError, UnreachableError
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -30,6 +30,8 @@ OPTIONS: Final = (
 )
 TIMEOUTS_S: Final = {"inspect": 120, "prepare": 1800, "activate": 2400}
 """The time limit of each step. "activate" must outlast the 35 minutes that a start may take."""
+STEP_REFUSED: Final = 2
+"""The exit status of `fail` in remote.sh."""
 SSH_FAILED: Final = 255
 MAX_LINES: Final = 20
 MAX_LINE_CHARS: Final = 500
@@ -49,9 +51,8 @@ def _inspect(machine: Machine) -> Facts:
             dict(line.split("=", 1) for line in lines if "=" in line), Facts, strict=False
         )
     except msgspec.ValidationError as error:
-        raise Failure(
-            f"{machine} gave an incomplete answer ({error}); check the user's shell",
-            Exit.UNEXPECTED,
+        raise AdminError(
+            f"{machine} gave an incomplete answer ({error}); check the user's shell"
         ) from None
 
 
@@ -87,22 +88,20 @@ def _run(machine: Machine, step: list[str], outcome: str, data: bytes = b"") -> 
             command, input=script + data, capture_output=True, timeout=timeout_s, check=False
         )
     except FileNotFoundError:
-        raise Failure("ssh is missing: install openssh-client", Exit.USAGE) from None
+        raise InvalidInputError("ssh is missing: install openssh-client") from None
     except subprocess.TimeoutExpired:
-        raise Failure(
-            f"{machine} did not finish within {timeout_s} s; {outcome}. See its journal",
-            Exit.TIMEOUT,
+        raise TimedOutError(
+            f"{machine} did not finish within {timeout_s} s; {outcome}. See its journal"
         ) from None
     lines = done.stderr.decode(errors="replace").splitlines()[-MAX_LINES:]
     reason = " ".join(cut(line.strip(), MAX_LINE_CHARS) for line in lines)
     if done.returncode == SSH_FAILED:
         login = shlex.join(["ssh", *config, machine.destination])
-        raise Failure(
+        raise UnreachableError(
             f"{machine} is unreachable ({reason}); {outcome}. Make '{login}' work without a "
-            "prompt, or name the other machines with --seat",
-            Exit.CONNECTION,
+            "prompt, or name the other machines with --seat"
         )
     if done.returncode:
-        code = Exit.USAGE if done.returncode == Exit.USAGE else Exit.UNEXPECTED
-        raise Failure(f"{machine} failed, and {outcome}: {reason}", code)
+        kind = InvalidInputError if done.returncode == STEP_REFUSED else AdminError
+        raise kind(f"{machine} failed, and {outcome}: {reason}")
     return done.stdout.decode(errors="replace")

@@ -159,11 +159,11 @@ def _write(
 ) -> None:
     from cluster.membership.cluster_file import save
     from quorumvault.admin.certs import key_pair
+    from quorumvault.admin.certs.file_errors import as_invalid_input
     from quorumvault.admin.create import hosts_of, issue_for_node
     from quorumvault.admin.members.new_node import save_directory
-    from quorumvault.cli.certs.renewal import exit_codes
 
-    with failing(exit_codes()):
+    with as_invalid_input():
         if authority is not None:
             # With the old names too, so that the node can load it before it moves.
             issued = issue_for_node(authority, cluster, cluster.node(old.id), also=hosts_of(old))

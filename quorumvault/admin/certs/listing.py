@@ -1,0 +1,79 @@
+"""Reads what certificates say and when they expire. It needs no key and changes nothing."""
+
+from __future__ import annotations
+
+import datetime as dt
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from cryptography import x509
+
+from cluster.membership.cluster_file import load
+from cluster.transport.certificates import generation
+from quorumvault.admin.certs import key_pair
+from quorumvault.admin.certs.file_errors import as_invalid_input
+from quorumvault_engines.inputs.keys import read_certificates
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+
+@dataclass(frozen=True)
+class Expiry:
+    """When a certificate expires. Both values are None if its file does not exist."""
+
+    name: str
+    file: Path
+    not_after: dt.datetime | None = None
+    days_left: int | None = None
+
+
+@dataclass(frozen=True)
+class Description:
+    """The subject, the alternative names and the expiry of a certificate."""
+
+    subject: str
+    names: list[str]
+    not_after: dt.datetime
+    days_left: int
+
+
+@as_invalid_input()
+def expiries(directory: Path) -> list[Expiry]:
+    """List the certificates of the authority, the operator and the nodes in a cluster's directory.
+
+    A missing file is no error, because 'cluster create' advises moving the files away. During a
+    rotation, the new authority in ca.pem gets an entry of its own.
+    """
+    files = {"authority": directory / "ca.pem", "operator": directory / "operator" / "cert.pem"}
+    for entry in load(directory / "cluster.json").nodes:
+        files[f"node {entry.id}"] = directory / "nodes" / str(entry.id) / "cert.pem"
+    found = []
+    for name, path in files.items():
+        if not path.exists():
+            found.append(Expiry(name, path))
+            continue
+        first, *others = read_certificates(path, "certificate")
+        found.append(Expiry(name, path, first.not_valid_after_utc, _days_left(first)))
+        found += [
+            Expiry(f"new {name}", path, each.not_valid_after_utc, _days_left(each))
+            for each in others
+            if generation(each) > generation(first)
+        ]
+    return found
+
+
+def describe(path: Path) -> Description:
+    """Describe the first certificate in a PEM file."""
+    certificate = key_pair.certificate(path)
+    try:
+        extension = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
+        names = [str(name.value) for name in extension.value]
+    except x509.ExtensionNotFound:
+        names = []
+    subject = certificate.subject.rfc4514_string()
+    return Description(subject, names, certificate.not_valid_after_utc, _days_left(certificate))
+
+
+def _days_left(certificate: x509.Certificate) -> int:
+    return (certificate.not_valid_after_utc - dt.datetime.now(dt.UTC)).days
