@@ -4,11 +4,13 @@
 use std::num::NonZeroU64;
 
 use pyo3::prelude::*;
+use sha2::{Digest as _, Sha256};
 
 use crate::group::Malformed;
 use crate::packed::{self, Id, Pair};
 use crate::rows::{LedgerRow, Record};
-use crate::sha256::{self, Digest};
+
+type Digest = [u8; 32];
 
 const EPOCH_SPAN: u64 = 1 << 40;
 
@@ -20,12 +22,12 @@ struct StateHash {
 }
 
 impl StateHash {
-    fn terms<'a>(pairs: impl Iterator<Item = Pair<'a>>) -> impl Iterator<Item = Self> {
-        let digests = sha256::many(pairs.map(|(id, value)| [id, value]));
-        digests.into_iter().map(|digest| Self {
+    fn term(id: &Id, value: &[u8]) -> Self {
+        let digest = Sha256::new_with_prefix(id).chain_update(value).finalize();
+        Self {
             high: u128::from_be_bytes(std::array::from_fn(|at| digest[at])),
             low: u128::from_be_bytes(std::array::from_fn(|at| digest[16 + at])),
-        })
+        }
     }
 
     fn plus(self, other: Self) -> Self {
@@ -113,7 +115,9 @@ impl Tally {
 
     fn count_and_hash(&mut self, pairs: &[Pair]) {
         self.count += pairs.len() as u64;
-        self.hash = StateHash::terms(pairs.iter().copied()).fold(self.hash, StateHash::plus);
+        for (id, value) in pairs {
+            self.hash = self.hash.plus(StateHash::term(id, value));
+        }
     }
 
     pub fn merge(&mut self, other: Self) {
@@ -165,9 +169,9 @@ impl Tally {
 #[pyfunction]
 fn state_hash_change(id: &[u8], old: Option<&[u8]>, new: Option<&[u8]>) -> PyResult<Digest> {
     let id: &Id = id.try_into()?;
-    let mut terms = StateHash::terms([old, new].into_iter().flatten().map(|value| (id, value)));
-    let removed = old.and_then(|_| terms.next()).unwrap_or_default();
-    Ok(terms.next().unwrap_or_default().minus(removed).encode())
+    let term = |value| StateHash::term(id, value);
+    let [old, new] = [old, new].map(|value| value.map(term).unwrap_or_default());
+    Ok(new.minus(old).encode())
 }
 
 /// Adds the census to the Python module.

@@ -1,6 +1,6 @@
 //! Raft (`multiraft`) and OPAQUE with a threshold OPRF (`group`, `threshold`, `dleq`,
 //! `opaque_server`, `opaque_client`), with their encoding and signatures (`enc`, `sign`).
-//! A node's store (`store`), and work on many rows at once (`packed`, `rows`, `census`, `sha256`).
+//! A node's store (`store`), and work on many rows at once (`packed`, `rows`, `census`).
 //! The files that a node catches up from (`pairs`, `usual_rows`).
 //! `boundary` exposes the modules to Python; `_engines.pyi` documents that interface.
 
@@ -11,7 +11,6 @@ pub mod opaque_client;
 pub mod opaque_server;
 pub mod packed;
 pub mod rows;
-pub mod sha256;
 pub mod sign;
 pub mod threshold;
 

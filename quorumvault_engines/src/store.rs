@@ -85,7 +85,7 @@ fn batch_from(ops: Vec<PyOp>) -> PyResult<Batch> {
 
 #[pyfunction]
 fn store_mac(state_key: [u8; 32], table: &str, key: &[u8], value: &[u8]) -> Mac {
-    Macs::new(&state_key).many([(table, key, value)])[0]
+    Macs::new(&state_key).of(table, key, value)
 }
 
 #[pyclass(frozen, module = "quorumvault_engines._engines")]

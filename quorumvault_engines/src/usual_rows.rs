@@ -6,16 +6,14 @@
 use std::ops::Range;
 
 use pyo3::prelude::*;
+use sha2::{Digest, Sha256};
 
 use crate::enc::enc;
 use crate::group::Malformed;
 use crate::packed::{self, Id};
 use crate::pairs::{join, Pairs};
 use crate::rows::{Record, Registration};
-use crate::{sha256, sign};
-
-/// Records whose registration ids are computed together.
-const GROUP: usize = 256;
+use crate::sign;
 
 struct Rules<'a> {
     cluster_id: &'a [u8],
@@ -57,32 +55,20 @@ impl Rules<'_> {
 
     fn sort(&self, records: &Pairs, own: &Pairs) -> Result<(Vec<u8>, Vec<Id>), Malformed> {
         let (mut rows, mut others, mut row) = (Vec::new(), Vec::new(), Writer(Vec::new()));
-        let mut all = join(records.iter(), own.iter()).peekable();
-        while all.peek().is_some() {
-            let (mut group, mut hashed) = (Vec::new(), Vec::new());
-            for (id, value, stored) in all.by_ref().take(GROUP) {
-                let Some((record, active)) = value.and_then(|value| self.usual(value)) else {
-                    others.push(*id);
-                    continue;
-                };
-                let era = active.birth_era.to_be_bytes();
-                hashed.push(enc(
-                    "registration-id",
-                    &[id, &era, active.request, active.proof_key],
-                )?);
-                group.push((id, record, active, stored));
-            }
-            let computed = sha256::many(hashed.iter().map(|message| [&message[..]]));
-            for ((id, record, active, stored), computed) in group.into_iter().zip(computed) {
-                let bound = computed == *active.registration_id;
-                let row = row.ledger_row(&record, &active);
-                match stored {
-                    Some(stored) if bound && stored == row => {}
-                    None if bound && self.admits(&record, &active) => {
-                        packed::push(&mut rows, id, row)
-                    }
-                    _ => others.push(*id),
-                }
+        for (id, value, stored) in join(records.iter(), own.iter()) {
+            let Some((record, active)) = value.and_then(|value| self.usual(value)) else {
+                others.push(*id);
+                continue;
+            };
+            let era = active.birth_era.to_be_bytes();
+            let fields = [id, &era[..], active.request, active.proof_key];
+            let computed = Sha256::digest(enc("registration-id", &fields)?);
+            let bound = computed[..] == active.registration_id[..];
+            let row = row.ledger_row(&record, &active);
+            match stored {
+                Some(stored) if bound && stored == row => {}
+                None if bound && self.admits(&record, &active) => packed::push(&mut rows, id, row),
+                _ => others.push(*id),
             }
         }
         Ok((rows, others))

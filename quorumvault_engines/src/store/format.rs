@@ -1,13 +1,12 @@
 //! The MAC of a stored value, the sum of a table, and the row that ties all sums to one
 //! transaction (I9). `cluster/storage/format.py` describes the format.
 
+use hmac::{Hmac, Mac as _};
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
-use zeroize::Zeroizing;
 
 use super::Error;
 use crate::enc::LABEL_PREFIX;
-use crate::sha256::{Prefix, BLOCK_BYTES};
 
 /// A position in `TABLES`.
 pub type Table = usize;
@@ -24,67 +23,47 @@ pub type Mac = [u8; MAC_BYTES];
 pub type Row<'a> = (&'a [u8], &'a [u8]);
 
 /// HMAC-SHA-256(K_state, enc("state", table, key, value))[:16] (RFC 2104).
-pub struct Macs {
-    inner: Prefix,
-    outer: Prefix,
-}
+pub struct Macs(Hmac<Sha256>);
 
 impl Macs {
     pub fn new(state_key: &[u8; 32]) -> Self {
-        let keyed = |pad: u8| {
-            let mut block = Zeroizing::new([pad; BLOCK_BYTES]);
-            block.iter_mut().zip(state_key).for_each(|(b, k)| *b ^= k);
-            Prefix::new(&block)
-        };
-        Self {
-            inner: keyed(0x36),
-            outer: keyed(0x5c),
-        }
+        const LABEL: &str = "state";
+        let mut hmac = Hmac::new_from_slice(state_key).expect("HMAC takes a key of any length");
+        // Every row's encoding begins with the label and the number of fields.
+        hmac.update(&[(LABEL_PREFIX.len() + LABEL.len()) as u8]);
+        hmac.update(LABEL_PREFIX.as_bytes());
+        hmac.update(LABEL.as_bytes());
+        hmac.update(&[3]);
+        Self(hmac)
     }
 
-    /// The MAC of each (table, key, value).
-    pub fn many<'a>(
-        &self,
-        rows: impl IntoIterator<Item = (&'a str, &'a [u8], &'a [u8])>,
-    ) -> Vec<Mac> {
-        const LABEL: &str = "state";
-        let inner = self.inner.digests(rows, |(table, key, value), out| {
-            // `enc` would allocate for every row. LMDB stores no field of 4 GiB.
-            out.push((LABEL_PREFIX.len() + LABEL.len()) as u8);
-            out.extend_from_slice(LABEL_PREFIX.as_bytes());
-            out.extend_from_slice(LABEL.as_bytes());
-            out.push(3);
-            for field in [table.as_bytes(), key, value] {
-                out.extend_from_slice(&(field.len() as u32).to_be_bytes());
-                out.extend_from_slice(field);
-            }
-        });
-        let outer = self
-            .outer
-            .digests(&inner, |digest, out| out.extend_from_slice(digest));
-        outer.iter().map(|digest| split(digest).0).collect()
+    /// The MAC of one row.
+    pub fn of(&self, table: &str, key: &[u8], value: &[u8]) -> Mac {
+        let mut hmac = self.0.clone();
+        // The fields are encoded here because `enc` would allocate for every row. Their lengths
+        // fit in 32 bits, because LMDB stores nothing larger.
+        for field in [table.as_bytes(), key, value] {
+            hmac.update(&(field.len() as u32).to_be_bytes());
+            hmac.update(field);
+        }
+        split(&hmac.finalize().into_bytes()).0
     }
 
     /// Checks the MAC of every row.
     pub fn check(&self, table: Table, rows: &[Row]) -> Result<(), Error> {
-        let name = TABLES[table];
-        let macs = self.many(
-            rows.iter()
-                .map(|(key, stored)| (name, *key, split(stored).1)),
-        );
-        for ((key, stored), mac) in rows.iter().zip(macs) {
-            let equal = u128::from_ne_bytes(mac).ct_eq(&u128::from_ne_bytes(split(stored).0));
-            if stored.len() < MAC_BYTES || !bool::from(equal) {
-                return Err(damaged_row(table, key, "its MAC is wrong"));
-            }
-        }
-        Ok(())
+        rows.iter()
+            .try_for_each(|(key, stored)| self.open(table, key, stored).map(drop))
     }
 
     /// The value of one row, if its MAC is right.
     pub fn open<'a>(&self, table: Table, key: &[u8], stored: &'a [u8]) -> Result<&'a [u8], Error> {
-        self.check(table, &[(key, stored)])?;
-        Ok(split(stored).1)
+        let (mac, value) = split(stored);
+        let expected = self.of(TABLES[table], key, value);
+        let equal = u128::from_ne_bytes(expected).ct_eq(&u128::from_ne_bytes(mac));
+        if stored.len() < MAC_BYTES || !bool::from(equal) {
+            return Err(damaged_row(table, key, "its MAC is wrong"));
+        }
+        Ok(value)
     }
 }
 

@@ -88,10 +88,7 @@ impl Tables {
 
     fn apply(&self, txn: &mut RwTxn, batch: &Batch, sums: &mut Sums) -> Result<(), Error> {
         let puts = puts_of(batch)?;
-        let named = puts
-            .iter()
-            .map(|put| (TABLES[batch[put.op].0], &*put.key, put.value));
-        let mut puts = puts.iter().zip(self.macs.many(named)).peekable();
+        let mut puts = puts.iter().peekable();
         let (mut stored, mut unsummed) = (Vec::new(), Sum::default());
         for (position, (table, op)) in batch.iter().enumerate() {
             let (db, sum) = (
@@ -102,7 +99,8 @@ impl Tables {
                 Op::Put { .. } | Op::PutPacked { .. } => {
                     // Rows that are appended to a table fill its pages completely.
                     let mut at_end = matches!(op, Op::PutPacked { .. });
-                    while let Some((put, mac)) = puts.next_if(|(put, _)| put.op == position) {
+                    while let Some(put) = puts.next_if(|put| put.op == position) {
+                        let mac = self.macs.of(TABLES[*table], &put.key, put.value);
                         stored.clear();
                         stored.extend_from_slice(&mac);
                         stored.extend_from_slice(put.value);
