@@ -1,4 +1,4 @@
-"""What a Raft host answers: the results of its calls and its status. The calls are `cluster.host`.
+"""The results of the calls of `cluster.host`, and the host's counters.
 
 `NotAppended` and `Unknown` differ on purpose: only the first one proves that nothing was charged
 (I12).
@@ -6,16 +6,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-
 from msgspec import Struct
 
 from cluster.state_machine.commands import Outcome
-from cluster.storage.disk_space import SpaceLevel
-from cluster.types import Era, Index, NodeId, RegistrationId, Seat, ShardId, Term
-from quorumvault_engines.api import RecordState
+from cluster.types import Era, Index, NodeId, RegistrationId, Seat, ShardId
 
-# ruff: noqa: TC001, TC003 - msgspec reads the annotations at run time
+# ruff: noqa: TC001 - msgspec reads the annotations at run time
 
 
 class Transferred(Struct, frozen=True):
@@ -123,58 +119,6 @@ class ShareServer(Struct, frozen=True):
     rtt_ms: float
 
 
-class GroupReport(Struct, frozen=True):
-    """One shard as this node sees it."""
-
-    shard: ShardId
-    role: str
-    """follower | candidate | leader | pre-candidate."""
-    leader: NodeId
-    """0: unknown."""
-    term: Term
-    commit: Index
-    applied: Index
-    first_index: Index
-    last_index: Index
-    records: int
-    hash_index: Index
-    hash: str
-    """Hex state hash at `hash_index`, the last index that nodes compared."""
-    stamped: bool
-    """The HSM stamp has this shard's term and vote."""
-    lags: Mapping[NodeId, int]
-    """Leader only: entries that each peer is behind."""
-    catching_up: bool
-    """A snapshot is being fetched or staged."""
-    voters: tuple[NodeId, ...]
-    """The voters according to the changes that this node has applied, ascending."""
-    learners: tuple[NodeId, ...]
-    revision: int
-    """Highest revision of the cluster file among the applied member changes; 0: none yet."""
-    ledger_complete: bool
-    """This node is a founder, or has durably merged the ledgers of other seats."""
-    leader_changes: int = 0
-    """Changes of the leader that this node has seen since its start."""
-    states: Mapping[RecordState, int] = {}
-    """Number of records in each state; `none`: without a registration."""
-    leader_commit: int = 0
-    """Followers only: the commit index in the leader's last mark."""
-
-
-class PeerReport(Struct, frozen=True):
-    """One other node as this node sees it."""
-
-    node_id: NodeId
-    seat: Seat
-    connected: bool
-    rtt_ms: float | None
-    last_contact_ms: float | None
-    hsm: bool
-    share_server_shards: int
-    reluctant: bool
-    """It avoids leadership: draining, short of disk space, or with a slow disk."""
-
-
 class Counters(Struct):
     """Totals since the start of the node, for metrics."""
 
@@ -205,37 +149,3 @@ class Counters(Struct):
     """Records that this node locked while applying the log."""
     budget_violations: int = 0
     """Committed changes that this node's complete ledger refused. Anything but 0 is an alarm."""
-
-
-class HostStatus(Struct, frozen=True):
-    """Everything that admin, console, metrics and tests may see. No secrets in it."""
-
-    node_id: NodeId
-    revision: int
-    """Revision of the cluster file that this node follows."""
-    incarnation: int
-    stepping: bool
-    """Whether Raft runs. It starts once the HSM and the peers have ruled out a rolled-back disk."""
-    waiting_for: str
-    """Why `stepping` is False, or empty."""
-    hsm: bool
-    draining: bool
-    """The node is stopping."""
-    groups: tuple[GroupReport, ...]
-    peers: tuple[PeerReport, ...]
-    hash_agreement: bool
-    alarms: tuple[str, ...]
-    """Those that have not ended; at most 32."""
-    counters: Counters
-    batch_in_flight_ms: float
-    """Age of the batch that is being written; 0.0: none. Not ready at 2,000, exit at 30,000."""
-    proposals: int
-    """Commands of this node without a result yet."""
-    room: SpaceLevel = SpaceLevel.ENOUGH
-    """Free disk space."""
-    halted: bool = False
-    """See `Host.halt`."""
-    slow_disk: bool = False
-    """A batch takes over 2 s, or did in the last 10 s."""
-    drained: bool = False
-    """An operator drained this node: it avoids leadership, but continues to run."""

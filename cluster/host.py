@@ -40,13 +40,7 @@ from quorumvault_engines.identifiers import shard_of
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    from cluster.api import (
-        HostStatus,
-        ProposalResult,
-        ShareServer,
-        ShareVerdict,
-        TransferResult,
-    )
+    from cluster.api import ProposalResult, ShareServer, ShareVerdict, TransferResult
     from cluster.membership.config import ClusterConfig
     from cluster.ports import Ports
     from cluster.raft.boot import BootState
@@ -56,6 +50,7 @@ if TYPE_CHECKING:
     from cluster.state_machine.ledger import LedgerRow
     from cluster.state_machine.outbox import Pending, Position
     from cluster.state_machine.record import Record
+    from cluster.status import HostStatus
     from cluster.types import AttemptId, Era, NodeId, RecordId
 
 
@@ -376,7 +371,7 @@ class Host:
         if self._core.halted:
             last = status(self._parts, waiting_for="a restart: it halted when its store was gone")
             groups = tuple(replace(each, role="follower", leader=0) for each in last.groups)
-            return replace(last, groups=groups, batch_in_flight_ms=0.0, halted=True)
+            return replace(last, groups=groups, batch_in_flight_ms=0.0)
         unstamped = "" if self._stamped else "the HSM to stamp this start"
         return status(self._parts, waiting_for=unstamped or self._parts.gate.waiting_for)
 

@@ -16,7 +16,6 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar, TypeVarTuple
 
-from cluster.api import NotAppended, Unknown
 from cluster.failstop import FailStop
 from cluster.fatal import end_process
 from cluster.limits import TICK_MS
@@ -31,14 +30,13 @@ from cluster.types import check
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
 
-    from cluster.api import ProposalResult, TransferResult
+    from cluster.api import TransferResult
     from cluster.host import Host
     from cluster.membership.cluster_file import ClusterFile
     from cluster.ports import SnapshotFiles
-    from cluster.state_machine.commands import Command
     from cluster.storage.store import LmdbStore
     from cluster.transport.links import PeerLinks
-    from cluster.types import NodeId, ShardId
+    from cluster.types import NodeId
 
 Ts = TypeVarTuple("Ts")
 T = TypeVar("T")
@@ -175,7 +173,6 @@ class Runtime:
         self._turn_scheduled = False
         self._tick: asyncio.TimerHandle | None = None
         self._next_tick = 0.0
-        self._results: set[asyncio.Future[ProposalResult]] = set()
         self._store = store
         self._room = SpaceLevel.ENOUGH
         self._disk = DiskThread(store, self._loop, self._on_durable, on_commit)
@@ -205,14 +202,11 @@ class Runtime:
         self._tick = self._loop.call_at(self._next_tick, self._on_tick)
 
     async def stop(self) -> None:
-        """Stop everything but the store; open proposals end as Unknown."""
+        """Stop everything but the store."""
         self._call_host(self._host.stop)
         self._fail_stop.stopped = True
         if self._tick is not None:
             self._tick.cancel()
-        for result in self._results:
-            if not result.done():
-                result.set_result(Unknown("this node is stopping", sends=1))
         await self._links.stop()
         await self._stamper.stop()
         await self._loop.run_in_executor(None, self._disk.stop)
@@ -229,32 +223,6 @@ class Runtime:
         result: asyncio.Future[TransferResult] = self._loop.create_future()
         self.host.transfer(shard, to, partial(_resolve, result))
         return await result
-
-    async def propose(
-        self,
-        command: Command,
-        *,
-        timeout_s: float,
-        shard: ShardId | None = None,
-    ) -> ProposalResult:
-        """Have `command` applied; `shard` for Barrier only.
-
-        Cancelling ends the waiting; what was sent may still be applied.
-        """
-        if self._fail_stop.stopped:
-            return NotAppended("this node is stopping")
-        result: asyncio.Future[ProposalResult] = self._loop.create_future()
-        proposal = self.host.propose(
-            command, timeout_s=timeout_s, done=partial(_resolve, result), shard=shard
-        )
-        self._results.add(result)
-        try:
-            return await result
-        except asyncio.CancelledError:
-            proposal.cancel()
-            raise
-        finally:
-            self._results.discard(result)
 
     def adopt(self, cluster: ClusterFile) -> None:
         """Follow a newer cluster file: links first, then the host.

@@ -1,19 +1,117 @@
-"""Builds the status of a host for operators, metrics and tests. It has no secrets."""
+"""The status of a Raft host, for operators, metrics and tests. It has no secrets."""
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 import msgspec
+from msgspec import Struct
 
-from cluster.api import GroupReport, HostStatus, PeerReport
+from cluster.api import Counters
 from cluster.limits import MS
 from cluster.raft.state import LEADER, ROLE_NAMES
-from cluster.types import Index, NodeId, Term
+from cluster.storage.disk_space import SpaceLevel
+from cluster.types import Index, NodeId, Seat, ShardId, Term
+from quorumvault_engines.api import RecordState
+
+# ruff: noqa: TC001, TC003 - msgspec reads the annotations at run time
 
 if TYPE_CHECKING:
     from cluster.components import HostComponents
     from cluster.raft.state import Group, HostState, Peer
+
+
+class GroupReport(Struct, frozen=True):
+    """One shard as this node sees it."""
+
+    shard: ShardId
+    role: str
+    """follower | candidate | leader | pre-candidate."""
+    leader: NodeId
+    """The id of the leader, or 0 if it is unknown."""
+    term: Term
+    commit: Index
+    applied: Index
+    first_index: Index
+    last_index: Index
+    records: int
+    hash_index: Index
+    hash: str
+    """Hex state hash at `hash_index`, the last index that nodes compared."""
+    stamped: bool
+    """The HSM stamp has this shard's term and vote."""
+    lags: Mapping[NodeId, int]
+    """On the leader, the number of entries that each peer is behind."""
+    catching_up: bool
+    """A snapshot is being fetched or staged."""
+    voters: tuple[NodeId, ...]
+    """The voters according to the changes that this node has applied, ascending."""
+    learners: tuple[NodeId, ...]
+    revision: int
+    """Highest revision of the cluster file among the applied member changes; 0: none yet."""
+    ledger_complete: bool
+    """This node is a founder, or has durably merged the ledgers of other seats."""
+    leader_changes: int = 0
+    """Changes of the leader that this node has seen since its start."""
+    states: Mapping[RecordState, int] = {}
+    """The number of records in each state. Those without a registration count as `none`."""
+    leader_commit: int = 0
+    """On a follower, the commit index that the leader last reported."""
+
+
+class PeerReport(Struct, frozen=True):
+    """One other node as this node sees it."""
+
+    node_id: NodeId
+    seat: Seat
+    connected: bool
+    rtt_ms: float | None
+    last_contact_ms: float | None
+    hsm: bool
+    share_server_shards: int
+    reluctant: bool
+    """The peer avoids leadership: it is draining, is short of disk space, or has a slow disk."""
+
+
+class HostStatus(Struct, frozen=True):
+    """Everything that the admin API, the console, the metrics and tests may see of a host.
+
+    Fields have no defaults, so that mypy reports one that `node.workers.merge` does not combine.
+    """
+
+    node_id: NodeId
+    revision: int
+    """Revision of the cluster file that this node follows."""
+    incarnation: int
+    stepping: bool
+    """Whether Raft runs. It starts once the HSM and the peers have ruled out a rolled-back disk."""
+    waiting_for: str
+    """Why `stepping` is False, or empty."""
+    hsm: bool
+    draining: bool
+    """The node is stopping."""
+    groups: tuple[GroupReport, ...]
+    peers: tuple[PeerReport, ...]
+    hash_agreement: bool
+    alarms: tuple[str, ...]
+    """The alarms that have not ended; at most 32."""
+    counters: Counters
+    batch_in_flight_ms: float
+    """How long the current batch has been waiting for the disk, or 0.0 if there is none.
+
+    After 2 s the node reports that it is not ready, and after 30 s it exits.
+    """
+    proposals: int
+    """The number of commands that this node has proposed and that have no result yet."""
+    room: SpaceLevel
+    """Free disk space."""
+    halted: bool
+    """See `Host.halt`."""
+    slow_disk: bool
+    """Writing a batch took more than 2 s, now or within the last 10 s."""
+    drained: bool
+    """An operator drained this node: it avoids leadership, but continues to run."""
 
 
 def status(parts: HostComponents, *, waiting_for: str) -> HostStatus:
@@ -36,6 +134,7 @@ def status(parts: HostComponents, *, waiting_for: str) -> HostStatus:
         batch_in_flight_ms=parts.durability.age_ms(now),
         proposals=len(parts.proposals),
         room=core.room,
+        halted=core.halted,
         slow_disk=core.slow_disk,
         drained=core.drained,
     )

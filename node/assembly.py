@@ -12,7 +12,7 @@ from node.api.context import AkeKeys, CallContext
 from node.api.replica import Replica
 from node.api.server import Api
 from node.api.tokens import Tokens
-from node.evaluation.combine import Hedge, distinct_seats
+from node.evaluation.combine import Hedge
 from node.evaluation.exchange import Exchange
 from node.evaluation.share_service import Scheme, ShareService
 from node.evaluation.witness import Witness
@@ -153,10 +153,9 @@ def assemble(
             hsm_reason=hsm.reason,
             draining=gate.draining,
             drained=gate.drained,
-            share_servers=min(
-                len(distinct_seats(host.share_servers(group.shard))) for group in status.groups
-            ),
+            share_servers=min(len(host.share_servers(group.shard)) for group in status.groups),
             threshold=cluster.threshold,
+            lost_files=(),
         )
         gate.halted = status.halted
         gate.disk_short = inputs.is_short

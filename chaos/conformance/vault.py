@@ -142,7 +142,7 @@ class HonestVault:
             "cluster_id": str(self.cluster_id),
             "shard": SHARD,
             "index": self.index,
-            "version": self.record.version if self.record else self.rules.first_era,
+            "version": (self.record or self.rules.absent()).version,
             "restore_epoch": self.rules.epoch,
         }
 
@@ -164,7 +164,7 @@ class HonestVault:
     @property
     def era(self) -> int:
         """The era of the record."""
-        return self.record.era if self.record else self.rules.first_era
+        return (self.record or self.rules.absent()).era
 
     # ------------------------------------------------------------ evaluation
 

@@ -103,13 +103,12 @@ class Shares:
             not_ready = "not a voter of the shard with a complete ledger"
             return NotAShareServer(self._obstacle() or not_ready)
         core, rules = self._core, self._rules
-        record = core.overlay.record(shard, record_id)
-        known_era = rules.first_era if record is None else record.era
-        if known_era < era:
+        record = core.overlay.record(shard, record_id) or rules.absent()
+        if record.era < era:
             return Wait()
-        if known_era > era:
-            return LaterEra(Era(known_era))
-        if record is None or record.active is None:
+        if record.era > era:
+            return LaterEra(Era(record.era))
+        if record.active is None:
             return ShareRefused("nothing is registered in this era")
         if attempt_id not in record.attempts:
             if len(record.attempts) >= rules.limit:

@@ -28,6 +28,7 @@ from cluster.state_machine.commands import (
     ProveOutcome,
 )
 from cluster.state_machine.record import owner_of
+from quorumvault_engines.api import Counter
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -42,8 +43,15 @@ END_OF_ENTRY: Final = 0xFFFF
 """A position after all events of a log entry."""
 
 Kind = Literal["registered", "replaced", "wrong-guess", "recovered", "locked", "deleted"]
-Position = tuple[int, int]
-"""The log index, and the position within that entry."""
+Position = tuple[Counter, Counter]
+"""Where an event is in its shard: the index of a log entry, and the event's number within it."""
+START: Final = (0, 0)
+"""The position before all events."""
+
+
+def end_of(index: int) -> Position:
+    """The position after all events of a log entry."""
+    return index, END_OF_ENTRY
 
 
 class AccountEvent(Struct, frozen=True, array_like=True, tag=1, forbid_unknown_fields=True):
@@ -189,7 +197,7 @@ class Outbox:
         """At most `limit` events of each shard; `applied` are the durably applied indices."""
         found = Pending([], dict(applied))
         for shard, held in self._held.items():
-            position = after.get(shard, (0, 0))
+            position = after.get(shard, START)
             if self._read_to_end.get(shard) == position:
                 continue
             self._read_to_end[shard] = position

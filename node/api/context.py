@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from node.evaluation.combine import distinct_seats, settle
+from node.evaluation.combine import settle
 from node.problems import Charged, Code, Problem
 
 if TYPE_CHECKING:
@@ -57,7 +57,7 @@ class CallContext:
 
         """
         self.require_hsm()
-        servers = distinct_seats(self.replica.share_servers(record_id))
+        servers = self.replica.share_servers(record_id)
         if len(servers) < self.cluster.threshold:
             if (heard := self.replica.nodes_heard()) < self.cluster.threshold:
                 raise Problem(

@@ -14,9 +14,10 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from cluster.decoding import Decoder
+from cluster.state_machine.outbox import Position, end_of
 from node.api.fields import split_query
 from node.audit.trail import TrailError
-from node.delivery.feed import Feed, Position, end_of
+from node.delivery.feed import Feed
 from node.problems import Code, Problem, malformed
 from quorumvault_engines.api import Bytes32
 from quorumvault_engines.encoding import b64u_decode, b64u_encode

@@ -96,7 +96,7 @@ class Replica:
         return Attributed(command, int(self.clock() * 1000), owner, sign_in)
 
     def share_servers(self, record_id: bytes) -> list[ShareServer]:
-        """The nodes that can give shares for the record."""
+        """The nodes that can give shares for the record: one for each seat, nearest first."""
         return self._host.share_servers(self.shard(record_id))
 
     def nodes_heard(self) -> int:

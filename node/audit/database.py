@@ -16,7 +16,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from cluster.state_machine.outbox import Position  # noqa: TC001 - msgspec reads it at run time
+from cluster.state_machine.outbox import START, Position
 from node.audit.lines import FIRST_PREV, Line, decode_line, encode_line, timestamp
 from quorumvault_engines.durable_file import sync_directory
 from quorumvault_engines.encoding import enc
@@ -117,7 +117,7 @@ class Database:
 
     def _insert(self, state: State, line: Line, sign: Callable[[Line], Line] | None = None) -> None:
         if line.shard is not None:
-            if line.place <= state.positions.get(line.shard, (0, 0)):
+            if line.place <= state.positions.get(line.shard, START):
                 return
             state.positions[line.shard] = line.place
         state.seq += 1

@@ -24,9 +24,9 @@ from node.workers.merge import host_status
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from cluster.api import HostStatus
     from cluster.backup.document import Author
     from cluster.backup.shard_file import ShardFile
+    from cluster.status import HostStatus
     from node.backup.calls import Begin, FetchEnded, FetchShard, Finish
     from node.config.cluster_updates import RunningClusterFile
     from node.monitoring.events import EventLog

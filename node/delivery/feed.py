@@ -9,27 +9,17 @@ from __future__ import annotations
 import time
 from dataclasses import dataclass
 from itertools import takewhile
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
-from cluster.state_machine.outbox import END_OF_ENTRY
+from cluster.state_machine.outbox import START, Position, end_of
 from cluster.types import EPOCH_SPAN
 from node.audit.lines import timestamp
-from quorumvault_engines.api import Counter
 from quorumvault_engines.events import MISSING, Event, EventData, Gap
 
 if TYPE_CHECKING:
     from cluster.membership.cluster_file import ClusterFile
     from node.audit.lines import Line
     from node.audit.trail import Trail
-
-Position = tuple[Counter, Counter]
-"""A log index, and the number of an event in that entry."""
-START: Final = (0, 0)
-
-
-def end_of(index: int) -> Position:
-    """The position after all events of a log entry."""
-    return index, END_OF_ENTRY
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,7 +11,7 @@ import msgspec
 from msgspec import Struct
 
 from cluster.decoding import Decoder
-from node.delivery.feed import Position  # noqa: TC001 - msgspec reads the annotations
+from cluster.state_machine.outbox import Position  # noqa: TC001 - msgspec reads it
 from quorumvault_engines.api import Counter  # noqa: TC001 - msgspec reads the annotations
 from quorumvault_engines.durable_file import replace_file
 

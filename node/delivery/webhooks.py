@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from cluster.state_machine.outbox import Position, end_of
 from node.audit.lines import timestamp
-from node.delivery.feed import end_of
 from node.delivery.http import HttpClient
 from node.delivery.loop import ReceiverStatus, deliver
 from node.delivery.progress import Progress, Report, encode_report
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
     from cluster.types import NodeId
     from node.config.delivery import Http
-    from node.delivery.feed import Feed, Page, Position
+    from node.delivery.feed import Feed, Page
     from node.delivery.progress import ProgressFiles
     from node.monitoring.events import EventLog
 

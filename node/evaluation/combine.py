@@ -275,14 +275,6 @@ def settle(threshold: int, shares: Mapping[int, bytes], *, thorough: bool) -> Se
     return Settled(evaluation, True, correct, tuple(wrong))
 
 
-def distinct_seats(servers: Sequence[ShareServer]) -> list[ShareServer]:
-    """The nearest share server of each seat, nearest first."""
-    found: dict[int, ShareServer] = {}
-    for server in sorted(servers, key=lambda each: each.rtt_ms):
-        found.setdefault(int(server.seat), server)
-    return list(found.values())
-
-
 def too_few(
     error: TooFewError, *, charged: Charged, guesses_remaining: int | None = None
 ) -> Problem:

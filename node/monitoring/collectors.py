@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from prometheus_client.core import Metric
 
-    from cluster.api import HostStatus
+    from cluster.status import HostStatus
     from cluster.transport.links import LinkReport
     from hsm.requests import HsmStats
     from node.config.running import RunningConfig

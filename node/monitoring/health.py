@@ -18,7 +18,7 @@ from node.monitoring.verdict import ranges
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    from cluster.api import GroupReport, HostStatus
+    from cluster.status import GroupReport, HostStatus
     from cluster.storage.disk_space import Space
 
 MAX_AGE_S: Final = 0.5
@@ -43,7 +43,11 @@ class HealthCheck:
 
 @dataclass(frozen=True, slots=True)
 class HealthInputs:
-    """The inputs of the checks, all read at one moment."""
+    """The inputs of the checks, all read at one moment.
+
+    A field that each worker reports has no default, so that mypy reports it if `node.workers.merge`
+    does not combine it. The fields with defaults are filled in after the merge.
+    """
 
     status: HostStatus
     space: Space
@@ -54,9 +58,9 @@ class HealthInputs:
     share_servers: int
     """Seats that can give shares, in the shard that has the fewest."""
     threshold: int
-    drained: bool = False
+    drained: bool
     """An operator drained this node; it keeps running."""
-    lost_files: tuple[str, ...] = ()
+    lost_files: tuple[str, ...]
     """Open files that are no longer at their paths, and whose data a restart would lose."""
     client_checks: tuple[HealthCheck, ...] = ()
     electing: Mapping[int, int] = field(default_factory=dict)

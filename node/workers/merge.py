@@ -1,30 +1,30 @@
-"""The reports of all workers as that of one node (pure): counts add up, and the worst state counts.
+"""Combines the reports of all workers into the report of one node.
 
-Each function takes one report of each worker, in the order of their shards.
+Counts are added up. Of states, the worst one is reported. Each function takes one report from each
+worker, in the order of their shards, and names every field of the result, so that mypy notices a
+new field that is not combined.
 """
 
 from __future__ import annotations
 
-import dataclasses
 from collections import defaultdict
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from msgspec import Struct
-from msgspec.structs import replace
+from msgspec.structs import astuple
 from prometheus_client.core import Metric
 
 from cluster.raft.alarms import most_important
+from cluster.status import HostStatus, PeerReport
 from cluster.storage.disk_space import Space, SpaceLevel
+from cluster.transport.links import LinkReport
+from node.monitoring.health import HealthInputs
+from node.monitoring.worker_report import ListenerReport
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
 
     from prometheus_client.samples import Sample
-
-    from cluster.api import HostStatus, PeerReport
-    from cluster.transport.links import LinkReport
-    from node.monitoring.health import HealthInputs
-    from node.monitoring.worker_report import ListenerReport
 
 S = TypeVar("S", bound=Struct)
 T = TypeVar("T")
@@ -38,36 +38,39 @@ NOT_SUMMED: Final[dict[str, Callable[[Iterable[float]], float]]] = {
 }
 
 
-def summed(parts: Sequence[S], **others: Any) -> S:
-    """Add up every field that `others` does not give."""
-    names = set(parts[0].__struct_fields__) - others.keys()
-    sums = {name: sum(getattr(each, name) for each in parts) for name in names}
-    return replace(parts[0], **sums, **others)
+def summed(parts: Sequence[S]) -> S:
+    """Add up structs whose fields are all counters."""
+    return type(parts[0])(*map(sum, zip(*map(astuple, parts), strict=True)))
 
 
 def health_inputs(parts: Sequence[HealthInputs]) -> HealthInputs:
-    """The inputs of the node's checks."""
+    """Combine the inputs of the health checks."""
     if len(parts) == 1:
         return parts[0]
     worst_hsm = min(parts, key=lambda each: each.hsm)
-    return dataclasses.replace(
-        parts[0],
+    return HealthInputs(
         status=host_status([each.status for each in parts]),
         space=space([each.space for each in parts]),
         hsm=worst_hsm.hsm,
         hsm_reason=worst_hsm.hsm_reason,
+        draining=parts[0].draining,
+        drained=parts[0].drained,
         share_servers=min(each.share_servers for each in parts),
+        threshold=parts[0].threshold,
         lost_files=tuple(path for each in parts for path in each.lost_files),
     )
 
 
 def host_status(parts: Sequence[HostStatus]) -> HostStatus:
-    """The status of a host that has all shards."""
+    """Combine the statuses into that of a host with all shards."""
     if len(parts) == 1:
         return parts[0]
     peers = _grouped((each.peers for each in parts), lambda peer: peer.node_id)
-    return replace(
-        parts[0],
+    return HostStatus(
+        node_id=parts[0].node_id,
+        incarnation=parts[0].incarnation,
+        draining=parts[0].draining,
+        drained=parts[0].drained,
         revision=min(each.revision for each in parts),
         stepping=all(each.stepping for each in parts),
         waiting_for=_first(each.waiting_for for each in parts),
@@ -86,8 +89,9 @@ def host_status(parts: Sequence[HostStatus]) -> HostStatus:
 
 
 def _peer(parts: Sequence[PeerReport]) -> PeerReport:
-    return replace(
-        parts[0],
+    return PeerReport(
+        node_id=parts[0].node_id,
+        seat=parts[0].seat,
         connected=all(each.connected for each in parts),
         rtt_ms=longest(each.rtt_ms for each in parts),
         last_contact_ms=longest(each.last_contact_ms for each in parts),
@@ -98,7 +102,11 @@ def _peer(parts: Sequence[PeerReport]) -> PeerReport:
 
 
 def space(parts: Sequence[Space]) -> Space:
-    """`map_total` is what all stores will hold when the first is full, if they grow alike."""
+    """Combine the space of all stores.
+
+    The node is full as soon as one store is. So `map_total` is what the stores will hold together
+    at that moment, if they keep growing in the same proportion.
+    """
     used = sum(each.map_used for each in parts)
     total = min(each.map_total * max(1, used) // max(1, each.map_used) for each in parts)
     disk = min(parts, key=lambda each: each.disk_free)
@@ -110,9 +118,15 @@ def links(parts: Sequence[tuple[LinkReport, ...]]) -> tuple[LinkReport, ...]:
     if len(parts) == 1:
         return parts[0]
     return tuple(
-        summed(
-            same,
+        LinkReport(
             peer=same[0].peer,
+            backlog_bytes=sum(each.backlog_bytes for each in same),
+            connects=sum(each.connects for each in same),
+            drops=sum(each.drops for each in same),
+            frames=sum(each.frames for each in same),
+            bytes=sum(each.bytes for each in same),
+            failures=sum(each.failures for each in same),
+            received_bytes=sum(each.received_bytes for each in same),
             connected=all(each.connected for each in same),
             last_error=_first(each.last_error for each in same),
         )
@@ -125,9 +139,10 @@ def listeners(parts: Sequence[tuple[ListenerReport, ...]]) -> tuple[ListenerRepo
     if len(parts) == 1:
         return parts[0]
     return tuple(
-        summed(
-            same,
+        ListenerReport(
             name=same[0].name,
+            open=sum(each.open for each in same),
+            limit=sum(each.limit for each in same),
             closed={why: sum(each.closed[why] for each in same) for why in same[0].closed},
             is_full=any(each.is_full for each in same),
         )
@@ -136,7 +151,7 @@ def listeners(parts: Sequence[tuple[ListenerReport, ...]]) -> tuple[ListenerRepo
 
 
 def metrics(parts: Sequence[list[Metric]]) -> list[Metric]:
-    """One series for each name and set of labels."""
+    """Combine the series that have the same name and labels; most are added up."""
     if len(parts) == 1:
         return parts[0]
     merged = []
@@ -152,7 +167,7 @@ def metrics(parts: Sequence[list[Metric]]) -> list[Metric]:
 
 
 def longest(times: Iterable[float | None]) -> float | None:
-    """None if no worker has a measurement."""
+    """The longest of the times, or None if no worker has a measurement."""
     return max((each for each in times if each is not None), default=None)
 
 

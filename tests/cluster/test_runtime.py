@@ -21,6 +21,7 @@ from cluster.state_machine.commands import Barrier, OutcomeStatus, Register, Reg
 from cluster.storage.snapshot_dir import SnapshotDirectory
 from cluster.storage.store import LmdbStore
 from cluster.types import HostStopped, InvariantError
+from node.api.replica import Replica
 from quorumvault_engines._engines import ed25519_public_key
 from tests.support.cluster.link_mesh import Mesh, free_ports
 from tests.support.waiting import until
@@ -86,6 +87,7 @@ class VaultNode:
             on_fatal=self.fatal.append,
             on_tick_late=self.tick_delays.append,
         )
+        self.replica = Replica(self.runtime.host, cluster, lambda _: None, bytes(32), time.time)
         self.runtime.start()
         self.running = True
 
@@ -121,9 +123,9 @@ class Vault:
         ]
         return all(len(known) == 1 and 0 not in known for known in leaders)
 
-    async def register(self, node: int, name: str, timeout_s: float = 8.0):
+    async def register(self, node: int, name: str):
         """Register `name` through `node`, and wait until the command is applied there."""
-        return await self.nodes[node].runtime.propose(registration(name), timeout_s=timeout_s)
+        return await self.nodes[node].replica.propose(registration(name))
 
 
 def registration(name: str) -> Register:
@@ -175,8 +177,7 @@ async def test_five_nodes_agree_after_restarts_of_one_two_and_all_nodes(tmp_path
     everything = [*names, *more, "third", "fourth"]
     for node in vault.nodes:
         barriers = [
-            await vault.nodes[node].runtime.propose(Barrier(), timeout_s=8.0, shard=shard)
-            for shard in range(SHARDS)
+            await vault.nodes[node].replica.propose(Barrier(), shard) for shard in range(SHARDS)
         ]
         assert all(isinstance(result, Applied) for result in barriers)
         host = vault.nodes[node].runtime.host
@@ -223,10 +224,12 @@ async def test_a_node_that_missed_compacted_entries_catches_up_by_snapshot(
     assert returned.status().hash_agreement
 
 
-async def test_without_a_quorum_nothing_is_acknowledged(vault: Vault) -> None:
+async def test_without_a_quorum_nothing_is_acknowledged(vault: Vault, monkeypatch) -> None:
     await until(vault.led)
     await vault.stop(3, 4, 5)
-    result = await vault.register(1, "lonely", timeout_s=1.0)
+    with monkeypatch.context() as patch:
+        patch.setattr("node.api.replica.PROPOSE_S", 1.0)
+        result = await vault.register(1, "lonely")
     assert isinstance(result, NotAppended | Unknown)
     await vault.start(3)
     assert done(await vault.register(1, "company"))
@@ -282,9 +285,10 @@ def leads(node: VaultNode) -> bool:
     return any(group.role == "leader" for group in node.runtime.host.status().groups)
 
 
-async def test_a_stopped_node_answers_that_nothing_was_sent(vault: Vault) -> None:
+async def test_a_stopped_node_refuses_a_proposal(vault: Vault) -> None:
     await vault.stop(1)
-    assert isinstance(await vault.register(1, "x"), NotAppended)
+    with pytest.raises(HostStopped, match="has stopped"):
+        await vault.register(1, "x")
 
 
 async def test_an_exception_from_the_host_stops_the_node_with_one_line(vault: Vault) -> None:
@@ -305,7 +309,8 @@ async def test_an_exception_from_the_host_stops_the_node_with_one_line(vault: Va
         assert node.fatal == [line]
         with pytest.raises(HostStopped, match="has stopped"):
             node.runtime.host.status()
-        assert isinstance(await vault.register(number, "x"), NotAppended)
+        with pytest.raises(HostStopped, match="has stopped"):
+            await vault.register(number, "x")
         node.fatal.clear()
 
 
@@ -384,7 +389,9 @@ async def test_a_replacement_node_gets_the_log_the_ledger_and_a_vote_over_real_l
 
 
 @pytest.mark.parametrize("loss", ["deleted", "replaced", "folder moved"])
-async def test_a_write_to_a_deleted_store_is_not_acknowledged(vault: Vault, loss: str) -> None:
+async def test_a_write_to_a_deleted_store_is_not_acknowledged(
+    vault: Vault, loss: str, monkeypatch
+) -> None:
     """The store goes between two ticks, so only the check after the commit can notice it."""
     await until(vault.led)
     assert done(await vault.register(4, "before"))
@@ -397,7 +404,8 @@ async def test_a_write_to_a_deleted_store_is_not_acknowledged(vault: Vault, loss
             path.unlink()
         if loss == "replaced":
             path.touch()
-    assert not done(await vault.register(4, "after", timeout_s=0.5))
+    monkeypatch.setattr("node.api.replica.PROPOSE_S", 0.5)
+    assert not done(await vault.register(4, "after"))
     for node in (1, 2, 3):
         vault.nodes[node].runtime._on_tick()
         host = vault.nodes[node].runtime.host

@@ -8,7 +8,8 @@ import re
 import msgspec
 import pytest
 
-from cluster.api import Counters, GroupReport, HostStatus
+from cluster.api import Counters
+from cluster.status import GroupReport, HostStatus
 from cluster.storage.disk_space import SpaceLevel
 from cluster.transport.links import LinkReport
 from node.monitoring.events import (
@@ -225,7 +226,8 @@ def observed(*, groups=None, links=None, failing=(), alarms=(), counters=None, *
         node_id=1, revision=0, incarnation=1, stepping=True, waiting_for="", hsm=True,
         draining=False, groups=(group(),) if groups is None else groups, peers=(),
         hash_agreement=True, alarms=alarms, counters=Counters(**(counters or {})),
-        batch_in_flight_ms=0.0, proposals=0,
+        batch_in_flight_ms=0.0, proposals=0, room=SpaceLevel.ENOUGH, halted=False, slow_disk=False,
+        drained=False,
     )  # fmt: skip
     checks = tuple(
         HealthCheck(name, ok=name not in failing, detail="reason" if name in failing else "ok")

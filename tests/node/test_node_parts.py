@@ -41,6 +41,8 @@ def inputs(world: World) -> HealthInputs:
         draining=False,
         share_servers=5,
         threshold=3,
+        drained=False,
+        lost_files=(),
     )
 
 

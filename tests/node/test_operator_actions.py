@@ -42,6 +42,7 @@ async def test_a_drained_node_is_not_ready_and_names_the_shards_that_it_still_le
         share_servers=5,
         threshold=3,
         drained=True,
+        lost_files=(),
     )
     (check,) = [each for each in checks(inputs) if not each.ok]
     assert (check.name, check.detail) == ("serving", "drained by an operator")

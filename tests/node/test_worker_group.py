@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import socket
 from contextlib import AsyncExitStack
 from dataclasses import replace
@@ -13,9 +14,12 @@ import pytest
 
 from chaos.sim import World
 from cluster.host import Host
+from cluster.status import HostStatus, PeerReport
 from cluster.storage.disk_space import Space, SpaceLevel
+from cluster.transport.links import LinkReport
 from cluster.types import HostStopped
-from node.monitoring.health import checks
+from node.listeners import ListenerReport
+from node.monitoring.health import HealthInputs, checks
 from node.monitoring.worker_report import Activity, WorkerState
 from node.refusals import BackupRefused
 from node.status.overview import HUNG_ROUNDS, Overview
@@ -137,6 +141,14 @@ async def test_a_fault_of_one_worker_fails_the_check_of_the_node(world, check, i
     bad = replace(good, status=msgspec.structs.replace(good.status, **status), **inputs)
     merged = merge.health_inputs([good, bad, good])
     assert [each.name for each in checks(merged) if not each.ok] == [check]
+
+
+def test_no_default_hides_a_field_that_the_merge_forgets():
+    for report in (HostStatus, PeerReport, LinkReport, ListenerReport):
+        assert report.__struct_defaults__ == ()
+    fields = inspect.signature(HealthInputs).parameters.values()
+    optional = [each.name for each in fields if each.default is not each.empty]
+    assert optional == ["client_checks", "electing", "stalled"]  # Filled in after the merge.
 
 
 async def test_the_metrics_have_the_current_lag_of_the_slowest_worker(world, monkeypatch):

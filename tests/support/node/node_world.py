@@ -24,13 +24,10 @@ from cluster.api import (
     Applied,
     Counters,
     Give,
-    GroupReport,
-    HostStatus,
     LaterEra,
     LedgerFull,
     NotAppended,
     NotAShareServer,
-    PeerReport,
     ShareRefused,
     ShareServer,
     Wait,
@@ -42,6 +39,8 @@ from cluster.state_machine.commands import Barrier, BarrierOutcome, unwrapped
 from cluster.state_machine.ledger import ShareRefusal
 from cluster.state_machine.record import Rules
 from cluster.state_machine.record import apply as apply_command
+from cluster.status import GroupReport, HostStatus, PeerReport
+from cluster.storage.disk_space import SpaceLevel
 from cluster.storage.store import Space
 from cluster.types import Era, NodeId, RegistrationId, Seat
 from hsm import prf, sealing
@@ -257,8 +256,9 @@ class TableHost:
         )  # fmt: skip
         peers = (PeerReport(NodeId(9), Seat(2), True, 1.5, 10.0, True, 4, False),)
         return HostStatus(
-            self.node_id, 0, 1, True, "", True, False, groups, peers, True, (), Counters(), 0.0, 0
-        )
+            self.node_id, 0, 1, True, "", True, False, groups, peers, True, (), Counters(), 0.0, 0,
+            room=SpaceLevel.ENOUGH, halted=False, slow_disk=False, drained=False,
+        )  # fmt: skip
 
     def drain(self, done):
         asyncio.get_running_loop().call_soon(done)
