@@ -4,19 +4,18 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from cluster.membership.cluster_file import load
-from cluster.transport.certificates import OPERATOR_NAME
+from cluster.membership.cluster_file import ClusterFileError, load
+from cluster.transport.certificates import OPERATOR_NAME, CertificateError
 from quorumvault.admin.audit.commands import record_command
 from quorumvault.admin.certs import holders, key_pair
-from quorumvault.admin.certs.file_errors import as_invalid_input
 from quorumvault.admin.create import write_pair
-from quorumvault.admin.errors import ConflictError, InvalidInputError
+from quorumvault.admin.errors import ConflictError, InvalidInputError, translating
 
 if TYPE_CHECKING:
     from pathlib import Path
 
 
-@as_invalid_input()
+@translating({ClusterFileError: InvalidInputError, CertificateError: InvalidInputError})
 def issue(
     directory: Path, out: Path, *, node: int | None, operator: str | None, days: int | None
 ) -> tuple[str, int]:

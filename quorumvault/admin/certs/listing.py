@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING
 
 from cryptography import x509
 
-from cluster.membership.cluster_file import load
+from cluster.membership.cluster_file import ClusterFileError, load
 from cluster.transport.certificates import generation
 from quorumvault.admin.certs import key_pair
-from quorumvault.admin.certs.file_errors import as_invalid_input
+from quorumvault.admin.errors import InvalidInputError, translating
 from quorumvault_engines.inputs.keys import read_certificates
 
 if TYPE_CHECKING:
@@ -38,7 +38,7 @@ class Description:
     days_left: int
 
 
-@as_invalid_input()
+@translating({ClusterFileError: InvalidInputError})
 def expiries(directory: Path) -> list[Expiry]:
     """List the certificates of the authority, the operator and the nodes in a cluster's directory.
 

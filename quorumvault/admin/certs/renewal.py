@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
+from cluster.membership.cluster_file import ClusterFileError
+from cluster.transport.certificates import CertificateError
+from node.config.files import ConfigError
 from node.config.tls_files import due_at
 from quorumvault.admin.audit.commands import record_command
 from quorumvault.admin.certs import holders, key_pair
-from quorumvault.admin.certs.file_errors import as_invalid_input
 from quorumvault.admin.certs.sign_command import SignCommand
 from quorumvault.admin.directory import exclusive
-from quorumvault.admin.errors import InvalidInputError
+from quorumvault.admin.errors import InvalidInputError, translating
 from quorumvault_engines.inputs.keys import read_certificates
 
 if TYPE_CHECKING:
@@ -21,6 +23,10 @@ if TYPE_CHECKING:
 
     from cluster.transport.certificates import Issued
     from quorumvault.admin.certs.holders import Holder
+
+_FILE_ERRORS: Final = dict.fromkeys(
+    (ClusterFileError, CertificateError, ConfigError), InvalidInputError
+)
 
 
 @dataclass(frozen=True)
@@ -46,7 +52,7 @@ class Renewal:
     report: Callable[[Outcome], None]
     """Called after each certificate, so that a later failure does not hide what was done."""
 
-    @as_invalid_input()
+    @translating(_FILE_ERRORS)
     def in_directory(
         self, directory: Path, node: int | None, operator: str | None, folder: Path | None
     ) -> list[Outcome]:
@@ -58,12 +64,12 @@ class Renewal:
             sign = self._signer(directory / "ca.pem", directory)
             return [self._renew(each, sign, directory) for each in found]
 
-    @as_invalid_input()
+    @translating(_FILE_ERRORS)
     def of_config(self, path: Path) -> list[Outcome]:
         """Renew the node's certificate that a node.toml names."""
         return self._in_place(*holders.of_config(path))
 
-    @as_invalid_input()
+    @translating(_FILE_ERRORS)
     def of_connection(self, path: Path) -> list[Outcome]:
         """Renew the operator's certificate that a connection file names."""
         return self._in_place(*holders.of_connection(path))

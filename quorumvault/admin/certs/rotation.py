@@ -16,8 +16,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
-from cluster.membership.cluster_file import load
+from cluster.membership.cluster_file import ClusterFileError, load
 from cluster.transport.certificates import (
+    CertificateError,
     client_context,
     create_authority,
     files_in_memory,
@@ -30,10 +31,15 @@ from node.monitoring.verdict import Silent
 from quorumvault.admin import https
 from quorumvault.admin.audit.commands import record_command
 from quorumvault.admin.certs import key_pair
-from quorumvault.admin.certs.file_errors import as_invalid_input
 from quorumvault.admin.create import issue_for_node, issue_for_operator
 from quorumvault.admin.directory import exclusive
-from quorumvault.admin.errors import ConflictError, DegradedError, UnreachableError
+from quorumvault.admin.errors import (
+    ConflictError,
+    DegradedError,
+    InvalidInputError,
+    UnreachableError,
+    translating,
+)
 from quorumvault_engines.durable_file import replace_file, sync_directory
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.keys import read_certificates, read_private_key
@@ -65,7 +71,7 @@ class RotationState(NamedTuple):
     next_key_file: Path
 
 
-@as_invalid_input()
+@translating({ClusterFileError: InvalidInputError, CertificateError: InvalidInputError})
 def rotate(
     directory: Path,
     step: Step | None,

@@ -157,13 +157,13 @@ def _check_others(directory: Path, cluster: ClusterFile, node: int, *, force: bo
 def _write(
     directory: Path, cluster: ClusterFile, old: NodeEntry, authority: Authority | None
 ) -> None:
-    from cluster.membership.cluster_file import save
+    from cluster.membership.cluster_file import ClusterFileError, save
+    from cluster.transport.certificates import CertificateError
     from quorumvault.admin.certs import key_pair
-    from quorumvault.admin.certs.file_errors import as_invalid_input
     from quorumvault.admin.create import hosts_of, issue_for_node
     from quorumvault.admin.members.new_node import save_directory
 
-    with as_invalid_input():
+    with failing({ClusterFileError: Exit.USAGE, CertificateError: Exit.USAGE}):
         if authority is not None:
             # With the old names too, so that the node can load it before it moves.
             issued = issue_for_node(authority, cluster, cluster.node(old.id), also=hosts_of(old))
