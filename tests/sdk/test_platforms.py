@@ -7,6 +7,8 @@ import fcntl
 import os
 import subprocess
 import sys
+import tomllib
+from fnmatch import fnmatch
 from pathlib import Path
 
 import pytest
@@ -132,6 +134,22 @@ def test_an_application_may_have_packages_with_the_names_of_ours(tmp_path):
     done = run(IMPORT_ALL, tmp_path)
     assert done.returncode == 0, done.stderr
     assert set(OURS).isdisjoint(done.stdout.split())
+
+
+@pytest.mark.slow
+def test_the_client_wheel_works_without_the_operators_library_and_the_command_line(tmp_path):
+    project = tomllib.loads((ROOT / "deploy/client/pyproject.toml").read_text())
+    patterns = project["tool"]["maturin"]["exclude"]
+    for source in (ROOT / "quorumvault").rglob("*.py"):
+        if not any(fnmatch(f"/{source.relative_to(ROOT)}", each) for each in patterns):
+            copy = tmp_path / source.relative_to(ROOT)
+            copy.parent.mkdir(parents=True, exist_ok=True)
+            copy.write_bytes(source.read_bytes())
+    packages = {each.parent.name for each in tmp_path.glob("quorumvault/*/__init__.py")}
+    assert packages == {"backup"}
+    done = run(IMPORT_ALL + "print(quorumvault.__file__)", tmp_path)
+    assert done.returncode == 0, done.stderr
+    assert Path(done.stdout.splitlines()[-1]).is_relative_to(tmp_path)
 
 
 @pytest.mark.slow
