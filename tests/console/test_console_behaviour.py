@@ -167,7 +167,7 @@ def test_the_page_reloads_when_a_script_did_not_load(console: ConsolePage) -> No
     console.use_fake_clock()
 
 
-def test_after_an_answer_that_cannot_be_shown_the_page_turns_stale(console: ConsolePage) -> None:
+def test_the_page_turns_stale_after_an_answer_that_it_cannot_render(console: ConsolePage) -> None:
     page = console.page
     console.allowed_messages.append("TypeError")
     console.use_fake_clock()

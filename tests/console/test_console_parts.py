@@ -37,7 +37,9 @@ def console(console_vault: Vault5, browser: Browser) -> Iterator[ConsolePage]:
         yield console
 
 
-def test_attempts_add_up_and_a_lockout_that_all_nodes_apply_is_one(console: ConsolePage) -> None:
+def test_attempts_are_summed_over_the_nodes_and_a_lockout_is_counted_once(
+    console: ConsolePage,
+) -> None:
     found = counted(
         console,
         [
@@ -65,7 +67,7 @@ def test_a_restarted_node_makes_no_spike_and_no_negative_number(console: Console
     assert found == found | {"attempts": 9, "lockouts": 0, "most": 5}
 
 
-def test_counts_after_a_silence_are_spread_over_it(console: ConsolePage) -> None:
+def test_counts_after_a_gap_are_spread_over_the_gap(console: ConsolePage) -> None:
     found = counted(console, [(START, {1: (1, 0, 0)}), (START + 100, {1: (1, 1000, 0)})])
     assert found["attempts"] == 1000
     assert found["most"] == 100
@@ -97,7 +99,7 @@ def test_the_page_listens_to_every_kind_of_event() -> None:
     assert re.findall(r'"([a-z-]+)"', listed[1]) == list(events.KINDS)
 
 
-def test_every_runbook_that_an_alarm_names_is_there() -> None:
+def test_every_runbook_that_an_alarm_names_exists() -> None:
     named = re.findall(r'"([A-Z]+[a-z]+[A-Z]\w+)"', Path(alarms.__file__).read_text())
     assert len(set(named)) > 15
     for name in named:
@@ -115,7 +117,7 @@ def test_every_runbook_that_an_alarm_names_is_there() -> None:
         "quorumvault_lockouts_total[15m])) > 20",
     ],
 )
-def test_alarms_and_alerts_have_one_threshold(rule: str) -> None:
+def test_console_alarms_and_prometheus_alerts_use_the_same_threshold(rule: str) -> None:
     assert rule in (ROOT / "deploy" / "prometheus" / "rules.yml").read_text()
     assert "const LOCKOUTS = 20;" in (FOLDER / "app.js").read_text()
 

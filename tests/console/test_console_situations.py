@@ -30,7 +30,7 @@ BROKEN = re.compile("does not answer|cut off|no link|no leader|stops the vault|n
 """No alarm of a healthy vault matches; a busy machine may cause alarms about slowness."""
 
 
-def test_one_data_center_is_cut_off_another_dies_and_both_come_back(
+def test_the_console_shows_an_isolated_and_a_dead_data_center_and_their_return(
     console_vault: Vault5, console: ConsolePage
 ) -> None:
     page = console.page

@@ -65,7 +65,7 @@ def test_every_alert_fires_clears_and_ignores_a_near_miss(tmp_path, monkeypatch)
     run_tool("promtool", "test", "rules", *map(str, tmp_path.glob("*/tests/*.yml")))
 
 
-def test_every_alert_has_its_three_tests(alert):
+def test_every_alert_has_tests_for_firing_clearing_and_a_near_miss(alert):
     document = yaml.safe_load((PROMETHEUS / "tests" / f"{name(alert)}.yml").read_text())
     fired = {
         test["name"]: [bool(check["exp_alerts"]) for check in test["alert_rule_test"]]

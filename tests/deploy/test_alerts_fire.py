@@ -57,7 +57,7 @@ def _all_well_again(vault):
     vault.heal()
 
 
-def test_of_a_healthy_vault_only_the_watchdog_fires(vault, watch):
+def test_only_the_watchdog_alert_fires_for_a_healthy_vault(vault, watch):
     wait_until(lambda: watch.told("Watchdog", "firing"), "a notification of the watchdog")
     wait_until(lambda: watch.query("quorumvault:failures_tolerated:min == 2"), "two nodes may fail")
     wait_until(lambda: watch.query("sum(quorumvault_probe_success) == 5"), "the probe is served")
@@ -82,7 +82,7 @@ def spike(vault, watch):
     return fault
 
 
-def test_many_lockouts_are_sent_at_once(spike):
+def test_many_lockouts_raise_an_alert_at_once(spike):
     spike.fires()
     spike.is_told_to("page")
 
@@ -94,7 +94,7 @@ def test_every_panel_of_every_dashboard_has_data(watch, path):
             wait_until(lambda asked=query: watch.query(asked), f"{name} has data: {query}")
 
 
-def test_each_of_three_dead_nodes_raises_another_alert(vault, watch):
+def test_each_further_dead_node_raises_a_different_alert(vault, watch):
     down = watch.fault("NodeDown")
     vault.kill(5)
     down.fires(node="5", dc="stockholm")
@@ -128,7 +128,7 @@ def test_each_of_three_dead_nodes_raises_another_alert(vault, watch):
     down.clears(inhibited=True)
 
 
-def test_a_lost_hsm_is_sent_for_its_node_only(vault, watch):
+def test_a_lost_hsm_raises_an_alert_only_for_its_node(vault, watch):
     tokens = vault.cluster.nodes[2].token_dir
     away = tokens.with_name("tokens-away")
     fault = watch.fault("HSMDown")
@@ -141,7 +141,7 @@ def test_a_lost_hsm_is_sent_for_its_node_only(vault, watch):
 
 
 @pytest.mark.skipif(why_no_mount() is not None, reason=str(why_no_mount()))
-def test_a_full_disk_is_sent_until_there_is_room(vault, watch):
+def test_a_full_disk_raises_an_alert_until_space_is_freed(vault, watch):
     fault = watch.fault("DiskFull")
     vault.disks[1].fill()
     fault.fires(node="1")

@@ -43,7 +43,7 @@ def test_two_wrong_clocks_make_only_their_own_nodes_unready(vault):
     assert vault.command("probe", "--node", "3").exit_code == 0
 
 
-def test_other_sign_in_limits_at_one_node_are_reported(vault):
+def test_different_sign_in_limits_at_one_node_are_reported(vault):
     examine(vault, FAULTS["settings"])
     assert "sign-in limits, but differs" in " ".join(
         vault.command("doctor", "--online").stdout.split()
@@ -57,7 +57,7 @@ def test_a_leader_whose_certificate_expires_hands_over(vault):
     wait_until(lambda: "certificate" in failed_checks(vault, node), "it is not ready")
 
 
-def test_a_node_on_another_port_serves_there_but_is_unready_until_that_is_declared(vault):
+def test_a_node_on_an_undeclared_port_serves_but_is_not_ready(vault):
     examine(vault, FAULTS["port-one"])
     address = vault.unused_address(5)
     lenient = validate(vault, 5)

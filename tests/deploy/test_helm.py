@@ -100,7 +100,7 @@ def site(tmp_path_factory):
     return Site(tmp_path_factory.mktemp("helm"))
 
 
-def test_the_number_of_workers_is_a_key_of_the_node(site):
+def test_the_workers_value_becomes_a_setting_of_the_node(site):
     text = site.render("workers=4")["ConfigMap/vault"]["data"]["node.toml"]
     assert tomllib.loads(text)["workers"] == 4
 

@@ -10,7 +10,7 @@ from stackctl.rollout import entries
 from stackctl.settings import VARIABLES, Settings, check_change, chosen_seats, merge
 
 
-def test_a_setting_holds_until_it_is_given_again(tmp_path):
+def test_a_setting_is_kept_until_it_is_changed(tmp_path):
     assert VARIABLES.keys() == vars(Settings()).keys()
     given = {"WAN": "europe", "QUORUMVAULT_NET": "10.9\r", "GRAFANA": "yes"}
     folder.State(merge(Settings(), given)).save(tmp_path)
@@ -47,7 +47,7 @@ def test_a_stopped_vault_may_change_its_ports_but_not_its_network():
         check_change(Settings(), Settings(net="172.31"), running=False)
 
 
-def test_seats_keep_their_order_and_count_once():
+def test_seats_keep_their_order_and_duplicates_are_dropped():
     assert chosen_seats({"SEATS": "3 1  3"}) == [3, 1]
 
 
@@ -61,11 +61,11 @@ def test_seats_keep_their_order_and_count_once():
         ([1, 2, 3], [1, 2, 5], None),
     ],
 )
-def test_no_node_that_serves_is_stopped_while_another_fails(pending, failing, chosen):
+def test_no_healthy_node_is_restarted_while_another_is_failing(pending, failing, chosen):
     assert next_to_restart(pending, failing) == chosen
 
 
-def test_a_service_is_told_from_a_volume_of_the_same_name():
+def test_a_service_is_distinguished_from_a_volume_of_the_same_name():
     rendered = "services:\n  a:\n    x: 1\n\n    y: 2\n  b: {}\nvolumes:\n  a: {}\n"
     assert entries(rendered, "services") == {"a": "\n    x: 1\n\n    y: 2\n", "b": " {}\n"}
 
@@ -79,7 +79,7 @@ def test_the_settings_of_the_first_release_are_taken_over(tmp_path):
 
 
 @pytest.mark.parametrize("content", ["", "[]", '{"settings": {"later": "1"}}'])
-def test_a_damaged_state_is_not_taken_for_the_defaults(tmp_path, content):
+def test_a_damaged_state_is_not_replaced_by_the_defaults(tmp_path, content):
     (tmp_path / folder.STATE_FILE).write_text(content)
     with pytest.raises(StackError, match="is damaged"):
         folder.load_state(tmp_path, {})
@@ -94,7 +94,7 @@ def test_moving_out_of_the_clone_overwrites_no_pin(tmp_path):
     assert folder.read_tree(tmp_path) == before
 
 
-def test_the_folder_of_the_containers_is_found_and_an_empty_one_refused(tmp_path):
+def test_the_folder_of_the_containers_is_found_and_an_empty_one_is_refused(tmp_path):
     used = tmp_path / "used"
     (used / "secrets").mkdir(parents=True)
     places = (tmp_path / "link", tmp_path / "default", str(used))
@@ -129,7 +129,7 @@ def test_plain_compose_gets_the_settings_of_make(tmp_path, wanted):
     assert path.read_text().startswith("# mine\nMINE=1\n")
 
 
-def test_an_env_file_is_read_as_people_write_it(tmp_path):
+def test_common_spellings_in_an_env_file_are_understood(tmp_path):
     path = tmp_path / ".env"
     path.write_bytes(b'\xef\xbb\xbfA=1\r\n#B=2\r\nexport C = "x y" # why\r\nD=3 # why\r\nE=\r\n')
     assert env_file.read(path) == {"A": "1", "C": "x y", "D": "3", "E": ""}

@@ -22,7 +22,7 @@ def test_every_command_has_an_example_and_every_example_a_command():
 
 
 @pytest.mark.parametrize("words", COMMANDS)
-def test_an_example_is_of_its_command_and_can_be_typed(words):
+def test_each_example_belongs_to_its_command_and_is_valid(words):
     for example in EXAMPLES[words]:
         assert example.startswith(f"quorumvault {words}")
         calls = command_lines.words_of(example)
@@ -33,7 +33,7 @@ def test_an_example_is_of_its_command_and_can_be_typed(words):
 
 
 @pytest.mark.parametrize("words", COMMANDS)
-def test_every_command_says_what_it_does_and_every_option_what_it_is(words):
+def test_every_command_and_every_option_has_a_help_text(words):
     each = COMMANDS[words]
     assert each.help
     silent = [one.name for one in each.params if not getattr(one, "help", None)]

@@ -21,7 +21,7 @@ quorumvault cluster status \\
 """
 
 
-def test_a_page_is_taken_apart():
+def test_a_page_is_parsed_into_its_parts():
     page = pages.parse(Path("x.md"), TEXT)
     assert page.anchors == {"one-code-heading-yes", "same", "same-1"}
     assert page.links == ((4, "other.md#part"), (4, "x.svg"))
@@ -54,7 +54,7 @@ def test_a_page_is_taken_apart():
         ("quorumvault chaos run --help", ""),
     ],
 )
-def test_a_command_line_is_held_against_the_real_commands(line, says):
+def test_a_command_line_is_checked_against_the_real_commands(line, says):
     calls = command_lines.words_of(line)
     assert calls
     told = " ".join(why for call in calls for why in command_lines.complaints(call, full=True))

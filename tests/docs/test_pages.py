@@ -55,7 +55,7 @@ def test_every_source_file_that_a_page_names_exists(page):
     assert not missing, "\n".join(missing)
 
 
-def test_every_command_line_that_a_page_shows_can_be_typed(page):
+def test_every_command_line_on_a_page_is_valid(page):
     wrong = []
     for shown in page.shown:
         inline = shown.language == "inline"

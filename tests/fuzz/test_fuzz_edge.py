@@ -58,7 +58,7 @@ def bodies(shape: Any) -> st.SearchStrategy[dict[str, Any]]:
 @pytest.mark.parametrize("shape", fields.KINDS, ids=lambda shape: shape.__name__)
 @fuzz(40)
 @given(data=st.data())
-def test_a_body_is_refused_with_400_or_says_itself_again(shape, data):
+def test_a_body_is_refused_with_400_or_decoded_without_loss(shape, data):
     raw = data.draw(foreign_json(bodies(shape)))
     body, problem = judged(lambda d: fields.decode_body(shape, d), Problem, raw)
     if problem is not None:
@@ -92,7 +92,7 @@ QUERY = st.text(alphabet="era=&0123456789+-%. \0é", max_size=30)
 
 @fuzz(80)
 @given(st.one_of(QUERY, st.integers(-5, 2**54).map(lambda n: f"era={n}"), st.text(max_size=20)))
-def test_a_query_is_one_decimal_or_refused_with_400(text):
+def test_a_query_is_one_decimal_number_or_refused_with_400(text):
     found = decoded(lambda t: fields.decode_query(t, ["era"]), Problem, text)
     assert found is None or text == f"era={found['era']}"
 
@@ -192,7 +192,7 @@ def test_a_token_is_refused_or_verifies_with_the_tenants_own_key(authorization):
     assert NOW < claims["exp"] <= claims["iat"] + 86_400
 
 
-def test_the_public_key_is_no_secret_to_sign_with():
+def test_a_token_signed_with_the_public_key_as_its_secret_is_refused():
     """A known attack: HS256 with the bytes of the public key as the secret."""
     for tenant in TENANTS:
         for encoding in (Encoding.PEM, Encoding.DER):
@@ -220,7 +220,7 @@ def _plain(value: Any) -> Any:
 @pytest.mark.parametrize("kind", ANSWERS, ids=lambda kind: kind.__name__)
 @fuzz(30)
 @given(data=st.data())
-def test_an_answer_is_tampered_or_understood(kind, data):
+def test_an_answer_is_decoded_or_raises_tampered(kind, data):
     foreign = data.draw(foreign_json(valid(kind).map(_plain)))
     answer = decoded(lambda text: _wire.decode_answer(kind, text, "node 1"), Tampered, foreign)
     if answer is not None:
@@ -229,7 +229,7 @@ def test_an_answer_is_tampered_or_understood(kind, data):
 
 @fuzz(40)
 @given(foreign_json(valid(_wire.ProblemAnswer).map(_plain)))
-def test_a_problem_is_read_or_is_one_without_a_code(foreign):
+def test_any_problem_document_decodes_with_a_valid_charged_field(foreign):
     problem = decoded(_wire.decode_problem, (), foreign)
     assert problem.charged in ("yes", "no", "unknown")
 
@@ -253,7 +253,7 @@ CRATE = {
 @pytest.mark.parametrize("name", CRATE)
 @fuzz(30)
 @given(data=st.data())
-def test_what_a_server_answers_to_opaque_never_panics_the_client(name, data):
+def test_no_opaque_response_of_a_server_crashes_the_client(name, data):
     finish, size = CRATE[name]
     start = _engines.opaque_login_start if size == 320 else _engines.opaque_registration_start
     state, _ = start(b"p")

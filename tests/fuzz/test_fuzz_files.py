@@ -123,7 +123,7 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return made
 
 
-def test_the_configuration_that_is_fuzzed_is_a_good_one(folder):
+def test_the_base_configuration_for_fuzzing_is_valid(folder):
     path = folder / "good.toml"
     path.write_bytes(toml_file(NODE))
     assert node_toml.load(path, {}).listen.peer == ("::1", 7443)
@@ -161,7 +161,7 @@ VARIABLES = st.dictionaries(
 @pytest.mark.slow
 @fuzz(40)
 @given(VARIABLES)
-def test_an_environment_is_refused_in_one_line_or_taken(folder, environment):
+def test_an_environment_is_accepted_or_refused_in_one_line(folder, environment):
     path = folder / "good.toml"
     path.write_bytes(toml_file(NODE))
     loaded, error = judged(

@@ -85,7 +85,7 @@ def backups(draw):
 @pytest.mark.slow
 @given(backups())
 @fuzz(80)
-def test_any_backup_comes_back_as_it_is(frames):
+def test_any_backup_is_read_back_unchanged(frames):
     paths = [frame.path for frame in frames if isinstance(frame, File | Folder)]
     assert [entry.path for entry in damaged_or_right(plain_of(*frames))] == paths
 
@@ -135,7 +135,7 @@ def test_any_plaintext_after_the_head_is_damaged_or_obeys_every_rule(noise):
 
 @given(st.binary(max_size=6_000))
 @fuzz(80)
-def test_any_object_is_damaged_or_of_the_future(noise):
+def test_random_bytes_are_reported_as_damaged_or_as_a_future_version(noise):
     for obj in (noise, b"QVB" + noise, b"QVB\x01\x02" + noise, b"QVB\x01\x02\x28" + noise):
         with pytest.raises((Damaged, FutureVersion)):
             read(obj)

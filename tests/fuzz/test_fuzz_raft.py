@@ -197,7 +197,7 @@ def test_the_messages_that_are_fuzzed_reach_the_core(target):
     assert all(counts.values()), counts
 
 
-def test_an_abort_is_seen_as_one(target):
+def test_the_fuzzer_detects_an_aborted_core(target):
     """A message that ends the core must be detected, and must end only the separate process."""
     victim = Target()
     victim.hit("fresh", 2, [b""])

@@ -144,7 +144,7 @@ CODECS = {
 @pytest.mark.parametrize("name", CODECS)
 @fuzz(30)
 @given(data=st.data())
-def test_a_decoder_of_the_cluster_refuses_or_understands_to_the_last_byte(name, data):
+def test_a_decoder_refuses_its_input_or_consumes_every_byte(name, data):
     codec = CODECS[name]
     foreign = data.draw(foreign_msgpack(codec.whole))
     value = decoded(codec.decode, codec.refusals, foreign)
@@ -158,7 +158,7 @@ def test_a_decoder_of_the_cluster_refuses_or_understands_to_the_last_byte(name, 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", CODECS)
-def test_what_is_encoded_here_is_decoded_here(name):
+def test_everything_that_is_encoded_can_be_decoded(name):
     """The control: valid examples are decoded."""
     codec = CODECS[name]
     taken = []
@@ -185,7 +185,7 @@ BOMBS = {
 
 @pytest.mark.parametrize("bomb", BOMBS.values(), ids=BOMBS.keys())
 @pytest.mark.parametrize("name", CODECS)
-def test_a_length_that_lies_costs_no_memory(name, bomb):
+def test_a_false_length_allocates_no_memory(name, bomb):
     codec = CODECS[name]
     # Test it as the second value of a valid encoding, and as the complete input.
     for data in (bomb, b"\x92\x01" + bomb, b"\x93\x01\x01" + bomb, b"\x98\x01\x01" + bomb):
@@ -292,7 +292,7 @@ PAIRS = st.dictionaries(
 
 @fuzz(60)
 @given(PAIRS, st.data())
-def test_a_snapshot_file_is_what_its_manifest_says_or_refused(pairs, data):
+def test_a_snapshot_file_matches_its_manifest_or_is_refused(pairs, data):
     file = snapshot(pairs)
     said = described(file, pairs)
     assert snapshot_file.read(OneFile(file), "in", said, 1, 10)[0].packed() == file
@@ -329,7 +329,7 @@ def test_a_stored_value_opens_only_as_it_was_written(table, key, value, data):
 
 @fuzz(30)
 @given(st.one_of(st.none(), st.binary(max_size=60)))
-def test_a_store_of_another_format_is_told_apart(stored):
+def test_a_store_of_another_format_is_recognised(stored):
     with pytest.raises(StoreError):
         check_format(MACS, stored, "here")
 
@@ -354,7 +354,7 @@ CHANGES = st.builds(
 
 @fuzz(60)
 @given(st.integers(1, 2), st.one_of(CHANGES, spoiled(CHANGES), st.binary(max_size=40)))
-def test_a_change_of_members_in_a_forged_log_is_one_of_ours_or_none(kind, data):
+def test_a_membership_change_in_a_forged_log_is_valid_or_decodes_to_none(kind, data):
     change = decoded(lambda each: changes.decode_change(kind, each), (), data)
     if change is not None:
         again = changes.encode_change(change)
@@ -363,7 +363,7 @@ def test_a_change_of_members_in_a_forged_log_is_one_of_ours_or_none(kind, data):
 
 @fuzz(30)
 @given(CHANGES)
-def test_a_change_of_members_is_decoded_as_it_was_made(data):
+def test_a_membership_change_survives_encoding_and_decoding(data):
     change = changes.decode_change(2, data)
     assert change is not None
     assert changes.encode_change(change) == data

@@ -36,7 +36,7 @@ def written(tmp_path_factory):
 
 @given(data=st.data())
 @fuzz(120)
-def test_a_changed_document_is_refused_or_says_the_same(written, data):
+def test_a_changed_document_is_refused_or_has_the_same_meaning(written, data):
     whole = written[data.draw(st.integers(1, 2))]
     changed = data.draw(
         spoiled(st.just(whole.data)) | foreign_json(st.just(json.loads(whole.data)))

@@ -52,7 +52,7 @@ def root_pem(monkeypatch):
             server.terminate()
 
 
-def test_all_expired_then_a_new_host(tmp_path, root_pem):
+def test_expired_certificates_are_renewed_and_a_node_moves_to_a_new_host(tmp_path, root_pem):
     sign = tmp_path / "sign"
     sign.write_text(SIGN)
     sign.chmod(0o700)

@@ -55,7 +55,9 @@ async def refuses_the_downgrade(vault: ReleasedVault, released_file: bytes) -> N
 
 
 @pytest.mark.timeout(1200)
-async def test_forward_back_forward_and_a_finalize_killed_at_each_step(tmp_path):
+async def test_upgrade_downgrade_and_upgrade_work_and_finalize_survives_a_kill_at_each_step(
+    tmp_path,
+):
     async with released_vault(tmp_path / "vault") as vault:
         released_file = vault.nodes[1].cluster_file.read_bytes()
         status = ("cluster", "status", "--connection", vault.connection_file)
