@@ -114,7 +114,7 @@ async def test_a_hanging_call_marks_the_hsm_as_unavailable_until_it_returns(grou
     made._module.thread.post(hangs.wait)
     waiting = asyncio.ensure_future(made.subset_prfs(REGISTRATION_ID))
     try:
-        await asyncio.to_thread(ground.wait, lambda: not made.healthy)
+        await asyncio.to_thread(wait_until, lambda: not made.healthy)
         assert "has not returned" in made.reason
         with pytest.raises(errors.HsmAway, match="has not returned"):
             await made.subset_prfs(REGISTRATION_ID)
