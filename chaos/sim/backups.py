@@ -18,7 +18,8 @@ from cluster.state_hash import decode_hash
 from cluster.state_machine.endings import ENTRY
 from cluster.state_machine.restore import Ending, guesses_after_restore
 from cluster.types import EPOCH_SPAN, RecordId, ShardId
-from quorumvault.admin.restore.founder_store import RestoreSource, contradiction
+from quorumvault.admin.restore.founder_store import RestoreSource
+from quorumvault.admin.restore.reading import contradiction
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence

@@ -18,7 +18,8 @@ from cluster.storage.format import DATA_FILE, StoreWrongKeyError
 from cluster.storage.store import LmdbStore
 from cluster.types import MAX_EPOCH
 from quorumvault.admin.restore import founder_store
-from quorumvault.admin.restore.founder_store import RestoreSource, contradiction, load_store
+from quorumvault.admin.restore.founder_store import RestoreSource, load_store
+from quorumvault.admin.restore.reading import contradiction
 from tests.support.cluster.record_kit import run
 from tests.support.cluster.replace_kit import busy, finish, gives, groups, join
 from tests.support.cluster.restored_node import ENROLMENT_STAMP, RESTORED_CONFIG, RESTORED_MEMBERS

@@ -256,6 +256,12 @@ def test_wrong_options_end_the_command_and_the_service_at_once(tmp_path, options
     )
 
 
+@pytest.mark.parametrize("options", [[], ["--service"]])
+def test_an_invalid_storage_option_ends_the_command_and_the_service_with_one_line(vault, options):
+    code, line = vault.run(refusal_of, "--storage-option", "a:={", *options)
+    assert (code, "not valid JSON" in line) == (Exit.CONNECTION, True)
+
+
 # ---------------------------------------------------------------- ended registrations
 
 

@@ -1,7 +1,7 @@
-"""Chooses the backups and the lists of ended registrations for a restore; needs no key.
+"""Chooses the backups and the lists of ended registrations for a restore. It needs no key.
 
-It never falls back to an older backup unasked: that would lose keys which a second copy of the
-storage may still have.
+If the most advanced backup is damaged, an older one is used only if the operator names it. Falling
+back silently would lose keys that a second copy of the storage may still have.
 """
 
 from __future__ import annotations
@@ -21,11 +21,17 @@ from cluster.limits import MAX_SNAPSHOT_BYTES
 from cluster.state_machine.restore import guesses_after_restore
 from cluster.transport.certificates import restore_mark
 from quorumvault.admin.certs.rotation import FORMER_NAME
+from quorumvault.admin.errors import (
+    AdminError,
+    ConflictError,
+    DegradedError,
+    InvalidInputError,
+    NotFoundError,
+    UnreachableError,
+)
 from quorumvault.admin.restore.restore_set import RestoreSet, same_seats
 from quorumvault.admin.vault_backup.repository import BackupState, vaults_in
-from quorumvault.cli.backup.output import Bars
-from quorumvault.cli.exits import Exit, Failure
-from quorumvault.cli.terminal import console
+from quorumvault.backup.progress import SILENT
 from quorumvault_engines.inputs.keys import read_certificates
 from quorumvault_engines.text import size
 
@@ -40,6 +46,7 @@ if TYPE_CHECKING:
     from cluster.backup.manifest import Manifest
     from cluster.membership.cluster_file import ClusterFile
     from quorumvault.admin.vault_backup.repository import Repository
+    from quorumvault.backup.progress import Progress
 
 LISTED_ID_BYTES: Final = 34
 """The size of one attempt id in an encoded record."""
@@ -47,9 +54,13 @@ LISTED_ID_BYTES: Final = 34
 
 @dataclass(frozen=True, slots=True)
 class Trust:
-    """Decides which nodes' documents a restore accepts.
+    """Decides whose backups and lists a restore accepts.
 
-    On a node, `authorities` is None: it lacks the former CA certificates, and checks seals instead.
+    Attributes:
+        without: the nodes from which nothing is used.
+        authorities: the CAs that may have issued the certificate of a file's author. A rehearsal on
+            a node gives None, because a node lacks the former CAs. It checks the seals instead.
+
     """
 
     without: Collection[int] = ()
@@ -60,9 +71,8 @@ class Trust:
         """Trust the directory's current and former CAs, and exclude the seats of `without`."""
         known = sorted(each.id for each in cluster.all_nodes())
         if unknown := set(without).difference(known):
-            raise Failure(
-                f"--without {min(unknown)}: name one of the nodes ({', '.join(map(str, known))})",
-                Exit.USAGE,
+            raise InvalidInputError(
+                f"--without {min(unknown)}: name one of the nodes ({', '.join(map(str, known))})"
             )
         authorities = read_certificates(directory / "ca.pem", "CA certificate")
         if (former := directory / FORMER_NAME).exists():
@@ -81,7 +91,11 @@ class Trust:
 
 @dataclass(frozen=True, slots=True)
 class Choice:
-    """What a restore reads; `ended_until` is as in `Restore`."""
+    """The files that a restore reads.
+
+    `ended_until` is the Unix time until which the lists name every lock and deletion after the
+    backups, or None if that is unknown.
+    """
 
     backups: RestoreSet
     lists: Sequence[EndedList]
@@ -90,9 +104,13 @@ class Choice:
 
 
 def choose(
-    repository: Repository, cluster: ClusterFile, trust: Trust, wanted: Sequence[str]
+    repository: Repository,
+    cluster: ClusterFile,
+    trust: Trust,
+    wanted: Sequence[str] = (),
+    progress: Progress = SILENT,
 ) -> Choice:
-    """Choose and verify the most advanced backups, limited to `wanted` if it is not empty."""
+    """Choose and verify the most advanced backups, among the ids in `wanted` if there are any."""
     whole, faulty, warnings = _survey(repository, cluster, trust, wanted)
     if not whole:
         raise _nothing_whole(repository, [*faulty.values(), *warnings], trust)
@@ -103,24 +121,30 @@ def choose(
         cluster, [each for each in whole if not wanted or each.summary.id in wanted]
     )
     sources, indices = best.sources, best.indices
+
+    # A faulty backup that is newer than a chosen one may have keys that the chosen ones lack.
     for backup_id, problem in faulty.items():
         if not wanted and backup_id > min(each.summary.id for each in sources):
             raise _damaged(problem, whole)
     for each in whole:
         _check_not_outdated(repository, cluster, each)
+
+    # The chosen backups can be compared with backups of the same life that are not ahead of them.
     reached = [each for each in whole if reaches(indices, each.summary.indices)]
     if ahead := [each.summary.id for each in whole if each not in reached]:
         warnings.append(f"backup {ahead[0]} has later changes than --backup")
     warnings += faulty.values()
     usable = [each for each in reached if each.summary.epoch == sources[0].summary.epoch]
-    usable.sort(key=lambda each: each not in sources)
-    backups = _verified(repository, usable, best, warnings)
-    lists = _lists(repository, cluster, trust, backups, warnings)
-    warnings = [f"{each}; it is not used" for each in warnings] + _too_large(backups)
+    usable.sort(key=lambda each: each not in sources)  # among equal indices, the first one wins
+
+    backups = _verified(repository, usable, best, warnings, progress)
+    lists = _choose_lists(repository, cluster, trust, backups, warnings)
+    warnings = [f"{each}; it is not used" for each in warnings] + _size_warnings(backups)
     return Choice(backups, lists, complete_until(cluster, lists, indices), warnings)
 
 
-def _too_large(backups: RestoreSet) -> list[str]:
+def _size_warnings(backups: RestoreSet) -> list[str]:
+    """Warn if a shard may outgrow a snapshot, because a restore adds attempts to every record."""
     limit = backups.cluster.limit
     filling = (limit - guesses_after_restore(limit)) * LISTED_ID_BYTES
     files = (each.summary.shards[shard] for shard, each in enumerate(backups.sources))
@@ -136,9 +160,8 @@ def require_storage(repository: Repository) -> None:
     """Fail if the storage folder is missing, which suggests an unmounted disk."""
     folder = repository.storage.folder
     if folder is not None and not folder.is_dir():
-        raise Failure(
-            f"--from {folder}: there is no such folder; mount its disk, or correct the path",
-            Exit.CONNECTION,
+        raise UnreachableError(
+            f"--from {folder}: there is no such folder; mount its disk, or correct the path"
         )
 
 
@@ -149,11 +172,10 @@ def _survey(
     require_storage(repository)
     stored = [each for each in repository.backups() if node_of(each.id) not in trust.without]
     if missing := set(wanted).difference(each.id for each in stored):
-        raise Failure(
+        raise NotFoundError(
             f"--backup {min(missing)!r}: {repository.storage.safe_url} has no such backup"
             f"{' of the other nodes' if trust.without else ''}; 'quorumvault cluster backups' "
-            "lists their ids",
-            Exit.NOT_FOUND,
+            "lists their ids"
         )
     whole, faulty, unfinished = [], {}, []
     for each in stored:
@@ -171,43 +193,54 @@ def _survey(
 
 
 def _latest_life(cluster: ClusterFile, backups: Sequence[Manifest]) -> RestoreSet:
-    """The backups with the highest epoch. Dates mislead if nodes of an old life came back."""
+    """Return the backups with the highest epoch.
+
+    Their dates do not decide, because a node of an old life may return and be backed up later.
+    """
     epoch = max(each.summary.epoch for each in backups)
     return RestoreSet(cluster, tuple(each for each in backups if each.summary.epoch == epoch))
 
 
 def _verified(
-    repository: Repository, backups: list[Manifest], best: RestoreSet, warnings: list[str]
+    repository: Repository,
+    backups: list[Manifest],
+    best: RestoreSet,
+    warnings: list[str],
+    progress: Progress,
 ) -> RestoreSet:
-    """Verify the needed backups. A damaged one is skipped if it was only for comparison."""
+    """Read each backup that will be loaded or compared, and check its hashes.
+
+    Damage in a backup that will be loaded is an error. If the backup was only meant for the
+    comparison, the next best one takes its place.
+    """
     good: list[Manifest] = []
-    with Bars(console) as bars:
-        while True:
-            needed = RestoreSet(best.cluster, tuple(backups)).needed()
-            manifest = next((each for each in needed.backups if each not in good), None)
-            if manifest is None:
-                return needed
-            try:
-                repository.verify(manifest, bars)
-                good.append(manifest)
-            except BackupDamagedError as error:
-                backups = [each for each in backups if each is not manifest]
-                if manifest in best.sources:
-                    raise _damaged(str(error), backups) from error
-                warnings.append(str(error))
+    while True:
+        needed = RestoreSet(best.cluster, tuple(backups)).needed()
+        manifest = next((each for each in needed.backups if each not in good), None)
+        if manifest is None:
+            return needed
+        try:
+            repository.verify(manifest, progress)
+            good.append(manifest)
+        except BackupDamagedError as error:
+            backups = [each for each in backups if each is not manifest]
+            if manifest in best.sources:
+                raise _damaged(str(error), backups) from error
+            warnings.append(str(error))
 
 
-def _lists(
+def _choose_lists(
     repository: Repository,
     cluster: ClusterFile,
     trust: Trust,
     backups: RestoreSet,
     warnings: list[str],
 ) -> list[EndedList]:
+    """Return the trusted lists that may name locks and deletions from after the backups."""
     indices, last = backups.indices, cluster.restore
     found, problems = repository.ended_after(indices, trust.without)
     warnings += problems
-    # The backup service may have removed lists since the last restore copied them.
+    # Also read the last restore's pinned copies, because the originals may have been removed.
     copies = []
     for pin in () if last is UNSET else last.ended:
         with suppress(BackupDamagedError):
@@ -230,12 +263,14 @@ def _lists(
             lists[each.summary.id] = each
         else:
             warnings.append(f"list {each.summary.id} is of a life that began from another backup")
-    # Drop lists from unknown nodes: they would start to count if a replacement got the same id.
+    # Drop the lists of nodes that the cluster file does not know. They do not count now, but they
+    # would on a founder that is loaded after a replacement node has been given that id.
     known = {each.id for each in cluster.all_nodes()}
     return [lists[name] for name in sorted(lists) if node_of(name) in known]
 
 
 def _check_not_outdated(repository: Repository, cluster: ClusterFile, manifest: Manifest) -> None:
+    """Fail if a backup shows that this release or the cluster file is older than the vault."""
     summary = manifest.summary
     if summary.level > HIGHEST_LEVEL:
         raise _contradicted(f"backup {summary.id}: {unknown_level(summary.level)}", summary)
@@ -244,7 +279,7 @@ def _check_not_outdated(repository: Repository, cluster: ClusterFile, manifest: 
         raise _outdated(summary, since, repository.cluster_file_name(summary.id))
 
 
-def _outdated(summary: Summary, since: str, copy: str) -> Failure:
+def _outdated(summary: Summary, since: str, copy: str) -> ConflictError:
     return _contradicted(
         f"cluster.json is older than {summary.id} ({since} since): replace it by the newest copy, "
         f"from a node or from the storage's {copy}",
@@ -252,20 +287,20 @@ def _outdated(summary: Summary, since: str, copy: str) -> Failure:
     )
 
 
-def _contradicted(line: str, summary: Summary) -> Failure:
-    return Failure(f"{line}; if node {summary.node} lies, restore --without it", Exit.CONFLICT)
+def _contradicted(line: str, summary: Summary) -> ConflictError:
+    return ConflictError(f"{line}; if node {summary.node} lies, restore --without it")
 
 
-def _damaged(problem: str, whole: Sequence[Manifest]) -> Failure:
+def _damaged(problem: str, whole: Sequence[Manifest]) -> AdminError:
     step = "use another copy of the storage"
     if not whole:
-        return Failure(f"{problem}, and there is no other whole backup: {step}", Exit.NOT_FOUND)
-    return Failure(
-        f"{problem}: {step}, or go on without it with --backup {whole[0].summary.id}", Exit.DEGRADED
+        return NotFoundError(f"{problem}, and there is no other whole backup: {step}")
+    return DegradedError(
+        f"{problem}: {step}, or go on without it with --backup {whole[0].summary.id}"
     )
 
 
-def _nothing_whole(repository: Repository, problems: Sequence[str], trust: Trust) -> Failure:
+def _nothing_whole(repository: Repository, problems: Sequence[str], trust: Trust) -> AdminError:
     if problems:
         return _damaged(problems[0], [])
     storage = repository.storage
@@ -273,8 +308,7 @@ def _nothing_whole(repository: Repository, problems: Sequence[str], trust: Trust
     step = (
         "name fewer nodes with --without" if trust.without else "give the URL of 'cluster backup'"
     )
-    return Failure(
+    return NotFoundError(
         f"{storage.safe_url} has no usable backup of vault {repository.cluster_id}"
-        f"{f', but a folder of vault {others[0]}' if others else ''}: {step}",
-        Exit.NOT_FOUND,
+        f"{f', but a folder of vault {others[0]}' if others else ''}: {step}"
     )

@@ -1,19 +1,18 @@
-"""Builds the store of a restored node from the records of a backup (restore.md, Loading).
+"""Builds the store of a restored node from a backup's records (docs/spec/restore.md, Loading).
 
-The store is built beside its place, checked as at a start, and renamed last, so any failure loads
-nothing (I9). Records pass through in batches. The result depends only on the backup and the cluster
-file, so founders that are restored days apart begin with equal states (I8).
+The founders of a restored vault are the nodes that were members when the restore was prepared. A
+founder's store is built in a temporary directory, gets the same checks as at a node's start, and is
+then renamed into place, so a failure leaves no partial store (I9). The result depends only on the
+backup and the cluster file, so founders that are restored days apart have the same state (I8).
 """
 
 from __future__ import annotations
 
 import shutil
-from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import closing
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-import msgspec
 from msgspec.structs import replace
 
 from cluster import schema, state_hash
@@ -23,25 +22,24 @@ from cluster.ports import Batch
 from cluster.raft.boot import BootRefused, boot, own_stamp
 from cluster.snapshots.snapshot_file import SnapshotDamagedError
 from cluster.state_machine import ledger, restore
-from cluster.state_machine.record import Record, decode_record, encode_record, ids_match
+from cluster.state_machine.record import Record, encode_record
 from cluster.storage.format import DATA_FILE, StoreError
 from cluster.storage.store import DEFAULT_MAP_BYTES, LmdbStore
 from cluster.types import RecordId, ShardId
+from quorumvault.admin.restore.reading import checked_records
 from quorumvault_engines.api import RecordState
 from quorumvault_engines.durable_file import sync_directory
 from quorumvault_engines.identifiers import shard_of
 
 if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator, Mapping
     from pathlib import Path
-    from uuid import UUID
 
     from cluster.membership.config import ClusterConfig
-
-Pairs = Iterable[tuple[bytes, bytes]]
-"""(record id, stored record) of one shard, ascending."""
+    from quorumvault.admin.restore.reading import Pairs
 
 ASIDE: Final = "restoring"
-"""The directory, within that of the store, in which the new one is built."""
+"""The subdirectory of the store's directory in which the new store is built."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,52 +47,9 @@ class RestoreSource:
     """What every founder of a restored vault loads."""
 
     pairs_of: Callable[[ShardId], Pairs]
-    """Called once for each shard, after the records of the one before were used."""
+    """Reads one shard. Shards are read one at a time, so that only one of them is in memory."""
     endings: Mapping[RecordId, restore.Ending]
     guesses: int
-
-
-def checked_records(pairs: Pairs, shard: int, shards: int) -> Iterator[tuple[RecordId, Record]]:
-    """Decode the records of one shard.
-
-    Raises:
-        SnapshotDamagedError: no honest node has these records.
-
-    """
-    previous = b""
-    for key, value in pairs:
-        if key <= previous or shard_of(key, shards) != shard:
-            raise SnapshotDamagedError(
-                f"shard {shard}: records are out of order, repeated or of another shard"
-            )
-        previous = key
-        try:
-            record = decode_record(value)
-        except msgspec.DecodeError as error:
-            raise SnapshotDamagedError(f"shard {shard}: {error}") from error
-        if not ids_match(key, record):
-            raise SnapshotDamagedError(f"shard {shard}: the ids of a record do not match")
-        yield RecordId(key), record
-
-
-def contradiction(
-    cluster_id: UUID, shard: int, shards: int, older: Pairs, newer: Pairs
-) -> str | None:
-    """Return why one log cannot have led to both states of a shard, or None.
-
-    Both are of one life, and `older` has the lower log index.
-
-    Raises:
-        SnapshotDamagedError: as `checked_records`.
-
-    """
-    later = checked_records(newer, shard, shards)
-    for record_id, before in checked_records(older, shard, shards):
-        after = next((record for key, record in later if key == record_id), None)
-        why = "is missing" if after is None else restore.successor_error(cluster_id, before, after)
-        if why is not None:
-            return f"record {record_id.hex()[:16]} of shard {shard} {why}"
-    return None
 
 
 def load_store(
@@ -106,19 +61,19 @@ def load_store(
     *,
     map_bytes: int = DEFAULT_MAP_BYTES,
 ) -> dict[RecordState, int]:
-    """Make the store in directory `path`; return the number of records in each state.
+    """Create the store in the directory `path`, and return the number of records in each state.
 
-    The caller has locked the data directory. A store of this token is replaced: the stamp shows
-    that the node never ran with it.
+    The caller must have locked the data directory. A store that was made with the same token is
+    replaced. That is safe, because the stamp is checked first and shows that the node never ran.
 
     Raises:
         BootRefused: this node must not load a backup.
-        SnapshotDamagedError: the backup has a record that no honest node has.
+        SnapshotDamagedError: the backup has an invalid record.
         StoreError: `path` has the store of another token, or cannot be written.
 
     """
     _check_may_load(stamp_data, config)
-    if (path / DATA_FILE).exists():
+    if (path / DATA_FILE).exists():  # opening it fails if it is the store of another token
         LmdbStore.open(path, state_key, map_bytes=map_bytes).close()
     aside = path / ASIDE
     try:

@@ -1,8 +1,4 @@
-"""The cluster file and the certificates of a restored vault.
-
-The order of writing is storage, certificates, `cluster.json`. Until the last step the directory
-describes the old vault, so an interrupted command can be run again.
-"""
+"""The cluster file and the node certificates of a restored vault."""
 
 from __future__ import annotations
 
@@ -23,13 +19,10 @@ from cluster.membership.cluster_file import (
     save,
     split_address,
 )
-from cluster.transport.certificates import CertificateError
-from quorumvault.admin.audit.commands import record_command
 from quorumvault.admin.certs import key_pair
 from quorumvault.admin.create import issue_for_node
-from quorumvault.admin.members.new_node import save_directory
+from quorumvault.admin.errors import ConflictError, InvalidInputError, translating
 from quorumvault.admin.restore.restore_set import DAY_S, next_epoch
-from quorumvault.cli.exits import Exit, Failure, failing
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.values import join_address, parse_host
 
@@ -44,11 +37,14 @@ if TYPE_CHECKING:
 
 LISTENERS: Final = ("peer", "client", "admin", "ops")
 MAX_TAKEN_EPOCHS: Final = 50
-"""The most epochs to skip, so that an untrusted storage cannot use them all up."""
+"""How many epochs are skipped because the storage says that they are taken.
+
+Epochs are few. Without a limit, a malicious storage could make one restore use them all up.
+"""
 
 
-def moved(cluster: ClusterFile, hosts: Sequence[str]) -> tuple[NodeEntry, ...]:
-    """The members with the --host options applied; their ports are unchanged."""
+def move_seats(cluster: ClusterFile, hosts: Sequence[str]) -> tuple[NodeEntry, ...]:
+    """Return the members with the hosts that the SEAT=HOST texts give them; ports stay the same."""
     nodes = {str(entry.seat): entry for entry in cluster.nodes}
     given: dict[str, str] = {}
     for text in hosts:
@@ -57,7 +53,7 @@ def moved(cluster: ClusterFile, hosts: Sequence[str]) -> tuple[NodeEntry, ...]:
         if seat not in nodes or seat in given or not host:
             raise InputError(f"{what}: write SEAT=HOST, once for a seat from 1 to {len(nodes)}")
         given[seat], host = what, parse_host(host, what)
-        if host in {"0.0.0.0", "::"}:  # noqa: S104 - refused
+        if host in {"0.0.0.0", "::"}:  # noqa: S104 - nothing listens here
             raise InputError(f"{what}: give the address at which the other nodes reach this one")
         ports = {name: split_address(getattr(nodes[seat], name))[1] for name in LISTENERS}
         addresses = {name: join_address(host, port) for name, port in ports.items()}
@@ -76,7 +72,11 @@ def cluster_file(
     *,
     again: bool,
 ) -> ClusterFile:
-    """The file of the restored vault; `before` itself if an earlier run made the same choice."""
+    """Return the cluster file of the restored vault.
+
+    If `before` already describes a restore from the same files to the same hosts, it is returned
+    unless `again` is set. So repeating the command does not invalidate tokens that are enrolled.
+    """
     backups, last = chosen.backups, before.restore
     if last is not UNSET and not again:
         repeated = backups.pinned(chosen.lists, last.epoch, last.nonce)
@@ -84,51 +84,39 @@ def cluster_file(
             return before
     epoch = _free_epoch(repository, before, chosen)
     restore = backups.pinned(chosen.lists, epoch, secrets.token_hex(16))
-    # A backup may have records above the level of its cluster file (versions.md, Finalizing).
+    # A backup made during a finalize may have records of a higher level than its cluster file
+    # states, so a restored vault always has the highest level (docs/spec/versions.md, Finalizing).
     after = replace(at_level(before, HIGHEST_LEVEL), nodes=nodes, restore=restore)
-    with failing({ClusterFileError: Exit.USAGE}):
+    with translating({ClusterFileError: InvalidInputError}):
         return parse(encode(after), "of the restored vault")
 
 
 def _free_epoch(repository: Repository, before: ClusterFile, chosen: Choice) -> int:
-    """Pick an unused epoch: lives sharing one would accept each other's proofs and certificates."""
+    """Return an epoch that no earlier restore has used.
+
+    Two lives with the same epoch would accept each other's proofs and certificates.
+    """
     now, newest = time.time(), max(each.summary.id for each in chosen.backups.sources)
     if now < time_of(newest) - DAY_S:
-        raise Failure(
+        raise InvalidInputError(
             f"backup {newest} is in the future of this machine's clock, from which the restore "
-            "takes its number: set the clock, or if it is right, choose another with --backup",
-            Exit.USAGE,
+            "takes its number: set the clock, or if it is right, choose another with --backup"
         )
     first = next_epoch(before.epoch, now)
     for epoch in range(first, first + MAX_TAKEN_EPOCHS):
         if repository.storage.size(repository.restore_name(epoch)) is None:
             return epoch
-    raise Failure(
+    raise ConflictError(
         f"the storage names {MAX_TAKEN_EPOCHS} restores that cluster.json does not know, from "
-        f"{repository.restore_name(first)} on: use the newest cluster.json, or remove false ones",
-        Exit.CONFLICT,
+        f"{repository.restore_name(first)} on: use the newest cluster.json, or remove false ones"
     )
 
 
-def write(
-    directory: Path,
-    repository: Repository,
-    authority: Authority,
-    chosen: Choice,
-    before: ClusterFile,
-    after: ClusterFile,
-) -> None:
-    """Pin the backups, and bring the directory from `before` to `after`."""
-    repository.storage.put(repository.restore_name(after.epoch), encode(after))
-    repository.pin(chosen.backups.backups, chosen.lists)
-    record_command(directory, "cluster restore", epoch=after.epoch, life=str(after.life_id))
-    with failing({CertificateError: Exit.USAGE, ClusterFileError: Exit.USAGE}):
-        for entry in after.nodes:
-            folder = directory / "nodes" / str(entry.id)
-            folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-            key_pair.exchange(folder, issue_for_node(authority, after, entry))
-            if (folder / "cluster.json").exists():  # written by `member replace`
-                save(folder / "cluster.json", after)
-        if after != before:
-            save(directory / f"cluster.before-{after.epoch}.json", before)
-        save_directory(directory, after)
+def write_node_folders(directory: Path, authority: Authority, cluster: ClusterFile) -> None:
+    """Give each member a new certificate and key in `nodes/<id>/`."""
+    for entry in cluster.nodes:
+        folder = directory / "nodes" / str(entry.id)
+        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        key_pair.exchange(folder, issue_for_node(authority, cluster, entry))
+        if (folder / "cluster.json").exists():  # `member replace` left a copy here
+            save(folder / "cluster.json", cluster)

@@ -10,16 +10,14 @@ import datetime as dt
 import time
 from typing import TYPE_CHECKING
 
-import typer
-
 from node.monitoring.verdict import Silent
 from quorumvault.admin.certs import key_pair
 from quorumvault.admin.client import AdminClient
+from quorumvault.admin.errors import ConflictError, InvalidInputError
 from quorumvault.admin.https import Rejected
-from quorumvault.cli.exits import Exit, Failure
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Mapping
+    from collections.abc import Callable, Collection, Mapping
     from pathlib import Path
 
     from cluster.membership.cluster_file import ClusterFile
@@ -27,46 +25,43 @@ if TYPE_CHECKING:
     from quorumvault.admin.restore.restore_set import RestoreSet
 
 
-def survivors(
-    directory: Path, cluster: ClusterFile, without: Collection[int]
+def find_survivors(
+    directory: Path, cluster: ClusterFile, without: Collection[int], warn: Callable[[str], None]
 ) -> dict[int, StatusReport]:
-    """The status of each node that answers."""
+    """Return the status of each node that still answers."""
     client = AdminClient.from_directory(directory, cluster.nodes)
     path = directory / "operator" / key_pair.CERT_NAME
     own, now = key_pair.certificate(path), dt.datetime.fromtimestamp(time.time(), dt.UTC)
-    # If the certificate is not valid now, a healthy vault would look like a lost one.
+    # Nodes refuse an operator's certificate that is not valid, so a healthy vault would look lost.
     if not own.not_valid_before_utc <= now <= own.not_valid_after_utc:
-        raise Failure(
+        raise InvalidInputError(
             f"{path} is valid from {own.not_valid_before_utc:%Y-%m-%d} to "
             f"{own.not_valid_after_utc:%Y-%m-%d}, and the clock here says {now:%Y-%m-%d %H:%M}"
-            " UTC: set the clock, or if it is right, run 'quorumvault certs renew'",
-            Exit.USAGE,
+            " UTC: set the clock, or if it is right, run 'quorumvault certs renew'"
         )
     statuses = client.statuses()
     for node, each in statuses.items():
-        if isinstance(each, Rejected) and node not in without:
-            _rejected(client.label(node), each.reason)
+        if not isinstance(each, Rejected) or node in without:
+            continue
+        # A TLS error shows that the node is running. A connection that is merely closed does not,
+        # because a proxy in front of a dead node closes it too.
+        if "CERTIFICATE" in each.reason or "ALERT" in each.reason:
+            raise ConflictError(
+                f"{client.label(node)} runs, but TLS fails ({each.reason}): renew its certificate "
+                "or use the current directory; to restore without what it has, stop it"
+            )
+        warn(f"{client.label(node)} hangs up ({each.reason}); make sure that it is lost")
     return {node: each for node, each in statuses.items() if not isinstance(each, Silent)}
-
-
-def _rejected(node: str, reason: str) -> None:
-    """Fail on a TLS error, which shows that the node is running.
-
-    A closed connection only gives a warning: it may come from a proxy in front of a dead node.
-    """
-    if "CERTIFICATE" in reason or "ALERT" in reason:
-        raise Failure(
-            f"{node} runs, but TLS fails ({reason}): renew its certificate or use the current "
-            "directory; to restore without what it has, stop it",
-            Exit.CONFLICT,
-        )
-    typer.echo(f"Warning: {node} hangs up ({reason}); make sure that it is lost.", err=True)
 
 
 def check_no_quorum(
     cluster: ClusterFile, statuses: Mapping[int, StatusReport], without: Collection[int]
 ) -> None:
-    """Refuse while a majority runs, even if this machine reaches only one node of it."""
+    """Refuse the restore if a majority of the nodes is running.
+
+    A node is ready only while it has a quorum. So one ready node is enough to refuse, even if this
+    machine cannot reach the others.
+    """
     ready = [node for node, each in statuses.items() if each.ready and node not in without]
     if len(statuses) > len(cluster.nodes) // 2:
         sign = f"nodes {', '.join(map(str, statuses))} answer"
@@ -74,23 +69,21 @@ def check_no_quorum(
         sign = f"node {ready[0]} is ready"
     else:
         return
-    raise Failure(
+    raise ConflictError(
         f"the vault still has a quorum ({sign}), so nothing was changed: replace lost nodes with "
-        "'quorumvault member replace', which loses nothing; to restore anyway, stop all nodes",
-        Exit.CONFLICT,
+        "'quorumvault member replace', which loses nothing; to restore anyway, stop all nodes"
     )
 
 
 def check_backed_up(
     statuses: Mapping[int, StatusReport], without: Collection[int], backups: RestoreSet
 ) -> None:
-    """Refuse to lose changes that a survivor still has."""
+    """Refuse the restore if a surviving node has applied changes that the backups lack."""
     indices = dict(enumerate(backups.indices))
     for node, status in statuses.items():
         ahead = any(each.applied > indices.get(each.shard, 0) for each in status.groups)
         if ahead and node not in without:
-            raise Failure(
+            raise ConflictError(
                 f"node {node} still runs and has changes that no backup has: save them with "
-                f"'quorumvault cluster backup URL --node {node}', or stop it to lose them",
-                Exit.CONFLICT,
+                f"'quorumvault cluster backup URL --node {node}', or stop it to lose them"
             )

@@ -1,7 +1,8 @@
-"""The backups that one restore uses, and how `cluster.json` pins them (docs/restore.md).
+"""The backups that one restore uses, and how `cluster.json` pins them by their hashes.
 
-The operator chooses them without a key. Custodians and nodes have the key, and check that choice:
-the custodians against the sealed `backup.json`, the nodes against the files themselves.
+The operator chooses the backups without having the backup key. Custodians and nodes have the key,
+and check that choice: the custodians check each sealed `backup.json`, and the nodes also check the
+shard files.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from cluster.membership.cluster_file import same_cluster
 from cluster.membership.restore_point import PinnedFile, Restore
 from cluster.state_machine.restore import guesses_after_restore
 from cluster.types import MAX_EPOCH
+from quorumvault.admin.errors import ConflictError
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Sequence
@@ -33,7 +35,7 @@ MAX_EPOCH_BY_CLOCK: Final = MAX_EPOCH - 1000
 """Caps the epoch derived from the date, so that a wrong clock leaves room for 1,000 restores."""
 
 
-class RestoreMismatchError(Exception):
+class RestoreMismatchError(ConflictError):
     """`cluster.json` contradicts the backups that it pins."""
 
     def __init__(self, what: str) -> None:
@@ -45,7 +47,11 @@ class RestoreMismatchError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class RestoreSet:
-    """Backups of one life. Each shard comes from the first one with the highest index."""
+    """Backups from one life of the vault.
+
+    Each shard is loaded from the backup that has the highest log index for it. If several backups
+    have that index, the first of them is used.
+    """
 
     cluster: ClusterFile
     backups: tuple[Manifest, ...]
@@ -55,14 +61,14 @@ class RestoreSet:
         return max(self.backups, key=lambda each: each.summary.shards[shard].index)
 
     def second(self, shard: int) -> Manifest | None:
-        """The most advanced backup from another seat, to check the shard's source against."""
+        """The backup with which a shard is compared: the most advanced one from another seat."""
         same = same_seats(self.cluster, [self.source(shard).summary.node])
         others = tuple(each for each in self.backups if each.summary.node not in same)
         return RestoreSet(self.cluster, others).source(shard) if others else None
 
     @property
     def sources(self) -> list[Manifest]:
-        """The source of each shard."""
+        """For each shard, the backup from which it is loaded."""
         return [self.source(shard) for shard in range(self.cluster.shards)]
 
     @property
@@ -72,7 +78,7 @@ class RestoreSet:
 
     @property
     def files(self) -> tuple[PinnedFile, ...]:
-        """The file of each shard."""
+        """For each shard, the backup id and the hash of the file that is loaded."""
         return tuple(
             PinnedFile(each.summary.id, each.summary.shards[shard].sha256)
             for shard, each in enumerate(self.sources)
@@ -105,7 +111,11 @@ def same_seats(cluster: ClusterFile, nodes: Collection[int]) -> set[int]:
 
 
 def next_epoch(last: int, now: float) -> int:
-    """An epoch above `last`, based on the date so that it also exceeds unrecorded restores."""
+    """Return an epoch above `last`.
+
+    The epoch is at least the number of days since FIRST_DAY. So it is usually also above the
+    epochs of earlier restores that an outdated cluster file does not know.
+    """
     return max(last + 1, min(int(now - FIRST_DAY) // DAY_S, MAX_EPOCH_BY_CLOCK))
 
 
@@ -134,7 +144,10 @@ def open_pinned(key: bytes, cluster: ClusterFile, restore: Restore) -> RestoreSe
 
 
 def check_same_vault(key: bytes, cluster: ClusterFile, manifest: Manifest) -> None:
-    """Check the seal, and compare what no restore may change; raises as `open_pinned`."""
+    """Check a backup's seal, and that `cluster` has the settings, keys and members sealed in it.
+
+    It raises the same errors as `open_pinned`.
+    """
     sealed, name = open_manifest(key, manifest), f"backup {manifest.summary.id}"
     for field in ("limit", "grace_s", "shards"):
         ours, theirs = getattr(cluster, field), getattr(sealed, field)

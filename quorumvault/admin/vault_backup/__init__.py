@@ -1,1 +1,6 @@
-"""Backups of the vault itself: fetch them from the nodes, store them, and remove old ones."""
+"""Backups of the vault itself (docs/spec/vault-backup.md). Start reading at `job.py`."""
+
+from typing import Final
+
+KEEP: Final = 24
+"""How many backups stay in the storage unless the operator chooses another number."""

@@ -21,19 +21,25 @@ from cluster.backup.manifest import MAX_MANIFEST_BYTES, read_manifest
 from cluster.backup.shard_file import MAX_FILE_BYTES
 from node.backup import calls
 from node.monitoring.untrusted import Unintelligible, decode
-from quorumvault.admin.errors import AdminError, DegradedError
+from quorumvault.admin.errors import (
+    AdminError,
+    CancelledError,
+    DegradedError,
+    DeniedError,
+    NoQuorumError,
+    UnreachableError,
+)
 from quorumvault.admin.https import StreamLimits
 from quorumvault.admin.vault_backup.retention import MAX_BACKUP_S, remove_leftovers
 from quorumvault.backup.errors import StorageError
-from quorumvault.cli.exits import Exit, Failure, exit_code
 
 if TYPE_CHECKING:
     import threading
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Iterator, Mapping, Sequence
 
     from cluster.backup.document import Document, S
     from cluster.backup.ended_list import EndedList, EndedSummary
-    from cluster.backup.manifest import Manifest
+    from cluster.backup.manifest import BackupSummary
     from quorumvault.admin.client import AdminClient
     from quorumvault.admin.vault_backup.repository import Repository
     from quorumvault.backup.progress import Progress
@@ -42,16 +48,23 @@ CALL: Final = StreamLimits(read_s=20.0, total_s=40.0, size=MAX_MANIFEST_BYTES)
 SHARD: Final = StreamLimits(read_s=300.0, total_s=calls.SHARD_S, size=MAX_FILE_BYTES)
 LIST: Final = StreamLimits(read_s=8.0, total_s=50.0, size=MAX_LIST_BYTES)
 GROWING_ENTRIES: Final = 1000
-"""A list with fewer entries is replaced by the next one; a longer list is kept and continued."""
+"""While a node's last list has fewer entries, its next list repeats them and replaces it.
+
+A longer list stays in the storage, and the next list begins where it ends.
+"""
 MAX_NODE_LIST_BYTES: Final = 4 * MAX_LIST_BYTES
 """The size limit for all stored lists of one node, so that it cannot fill the storage."""
-NEXT_STEPS: Final = {
-    Exit.NO_QUORUM: "; if the majority is lost for good, back up each survivor with --node N",
-    Exit.DEGRADED: "",
-    Exit.DENIED: "",
-    Exit.CONNECTION: "",
+NEXT_STEPS: Final[Mapping[type[AdminError], str]] = {
+    NoQuorumError: "; if the majority is lost for good, back up each survivor with --node N",
+    DegradedError: "",
+    DeniedError: "",
+    UnreachableError: "",
 }
-"""When nodes fail in several ways, the first of these is reported."""
+"""The advice for each kind of failure. If nodes fail in several ways, the first one is reported."""
+
+
+class _TemporaryFileError(DegradedError):
+    """This machine cannot store a shard, so asking another node would not help."""
 
 
 @dataclass(slots=True)
@@ -59,7 +72,7 @@ class EndedRound:
     """The lists that were stored, and why other nodes gave none."""
 
     stored: list[EndedSummary] = field(default_factory=list)
-    failures: list[Failure] = field(default_factory=list)
+    failures: list[AdminError] = field(default_factory=list)
 
     @property
     def complete(self) -> bool:
@@ -68,19 +81,22 @@ class EndedRound:
 
     @property
     def epoch(self) -> int:
-        """The vault's restore epoch; the lowest, so that one node cannot devalue the backups."""
+        """The vault's current epoch: the lowest one that a node reported.
+
+        With the highest, one lying node could make all backups look like those of an old life.
+        """
         return min((each.epoch for each in self.stored), default=0)
 
 
-def all_failed(what: str, failures: Sequence[Failure]) -> Failure:
-    """One line for the failures of all nodes that were asked."""
-    by_code = {
-        each.exit_code if each.exit_code in NEXT_STEPS else Exit.DEGRADED: each
+def all_failed(what: str, failures: Sequence[AdminError]) -> AdminError:
+    """Return one error for the failures of all nodes that were asked."""
+    first_of_kind = {
+        next((kind for kind in NEXT_STEPS if isinstance(each, kind)), DegradedError): each
         for each in reversed(failures)
     }
-    code = next(each for each in NEXT_STEPS if each in by_code)
+    kind = next(each for each in NEXT_STEPS if each in first_of_kind)
     asked = f" by any of {len(failures)} nodes" if len(failures) > 1 else ""
-    return Failure(f"no {what} was made{asked}: {by_code[code]}{NEXT_STEPS[code]}", code)
+    return kind(f"no {what} was made{asked}: {first_of_kind[kind]}{NEXT_STEPS[kind]}")
 
 
 @dataclass(frozen=True)
@@ -99,20 +115,25 @@ class BackupFetcher:
 
     # ---- backups
 
-    def backup(self, progress: Progress) -> tuple[Manifest, list[Failure]]:
-        """Store a backup of the next node that gives one; also returns why others did not."""
+    def backup(self, progress: Progress) -> tuple[BackupSummary, list[AdminError]]:
+        """Store a backup; return its summary, and the failures of the nodes that were skipped.
+
+        The nodes take turns: the first one asked follows the node of the newest stored backup.
+        """
         backups = self.repository.backups()
         remove_leftovers(self.repository, backups, time.time())
         last = next((node_of(each.id) for each in backups if time_of(each.id) <= time.time()), 0)
-        failures: list[Failure] = []
+        failures: list[AdminError] = []
         for node in sorted(self._nodes, key=lambda each: each <= last):
             try:
                 return self._backup_of(node, progress), failures
+            except (CancelledError, _TemporaryFileError):
+                raise
             except (AdminError, BackupDamagedError, Unintelligible) as error:
                 failures.append(self._failure(node, error))
         raise all_failed("backup", failures)
 
-    def _backup_of(self, node: int, progress: Progress) -> Manifest:
+    def _backup_of(self, node: int, progress: Progress) -> BackupSummary:
         repository, backup_id = self.repository, new_id(time.time(), node)
         begin = calls.Begin(backup_id, barrier=self.only is None)
         begun = decode(b"".join(self._call(node, begin, CALL)), calls.Begun)
@@ -133,7 +154,7 @@ class BackupFetcher:
             with suppress(StorageError):  # a later run removes the leftovers
                 repository.remove_backup(backup_id)
             raise
-        return manifest
+        return manifest.summary
 
     def _copy_shard(self, node: int, call: calls.FetchShard, progress: Progress) -> None:
         """Copy a shard via a temporary file, as uploads need the size first and may be retried."""
@@ -151,10 +172,9 @@ class BackupFetcher:
                 name = self.repository.shard_name(call.id, call.shard)
                 self.repository.storage.put_file(name, file, size)
         except OSError as error:
-            raise Failure(
+            raise _TemporaryFileError(
                 f"no backup was made: a temporary file failed ({error.strerror}); set TMPDIR to a"
-                " directory with room for one shard",
-                Exit.DEGRADED,
+                " directory with room for one shard"
             ) from error
 
     # ---- lists of ended registrations
@@ -168,10 +188,9 @@ class BackupFetcher:
                 last[node] = self._last_list(own)
             else:
                 done.failures.append(
-                    Failure(
+                    DegradedError(
                         f"the lists of {self.client.label(node)} take {used:,} bytes: check the"
-                        f" node, then delete ended/*-n{node}.json in the storage",
-                        Exit.DEGRADED,
+                        f" node, then delete ended/*-n{node}.json in the storage"
                     )
                 )
         with ThreadPoolExecutor(len(self._nodes)) as pool:
@@ -180,6 +199,8 @@ class BackupFetcher:
                 node = asked[answer]
                 try:
                     ended = answer.result()
+                except CancelledError:
+                    raise
                 except (AdminError, BackupDamagedError) as error:
                     done.failures.append(self._failure(node, error))
                 else:
@@ -237,7 +258,7 @@ class BackupFetcher:
 
     def _end_if_stopped(self) -> None:
         if self.stop.is_set():
-            raise Failure("stopped; the stored backups are whole", Exit.CANCELLED)
+            raise CancelledError("stopped; the stored backups are whole")
 
     def _check(self, document: Document[S], document_id: str) -> None:
         self.repository.check_place(document.summary, document_id)
@@ -245,9 +266,7 @@ class BackupFetcher:
         if not document.issued_by(map(x509.load_der_x509_certificate, trusted)):
             raise BackupDamagedError(f"{document_id} is signed under an unknown authority")
 
-    def _failure(self, node: int, error: Exception) -> Failure:
+    def _failure(self, node: int, error: Exception) -> AdminError:
         if isinstance(error, AdminError):
-            return Failure(str(error), exit_code(error))
-        return Failure(
-            f"{self.client.label(node)}: {error}; check the node and the storage", Exit.DEGRADED
-        )
+            return error
+        return DegradedError(f"{self.client.label(node)}: {error}; check the node and the storage")

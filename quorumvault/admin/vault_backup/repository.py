@@ -1,18 +1,18 @@
-"""The backups of one vault in a storage (vault-backup.md).
+"""The backups of one vault in a storage (docs/spec/vault-backup.md).
 
     vault-<cluster id>/backups/<id>/shard-000 …, cluster.json, backup.json
     vault-<cluster id>/ended/<id>.json
     vault-<cluster id>/pinned/<id>.backup, <id>.json, restore-<epoch>.json
 
-No file is ever changed. `backup.json` is written last and removed first.
+No file is ever changed. `backup.json` is written last and removed first, so a backup that has it
+is complete even if a command was killed.
 """
 
 from __future__ import annotations
 
-import os
 import re
 from collections import defaultdict
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import TYPE_CHECKING, Final
@@ -30,15 +30,14 @@ from cluster.backup.ended_list import MAX_LIST_BYTES, EndedList, read_ended
 from cluster.backup.manifest import MAX_MANIFEST_BYTES, Manifest, reaches, read_manifest
 from cluster.backup.shard_file import checked, open_shard
 from cluster.transport.certificates import CLOCK_SKEW
-from quorumvault.backup.errors import BackupError, Damaged, NotThere
+from quorumvault.backup.errors import Damaged, NotThere
 from quorumvault.backup.progress import SILENT, Progress
-from quorumvault.backup.storage import Storage, urls
-from quorumvault.cli.backup import errors, saved_settings
-from quorumvault.cli.exits import Exit, Failure
 from quorumvault_engines.stream import SEGMENT_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Sequence
+
+    from quorumvault.backup.storage import Storage
 
 _VAULT: Final = re.compile(r"vault-([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12})")
 _BACKUP_FILE: Final = r"/(?:backup\.json|cluster\.json|shard-[0-9]{3})"
@@ -64,23 +63,8 @@ class VaultBackup:
     problem: str = ""
 
 
-@contextmanager
-def open_storage(url: str, options: list[str] | None, what: str = "URL") -> Iterator[Storage]:
-    """Open the storage named on the command line; a storage error ends the command."""
-    saved_settings.check_url(url, what)
-    try:
-        values = saved_settings.option_values(saved_settings.storage_options(options))
-        with Storage(urls.absolute_url(url), values) as storage:
-            path = [storage.folder, *storage.folder.parents] if storage.folder else []
-            if file := next(filter(os.path.isfile, path), None):
-                raise Failure(f"{what}: {file} is a file; name a folder", Exit.USAGE)
-            yield storage
-    except BackupError as error:
-        raise Failure(errors.message(error), errors.exit_code(error)) from error
-
-
 def vaults_in(storage: Storage) -> list[UUID]:
-    """The cluster ids of all vaults that have a folder there."""
+    """The cluster ids of all vaults that have a folder in the storage."""
     return [UUID(match[1]) for match in map(_VAULT.fullmatch, storage.folders("vault-")) if match]
 
 
@@ -142,7 +126,7 @@ class Repository:
             return VaultBackup(backup_id, BackupState.DAMAGED, problem=str(error))
         for file in manifest.summary.shards:
             name = self.shard_name(backup_id, file.shard)
-            # A listing may be outdated, or have no sizes.
+            # Ask by name before reporting damage, as a listing may be outdated or lack sizes.
             if sizes.get(name) != file.size and (size := self.storage.size(name)) != file.size:
                 how = "is missing" if size is None else f"has {size:,} bytes, not {file.size:,}"
                 problem = f"shard {file.shard} of backup {backup_id} {how}"
@@ -178,7 +162,7 @@ class Repository:
             raise BackupDamagedError(f"shard {shard} of backup {backup_id} is missing") from error
 
     def remove_backup(self, backup_id: str) -> None:
-        """Remove a backup; if this is interrupted, the rest counts as unfinished."""
+        """Remove a backup. If this is interrupted, the files left count as an unfinished backup."""
         folder = f"{self.root}/backups/{backup_id}"
         self.storage.delete([self.manifest_name(backup_id), self.cluster_file_name(backup_id)])
         self.storage.remove_partial(folder)
@@ -215,7 +199,7 @@ class Repository:
     def ended_after(
         self, indices: Sequence[int], without: Collection[int] = ()
     ) -> tuple[list[EndedList], list[str]]:
-        """The lists that go beyond these indices, and one line for each unreadable list."""
+        """Return the lists that cover changes after `indices`, and why others are unreadable."""
         lists, problems = [], []
         for list_id in self.ended_ids():
             if node_of(list_id) in without:
@@ -236,7 +220,10 @@ class Repository:
         return f"{self.root}/pinned/restore-{epoch}.json"
 
     def pin(self, backups: Iterable[Manifest], lists: Iterable[EndedList]) -> None:
-        """Protect backups and lists for a restore. Lists are copied, as they get replaced."""
+        """Protect the files of a restore from removal.
+
+        A backup gets a mark. A list is copied, because the backup service replaces its lists.
+        """
         for manifest in backups:
             self.storage.put(f"{self.root}/pinned/{manifest.summary.id}.backup", b"pinned\n")
         for ended in lists:

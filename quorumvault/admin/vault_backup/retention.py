@@ -1,7 +1,8 @@
-"""What `--keep` removes (vault-backup.md).
+"""Removes old backups and lists from the storage (docs/spec/vault-backup.md, Removal).
 
-Backups are ordered by their ids, which no node chooses. A node can lie about its indices, so a
-backup goes only when newer ones of two nodes reach it.
+A faulty or compromised node must not be able to displace good backups. So backups are ordered by
+their ids, which no node chooses. A node can still lie about its log indices, so a backup is removed
+only when newer backups from two nodes have at least its index in every shard.
 """
 
 from __future__ import annotations
@@ -22,19 +23,19 @@ if TYPE_CHECKING:
     from quorumvault.admin.vault_backup.repository import Repository, VaultBackup
 
 MAX_BACKUP_S: Final = 4 * 3600
-"""A backup that takes longer is given up, so nobody is writing an older unfinished one."""
+"""A command gives up a backup within this time, so an older unfinished one is safe to remove."""
 
 
 @dataclass(slots=True)
 class Pruned:
-    """The ids of removed backups, and why others beyond `--keep` stay."""
+    """The ids of the removed backups, and the reason for each old backup that had to stay."""
 
     removed: list[str] = field(default_factory=list)
     spared: dict[str, str] = field(default_factory=dict)
 
 
 def remove_leftovers(repository: Repository, backups: Sequence[VaultBackup], now: float) -> None:
-    """Remove what killed commands have left."""
+    """Remove the unfinished backups that killed commands have left behind."""
     for backup in backups:
         abandoned = (
             backup.state is BackupState.UNFINISHED and time_of(backup.id) < now - MAX_BACKUP_S
@@ -70,7 +71,8 @@ def prune(repository: Repository, keep: int | None) -> Pruned:
                 continue
         if backup.manifest is not None:
             kept.append(backup.manifest.summary)
-    # A pinned backup has its own copies; it would otherwise hold all later lists for ever.
+    # An old pinned backup does not keep lists alive, or no list after it could ever be removed.
+    # The restore that pinned it has copied the lists that it needs.
     needing = kept[:keep] + [each for each in kept[keep:] if not repository.is_pinned(each.id)]
     if needing:
         _prune_lists(repository, needing)
@@ -98,7 +100,8 @@ def _is_needed(repository: Repository, list_id: str, backups: Sequence[BackupSum
         through = repository.ended_list(list_id).summary.through
     except BackupDamagedError as error:
         return isinstance(error, BackupFormatError)
-    # A backup that a quorum confirmed well after the list has it all, whatever the list claims.
+    # If a quorum confirmed a backup well after the list was stored, the backup has every ending in
+    # the list. That holds even if a lying node gave the list too high an index.
     later = time_of(list_id) + CLOCK_SKEW.total_seconds()
     return not all(
         reaches(each.indices, through) or (each.barrier and time_of(each.id) > later)

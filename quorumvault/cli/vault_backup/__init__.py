@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+import time
+from functools import partial
 from typing import Annotated, Final
 from uuid import UUID
 
 import typer
 
+from quorumvault.admin.vault_backup import KEEP
 from quorumvault.cli.completion import node_ids
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.options import AdminConnection, Format, Output, OutputLines, StorageOption
 
-KEEP: Final = 24
 EVERY_S: Final = 3600
 ENDED_EVERY_S: Final = 60
 MAX_EVERY_S: Final = 7 * 86_400
@@ -81,28 +83,47 @@ def backup(
         raise Failure("--every and --ended-every are for the service: add --service", Exit.USAGE)
 
     from node.log_writer import unblocked_output
-    from quorumvault.admin.vault_backup import service as work
-    from quorumvault.cli.backup.output import stoppable
+    from quorumvault.admin.vault_backup.job import BackupJob
+    from quorumvault.admin.vault_backup.service import BackupService
+    from quorumvault.cli.backup.output import Bars, stoppable
     from quorumvault.cli.terminal import console
+    from quorumvault.cli.vault_backup.report import BackupReport
+    from quorumvault.cli.vault_backup.storage import open_storage, option_values, storage_errors
 
-    with stoppable(console) as stop:
-        job = work.Job(
-            url=url,
-            storage_options=storage_option,
+    report = BackupReport(output, timed=service)
+    with stoppable(console) as stop, storage_errors():
+        job = BackupJob(
             connection=connection,
+            open_storage=partial(open_storage, url, storage_option),
+            warn=report.warn,
             node=node,
             keep=keep or (KEEP if node is None else None),
-            output=output,
             stop=stop,
-            timed=service,
         )
         if service:
+            # A mistake in the options ends the command now. The service retries later failures.
+            job.connect()
+            option_values(url, storage_option)
+            every, ended_every = every or EVERY_S, ended_every or ENDED_EVERY_S
             with unblocked_output():
-                work.serve(job, every or EVERY_S, ended_every or ENDED_EVERY_S)
+                report.log(
+                    f"Storing a backup every {every} s, and ended registrations every"
+                    f" {ended_every} s."
+                )
+                BackupService(job, report).run(every, ended_every)
         elif ended_only:
-            work.store_ended(job)
+            ended, _ = job.store_lists()
+            report.lists_stored(ended)
+            if node is None and not ended.complete:
+                raise Failure(
+                    "fewer than two lists are known to be complete; see 'quorumvault cluster"
+                    " status', and run this again",
+                    Exit.DEGRADED,
+                )
         else:
-            work.back_up(job)
+            with Bars(console) as bars:
+                result = job.run(bars)
+            report.run_ended(result)
 
 
 def backups(
@@ -128,8 +149,21 @@ def backups(
     if max_age is not None and not max_age >= 0:  # also NaN
         raise Failure(f"--max-age {max_age:g}: give a number of hours, such as 2", Exit.USAGE)
 
-    from quorumvault.admin.vault_backup.repository import open_storage
+    from quorumvault.admin.vault_backup import inventory
+    from quorumvault.cli.backup.output import Bars
+    from quorumvault.cli.terminal import console
     from quorumvault.cli.vault_backup import listing
+    from quorumvault.cli.vault_backup.storage import open_storage, storage_errors
 
-    with open_storage(url, storage_option) as storage:
-        listing.show(storage, vault, max_age, output, verify=verify)
+    with storage_errors(), open_storage(url, storage_option) as storage:
+        now = time.time()
+        found = inventory.find_backups(storage, vault)
+        if verify:
+            with Bars(console) as bars:
+                inventory.verify_backups(found, bars)
+        listing.show(found, now, output)
+        if not found:
+            whose = "a vault" if vault is None else f"vault {vault}"
+            step = f"check the URL, or {inventory.MAKE_ONE}"
+            raise Failure(f"{storage.safe_url} has no backup of {whose}: {step}", Exit.NOT_FOUND)
+        inventory.check_backups(found, now, max_age, refuse_damage=verify)

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
-from quorumvault.admin import directory as cluster_directory
-from quorumvault.cli.exits import Exit, Failure, failing
-from quorumvault.cli.options import Format, NodeConfig, Output, StorageOption
+from quorumvault.cli.exits import Exit, Failure
+from quorumvault.cli.options import AuthorityKey, Format, NodeConfig, Output, StorageOption
 
 From = Annotated[
     str, typer.Option("--from", metavar="URL", help="The storage of 'cluster backup'.")
@@ -45,10 +45,7 @@ def cluster_restore(
             "--again", help="Begin a new restore, although DIR has one from the same backups."
         ),
     ] = False,
-    authority_key: Annotated[
-        Path | None,
-        typer.Option(help="The CA's key.", show_default="DIR/offline/ca.key", dir_okay=False),
-    ] = None,
+    authority_key: AuthorityKey = None,
     storage_option: StorageOption = None,
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Show what would be lost; change nothing.")
@@ -61,35 +58,37 @@ def cluster_restore(
     is no whole backup, 8 when the vault still has a quorum, a survivor is not backed up, or
     cluster.json is older than the backup.
     """
-    from quorumvault.admin.certs import key_pair
-    from quorumvault.admin.restore import choice, next_life, old_life
-    from quorumvault.admin.vault_backup.repository import Repository, open_storage
+    from quorumvault.admin.restore.vault import RestoreOptions, RestorePlan, prepare_restore
+    from quorumvault.cli.backup.output import Bars
+    from quorumvault.cli.terminal import console
+    from quorumvault.cli.vault_backup.storage import open_storage, storage_errors
     from quorumvault.cli.vault_restore import report
 
-    with (
-        cluster_directory.exclusive(directory),
-        open_storage(url, storage_option, "--from") as storage,
-    ):
-        before = cluster_directory.load(directory)
-        nodes = next_life.moved(before, host or [])
-        trust = choice.Trust.of_directory(directory, before, without or [])
-        authority = None if dry_run else key_pair.authority(directory, authority_key)
-        survivors = old_life.survivors(directory, before, trust.without)
-        if not dry_run:
-            old_life.check_no_quorum(before, survivors, trust.without)
-        repository = Repository(storage, before.cluster_id)
-        chosen = choice.choose(repository, before, trust, backup or [])
-        after = next_life.cluster_file(repository, before, nodes, chosen, again=again)
-        if dry_run:
-            report.show_plan(before, after, chosen, survivors, output, dry_run=True)
-            old_life.check_no_quorum(before, survivors, trust.without)
-        if not backup:
-            old_life.check_backed_up(survivors, trust.without, chosen.backups)
-        if authority is None:
-            return
-        next_life.write(directory, repository, authority, chosen, before, after)
-    report.show_plan(before, after, chosen, survivors, output, dry_run=False)
-    report.show_next_steps(directory, before, after)
+    options = RestoreOptions(
+        backups=backup or (),
+        without=without or (),
+        hosts=host or (),
+        again=again,
+        authority_key=authority_key,
+    )
+    drawing = ExitStack()
+
+    def show_dry_run(plan: RestorePlan) -> None:
+        drawing.close()  # while progress bars are drawn, they redirect stdout to stderr
+        report.show_plan(plan, output, dry_run=True)
+
+    with storage_errors(), open_storage(url, storage_option, "--from") as storage, drawing:
+        plan = prepare_restore(
+            directory,
+            storage,
+            options,
+            warn=report.warn,
+            progress=drawing.enter_context(Bars(console)),
+            dry_run=show_dry_run if dry_run else None,
+        )
+    if not dry_run:
+        report.show_plan(plan, output, dry_run=False)
+        report.show_next_steps(directory, plan)
 
 
 def node_restore(
@@ -111,11 +110,11 @@ def node_restore(
     token is not enrolled for this restore, 8 when the directory is in use, the node has run, or two
     backups contradict each other; with --check, 7 when there is no whole backup.
     """
-    from cluster.membership import cluster_file
-    from node.config import node_toml
-    from quorumvault.admin.restore import loading
-    from quorumvault.admin.vault_backup.repository import Repository, open_storage
+    from quorumvault.admin.restore.node import read_config, rehearse, restore_node
+    from quorumvault.cli.backup.output import Bars
+    from quorumvault.cli.terminal import console
     from quorumvault.cli.vault_access import disable_core_dumps
+    from quorumvault.cli.vault_backup.storage import open_storage, storage_errors
     from quorumvault.cli.vault_restore import report
 
     if backup and not check:
@@ -125,14 +124,14 @@ def node_restore(
             Exit.USAGE,
         )
     disable_core_dumps()
-    with failing({node_toml.ConfigError: Exit.USAGE, cluster_file.ClusterFileError: Exit.USAGE}):
-        settings = node_toml.load(config)
-        cluster = cluster_file.load(settings.cluster_file)
-        cluster.node(settings.node_id)
-    with open_storage(url, storage_option, "--from") as storage:
-        repository = Repository(storage, cluster.cluster_id)
+    node, cluster = read_config(config)
+    with (
+        storage_errors(),
+        open_storage(url, storage_option, "--from") as storage,
+        Bars(console) as bars,
+    ):
         if check:
-            result = loading.rehearse(repository, settings, cluster, backup or [])
+            result = rehearse(node, cluster, storage, backup or (), bars)
         else:
-            result = loading.load(repository, settings, cluster)
-    report.show_loaded(settings.node_id, cluster, result, output, check=check)
+            result = restore_node(node, cluster, storage, bars)
+    report.show_loaded(node.node_id, cluster, result, output, check=check)

@@ -1,4 +1,4 @@
-"""What a restore keeps and loses, for operators and custodians."""
+"""Prints what a restore keeps and loses, for operators and custodians."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from quorumvault_engines.api import RecordState
 from quorumvault_engines.text import size
 
 if TYPE_CHECKING:
-    from collections.abc import Collection
     from pathlib import Path
 
     from cluster.membership.cluster_file import ClusterFile
     from quorumvault.admin.restore.choice import Choice
-    from quorumvault.admin.restore.loading import LoadedBackup
+    from quorumvault.admin.restore.node import LoadedBackup
     from quorumvault.admin.restore.restore_set import RestoreSet
+    from quorumvault.admin.restore.vault import RestorePlan
 
 
 def describe(cluster: ClusterFile, backups: RestoreSet, ended_until: int | None) -> str:
@@ -51,21 +51,14 @@ def describe(cluster: ClusterFile, backups: RestoreSet, ended_until: int | None)
     return "\n".join(lines)
 
 
-def show_plan(
-    before: ClusterFile,
-    after: ClusterFile,
-    chosen: Choice,
-    survivors: Collection[int],
-    output: Format,
-    *,
-    dry_run: bool,
-) -> None:
+def show_plan(plan: RestorePlan, output: Format, *, dry_run: bool) -> None:
     """Print the result of `cluster restore`."""
-    _warn(chosen)
+    after, chosen, survivors = plan.after, plan.chosen, plan.survivors
+    warn(*chosen.warnings)
     if output is Format.JSON:
         print_json({
             "epoch": after.epoch, "life_id": None if dry_run else str(after.life_id),
-            "dry_run": dry_run, "changed": after != before, "running": sorted(survivors),
+            "dry_run": dry_run, "changed": after != plan.before, "running": sorted(survivors),
             **_facts(after, chosen),
         })  # fmt: skip
         return
@@ -75,9 +68,10 @@ def show_plan(
     typer.echo(f"Old nodes that answer: {', '.join(map(str, survivors)) or 'none'}")
 
 
-def show_next_steps(directory: Path, before: ClusterFile, after: ClusterFile) -> None:
+def show_next_steps(directory: Path, plan: RestorePlan) -> None:
     """Print what each data center must do after `cluster restore`."""
-    if after == before:
+    after = plan.after
+    if after == plan.before:
         typer.echo(
             f"\nRestore {after.epoch} was prepared before, and its files stay valid. If it has "
             "served clients and was lost too, run this with --again: never load one restore twice.",
@@ -101,7 +95,7 @@ def show_loaded(
     """Print the result of `node restore`."""
     chosen = loaded.chosen
     states = {state.value: loaded.states.get(state, 0) for state in RecordState}
-    _warn(chosen)
+    warn(*chosen.warnings)
     if output is Format.JSON:
         print_json({"node": node, "check": check, "states": states, **_facts(cluster, chosen)})
         return
@@ -118,8 +112,9 @@ def show_loaded(
         )
 
 
-def _warn(chosen: Choice) -> None:
-    for warning in chosen.warnings:
+def warn(*warnings: str) -> None:
+    """Print each warning as a sentence on stderr."""
+    for warning in warnings:
         typer.echo(f"Warning: {one_line(warning)}.", err=True)
 
 
@@ -147,7 +142,7 @@ def _facts(cluster: ClusterFile, chosen: Choice) -> dict[str, Any]:
 
 
 def _times(backups: RestoreSet, ended_until: int | None) -> tuple[int, int]:
-    """The Unix times up to which the restore keeps (records, locks and deletions)."""
+    """Two Unix times: until when the restore keeps records, and until when locks and deletions."""
     state = min(each.summary.time for each in backups.sources)
     return state, max(state, ended_until or 0)
 

@@ -1,0 +1,237 @@
+"""A node's stage of a restore: open the backups with the key on its HSM token, and load them."""
+
+from __future__ import annotations
+
+from collections import Counter
+from contextlib import contextmanager
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from msgspec import UNSET
+
+from cluster.backup.document import BackupDamagedError
+from cluster.backup.ended_list import agreed_endings, complete_until
+from cluster.membership import cluster_file
+from cluster.membership.config import ClusterConfig
+from cluster.next_step import replace_node
+from cluster.raft.boot import BootRefused, own_stamp
+from cluster.snapshots.snapshot_file import SnapshotDamagedError
+from cluster.state_machine.record import state_of
+from cluster.state_machine.restore import ended
+from cluster.storage.data_dir import DataDir, DataDirError, DataDirForeignError, DataDirInUseError
+from cluster.storage.format import (
+    StoreError,
+    StoreForeignError,
+    StoreInUseError,
+    StoreWrongKeyError,
+)
+from cluster.storage.layout import layouts, unfinished_move
+from hsm.errors import KeyMismatch, KeyMissing, StampMissing
+from hsm.probe import open_keys
+from hsm.provisioning import with_token
+from node.config import node_toml
+from node.config.hsm_settings import hsm_settings
+from node.stores import read_stamps
+from quorumvault.admin.errors import (
+    AdminError,
+    ConflictError,
+    DegradedError,
+    DeniedError,
+    InvalidInputError,
+    translating,
+)
+from quorumvault.admin.restore.choice import Choice, Trust, choose, require_storage
+from quorumvault.admin.restore.founder_store import RestoreSource, load_store
+from quorumvault.admin.restore.reading import checked_records, shard_reader
+from quorumvault.admin.restore.restore_set import (
+    RestoreMismatchError,
+    check_same_vault,
+    open_pinned,
+)
+from quorumvault.admin.vault_backup.repository import Repository
+from quorumvault.backup.progress import SILENT
+from quorumvault.cli.exits import failing
+from quorumvault.cli.hsm import exit_codes, seat_of
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping, Sequence
+    from pathlib import Path
+
+    from cluster.backup.ended_list import EndedList
+    from cluster.membership.cluster_file import ClusterFile
+    from cluster.membership.restore_point import PinnedFile
+    from hsm.probe import SeatKeys
+    from hsm.settings import HsmSettings
+    from node.config.node_toml import NodeConfig
+    from quorumvault.backup.progress import Progress
+    from quorumvault.backup.storage import Storage
+    from quorumvault_engines.api import RecordState
+
+_ERRORS: Final[Mapping[type[Exception], type[AdminError]]] = {
+    KeyMissing: DeniedError,
+    KeyMismatch: DeniedError,
+    StampMissing: DeniedError,
+    BootRefused: ConflictError,
+    DataDirError: InvalidInputError,
+    DataDirForeignError: ConflictError,
+    DataDirInUseError: ConflictError,
+    StoreError: AdminError,
+    StoreForeignError: ConflictError,
+    StoreInUseError: ConflictError,
+}
+
+
+@dataclass(frozen=True, slots=True)
+class LoadedBackup:
+    """The files that were read, and the number of records in each state after the restore."""
+
+    chosen: Choice
+    states: Mapping[RecordState, int]
+
+
+def read_config(path: Path) -> tuple[NodeConfig, ClusterFile]:
+    """Read a node's TOML file and its cluster file, in which the node must be a member."""
+    errors = (node_toml.ConfigError, cluster_file.ClusterFileError)
+    with translating(dict.fromkeys(errors, InvalidInputError)):
+        node = node_toml.load(path)
+        cluster = cluster_file.load(node.cluster_file)
+        cluster.node(node.node_id)
+    return node, cluster
+
+
+def restore_node(
+    node: NodeConfig, cluster: ClusterFile, storage: Storage, progress: Progress = SILENT
+) -> LoadedBackup:
+    """Create the node's store from the backups that its cluster file names.
+
+    Neither the operator nor the storage is trusted here, only the HSM token that the custodians
+    enrolled. The store is created by the last step, so after any failure nothing is loaded.
+    """
+    restore = cluster.restore
+    if restore is UNSET:
+        raise InvalidInputError(
+            f"{node.cluster_file} names no restore: copy the file that 'quorumvault cluster "
+            "restore' wrote there, or rehearse with --check"
+        )
+    config = ClusterConfig.from_file(cluster, cluster.node(node.node_id).id)
+    repository = Repository(storage, cluster.cluster_id)
+    again = "begin again with 'quorumvault cluster restore' and --backup or --without"
+    with _admin_errors(if_damaged=f"use another copy of the storage, or {again}"):
+        # 1. Check that the custodians enrolled this token for this restore. The token's stamp
+        #    has a hash of the restore in cluster.json, so nobody can swap the backups afterwards.
+        token = hsm_settings(node)
+        keys = _open_keys(token, node, cluster)
+        with translating({BootRefused: DeniedError}):
+            own_stamp(with_token(token, read_stamps)[0], config)
+
+        # 2. Check that this vault sealed the backups, and that cluster.json agrees with them on
+        #    everything that a restore must not change, such as the limit of guesses.
+        backups = open_pinned(keys.backup_key, cluster, restore)
+
+        # 3. Read the lists of endings. The custodians saw only the time until which the lists are
+        #    complete, so check that time. An ending counts only if two seats name it.
+        require_storage(repository)
+        lists = [_pinned_list(repository, pin) for pin in restore.ended]
+        if complete_until(cluster, lists, backups.indices) != restore.ended_until:
+            raise RestoreMismatchError("misstates until when its lists name locks and deletions")
+        endings = agreed_endings(keys.backup_key, cluster, lists)
+
+        # 4. Lock the data directory, so that the node cannot start. Then read the stamp again,
+        #    because the node may have run since step 1.
+        with _locked_data_dir(node, cluster) as directory:
+            stamp = _only_stamp(with_token(token, read_stamps), node)
+
+            # 5. Build the store, unless the stamp shows that the node has run: a second load would
+            #    give used guesses back. Each shard is compared with another seat's backup while
+            #    it is read. The finished store is checked, and then renamed into place.
+            pairs_of = shard_reader(repository, keys.backup_key, backups, progress)
+            source = RestoreSource(pairs_of, endings, restore.guesses)
+            states = load_store(
+                directory.store, keys.state_key, stamp, config, source, map_bytes=node.map_bytes
+            )
+    return LoadedBackup(Choice(backups, lists, restore.ended_until), states)
+
+
+def rehearse(
+    node: NodeConfig,
+    cluster: ClusterFile,
+    storage: Storage,
+    wanted: Sequence[str],
+    progress: Progress = SILENT,
+) -> LoadedBackup:
+    """Read and check the backups that a restore would choose now, or those in `wanted`.
+
+    It takes no lock and writes nothing, so the node may be running.
+    """
+    repository = Repository(storage, cluster.cluster_id)
+    advice = "make a new backup with 'quorumvault cluster backup', and check the storage"
+    with _admin_errors(if_damaged=advice):
+        key = _open_keys(hsm_settings(node), node, cluster).backup_key
+        chosen = choose(repository, cluster, Trust(), wanted, progress)
+        for manifest in chosen.backups.backups:
+            check_same_vault(key, cluster, manifest)
+        endings = agreed_endings(key, cluster, chosen.lists)
+        pairs_of = shard_reader(repository, key, chosen.backups, progress)
+        states: Counter[RecordState] = Counter()
+        for shard in cluster.shard_ids():
+            for name, old in checked_records(pairs_of(shard), shard, cluster.shards):
+                record = ended(old, endings.pop(name)) if name in endings else old
+                states[state_of(record, cluster.limit).state] += 1
+        # The remaining endings are of accounts that were first registered after the backup.
+        states.update(state_of(ended(None, each), cluster.limit).state for each in endings.values())
+    return LoadedBackup(chosen, states)
+
+
+@contextmanager
+def _admin_errors(*, if_damaged: str) -> Iterator[None]:
+    """Translate the errors of the token, the store and the backups; `if_damaged` is the advice."""
+    try:
+        with failing(exit_codes()), translating(_ERRORS):
+            yield
+    except (BackupDamagedError, SnapshotDamagedError) as error:
+        raise DegradedError(f"{error}; nothing was loaded: {if_damaged}") from error
+
+
+def _open_keys(token: HsmSettings, node: NodeConfig, cluster: ClusterFile) -> SeatKeys:
+    return with_token(token, partial(open_keys, seat=seat_of(cluster, node.node_id)))
+
+
+def _pinned_list(repository: Repository, pin: PinnedFile) -> EndedList:
+    """Read the pinned copy of a list, or the original if this storage has no such copy."""
+    copied = repository.storage.size(repository.ended_name(pin.name, pinned=True)) is not None
+    found = repository.ended_list(pin.name, pinned=copied)
+    if found.sha256 != pin.sha256:
+        raise BackupDamagedError(f"list {pin.name} is not the one that cluster.json pins")
+    return found
+
+
+@contextmanager
+def _locked_data_dir(node: NodeConfig, cluster: ClusterFile) -> Iterator[DataDir]:
+    directory = DataDir.claim(node.data_dir, cluster.cluster_id, node.node_id)
+    try:
+        yield directory
+    except StoreWrongKeyError as error:
+        raise ConflictError(
+            f"data directory {node.data_dir} has the store of another token: move it away, or set "
+            "data_dir to a new directory"
+        ) from error
+    finally:
+        directory.release()
+
+
+def _only_stamp(stamps: Sequence[bytes], node: NodeConfig) -> bytes:
+    """Return the token's stamp, after checking that the node has no stores for several workers.
+
+    A backup is always loaded into one store, which the node divides among its workers at its first
+    start. Several stamps therefore show that the node was started with this token, and several
+    stores with only one stamp show that the stores were made with another token.
+    """
+    if len(stamps) > 1:
+        raise BootRefused(
+            f"node {node.node_id} was started since the restore, and a second load would give"
+            f" guesses back: start it, or if its disk is lost, {replace_node(node.node_id)}"
+        )
+    if layouts(node.data_dir).keys() - {1} and not unfinished_move(node.data_dir):
+        raise StoreWrongKeyError
+    return stamps[0]

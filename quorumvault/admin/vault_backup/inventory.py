@@ -1,0 +1,74 @@
+"""Finds the backups in a storage, and checks that they are whole and recent; needs no key."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, TypeAlias
+
+from cluster.backup.document import BackupDamagedError
+from quorumvault.admin.errors import DegradedError, NotFoundError
+from quorumvault.admin.vault_backup.repository import (
+    BackupState,
+    Repository,
+    VaultBackup,
+    vaults_in,
+)
+
+if TYPE_CHECKING:
+    from uuid import UUID
+
+    from quorumvault.backup.progress import Progress
+    from quorumvault.backup.storage import Storage
+
+MAKE_ONE: Final = "make one with 'quorumvault cluster backup'"
+
+Inventory: TypeAlias = dict[Repository, list[VaultBackup]]
+"""The backups of each vault, newest first."""
+
+
+def find_backups(storage: Storage, vault: UUID | None) -> Inventory:
+    """List the backups of one vault, or of all vaults; reads no shard file."""
+    vaults = (each for each in vaults_in(storage) if vault in {None, each})
+    return {each: each.backups() for each in (Repository(storage, name) for name in vaults)}
+
+
+def verify_backups(found: Inventory, progress: Progress) -> None:
+    """Read every whole backup, and mark it as damaged in `found` if one of its hashes is wrong."""
+    for repository, backups in found.items():
+        for place, backup in enumerate(backups):
+            try:
+                if backup.manifest is not None:
+                    repository.verify(backup.manifest, progress)
+            except BackupDamagedError as error:
+                backups[place] = VaultBackup(backup.id, BackupState.DAMAGED, problem=str(error))
+
+
+def check_backups(
+    found: Inventory, now: float, max_age_h: float | None, *, refuse_damage: bool
+) -> None:
+    """Fail if a vault has no whole backup, none of the last `max_age_h` hours, or a damaged one."""
+    for repository, backups in found.items():
+        damaged = [each.problem for each in backups if each.state is BackupState.DAMAGED]
+        if refuse_damage and damaged:
+            raise DegradedError(f"{damaged[0]}: check the storage, and make a new backup")
+        if not any(each.manifest for each in backups):
+            raise NotFoundError(f"vault {repository.cluster_id} has no whole backup: {MAKE_ONE}")
+        if max_age_h is not None:
+            _require_recent(repository, max_age_h, now)
+
+
+def _require_recent(repository: Repository, max_age_h: float, now: float) -> None:
+    age_s = repository.age_s(now)
+    if age_s is None or age_s > max_age_h * 3600:
+        newest = "those of --node do not count" if age_s is None else f"the newest: {age(age_s)}"
+        raise DegradedError(
+            f"vault {repository.cluster_id} has no backup of the last {max_age_h:g} h ({newest}):"
+            f" look at the log of the backup service, or {MAKE_ONE}"
+        )
+
+
+def age(seconds: float) -> str:
+    """Format an age in the largest unit that fits at least twice, such as `90 min` or `3 h`."""
+    for unit, length in (("d", 86_400), ("h", 3600), ("min", 60)):
+        if abs(seconds) >= 2 * length:
+            return f"{int(seconds / length)} {unit}"
+    return f"{int(seconds)} s"
