@@ -1,4 +1,8 @@
-"""Backs up and restores a process cluster with the operator commands, as in docs/restore.md."""
+"""Backs up and restores a process cluster, as in docs/restore.md.
+
+The operator's steps call the operator's library. The steps in a data center run as commands,
+because each node has its own HSM token, and SoftHSM finds it through the process's environment.
+"""
 
 from __future__ import annotations
 
@@ -7,13 +11,20 @@ import json
 import os
 import shutil
 import sys
+from contextlib import contextmanager
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from chaos.process.cluster import ProcessNode, run, softhsm_module
-from cluster.membership.cluster_file import load
+from chaos.process.cluster import ClusterError, ProcessNode, run, softhsm_module
+from quorumvault.admin.errors import AdminError
+from quorumvault.admin.restore.vault import RestoreOptions, RestorePlan, prepare_restore
+from quorumvault.admin.vault_backup import KEEP
+from quorumvault.admin.vault_backup.job import BackupJob
+from quorumvault.backup.errors import BackupError
+from quorumvault.backup.storage import Storage
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Iterable
+    from collections.abc import Awaitable, Iterable, Iterator
     from pathlib import Path
 
     from chaos.process.cluster import ProcessCluster
@@ -26,10 +37,27 @@ async def command(*words: object, node: ProcessNode | None = None) -> Any:
     return json.loads(await run(argv, environment, " ".join(argv[3:5])))
 
 
-async def back_up(cluster: ProcessCluster, storage: Path, *options: object) -> Any:
-    """Run `quorumvault cluster backup`."""
-    return await command(
-        "cluster", "backup", storage, "--connection", cluster.connection_file, *options
+def back_up(connection_file: Path, storage: Path, node: int | None = None) -> None:
+    """Store a backup as `quorumvault cluster backup` does; `node` is a survivor to ask."""
+    with _failing("cluster backup"):
+        _job(connection_file, storage, node).run()
+
+
+def store_lists(connection_file: Path, storage: Path) -> None:
+    """Store only the lists of ended registrations, which must be complete."""
+    with _failing("cluster backup --ended-only"):
+        ended, _ = _job(connection_file, storage, None).store_lists()
+    if not ended.complete:
+        raise ClusterError("fewer than two lists of ended registrations are complete")
+
+
+def _job(connection_file: Path, storage: Path, node: int | None) -> BackupJob:
+    return BackupJob(
+        connection=connection_file,
+        open_storage=partial(Storage, str(storage)),
+        warn=_warn,
+        node=node,
+        keep=KEEP if node is None else None,
     )
 
 
@@ -58,11 +86,13 @@ async def destroy(cluster: ProcessCluster, *numbers: int) -> None:
             (node.folder / name).unlink()
 
 
-async def prepare(cluster: ProcessCluster, storage: Path) -> Any:
-    """Run `quorumvault cluster restore`."""
-    directory = cluster.root / "cluster"
-    plan = await command("cluster", "restore", directory, "--from", storage)
-    cluster.cluster_file = load(directory / "cluster.json")
+async def prepare(cluster: ProcessCluster, storage: Path) -> RestorePlan:
+    """Prepare the restore as `quorumvault cluster restore` does."""
+    with _failing("cluster restore"), Storage(str(storage)) as opened:
+        plan = await asyncio.to_thread(
+            prepare_restore, cluster.root / "cluster", opened, RestoreOptions(), warn=_warn
+        )
+    cluster.cluster_file = plan.after
     return plan
 
 
@@ -80,6 +110,18 @@ async def load_backup(cluster: ProcessCluster, storage: Path, numbers: Iterable[
         command("node", "restore", "--config", node.config, "--from", storage, node=node)
         for node in (cluster.nodes[number] for number in numbers)
     )
+
+
+@contextmanager
+def _failing(step: str) -> Iterator[None]:
+    try:
+        yield
+    except (AdminError, BackupError) as error:
+        raise ClusterError(f"{step} failed: {error}") from error
+
+
+def _warn(problem: str) -> None:
+    sys.stderr.write(f"Warning: {problem}\n")
 
 
 async def _at_once(steps: Iterable[Awaitable[object]]) -> None:

@@ -89,7 +89,7 @@ class Drill:
         with self.timed(f"register {len(self.accounts):,} accounts"):
             await users.register_many(self.accounts)
         with self.timed("cluster backup, idle"):
-            await restore.back_up(self.cluster, self.storage)
+            await self._back_up()
         await users.until_locked("locked before the backup")
 
     async def lose_everything(self) -> None:
@@ -100,10 +100,10 @@ class Drill:
             await load.until_more(self.clients)
             saved = list(load.registered)
             with self.timed("cluster backup, under load"):
-                await restore.back_up(cluster, self.storage)
+                await self._back_up()
             await self._change_accounts()
             with self.timed("cluster backup --ended-only"):
-                await restore.back_up(cluster, self.storage, "--ended-only")
+                await asyncio.to_thread(restore.store_lists, cluster.connection_file, self.storage)
             await cluster.kill(*cluster.nodes)
         for number in cluster.nodes:
             self.old[number] = restore.set_aside(cluster, number, cluster.root / f"old-{number}")
@@ -155,7 +155,7 @@ class Drill:
         with self.timed("from the decision to the first recovered key"):
             for number in survivors:
                 with self.timed(f"cluster backup --node {number}"):
-                    await restore.back_up(cluster, self.storage, "--node", number)
+                    await self._back_up(number)
             await restore.destroy(cluster, *survivors)
             await self._restore(members[2:])
         await self._count_lost(load.registered, "up to the loss")
@@ -209,13 +209,17 @@ class Drill:
             ended += code == STOPPED_ITSELF and "from before the restore" in node.log.read_text()
         self.expect(what, ended, len(numbers))
 
+    async def _back_up(self, node: int | None = None) -> None:
+        await asyncio.to_thread(restore.back_up, self.cluster.connection_file, self.storage, node)
+
     async def _restore(self, numbers: Sequence[int]) -> None:
         with self.timed("cluster restore"):
             plan = await restore.prepare(self.cluster, self.storage)
-        for each in plan["backups"]:
+        backups = plan.chosen.backups
+        for each in backups.backups:
             self.say(
-                f"backup of node {each['node']}, {len(each['shards'])} shards used",
-                f"{each['size']:,} bytes, {each['records']:,} records",
+                f"backup of node {each.summary.node}, {backups.sources.count(each)} shards used",
+                f"{each.summary.size:,} bytes, {each.summary.records:,} records",
             )
         await self._bring_up(numbers)
         key = await self._phone.recover(password_of("phone"))

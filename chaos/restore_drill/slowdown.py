@@ -3,25 +3,19 @@
 from __future__ import annotations
 
 import asyncio
-import io
 import math
 import multiprocessing
 import statistics
 import time
 from concurrent.futures import ProcessPoolExecutor
-from contextlib import redirect_stdout
 from itertools import pairwise
 from typing import TYPE_CHECKING, Final
 
-from chaos.process.cluster import ClusterError
+from chaos.process import restore
 from chaos.restore_drill.users import Load
-from quorumvault.admin.errors import AdminError
-from quorumvault.cli import vault_backup
-from quorumvault.cli.exits import Failure
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
-    from pathlib import Path
 
     from chaos.restore_drill.drill import Drill
     from chaos.restore_drill.users import Call
@@ -42,7 +36,7 @@ async def measure(drill: Drill, seconds: float) -> None:
         async def back_up() -> tuple[float, float]:
             began = time.monotonic()
             await asyncio.wrap_future(
-                process.submit(_back_up, drill.storage, drill.cluster.connection_file)
+                process.submit(restore.back_up, drill.cluster.connection_file, drill.storage)
             )
             return began, time.monotonic()
 
@@ -82,11 +76,3 @@ def _rate(calls: Sequence[Call], began: float, ended: float) -> float:
         for call in calls
     )
     return sum(shares) / (ended - began)
-
-
-def _back_up(storage: Path, connection_file: Path) -> None:
-    try:
-        with redirect_stdout(io.StringIO()):
-            vault_backup.backup(str(storage), connection_file)
-    except (Failure, AdminError) as failure:
-        raise ClusterError(str(failure)) from failure

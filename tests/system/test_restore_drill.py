@@ -23,7 +23,9 @@ async def operate(drill):
         return run(argv, node.environment, words[0], accept=range(6))
 
     with pytest.raises(ClusterError, match=r"\(8\).*still has a quorum"):
-        await restore.prepare(cluster, drill.storage)
+        await restore.command(
+            "cluster", "restore", cluster.root / "cluster", "--from", drill.storage
+        )
     load = "node", "restore", "--config", node.config, "--from", drill.storage
     rehearsal, doctor, status = await asyncio.gather(
         restore.command(*load, "--check", node=node),
