@@ -1,25 +1,37 @@
 """The backup service of a simulated vault, and the restore from what it has stored.
 
-Shard files, the nodes' journals of endings, their vote and the loader are the product's. The checks
-here compare them with the agreed log (restore.md).
+The product's code writes the backups, chooses among them, reads them, and counts the endings that
+the nodes name. The checks here compare the results with the agreed log (docs/spec/restore.md).
 """
 
 from __future__ import annotations
 
 import random
+from functools import cache
 from itertools import pairwise
+from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Final, NamedTuple
+
+from cryptography import x509
 
 from chaos.sim.account import digest
 from chaos.sim.units import CLUSTER, MS
+from cluster.backup.document import Author, new_id
 from cluster.backup.ended_list import WITNESSES, vote
+from cluster.backup.manifest import read_manifest, write_manifest
 from cluster.backup.shard_file import ShardFile, open_shard, seal_shard
 from cluster.state_hash import decode_hash
 from cluster.state_machine.endings import ENTRY
 from cluster.state_machine.restore import Ending, guesses_after_restore
+from cluster.transport import certificates
 from cluster.types import EPOCH_SPAN, RecordId, ShardId
+from quorumvault.admin.errors import AdminError
+from quorumvault.admin.restore.choice import Trust, choose
 from quorumvault.admin.restore.founder_store import RestoreSource
-from quorumvault.admin.restore.reading import contradiction
+from quorumvault.admin.restore.reading import contradiction, shard_reader
+from quorumvault.admin.restore.restore_set import RestoreSet
+from quorumvault.admin.vault_backup.repository import Repository
+from quorumvault.backup.storage import Storage
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -27,6 +39,10 @@ if TYPE_CHECKING:
     from chaos.sim.node import SimNode
     from chaos.sim.reference import Reference
     from chaos.sim.world import World
+    from cluster.backup.manifest import Manifest
+    from cluster.membership.cluster_file import ClusterFile
+    from cluster.types import NodeId
+    from quorumvault.admin.restore.reading import Pairs
 
 KEY: Final = digest("backup key")
 BACKUP_MS: Final = (1_000, 4_000, 15_000)
@@ -41,11 +57,41 @@ class ShardCopy(NamedTuple):
     pairs: list[tuple[bytes, bytes]]
 
 
+class StoredBackup(NamedTuple):
+    """A backup's `backup.json`, and the sealed file of each shard."""
+
+    manifest: Manifest
+    files: list[bytes]
+
+
+@cache
+def _authority() -> certificates.Authority:
+    """Its keys are random, but no result of a simulation depends on them."""
+    return certificates.create_authority("simulated")
+
+
+@cache
+def _author(node: NodeId, epoch: int) -> Author:
+    """The keys with which a node seals and signs its backups in one life of the vault."""
+    issued = certificates.issue(
+        _authority(),
+        uri=certificates.node_uri(CLUSTER, node),
+        hosts=(),
+        days=1,
+        server=False,
+        client=True,
+        restore_epoch=epoch,
+    )
+    return Author(KEY, issued.cert_pem, issued.key_pem)
+
+
 class BackupStorage:
     """What the service has stored; it outlives the vault."""
 
     def __init__(self, shards: int) -> None:
-        self.copies: list[list[ShardCopy]] = [[] for _ in range(shards)]
+        self.backups: list[StoredBackup] = []
+        self.indices = [0] * shards
+        """The log index from which each shard would be restored now."""
         self.named: set[tuple[int, RecordId, Ending]] = set()
         """(seat, record, ending) of all lists."""
         self.seen: dict[tuple[RecordId, int], set[int]] = {}
@@ -53,9 +99,27 @@ class BackupStorage:
         self.ended: dict[RecordId, int] = {}
         """For the check: the era of each record's last ending in an agreed log."""
 
-    def newest(self, shard: int) -> ShardCopy:
-        """The copy with the highest index; an empty one if there is none."""
-        return max(self.copies[shard], default=ShardCopy(0, []))
+    def add(self, cluster: ClusterFile, backup: StoredBackup) -> None:
+        """Store a backup."""
+        self.backups.append(backup)
+        self.indices = RestoreSet(cluster, tuple(each.manifest for each in self.backups)).indices
+
+    def chosen_records(self, cluster: ClusterFile) -> list[Pairs]:
+        """Put all backups into a folder, and return the shards that a real restore reads from it.
+
+        Raises:
+            AdminError: the restore refuses these backups.
+
+        """
+        trust = Trust(authorities=x509.load_pem_x509_certificates(_authority().cert_pem))
+        with TemporaryDirectory() as folder, Storage(folder) as storage:
+            repository = Repository(storage, CLUSTER)
+            for manifest, files in self.backups:
+                for shard, data in enumerate(files):
+                    storage.put(repository.shard_name(manifest.summary.id, shard), data)
+                storage.put(repository.manifest_name(manifest.summary.id), manifest.data)
+            pairs_of = shard_reader(repository, KEY, choose(repository, cluster, trust).backups)
+            return [pairs_of(shard) for shard in cluster.shard_ids()]
 
 
 class BackupService:
@@ -74,6 +138,7 @@ class BackupService:
         self._world, self._reference, self._storage = world, reference, storage
         self._records, self._liar, self._broken = records, liar, broken
         self._random = random.Random(f"{world.seed}/backups")  # noqa: S311
+        self._copies: list[list[ShardCopy]] = [[] for _ in range(world.shards)]
         self.backups = 0
         self._repeat(self._random.choice(BACKUP_MS), self._back_up_any)
         self._repeat(self._random.choice(LIST_MS), self._list_all)
@@ -89,20 +154,27 @@ class BackupService:
         self._back_up(self._random.choice(list(self._world.nodes.values())))
 
     def _back_up(self, node: SimNode) -> None:
-        """Like `--node`, it waits for no Barrier: the node may be far behind."""
+        """Store a backup without waiting for a Barrier, as `--node` does; it may be far behind."""
         if not node.up or not all(each.store.tables["group"] for each in node.workers):
             return
-        self.backups += 1
-        for shard in map(ShardId, range(self._world.shards)):
-            steps = list(seal_shard(node.worker_of(shard).store, KEY, "simulated", shard))
+        members, storage = self._world.members, self._storage
+        second = len(storage.backups)  # only the order of the backups' times matters
+        backup_id, files, sealed = new_id(second, node.id), [], []
+        for shard in map(ShardId, range(members.shards)):
+            steps = list(seal_shard(node.worker_of(shard).store, KEY, backup_id, shard))
             (file,) = (each for each in steps if isinstance(each, ShardFile))
-            if file.index < self._world.members.rules.first_era:
-                continue  # a replacement that still waits for its snapshot
-            pieces = [each for each in steps if isinstance(each, bytes)]
+            if file.index < members.rules.first_era:
+                return  # a real replacement also gives no backup until it has all its snapshots
             state = decode_hash(bytes.fromhex(file.state_hash))
             self._reference.state(node.id, shard, file.index, state, "backup")
-            pairs = open_shard(KEY, "simulated", file, pieces)
-            self._storage.copies[shard].append(ShardCopy(file.index, pairs))
+            files.append(file)
+            sealed.append(b"".join(each for each in steps if isinstance(each, bytes)))
+        cluster, author = members.cluster_file(), _author(node.id, members.epoch)
+        manifest = write_manifest(author, cluster, backup_id, files, time=second, barrier=False)
+        storage.add(cluster, StoredBackup(read_manifest(manifest), sealed))
+        for copies, file, data in zip(self._copies, files, sealed, strict=True):
+            copies.append(ShardCopy(file.index, open_shard(KEY, backup_id, file, [data])))
+        self.backups += 1
 
     def _list_all(self) -> None:
         for node in self._world.alive:
@@ -117,7 +189,7 @@ class BackupService:
             storage.named |= {(seat, record_id, lie) for record_id in self._records}
             return
         for shard in map(ShardId, range(members.shards)):
-            entries = node.worker_of(shard).running.endings()[shard].since(storage.newest(shard).at)
+            entries = node.worker_of(shard).running.endings()[shard].since(storage.indices[shard])
             for record_id, era, locked in ENTRY.iter_unpack(entries):
                 storage.named.add((seat, record_id, Ending(era, locked)))
         for record_id in self._records:
@@ -130,7 +202,7 @@ class BackupService:
         storage, shards = self._storage, self._world.shards
         for node in survivors:
             self._back_up(node)
-        for shard, copies in enumerate(storage.copies):
+        for shard, copies in enumerate(self._copies):
             own = sorted(each for each in copies if each.at > self._world.members.rules.first_era)
             for older, newer in pairwise(own):
                 if why := contradiction(CLUSTER, shard, shards, older.pairs, newer.pairs):
@@ -140,8 +212,23 @@ class BackupService:
         for record_id, ending in endings.items():
             if ending.era > storage.ended.get(record_id, 0):
                 self._broken(f"ending-invented: record {record_id.hex()[:8]}: {ending}")
-        chosen = [storage.newest(shard).pairs for shard in range(shards)]
-        return RestoreSource(chosen.__getitem__, endings, guesses_after_restore(self._world.limit))
+        guesses = guesses_after_restore(self._world.limit)
+        return RestoreSource(self._choose().__getitem__, endings, guesses)
+
+    def _choose(self) -> list[Pairs]:
+        """Run the real choice of backups, and check that it loses nothing of this life."""
+        # Without any backup a real restore is refused. The simulation goes on with no records.
+        chosen: list[Pairs] = [[] for _ in self._copies]
+        if self._storage.backups:
+            try:
+                chosen = self._storage.chosen_records(self._world.members.cluster_file())
+            except AdminError as error:
+                self._broken(f"honest-backup-refused: {error}")
+                return chosen
+        for shard, copies in enumerate(self._copies):
+            if copies and chosen[shard] != max(copies).pairs:
+                self._broken(f"older-backup-chosen: shard {shard} has index {max(copies).at}")
+        return chosen
 
     def witnessed_endings(self) -> dict[RecordId, int]:
         """For each record, the last era in which two honest seats had it without a key."""

@@ -9,8 +9,11 @@ from msgspec import Struct
 
 from chaos.sim.units import CLUSTER
 from cluster.levels import FIRST_LEVEL, HIGHEST_LEVEL
+from cluster.membership.cluster_file import ClusterFile, NodeEntry, Retired, at_level
 from cluster.membership.config import ClusterConfig
+from cluster.membership.restore_point import Restore
 from cluster.state_machine.record import Rules
+from cluster.state_machine.restore import guesses_after_restore
 from cluster.types import NodeId, Seat
 from cluster.workers import WorkerSlot
 
@@ -63,6 +66,38 @@ class SimMembers(Struct, frozen=True):
             epoch=epoch,
             founding_revision=self.revision,
         )
+
+    def cluster_file(self) -> ClusterFile:
+        """This revision as the operator's library reads it, without addresses, keys and pins."""
+        seats, retired = dict(self.seats), []
+        for revision, (old, new) in reversed(list(enumerate(self.retired.items(), start=1))):
+            seats[old] = seats[new]
+            retired.append(Retired(id=old, seat=seats[old], retired=revision))
+        restore = Restore(
+            epoch=self.epoch,
+            revision=self.founding_revision,
+            guesses=guesses_after_restore(self.limit),
+            nonce="",
+            files=(),
+            backups=(),
+            ended=(),
+        )
+        cluster = ClusterFile(
+            version=1,
+            cluster_id=CLUSTER,
+            name="simulated",
+            shards=self.shards,
+            limit=self.limit,
+            grace_s=int(self.grace_s),
+            threshold=len(self.seats) // 2 + 1,
+            nodes=tuple(NodeEntry(node, seats[node], "", "", "", "", "") for node in self.seats),
+            check_values={},
+            opaque_public_key="",
+            revision=self.revision,
+            retired=tuple(retired),
+            restore=restore if self.epoch else msgspec.UNSET,
+        )
+        return at_level(cluster, self.level)
 
     def config(self, node_id: NodeId) -> ClusterConfig:
         """The configuration of node `node_id` in this revision."""
