@@ -102,7 +102,7 @@ bench-scale: setup
 
 # Generates pages from the code. tests/docs fails when they are out of date.
 docs: setup
-	$(BIN)/python -m node.api.reference_page > docs/api.md
+	$(BIN)/python -m tests.support.docs.api_page > docs/api.md
 	$(BIN)/python -m quorumvault.cli.reference > docs/cli.md
 
 lint: setup-test

@@ -9,8 +9,6 @@ accepted too. This is checked in the TLS handshake, so that a token is never sen
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import ipaddress
 import math
 import os
 import re
@@ -38,6 +36,7 @@ from quorumvault._session import log
 from quorumvault._wire import MAX_ANSWER_BYTES
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.keys import read_certificates_pem
+from quorumvault_engines.inputs.values import is_loopback
 from quorumvault_engines.tls import trusting
 
 if TYPE_CHECKING:
@@ -338,9 +337,8 @@ def _close_later(session: aiohttp.ClientSession, loop: asyncio.AbstractEventLoop
 def _proxy_for(url: str) -> str | None:
     """From HTTPS_PROXY and NO_PROXY; never for this machine. A proxy only tunnels TLS."""
     parts = urllib.parse.urlsplit(url)
-    with contextlib.suppress(ValueError):
-        if parts.hostname == "localhost" or ipaddress.ip_address(parts.hostname or "").is_loopback:
-            return None
+    if is_loopback(parts.hostname or ""):
+        return None
     proxy = urllib.request.getproxies().get("https")
     if proxy is None or urllib.request.proxy_bypass(parts.netloc):
         return None

@@ -1,7 +1,8 @@
-"""Formats untrusted text and sizes for messages, logs and terminals."""
+"""Formats untrusted text, sizes and times for messages, logs and terminals."""
 
 from __future__ import annotations
 
+from datetime import UTC, datetime
 from typing import Final
 
 SIZE_UNITS: Final = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
@@ -21,3 +22,8 @@ def size(count: float, units: tuple[str, ...] = SIZE_UNITS) -> str:
         count /= 1024
         unit += 1
     return f"{count:.0f} {units[unit]}" if unit == 0 else f"{count:.1f} {units[unit]}"
+
+
+def timestamp(seconds: float) -> str:
+    """Format a Unix time as RFC 3339 in UTC, with milliseconds."""
+    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%S.%f}"[:-3] + "Z"

@@ -24,7 +24,6 @@ def shrink(
     verdict: Verdict,
     *,
     cpu_seconds: float = 120.0,
-    play: Callable[[Plan], Verdict] = run_plan,
 ) -> Verdict:
     """The verdict of the shortest plan found that breaks the same rule first."""
     best = verdict
@@ -33,7 +32,7 @@ def shrink(
 
     def fails(chosen: Sequence[Item]) -> bool:
         nonlocal best
-        seen = play(_with(verdict.plan, chosen))
+        seen = run_plan(_with(verdict.plan, chosen))
         if seen.rule != verdict.rule:
             return False
         best = seen

@@ -9,9 +9,10 @@ from typing import TYPE_CHECKING, Final
 from aiohttp import web
 
 from cluster.membership.cluster_file import ClusterFileError, parse
-from node.audit.lines import Line, timestamp
+from node.audit.lines import Line
 from node.monitoring.untrusted import cut
 from quorumvault_engines._engines import __version__
+from quorumvault_engines.text import timestamp
 from quorumvault_engines.version import commit, describe
 
 if TYPE_CHECKING:

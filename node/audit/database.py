@@ -17,9 +17,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from cluster.state_machine.outbox import START, Position
-from node.audit.lines import FIRST_PREV, Line, decode_line, encode_line, timestamp
+from node.audit.lines import FIRST_PREV, Line, decode_line, encode_line
 from quorumvault_engines.durable_file import sync_directory
 from quorumvault_engines.encoding import enc
+from quorumvault_engines.text import timestamp
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator

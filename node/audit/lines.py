@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hashlib
 import json
-from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final, get_args
 
 import msgspec
@@ -12,6 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from cluster.state_machine.outbox import Gap, Kind
+from quorumvault_engines.text import timestamp
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -94,11 +94,6 @@ def hash_matches(data: bytes) -> bool:
     """Whether an encoded line ends with the hash of the bytes before."""
     digest = hashlib.sha256(data[:-_HASH_FIELD_BYTES]).hexdigest()
     return data.endswith(_HASH_FIELD % digest.encode())
-
-
-def timestamp(seconds: float) -> str:
-    """RFC 3339 in UTC, with milliseconds."""
-    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%S.%f}"[:-3] + "Z"
 
 
 def lines_of(event: AccountEvent | Gap, epoch: int) -> Iterator[Line]:

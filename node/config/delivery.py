@@ -5,7 +5,6 @@ Secrets are in files of their own, and appear in no message and no `repr` (I11).
 
 from __future__ import annotations
 
-import ipaddress
 import re
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Annotated, Final
@@ -22,7 +21,7 @@ from quorumvault_engines.inputs.keys import (
     read_certificates_pem,
     read_private_key,
 )
-from quorumvault_engines.inputs.values import parse_address, parse_host
+from quorumvault_engines.inputs.values import is_loopback, parse_address, parse_host
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Sequence
@@ -226,13 +225,6 @@ def _is_https(url: str, *, private: bool) -> bool:
         valid = False
     if not valid or parts.scheme not in ("http", "https"):
         raise ValueError("write url as https://host/path, without a user or password")
-    if parts.scheme == "http" and private and not _is_loopback(host):
+    if parts.scheme == "http" and private and not is_loopback(host):
         raise ValueError("url must begin with https://, unless its host is this machine")
     return parts.scheme == "https"
-
-
-def _is_loopback(host: str) -> bool:
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"

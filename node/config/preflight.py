@@ -7,7 +7,6 @@ balancer that is intended.
 from __future__ import annotations
 
 import datetime as dt
-import ipaddress
 from typing import TYPE_CHECKING, NamedTuple
 
 from cluster.membership import cluster_file
@@ -16,6 +15,7 @@ from cluster.transport.certificates import TlsFiles
 from node.config import public_certificate, tls_files
 from node.config.files import ConfigError
 from node.config.tls_files import certificate_problem
+from quorumvault_engines.inputs.values import is_loopback
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -67,21 +67,14 @@ def mismatches(config: NodeConfig, entry: NodeEntry) -> Iterator[Mismatch]:
     addresses = {"client": entry.client, "peer": entry.peer, "admin": entry.admin, "ops": entry.ops}
     if declared := config.self_check_address:
         source, step = "self_check_address", "correct one of them"
-        is_direct = declared != entry.client and _is_loopback(split_address(declared)[0])
+        is_direct = declared != entry.client and is_loopback(split_address(declared)[0])
         addresses = {"client": declared} if is_direct else {}
     for name, address in addresses.items():
         host, port = getattr(config.listen, name)
         wanted_host, wanted_port = split_address(address)
         # Admin and ops listeners on loopback are a choice: operators use a tunnel.
-        hidden = name in ("client", "peer") and _is_loopback(host) and not _is_loopback(wanted_host)
+        hidden = name in ("client", "peer") and is_loopback(host) and not is_loopback(wanted_host)
         if port != wanted_port or hidden:
             yield Mismatch(
                 name, f"listen.{name} is {host}:{port}, but {source} has {address}", step
             )
-
-
-def _is_loopback(host: str) -> bool:
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"

@@ -8,7 +8,6 @@ a bad one becomes the reason why that node counts as silent, never an exception.
 from __future__ import annotations
 
 import asyncio
-import datetime as dt
 import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
@@ -30,6 +29,7 @@ from node.monitoring.verdict import (
     Silent,
     Verdict,
 )
+from quorumvault_engines.text import timestamp
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -189,7 +189,7 @@ def cluster_state(
         name=cluster.name,
         cluster_id=str(cluster.cluster_id),
         asked_by=node_id,
-        t=dt.datetime.now(dt.UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z"),
+        t=timestamp(time.time()),
         verdict=found.verdict,
         why=found.why,
         failures_tolerated=found.failures_tolerated,

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING
 
 from cluster.state_machine.outbox import START, Position, end_of
 from cluster.types import EPOCH_SPAN
-from node.audit.lines import timestamp
 from quorumvault_engines.events import MISSING, Event, EventData, Gap
+from quorumvault_engines.text import timestamp
 
 if TYPE_CHECKING:
     from cluster.membership.cluster_file import ClusterFile

@@ -18,11 +18,11 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from cluster.state_machine.outbox import Position, end_of
-from node.audit.lines import timestamp
 from node.delivery.http import HttpClient
 from node.delivery.loop import ReceiverStatus, deliver
 from node.delivery.progress import Progress, Report, encode_report
 from quorumvault_engines.events import TEST, Event, EventData, Gap, signature
+from quorumvault_engines.text import timestamp
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence

@@ -8,7 +8,6 @@ PER_SECOND events of one kind are kept each second; the last one says how many w
 from __future__ import annotations
 
 import asyncio
-import datetime as dt
 import logging
 import time
 from collections import deque
@@ -20,6 +19,7 @@ from msgspec import UNSET, Struct, UnsetType
 from cluster.types import check
 from node.logs import Throttle
 from node.monitoring.untrusted import cut
+from quorumvault_engines.text import timestamp
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
@@ -203,10 +203,9 @@ class EventLog:
         **facts: str | float,
     ) -> None:
         self._newest += 1
-        at = dt.datetime.fromtimestamp(self._wall(), dt.UTC)
         event = Event(
             seq=self._newest,
-            t=at.isoformat(timespec="milliseconds").replace("+00:00", "Z"),
+            t=timestamp(self._wall()),
             level=level,
             kind=kind,
             text=cut(text, MAX_TEXT),

@@ -19,12 +19,12 @@ from node import logs
 from node.api.admission import AccountRate, RequestSlots
 from node.evaluation.combine import MAX_HEDGE_S, MIN_HEDGE_S, Hedge, settle
 from node.evaluation.witness import Witness
-from node.monitoring import metrics_page
 from node.monitoring.collectors import ScrapeCollector, health_metrics, host_metrics
 from node.monitoring.health import ELECTION_S, MAX_AGE_S, Health, HealthInputs, checks
 from node.ops import OpsListener
 from node.problems import KINDS, Charged, Code, Problem
 from tests.support import ROOT
+from tests.support.docs import metrics_page
 from tests.support.node.node_world import World
 
 GIB = 1 << 30

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from node.monitoring import metrics_page
 from tests.support import ROOT
+from tests.support.docs import metrics_page
 from tests.support.system.accounts import Account
 from tests.support.waiting import wait_until
 

@@ -25,9 +25,10 @@ _FLAGS: Final = os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW
 
 def record_command(directory: Path, call: str, **details: str | int | list[int]) -> None:
     """Record a command durably. Call it after the checks, and before the first change."""
-    from node.audit.lines import FIRST_PREV, Line, encode_line, timestamp
+    from node.audit.lines import FIRST_PREV, Line, encode_line
     from quorumvault.admin.audit.sources import parsed
     from quorumvault_engines.durable_file import sync_directory
+    from quorumvault_engines.text import timestamp
 
     path = directory / FILE_NAME
     try:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 
-from node.monitoring import metrics_page
 from quorumvault.admin.probe.exporter import ProbeMetrics
 from tests.support import ROOT
+from tests.support.docs import metrics_page
 
 PAGE = ROOT / "docs" / "metrics.md"
 PARTS = {"histogram": ("_bucket", "_sum", "_count"), "summary": ("_sum", "_count")}
