@@ -2,7 +2,7 @@
 
 The tests share one stack and run in the order of its life: created and used with plain Compose,
 taken over by `make`, given a new node and authority, lost and restored twice, stopped, destroyed.
-Each leaves it healthy for the next. Only `make test-release` rotates and restores, and
+Each leaves it healthy for the next. Only `make test-release` replaces, rotates and restores, and
 test_compose_release.py has the upgrades.
 """
 
@@ -269,8 +269,10 @@ def test_a_wrong_configuration_reaches_no_node(stack, command, right, wrong, nam
     assert processes(stack) == before
 
 
+@pytest.mark.release
 def test_a_lost_node_is_replaced_despite_an_interruption(stack):
     """The later tests then run on a vault whose ids differ from its seats."""
+    stack.must("up")  # the tests before this one may not have run
     docker("kill", stack.container(4))
     assert "node-4 is not running" in stack.refused("roll", SEATS="1")
     stack.kill_at("new token and disk", "replace", SEAT="4", CONFIRM="yes")
@@ -289,7 +291,6 @@ async def test_while_the_authority_is_rotated_no_call_fails(stack, tmp_path):
     def rotate(step: str):
         return asyncio.to_thread(stack.must, "rotate-authority", step)
 
-    await asyncio.to_thread(stack.must, "up")  # the tests before this one may not have run
     old = (stack.run_dir / "ca.pem").read_text()
     await rotate("next")
     async with crowd(stack.connection_file, tmp_path) as customers:
