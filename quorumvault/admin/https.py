@@ -1,22 +1,31 @@
-"""HTTP requests to the listeners of nodes: no proxy, no redirect, limited in time and size.
+"""HTTP requests to the listeners of nodes, limited in time and size.
 
-A node that is slow, broken or hostile loses its own answer, and cannot disturb the other requests.
+A request uses no proxy, follows no redirect and is never repeated. Each has its own connection, so
+a node that is slow, broken or hostile cannot disturb the requests to other nodes.
+
+The functions block. Each call runs its own event loop in a thread, so it works in any thread, even
+in one that already runs an event loop.
 """
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import email.utils
-import http.client
+import math
+import os
 import re
 import socket
 import ssl
 import threading
 import time
+from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
 from itertools import zip_longest
-from typing import TYPE_CHECKING, Final
-from urllib.parse import urlsplit
+from queue import SimpleQueue
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+import aiohttp
 
 from node.monitoring.untrusted import cut
 from node.monitoring.verdict import Silent
@@ -32,19 +41,23 @@ from quorumvault_engines.inputs.keys import (
 from quorumvault_engines.tls import trusting
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
     from pathlib import Path
+
+    from aiohttp.connector import Connection
+
+T = TypeVar("T")
 
 TIMEOUT_S: Final = 5.0
 TOTAL_TIMEOUTS: Final = 2
-"""A whole answer may take this many times the timeout, which applies to each read."""
+"""The timeout applies to each read. A whole answer may take this many times as long."""
 MAX_BYTES: Final = 4 << 20
 """A status of 256 shards has about 200 KiB, a page of metrics about 100 KiB."""
 MAX_REASON: Final = 200
-"""Characters of an error text that are kept."""
-PIECE_BYTES: Final = 1 << 20
+"""Longer error texts are cut to this many characters."""
 X509_V_ERR_CERT_HAS_EXPIRED: Final = 10
 _CUT: Final = Silent("the connection was closed in the middle of the answer")
+_CLOSED: Final = "Remote end closed connection without response"
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,11 +70,12 @@ class HttpResponse:
     """The body was longer than the limit."""
     seconds: float = 0.0
     clock_ahead_s: float | None = None
-    """By how much the node's clock is ahead of ours at least (from its Date header); negative if
-    behind.
+    """How far the node's clock is at least ahead of ours, according to its Date header.
+
+    The value is negative if the node's clock is behind.
     """
     certificate: bytes | None = None
-    """The server's certificate (DER); None without TLS."""
+    """The server's certificate (DER), or None without TLS."""
 
 
 class OtherNode(Silent):
@@ -78,11 +92,19 @@ class Expired(Rejected):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StreamLimits:
-    """Of a long answer: seconds for one read and for all of them, and bytes."""
+    """The limits of one request: seconds for each read, seconds in total, and bytes."""
 
     read_s: float
     total_s: float
     size: int
+
+
+class _UnansweredError(Exception):
+    """Ends a request. aiohttp does not know this class, and so passes it on unchanged."""
+
+    def __init__(self, answer: Silent) -> None:
+        super().__init__(answer.reason)
+        self.answer = answer
 
 
 def request(
@@ -93,8 +115,11 @@ def request(
     timeout_s: float,
     node: int | None = None,
 ) -> HttpResponse | Silent:
-    """Send one request, if given only to `node`; every failure is a result."""
-    return _Request(context, url, method, data, timeout_s, MAX_BYTES, node).result()
+    """Send one request. A failure is returned, not raised.
+
+    With `node`, the request is sent only if the server has the certificate of that node.
+    """
+    return _start(_exchange(context, url, method, data, timeout_s, MAX_BYTES, node)).result()
 
 
 def get_all(
@@ -105,100 +130,164 @@ def get_all(
     max_bytes: int = MAX_BYTES,
     nodes: Sequence[int] = (),
 ) -> list[HttpResponse | Silent]:
-    """GET all URLs at once, if given only from these `nodes`; the answers are in their order."""
-    requests = [
-        _Request(context, url, "GET", None, timeout_s, max_bytes, node)
-        for url, node in zip_longest(urls, nodes)
-    ]
-    return [each.result() for each in requests]
+    """GET all URLs at the same time, and return the answers in the same order.
+
+    `nodes` may name the node of each URL, whose certificate the server must then have.
+    """
+
+    async def get() -> list[HttpResponse | Silent]:
+        requests = (
+            _exchange(context, url, "GET", None, timeout_s, max_bytes, node)
+            for url, node in zip_longest(urls, nodes)
+        )
+        return await asyncio.gather(*requests)
+
+    return _start(get()).result()
 
 
 def stream(
     context: ssl.SSLContext, url: str, data: bytes, node: int, limits: StreamLimits
 ) -> Iterator[bytes | HttpResponse | Silent]:
-    """POST to `node` and yield the answer in pieces; a refusal or a failure is the last item."""
-    parts = urlsplit(url)
+    """POST to `node` and yield the answer in pieces. A refusal or a failure is the last item."""
+    pieces: SimpleQueue[bytes | None] = SimpleQueue()
+    wants_more: SimpleQueue[bool] = SimpleQueue()
+
+    async def receive() -> HttpResponse | Silent | None:
+        async with _send(_Connector(context, node), url, "POST", data, limits, TIMEOUT_S) as answer:
+            if answer.status != 200:
+                return HttpResponse(answer.status, await _read(answer, MAX_BYTES))
+            size = 0
+            async for piece in answer.content.iter_any():
+                size += len(piece)
+                if size > limits.size:
+                    return Silent(f"its answer has more than {limits.size:,} bytes")
+                pieces.put(piece)
+                if not wants_more.get():  # This blocks the loop, which has no other request.
+                    break
+        return None
+
+    receiving = _start(receive())
+    receiving.add_done_callback(lambda _: pieces.put(None))
     try:
-        connection = http.client.HTTPSConnection(parts.netloc, timeout=TIMEOUT_S, context=context)
-        with contextlib.closing(connection):
-            connection.connect()
-            tls = connection.sock
-            if _owner(tls) != f"node {node}":
-                yield OtherNode(f"{_owner(tls)} answers at its address")
-                return
-            tls.settimeout(limits.read_s)
-            connection.request("POST", parts.path, data)
-            with _cut_after(tls, limits.total_s), connection.getresponse() as response:
-                yield from _pieces(response, limits.size)
-    except http.client.IncompleteRead:
-        yield _CUT
-    except (OSError, ValueError, http.client.HTTPException) as error:
-        yield _silent(error)
-
-
-def _pieces(
-    response: http.client.HTTPResponse, limit: int
-) -> Iterator[bytes | HttpResponse | Silent]:
-    if response.status != 200:
-        yield HttpResponse(response.status, response.read(MAX_BYTES))
-        return
-    size = 0
-    while piece := response.read(PIECE_BYTES):
-        size += len(piece)
-        if size > limit:
-            yield Silent(f"its answer has more than {limit:,} bytes")
-            return
-        yield piece
-    if response.length:
-        yield _CUT
-
-
-@contextlib.contextmanager
-def _cut_after(tls: ssl.SSLSocket, seconds: float) -> Iterator[None]:
-    """End the connection to a node that sends a byte now and then."""
-
-    def cut_off() -> None:
-        with contextlib.suppress(OSError):
-            socket.socket.shutdown(tls, socket.SHUT_RDWR)  # below TLS, which another thread reads
-
-    timer = threading.Timer(seconds, cut_off)
-    timer.daemon = True
-    timer.start()
-    try:
-        yield
+        for piece in iter(pieces.get, None):
+            yield piece
+            wants_more.put(item=True)
+        if (last := receiving.result()) is not None:
+            yield last
+    except _UnansweredError as error:
+        yield error.answer
     finally:
-        timer.cancel()
+        wants_more.put(item=False)
 
 
-class _Request(threading.Thread):
-    """One request. A daemon thread, so that a node that never stops sending can be abandoned."""
+class _DaemonThreads(ThreadPoolExecutor):
+    """Runs each job in a new daemon thread.
 
-    def __init__(
-        self,
-        context: ssl.SSLContext,
-        url: str,
-        method: str,
-        data: bytes | None,
-        timeout_s: float,
-        max_bytes: int,
-        node: int | None,
-    ) -> None:
-        super().__init__(daemon=True)
-        self._parameters = context, url, method, data, timeout_s, max_bytes, node
-        total_s = TOTAL_TIMEOUTS * timeout_s
-        self._deadline = time.monotonic() + total_s
-        self._result: HttpResponse | Silent = Silent(f"no answer within {total_s:g} s")
-        self.start()
+    A name lookup cannot be cancelled. In an ordinary pool, one that hangs would delay the lookups
+    of other nodes, the end of the event loop, and the end of the process.
+    """
 
-    def run(self) -> None:
-        self._result = _exchange(*self._parameters)
+    def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
+        future: Future[T] = Future()
+        future.set_running_or_notify_cancel()
 
-    def result(self) -> HttpResponse | Silent:
-        self.join(max(0.0, self._deadline - time.monotonic()))
-        return self._result
+        def run() -> None:
+            try:
+                future.set_result(fn(*args, **kwargs))
+            except BaseException as error:  # noqa: BLE001 - the future passes it to the caller
+                future.set_exception(error)
+
+        threading.Thread(target=run, daemon=True).start()
+        return future
 
 
-def _exchange(
+def _start(work: Awaitable[T]) -> Future[T]:
+    """Start `work` in a new event loop, in another thread."""
+    threads = _DaemonThreads()
+
+    async def main() -> T:
+        asyncio.get_running_loop().set_default_executor(threads)
+        return await work
+
+    return threads.submit(asyncio.run, main())
+
+
+class _Connector(aiohttp.TCPConnector):
+    """Opens the connection of one request, and checks who answers before anything is sent."""
+
+    def __init__(self, context: ssl.SSLContext, node: int | None) -> None:
+        super().__init__(ssl=context, resolver=aiohttp.ThreadedResolver())
+        self._node = node
+        self.socket: socket.socket | None = None
+        self.certificate: bytes | None = None
+
+    async def connect(self, *args: Any, **kwargs: Any) -> Connection:
+        connection = await super().connect(*args, **kwargs)
+        transport = connection.transport
+        if transport is None:
+            connection.close()
+            raise _UnansweredError(Rejected(_CLOSED))
+        self.socket = transport.get_extra_info("socket")
+        if (tls := transport.get_extra_info("ssl_object")) is not None:
+            self.certificate = tls.getpeercert(binary_form=True)
+            if self._node is not None and _owner(tls) != f"node {self._node}":
+                connection.close()
+                raise _UnansweredError(OtherNode(f"{_owner(tls)} answers at its address"))
+        return connection
+
+
+async def _without_retry(
+    message: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType
+) -> aiohttp.ClientResponse:
+    """Hide the errors after which aiohttp would send a GET or a PUT a second time."""
+    try:
+        return await send(message)
+    except (aiohttp.ClientOSError, aiohttp.ServerDisconnectedError) as error:
+        raise _UnansweredError(_silent(error)) from error
+
+
+@contextlib.asynccontextmanager
+async def _send(
+    connector: _Connector,
+    url: str,
+    method: str,
+    data: bytes | None,
+    limits: StreamLimits,
+    connect_s: float,
+) -> AsyncIterator[aiohttp.ClientResponse]:
+    """Send a request and yield its response. Every failure raises `_UnansweredError`."""
+    session = aiohttp.ClientSession(
+        connector=connector,
+        timeout=aiohttp.ClientTimeout(
+            total=limits.total_s,
+            sock_connect=connect_s,
+            sock_read=limits.read_s,
+            ceil_threshold=math.inf,  # Do not round the timeouts up to whole seconds.
+        ),
+        headers={"Accept-Encoding": "identity"},
+        skip_auto_headers=["Content-Type"],
+        auto_decompress=False,
+        middlewares=[_without_retry],
+    )
+    try:
+        if not url.lower().startswith(("http://", "https://")):
+            raise aiohttp.InvalidURL(url)
+        async with session.request(method, url, data=data, allow_redirects=False) as response:
+            yield response
+    except TimeoutError as error:
+        seconds = limits.read_s if isinstance(error, aiohttp.ServerTimeoutError) else limits.total_s
+        waited_s = connect_s if isinstance(error, aiohttp.ConnectionTimeoutError) else seconds
+        raise _UnansweredError(Silent(f"no answer within {waited_s:g} s")) from error
+    except (aiohttp.ClientError, aiohttp.http.HttpProcessingError, OSError, ValueError) as error:
+        raise _UnansweredError(_silent(error)) from error
+    finally:
+        if connector.socket is not None:
+            with contextlib.suppress(OSError):  # An orderly TLS shutdown would wait for the server.
+                connector.socket.shutdown(socket.SHUT_RDWR)
+        await session.close()
+
+
+async def _exchange(
     context: ssl.SSLContext,
     url: str,
     method: str,
@@ -207,58 +296,57 @@ def _exchange(
     max_bytes: int,
     node: int | None,
 ) -> HttpResponse | Silent:
+    limits = StreamLimits(read_s=timeout_s, total_s=TOTAL_TIMEOUTS * timeout_s, size=max_bytes)
+    connector = _Connector(context, node)
     began, wall = time.monotonic(), time.time()
     try:
-        parts = urlsplit(url)
-        if parts.scheme not in {"http", "https"}:
-            return Silent(f"{cut(url, MAX_REASON)}: not an HTTP URL")
-        connection = (
-            http.client.HTTPSConnection(parts.netloc, timeout=timeout_s, context=context)
-            if parts.scheme == "https"
-            else http.client.HTTPConnection(parts.netloc, timeout=timeout_s)
-        )
-        with contextlib.closing(connection):
-            connection.connect()
-            tls = connection.sock
-            certificate = (
-                tls.getpeercert(binary_form=True) if isinstance(tls, ssl.SSLSocket) else None
-            )
-            if (
-                node is not None
-                and isinstance(tls, ssl.SSLSocket)
-                and _owner(tls) != f"node {node}"
-            ):
-                return OtherNode(f"{_owner(tls)} answers at its address")
-            connection.request(method, parts._replace(scheme="", netloc="").geturl(), data)
-            response = connection.getresponse()
+        async with _send(connector, url, method, data, limits, timeout_s) as response:
             waited = time.monotonic() - began
-            body = response.read(max_bytes + 1)
-            if response.length and len(body) <= max_bytes:
-                return _CUT
-    except TimeoutError:
-        return Silent(f"no answer within {timeout_s:g} s")
-    except (OSError, ValueError, http.client.HTTPException) as error:
-        return _silent(error)
+            body = await _read(response, max_bytes + 1)
+    except _UnansweredError as error:
+        return error.answer
     return HttpResponse(
         status=response.status,
         body=body[:max_bytes],
         truncated=len(body) > max_bytes,
         seconds=time.monotonic() - began,
-        clock_ahead_s=_clock_ahead(response.getheader("Date", ""), wall, wall + waited),
-        certificate=certificate,
+        clock_ahead_s=_clock_ahead(response.headers.get("Date", ""), wall, wall + waited),
+        certificate=connector.certificate,
     )
 
 
-def _silent(error: Exception) -> Silent:
-    text = getattr(error, "strerror", None) or str(error)
+async def _read(response: aiohttp.ClientResponse, limit: int) -> bytes:
+    """Read the body, or its first `limit` bytes."""
+    try:
+        return await response.content.readexactly(limit)
+    except asyncio.IncompleteReadError as shorter:
+        return shorter.partial
+
+
+def _silent(error: BaseException) -> Silent:
+    """Describe a failure in the words of the system or of OpenSSL, which aiohttp wraps."""
+    if isinstance(error, aiohttp.InvalidURL):
+        return Silent(f"{cut(str(error.url), MAX_REASON)}: not an HTTP URL")
+    if isinstance(error, aiohttp.ClientPayloadError):
+        return _CUT
+    if isinstance(error, aiohttp.ServerDisconnectedError):
+        return Rejected(_CLOSED)
+    while isinstance(error, aiohttp.ClientError) and isinstance(error.__cause__, OSError):
+        error = error.__cause__
+    text = getattr(error, "strerror", None) or getattr(error, "message", None) or str(error)
+    if isinstance(error, OSError) and not isinstance(error, ssl.SSLError | socket.gaierror):
+        text = os.strerror(error.errno) if error.errno else text or _CLOSED
     if getattr(error, "verify_code", None) == X509_V_ERR_CERT_HAS_EXPIRED:
         return Expired(cut(text, MAX_REASON))
     rejected = isinstance(error, ssl.SSLError | ConnectionResetError | BrokenPipeError)
     return (Rejected if rejected else Silent)(cut(text, MAX_REASON) or type(error).__name__)
 
 
-def _owner(tls: ssl.SSLSocket) -> str:
-    """`node 3`, from the verified certificate; a node of another cluster refuses ours anyway."""
+def _owner(tls: ssl.SSLObject) -> str:
+    """Return whose certificate the server has shown, such as `node 3`.
+
+    The cluster id is not compared, because a node of another cluster refuses our certificate.
+    """
     names = (tls.getpeercert() or {}).get("subjectAltName", ())
     uris = " ".join(str(name[1]) for name in names if name[0] == "URI")
     match = re.fullmatch(r"quorumvault://[0-9a-f-]{36}/node/([0-9]{1,16})", uris)
@@ -266,7 +354,7 @@ def _owner(tls: ssl.SSLSocket) -> str:
 
 
 def _clock_ahead(date: str, began: float, ended: float) -> float | None:
-    """Compare a Date header, in whole seconds, with the time in which it was written."""
+    """Return how far a Date header (in whole seconds) lies outside the time of its request."""
     try:
         written = email.utils.parsedate_to_datetime(date).timestamp()
     except (ValueError, OverflowError):
@@ -275,11 +363,12 @@ def _clock_ahead(date: str, began: float, ended: float) -> float | None:
 
 
 def operator_context(authority: Path, certificate: Path, key: Path, hint: str) -> ssl.SSLContext:
-    """TLS 1.3 with an operator's certificate."""
+    """Return a TLS 1.3 context with an operator's certificate. `hint` is added to errors."""
     certificate = certificate_file(certificate, key)
     try:
+        # Read the files first, because the errors of `ssl` name neither the file nor the cause.
         trusted = read_certificates_pem(authority, "CA certificate")
-        read_certificates_pem(certificate, "operator's certificate")  # ssl names no file or cause
+        read_certificates_pem(certificate, "operator's certificate")
         read_private_key(key, "operator's key")
     except InputError as error:
         raise InvalidInputError(f"{error}; or {hint}") from error

@@ -17,7 +17,7 @@ import pytest
 from node.monitoring.verdict import Silent
 from quorumvault.admin import debug_bundle
 from quorumvault.admin.client import ClusterNode
-from quorumvault.admin.https import HttpResponse, get_all
+from quorumvault.admin.https import HttpResponse, Rejected, get_all, request
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -129,6 +129,37 @@ def test_a_refused_connection_is_an_error():
     assert isinstance(found, Silent)
     assert found.reason == "Connection refused"
     assert isinstance(ask("ftp://127.0.0.1/"), Silent)
+
+
+@pytest.mark.parametrize("method", ["GET", "PUT"])
+def test_a_request_is_not_repeated_when_the_server_closes_the_connection(method):
+    with listening(lambda made: None) as listener:
+        found = request(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), listener.url, method, None, 30)
+    assert isinstance(found, Rejected)
+    assert len(listener.asked) == 1
+
+
+async def test_a_request_works_inside_a_running_event_loop():
+    with listening(says(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")) as listener:
+        assert ask(listener.url).body == b"ok"
+
+
+def test_name_lookups_that_hang_delay_neither_the_call_nor_other_requests(monkeypatch):
+    over, look_up = threading.Event(), socket.getaddrinfo
+
+    def hanging(host, *args, **kwargs):
+        if host != "localhost":
+            over.wait()
+            raise socket.gaierror
+        return look_up("127.0.0.1", *args, **kwargs)
+
+    with listening(says(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")) as listener:
+        monkeypatch.setattr(socket, "getaddrinfo", hanging)
+        urls = [*["http://hangs.invalid/"] * 33, listener.url.replace("127.0.0.1", "localhost")]
+        *late, last = get_all(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), urls, timeout_s=1.5)
+        over.set()
+    assert {each.reason for each in late} == {"no answer within 3 s"}
+    assert last.body == b"ok"
 
 
 def test_a_long_answer_is_truncated():

@@ -6,7 +6,7 @@ import os
 import pytest
 from typer.testing import CliRunner
 
-from quorumvault.cli import member
+from quorumvault.cli import app
 from quorumvault.cli.exits import Exit, Failure
 
 
@@ -19,7 +19,7 @@ def held(tmp_path):
 
 
 def replace(directory) -> Failure:
-    result = CliRunner().invoke(member.app, ["replace", "4", "--cluster", str(directory)])
+    result = CliRunner().invoke(app, ["member", "replace", "4", "--cluster", str(directory)])
     assert isinstance(result.exception, Failure)
     return result.exception
 
