@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import threading
-from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -29,28 +28,12 @@ SERVING_NODE = 1
 PAUSE_S = 0.5
 
 
-_open = ExitStack()
-"""Vault and browser, until the last test of this folder."""
-
-
-@pytest.hookimpl(trylast=True)
-def pytest_runtest_teardown(nextitem: pytest.Item | None) -> None:
-    """Stop nodes and browser after the last of these tests.
-
-    Playwright keeps an event loop running in this thread, so that later tests could not run theirs,
-    and pytest has no fixture scope for a folder that is not a package.
-    """
-    if nextitem is None or Path(__file__).parent not in nextitem.path.parents:
-        _open.close()
-
-
-@pytest.fixture(scope="session")
-def console_vault(tmp_path_factory: pytest.TempPathFactory) -> Vault5:
+@pytest.fixture(scope="package")
+def console_vault(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Vault5]:
     """Five nodes, 10 to 40 ms apart, with a client that recovers its key all the time."""
     root = tmp_path_factory.mktemp("console-vault")
-    vault = _open.enter_context(vault5(root, wan="europe", witness=False))
-    _open.enter_context(_Client(vault))
-    return vault
+    with vault5(root, wan="europe", witness=False) as vault, _Client(vault):
+        yield vault
 
 
 class _Client:
@@ -75,15 +58,20 @@ class _Client:
         self._account.close()
 
 
-@pytest.fixture(scope="session")
-def browser() -> Browser:
+@pytest.fixture(scope="package")
+def browser() -> Iterator[Browser]:
+    """Chromium, which is closed after the last test of this package.
+
+    Playwright keeps an event loop running in this thread, so later tests could not run their own.
+    """
     if not CHROMIUM.exists():
         pytest.fail(f"{CHROMIUM} is missing: run deploy/system-packages.sh --test-all")
     arguments = ["--no-sandbox"] if os.geteuid() == 0 else []
-    playwright = _open.enter_context(sync_playwright())
-    running = playwright.chromium.launch(executable_path=CHROMIUM, args=arguments)
-    _open.callback(running.close)
-    return running
+    with (
+        sync_playwright() as playwright,
+        playwright.chromium.launch(executable_path=CHROMIUM, args=arguments) as running,
+    ):
+        yield running
 
 
 @pytest.fixture
