@@ -119,7 +119,7 @@ shard has room for some 400,000 records of the largest size; a cluster that need
 more shards.
 """
 SNAPSHOTS_IN_MEMORY: Final = 2
-"""A worker checks one while it writes another."""
+"""With two, a worker can check one snapshot while it writes another to its store."""
 SNAPSHOT_MEMORY_BYTES: Final = 448 * MIB
 """Their size together, divided among the workers of a node; each may always have one snapshot."""
 MAX_STAGED_COUNTER: Final = EPOCH_SPAN

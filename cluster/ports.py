@@ -1,8 +1,8 @@
 """The interfaces through which the host uses time, disk, network, HSM and randomness.
 
 Each has a real implementation (store, links, runtime) and a simulated one (`chaos.sim`). All calls
-and callbacks are made on the loop thread; only `Disk` and `Worker` use other threads. A callback
-never runs inside the call that asked for it.
+and callbacks are made on the loop thread; only `Disk` and `Background` use other threads. A
+callback never runs inside the call that asked for it.
 """
 
 from __future__ import annotations
@@ -107,7 +107,7 @@ class Disk(Protocol):
         ...
 
 
-class Worker(Protocol):
+class Background(Protocol):
     """Runs long jobs, such as building a snapshot, on another thread."""
 
     def run(self, job: Callable[[], T], done: Callable[[T | Exception], None]) -> None:
@@ -219,7 +219,7 @@ class Ports:
     clock: Clock
     disk: Disk
     store: Store
-    worker: Worker
+    background: Background
     network: Network
     stamper: Stamper
     files: SnapshotFiles

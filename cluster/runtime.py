@@ -67,18 +67,18 @@ class LoopClock:
         return self._wall_clock()
 
 
-class WorkerThread:
-    """`cluster.ports.Worker`: runs jobs one after the other."""
+class BackgroundThread:
+    """Implements `cluster.ports.Background` with one thread, which runs the jobs in order."""
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop, run_callback: Callable[[Callable[[], None]], None]
     ) -> None:
         self._loop = loop
         self._run_callback = run_callback
-        self._executor = ThreadPoolExecutor(max_workers=1, thread_name_prefix="worker")
+        self._executor = ThreadPoolExecutor(max_workers=1, thread_name_prefix="background")
 
     def run(self, job: Callable[[], T], done: Callable[[T | Exception], None]) -> None:
-        """See `Worker`."""
+        """See `Background`."""
 
         def work() -> T | Exception:
             try:
@@ -176,13 +176,13 @@ class Runtime:
         self._store = store
         self._room = SpaceLevel.ENOUGH
         self._disk = DiskThread(store, self._loop, self._on_durable, on_commit)
-        self._worker = WorkerThread(self._loop, self._call_host)
+        self._background = BackgroundThread(self._loop, self._call_host)
         self._stamper = HsmStamper(write_stamp, stamp_away, self._call_host)
         ports = Ports(
             clock=LoopClock(self._loop, wall_clock),
             disk=self._disk,
             store=store,
-            worker=self._worker,
+            background=self._background,
             network=HostNetwork(links, self._call_host),
             stamper=self._stamper,
             files=files,
@@ -210,7 +210,7 @@ class Runtime:
         await self._links.stop()
         await self._stamper.stop()
         await self._loop.run_in_executor(None, self._disk.stop)
-        await self._loop.run_in_executor(None, self._worker.stop)
+        await self._loop.run_in_executor(None, self._background.stop)
 
     async def drain(self) -> None:
         """Refuse new proposals and hand leadership over; returns when done or after 5 s."""

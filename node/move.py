@@ -87,7 +87,7 @@ def check_room(node: NodeConfig, shards: int, source: int, used: int) -> None:
 
 
 @dataclass(frozen=True, slots=True)
-class Mover:
+class ShardMover:
     """Brings a locked data directory to the number of workers in `node`."""
 
     node: NodeConfig

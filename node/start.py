@@ -55,7 +55,7 @@ from node.exits import (
     EXIT_UNEXPECTED,
     StartRefused,
 )
-from node.move import Mover
+from node.move import ShardMover
 from node.stores import open_store
 from node.wait_for_space import StopRequested, wait_for_space
 from quorumvault_engines.inputs import InputError
@@ -189,7 +189,7 @@ def prepare_node(claimed: ClaimedNode, report: Callable[[str], None] = lambda _:
     with _refusals(claimed.config, claimed.closing):
         _start_hsm(claimed.hsm)
         config = ClusterConfig.from_file(claimed.cluster, claimed.entry.id)
-        return Mover(claimed.config, config, claimed.directory, claimed.hsm, report).run()
+        return ShardMover(claimed.config, config, claimed.directory, claimed.hsm, report).run()
 
 
 def open_worker(

@@ -71,7 +71,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 Booted = list[tuple[SimStore, BootState]]
 
-WORKER_MS = 5
+BACKGROUND_MS = 5
 STAMP_MS = 4
 SHARE_MS = 1
 
@@ -96,7 +96,7 @@ class SimNode(SimWorker):
         self.hsm_away = False
         self.disk_ms: float = world.disk_ms
         self.stamp_ms: float = STAMP_MS
-        self.worker_ms: float = WORKER_MS
+        self.background_ms: float = BACKGROUND_MS
         self.share_ms: float = SHARE_MS
         """The duration of one operation with a key."""
         self.disk_fails = False

@@ -163,7 +163,7 @@ class SimWorker:
             clock=self.node.clock,
             disk=self,
             store=self.store,
-            worker=self,
+            background=self,
             network=SimNetwork(self),
             stamper=self.hsm,
             files=SimFiles(self.files, self.space),
@@ -252,7 +252,7 @@ class SimWorker:
             result = job()
         except Exception as error:  # noqa: BLE001 - the port hands it on
             result = error
-        self.node.soon(int(self.node.worker_ms * MS), lambda: done(result))
+        self.node.soon(int(self.node.background_ms * MS), lambda: done(result))
 
 
 class SimNetwork:

@@ -1,6 +1,6 @@
 """Checks a fetched snapshot, and works out what it means for this node's ledger (I1).
 
-This runs on the worker thread. The crate settles the usual records without the interpreter lock:
+This runs on the background thread. The Rust crate handles the usual records without the GIL:
 valid, active ones whose ledger row is absent or up to date. All others are judged here, so every
 refusal, alarm and change of an existing row comes from `ledger.on_snapshot` or `_check_record`.
 """

@@ -69,7 +69,7 @@ class IncomingFiles:
 
 
 class FileBuilder:
-    """Builds files of one kind for peers, on the worker thread and one at a time."""
+    """Builds files of one kind for peers, on the background thread and one at a time."""
 
     def __init__(self, core: HostState, prefix: str, what: str) -> None:
         """`prefix` begins the files' names, `what` names them in alarms."""
@@ -117,4 +117,4 @@ class FileBuilder:
             else:
                 done(result)
 
-        core.ports.worker.run(lambda: job(store, files, name), built)
+        core.ports.background.run(lambda: job(store, files, name), built)

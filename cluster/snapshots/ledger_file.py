@@ -49,7 +49,7 @@ def row_in(rows: Pairs, record_id: bytes) -> LedgerRow | None:
 def build(
     store: Store, files: SnapshotFiles, shard: ShardId, shards: int, name: str
 ) -> LedgerOffer:
-    """Copy the rows of a complete ledger into file `name`; runs on the worker thread.
+    """Copy the rows of a complete ledger into file `name`; runs on the background thread.
 
     Raises:
         SnapshotDamagedError: the ledger is not complete, or larger than a file may be.
@@ -71,7 +71,7 @@ def build(
 
 
 def read(files: SnapshotFiles, name: str, offer: LedgerOffer, shards: int) -> Pairs:
-    """Read a fetched file, on the worker thread; `merge` checks the values.
+    """Read a fetched file, on the background thread; `merge` checks the values.
 
     Raises:
         SnapshotDamagedError: the file is not the one that was offered, or no list of this shard.
@@ -84,7 +84,7 @@ def read(files: SnapshotFiles, name: str, offer: LedgerOffer, shards: int) -> Pa
 
 
 def merge(rules: Rules, own: Pairs, seats: Mapping[Seat, Pairs]) -> Merged:
-    """Check the rows of other seats and merge them with this node's; runs on the worker thread.
+    """Check the rows of other seats and merge them with this node's, on the background thread.
 
     Nearly all have the same bytes as this node's own. Those are valid, since the ledger checked id
     and proof when it wrote its row, and a row that all agree on does not change.

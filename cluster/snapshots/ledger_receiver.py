@@ -227,7 +227,7 @@ class LedgerReceiver:
     ) -> None:
         files, shards = self._core.ports.files, self._core.config.shards
         if ok and state.fetching.get(peer.seat) == file and self._needs_more(state):
-            self._core.ports.worker.run(
+            self._core.ports.background.run(
                 lambda: read(files, file, offer, shards),
                 lambda result: self._checked(state, peer, offer, file, result),
             )
@@ -314,7 +314,7 @@ class LedgerReceiver:
                 state.merged = result.rows
             core.ports.wake()
 
-        core.ports.worker.run(lambda: _merge(store, rules, shard, shards, inputs), merged)
+        core.ports.background.run(lambda: _merge(store, rules, shard, shards, inputs), merged)
 
     def _drop_unreachable(self, shard: ShardId, state: _Shard, applied: int, now: int) -> None:
         """Drop a seat's ledger if this node does not reach its index in time: it may be forged.
@@ -386,7 +386,7 @@ class LedgerReceiver:
 def _merge(
     store: Store, rules: Rules, shard: ShardId, shards: int, inputs: dict[Seat, _SeatLedger]
 ) -> Merged | None:
-    """Runs on the worker thread; None if this node has durably applied less than an input."""
+    """Runs on the background thread; None if this node has durably applied less than an input."""
     with store.reading() as view:
         if group_row(view, shard).applied < max(each.index for each in inputs.values()):
             return None

@@ -50,7 +50,7 @@ class _Stage:
     """The latest offer, whose sender gets the reports; it may be for a newer file."""
     fetched: bool = False
     loaded: bool = False
-    """The worker thread has got the file: from then on it takes memory."""
+    """Whether the background thread has begun to read the file, which takes memory."""
     parsed: Parsed | None = None
     written: int = -1
     """Records written to the slot; -1: the slot was not cleared yet."""
@@ -206,7 +206,7 @@ class SnapshotReceiver:
             core.ports.wake()
 
         store, files, shards = core.ports.store, core.ports.files, core.config.shards
-        core.ports.worker.run(
+        core.ports.background.run(
             lambda: parse(store, files, self._rules, shards, stage.file, stage.manifest), parsed
         )
 

@@ -86,7 +86,7 @@ def decode_manifest(data: bytes) -> SnapshotManifest:
 def build(
     store: Store, files: SnapshotFiles, shard: ShardId, name: str
 ) -> tuple[SnapshotManifest, GroupRow]:
-    """Copy one shard into file `name`; runs on the worker thread."""
+    """Copy one shard into file `name`; runs on the background thread."""
     with store.reading() as view:
         row = group_row(view, shard)
         chunks = view.packed("records", record_prefix(shard, row.slot))

@@ -289,9 +289,9 @@ def test_rows_of_a_fourth_seat_are_ignored_during_a_merge(world, account):
     world.refuse_file = lambda node, _name: node != late  # or three others might be enough first
     world.until(lambda: held, seconds=200)
     refuse_rows(world, none=True)
-    new_node.worker_ms = 1_000
+    new_node.background_ms = 1_000
     world.until(lambda: joining.merging, seconds=200)
-    new_node.worker_ms = 5
+    new_node.background_ms = 5
     new_node.guard(held[-1])
     world.applied(1, account.charge(2))
     world.until(lambda: account.record_id in joining.touched, seconds=1)

@@ -181,7 +181,7 @@ def test_a_queued_build_is_dropped_when_disk_space_has_become_short() -> None:
     new = incomplete(world, 4)
     sender = world.nodes[1]
     cut_off(world, new)
-    sender.worker_ms = 500
+    sender.background_ms = 500
     ask(world, new, 1, 4)
     sender.guard(sender.running.set_room, SpaceLevel.SHORT)
     world.run(5)
@@ -193,8 +193,8 @@ def test_a_ledger_file_that_was_built_too_late_serves_the_next_request() -> None
     world = World(shards=2, grace_s=600).start()
     account = Account("user", shards=2).enrol(world, 1)
     for node in world.node_ids:
-        world.nodes[node].worker_ms = 70_000
+        world.nodes[node].background_ms = 70_000
     new = join(world, 4)
-    world.nodes[new].worker_ms = 5
+    world.nodes[new].background_ms = 5
     finish(world, seconds=400)
     assert world.nodes[new].running.ledger_row(account.record_id) is not None

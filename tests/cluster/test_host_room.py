@@ -231,10 +231,10 @@ def test_no_snapshot_is_built_that_needs_over_a_third_of_the_free_space(
 def test_snapshots_of_many_shards_are_built_one_after_the_other() -> None:
     world, leader, away = behind(4)
     lead(world, leader.id)
-    leader.worker_ms = 1_000
+    leader.background_ms = 1_000
     away.start()
     world.until(lambda: out_files(leader), seconds=20)
     world.run(0.9)
     assert len(out_files(leader)) == 1
-    leader.worker_ms = 5
+    leader.background_ms = 5
     world.until(world.settled, seconds=60)

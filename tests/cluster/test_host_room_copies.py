@@ -108,14 +108,14 @@ def test_incoming_ledger_rows_are_dropped_when_the_disk_becomes_full_and_request
     world.fetch_ms = 2_000
     new = join(world, 4)
     new_node = world.nodes[new]
-    new_node.worker_ms = 1_000
+    new_node.background_ms = 1_000
     world.until(lambda: any("ledger" in name for name in copies_in(new_node)), seconds=20)
     new_node.guard(new_node.running.set_room, SpaceLevel.FULL)
     assert copies_in(new_node) == []
     world.run(10)
     assert copies_in(new_node) == []
     assert not new_node.running._parts.ledger_receiver._shards[0].requests
-    new_node.worker_ms = 5
+    new_node.background_ms = 5
     new_node.guard(new_node.running.set_room, SpaceLevel.ENOUGH)
     finish(world)
     assert groups(world, new)[0].ledger_complete
