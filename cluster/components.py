@@ -150,9 +150,13 @@ def _make_raft(node_id: NodeId, groups: tuple[GroupState, ...]) -> MultiRaft:
 
 def _make_machine(core: HostState, rules: Rules, state: BootState) -> StateMachine:
     machine = StateMachine(
-        rules, core.overlay, core.config.node_id, core.config.shards, core.ledger_refused
+        rules,
+        core.overlay,
+        core.config.node_id,
+        state.incarnation,
+        core.config.shards,
+        core.ledger_refused,
     )
-    machine.incarnation = state.incarnation
     for group in state.groups:
         machine.full[group.shard] = dict(group.full)
         machine.states[group.shard] = dict(group.states)

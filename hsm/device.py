@@ -72,8 +72,7 @@ class Hsm:
     ) -> None:
         self.cluster_id = cluster_id
         self.seat = seat
-        self.stamp_label = stamps.LABEL
-        """The stamp that this process reads and writes; a worker sets it before it does either."""
+        self._stamp_label = stamps.LABEL
         self._settings = settings
         self._seat = Seat(seat, seats, threshold, dict(check_values))
         self._queue: RequestQueue | None = None
@@ -94,8 +93,11 @@ class Hsm:
 
     # ---------------------------------------------------------------- open and close
 
-    def start(self) -> None:
+    def start(self, stamp_label: str = stamps.LABEL) -> None:
         """Open the token and verify everything; blocks. Call it after the last fork.
+
+        `stamp_label` names the stamp that this process reads and writes from now on. If the token
+        is open already, only the label changes.
 
         Raises:
             HsmError: the subclass says what is wrong.
@@ -103,6 +105,7 @@ class Hsm:
         """
         if self._closed:
             raise HsmClosed
+        self._stamp_label = stamp_label
         module = get_module(self._settings.module, self._settings.init_args)
         module.call(partial(self._open_first, module))
 
@@ -224,7 +227,7 @@ class Hsm:
 
     def _write_stamp(self, token: OpenToken, data: bytes) -> None:
         try:
-            stamps.write(token, data, self.stamp_label)
+            stamps.write(token, data, self._stamp_label)
         except HsmRefused:
             self._stamp_refused = True
             raise
@@ -232,7 +235,7 @@ class Hsm:
 
     def read_stamp(self) -> bytes:
         """Return the newest stamp; blocks. Raises StampMissing, HsmAway, HsmClosed."""
-        return self.call(partial(stamps.read, label=self.stamp_label))
+        return self.call(partial(stamps.read, label=self._stamp_label))
 
     def call(self, work: Callable[[OpenToken], _T]) -> _T:
         """Run `work` on the token; blocks, so it is only for a start. Raises HsmAway, HsmClosed."""
@@ -315,7 +318,7 @@ class Hsm:
         try:
             check_device(token)
             keys = open_keys(token, self._seat)
-            stamp = stamps.read(token, self.stamp_label)
+            stamp = stamps.read(token, self._stamp_label)
             self._check_same_node(token, keys)
             if self._stamp_refused:
                 self._write_stamp(token, stamp)
@@ -344,7 +347,7 @@ class Hsm:
     def _check(self) -> None:
         try:
             token, keys = self._session()
-            check_health(token, keys, self._seat, self.stamp_label)
+            check_health(token, keys, self._seat, self._stamp_label)
         except HsmError as error:
             self._mark_away(error)
         except Exception as error:

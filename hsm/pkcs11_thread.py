@@ -20,7 +20,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 _T = TypeVar("_T")
-_Task: TypeAlias = "tuple[float, int, Callable[[], None]]"
+_Task: TypeAlias = "tuple[float, int, Callable[[], None], Callable[[], None] | None]"
+"""When it is due, its place in the order of posting, the function, and its `before_pause`."""
 
 STUCK_S: Final = 3.0
 """A device that hangs or stays busy for longer counts as away. An evaluation has 8 s in all
@@ -31,8 +32,7 @@ class Pkcs11Thread:
     """Runs posted functions one after another."""
 
     def __init__(self, name: str) -> None:
-        self.before_pause: Callable[[], None] | None = None
-        """The running function may set this, to hand over what it has finished."""
+        self._before_pause: Callable[[], None] | None = None
         self._posted: deque[_Task] = deque()
         self._wake = threading.Lock()
         """Released to wake the thread; cheaper than a Condition."""
@@ -55,17 +55,24 @@ class Pkcs11Thread:
 
     def pause(self, seconds: float) -> None:
         """Sleep within the running function."""
-        if self.before_pause is not None:
-            self.before_pause()
+        if self._before_pause is not None:
+            self._before_pause()
         time.sleep(seconds)
 
-    def post(self, function: Callable[[], None], after_s: float = 0.0) -> None:
+    def post(
+        self,
+        function: Callable[[], None],
+        after_s: float = 0.0,
+        *,
+        before_pause: Callable[[], None] | None = None,
+    ) -> None:
         """Run `function` after `after_s` seconds.
 
-        An exception in it goes to threading.excepthook; the thread continues.
+        An exception in it goes to threading.excepthook; the thread continues. `before_pause` is
+        called whenever the function pauses, so that finished results need not wait for the pause.
         """
         due = time.monotonic() + after_s  # one order for all, so that load cannot delay a timer
-        self._posted.append((due, next(self._order), function))
+        self._posted.append((due, next(self._order), function, before_pause))
         with contextlib.suppress(RuntimeError):  # released already
             self._wake.release()
 
@@ -86,7 +93,7 @@ class Pkcs11Thread:
 
     def _run(self) -> None:
         while True:
-            function = self._next()
+            _, _, function, self._before_pause = self._next()
             self.progress()
             try:
                 function()
@@ -97,9 +104,9 @@ class Pkcs11Thread:
                     )
                 )
             finally:
-                self._progress = self.before_pause = None
+                self._progress = self._before_pause = None
 
-    def _next(self) -> Callable[[], None]:
+    def _next(self) -> _Task:
         while True:
             while self._posted:
                 heapq.heappush(self._due, self._posted.popleft())
@@ -108,4 +115,4 @@ class Pkcs11Thread:
             elif (wait_s := self._due[0][0] - time.monotonic()) > 0:
                 self._wake.acquire(timeout=wait_s)
             else:
-                return heapq.heappop(self._due)[2]
+                return heapq.heappop(self._due)

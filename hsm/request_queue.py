@@ -78,12 +78,11 @@ class RequestQueue:
     def _post_batch(self) -> None:
         if self._waiting and not self._posted:
             self._posted = True
-            self._module.thread.post(self._serve_batch)
+            self._module.thread.post(self._serve_batch, before_pause=self._deliver)
 
     def _serve_batch(self) -> None:
         self._posted = False
-        thread, waiting, counters = self._module.thread, self._waiting, self._stats.operations
-        thread.before_pause = self._deliver
+        waiting, counters = self._waiting, self._stats.operations
         deadline = time.monotonic() + BATCH_S
         while waiting:
             future, operation, work, since = waiting.popleft()

@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from cluster.storage.disk_space import Space
     from cluster.types import NodeId
     from hsm import Hsm
+    from node.api.events import TenantEvents
     from node.api.key_sets import KeySet
     from node.config.node_toml import NodeConfig
     from node.config.tenants import KeySetUrl
@@ -49,7 +50,7 @@ class Assembly:
     slots: RequestSlots
     gate: RequestGate
     check: Callable[[], HealthInputs]
-    """Also closes the gate while the disk is short or slow."""
+    """Reads the worker's health, and closes the gate while the disk is nearly full or slow."""
     metrics: Metrics
     witness: Witness
 
@@ -83,6 +84,7 @@ def assemble(
     log: structlog.typing.FilteringBoundLogger,
     fatal: Callable[[str], None],
     key_sets: Mapping[KeySetUrl, KeySet] | None = None,
+    tenant_events: TenantEvents | None = None,
 ) -> Assembly:
     """Create the parts of the node that `config` describes.
 
@@ -96,7 +98,8 @@ def assemble(
         space: the disk space of the store.
         log: the node's logger.
         fatal: ends the process with one line.
-        key_sets: has the keys of each tenant with a URL.
+        key_sets: the fetched keys of the tenants that publish theirs at a URL.
+        tenant_events: answers the tenants' requests for account events; only worker 0 has it.
 
     Raises:
         StartRefused: see `ake_keys`.
@@ -142,6 +145,7 @@ def assemble(
         max_body=config.limits.body_bytes,
         origins=config.origins,
         fatal=fatal,
+        events=tenant_events,
     )
 
     def check() -> HealthInputs:

@@ -119,7 +119,7 @@ async def _manage(
     group, loop = siblings.group, asyncio.get_running_loop()
     async with AsyncExitStack() as closing:
         await children.connect(group, closing)
-        node = Node(opened, Worker(opened, siblings, process.log, closing), process.log)
+        node = Node(opened, siblings, process.log, closing)
 
         def on_hangup() -> None:
             group.tell_all(Process.reopen_log)

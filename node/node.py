@@ -1,8 +1,8 @@
-"""What a node has once: it starts its workers, watches them, reloads them, and drains them.
+"""The parts of a node that exist only once, however many workers it has.
 
-This runs in the first worker, with the admin and ops listeners, the audit trail and the deliveries.
-The client listener opens last. To stop, the node refuses new requests, finishes those under way,
-and hands its leadership over.
+They run in worker 0: the admin and ops listeners, the audit trail and the deliveries. `Node` also
+starts, watches, reloads and drains all workers. The client listener opens last. To stop, the node
+refuses new requests, finishes those under way, and hands its leadership over.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from node.admin import Admin
 from node.api.events import TenantEvents
 from node.api.key_sets import KeySetCopies, KeySets
 from node.audit.recorder import Recorder
-from node.audit.trail import TrailError
+from node.audit.trail import Trail, TrailError
 from node.backup.last_stored import LastStored
 from node.backup.routes import BackupRoutes
 from node.backup.source import BackupSource
@@ -61,9 +61,10 @@ if TYPE_CHECKING:
     from cluster.types import NodeId
     from node.config.reload_plan import ReloadPlan
     from node.start import OpenedNode
+    from node.worker import Siblings
 
 HANDOVER_S: Final = 6.0
-"""The host stops handing leadership over after 5 s."""
+"""How long a drain waits for the handover of leadership. The host itself gives up after 5 s."""
 STOP_S: Final = 10.0
 """How long closing may take after the drain before the process exits anyway."""
 WATCH_S: Final = 1.0
@@ -71,21 +72,35 @@ WATCH_S: Final = 1.0
 
 
 class Node:
-    """A running node."""
+    """A running node. It creates worker 0, whose resources are closed with `closing`."""
 
     def __init__(
-        self, opened: OpenedNode, worker: Worker, log: structlog.typing.FilteringBoundLogger
+        self,
+        opened: OpenedNode,
+        siblings: Siblings,
+        log: structlog.typing.FilteringBoundLogger,
+        closing: AsyncExitStack,
     ) -> None:
-        if (trail := opened.trail) is None:
+        if opened.trail is None:
             raise TypeError("only the first worker has the audit trail")
         self._opened = opened
-        self._worker = worker
-        self._workers = workers = worker.group
-        self._metrics = worker.parts.metrics
+        self._workers = workers = siblings.group
+        self._leaders: dict[int, NodeId] = {}
         self._stop_requested = asyncio.Event()
         self._reload_requested = asyncio.Event()
         self._events = events = EventLog(log)
         self._streams = Streams(events)
+        trail = Trail(opened.trail)
+        self._deliveries = self._make_deliveries(trail)
+        self._worker = worker = Worker(
+            opened,
+            siblings,
+            log,
+            closing,
+            deliveries=self._deliveries,
+            tenant_events=self._make_tenant_events(trail),
+        )
+        self._metrics = worker.parts.metrics
         self._key_sets = KeySets(
             opened.directory.path,
             opened.hsm.state_key,
@@ -122,33 +137,36 @@ class Node:
         self._audit = Recorder(
             trail, workers, opened.cluster, lambda: self._reloader.running, events, self._metrics
         )
-        self._add_deliveries()
         self._add_metrics()
 
-    def _add_deliveries(self) -> None:
-        opened, trail, own_id = self._opened, self._audit.trail, self._opened.entry.id
-        self._leaders: dict[int, NodeId] = {}
+    def _make_deliveries(self, trail: Trail) -> Deliveries:
+        opened, own_id = self._opened, self._opened.entry.id
         peers = Peers(
             opened.entry.seat,
             leads=lambda shard: self._leaders.get(shard) == own_id,
             ids=lambda: [each.id for each in self._cluster_file.current.nodes if each.id != own_id],
-            send=self._worker.runtime.send_service,
+            send=self._send_to_peer,
         )
-        folder = opened.directory.path
-        self._deliveries = Deliveries(trail, opened.cluster, folder, peers, self._events)
-        self._deliveries.add_metrics(self._metrics)
-        self._deliveries.adopt(opened.config)
-        self._worker.take_frame = self._deliveries.on_frame
-        self._worker.parts.api.events = events = TenantEvents(
+        deliveries = Deliveries(trail, opened.cluster, opened.directory.path, peers, self._events)
+        deliveries.adopt(opened.config)
+        return deliveries
+
+    def _send_to_peer(self, peer: NodeId, frame: bytes) -> bool:
+        return self._worker.runtime.send_service(peer, frame)
+
+    def _make_tenant_events(self, trail: Trail) -> TenantEvents:
+        events = TenantEvents(
             trail,
-            opened.cluster,
-            opened.hsm.record_key,
+            self._opened.cluster,
+            self._opened.hsm.record_key,
             is_current=lambda: any(self._leaders.values()) and not self._audit.failure,
         )
-        events.adopt(opened.config.subscriptions)
+        events.adopt(self._opened.config.subscriptions)
+        return events
 
     def _add_metrics(self) -> None:
         metrics = self._metrics
+        self._deliveries.add_metrics(metrics)
         metrics.collect(lambda: certificate_metrics(self._reloader.running))
         metrics.collect(lambda: tenant_metrics(self._key_sets.report()))
         metrics.gauge(
@@ -168,7 +186,7 @@ class Node:
         self._reloader.adopt(cluster)
 
     def _apply(self, plan: ReloadPlan) -> None:
-        """Apply a reload: the certificate first, because only that can fail."""
+        """Apply a reload. The certificate comes first, because only that step can fail."""
         pair, config = plan.outcome.pair, plan.outcome.config
         # A new context, because an authority cannot be removed from one.
         with files_in_memory(to_pem(pair.authorities), pair.cert_pem, pair.key_pem) as files:
@@ -283,7 +301,7 @@ class Node:
         self._stop_requested.set()
 
     def request_reload(self) -> None:
-        """Read the configuration again; several requests before it is done are one."""
+        """Read the configuration again; requests that wait together cause one reload."""
         self._reload_requested.set()
 
     async def _reload_on_request(self) -> None:

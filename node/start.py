@@ -187,7 +187,7 @@ def prepare_node(claimed: ClaimedNode, report: Callable[[str], None] = lambda _:
 
     """
     with _refusals(claimed.config, claimed.closing):
-        _start_hsm(claimed.hsm)
+        _start_hsm(claimed.hsm, stamps.LABEL)
         config = ClusterConfig.from_file(claimed.cluster, claimed.entry.id)
         return ShardMover(claimed.config, config, claimed.directory, claimed.hsm, report).run()
 
@@ -212,8 +212,7 @@ def open_worker(
     """
     node, cluster, hsm, undo = claimed.config, claimed.cluster, claimed.hsm, claimed.closing
     with _refusals(node, undo):
-        hsm.stamp_label = stamps.label_of(index, node.workers)
-        _start_hsm(hsm)
+        _start_hsm(hsm, stamps.label_of(index, node.workers))
         slot = WorkerSlot(index, node.workers, cluster.shards)
         config = ClusterConfig.from_file(cluster, claimed.entry.id, slot)
         store, state = open_store(undo, node, config, hsm.state_key, hsm.read_stamp(), incarnation)
@@ -309,9 +308,9 @@ def _hsm(settings: HsmSettings, cluster: ClusterFile, entry: NodeEntry) -> Hsm:
         raise StartRefused(str(error), EXIT_CONFIGURATION) from error
 
 
-def _start_hsm(hsm: Hsm) -> None:
+def _start_hsm(hsm: Hsm, stamp_label: str) -> None:
     try:
-        hsm.start()
+        hsm.start(stamp_label)
     except KeyMismatch:
         raise
     except (HsmError, ValueError) as error:

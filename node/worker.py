@@ -43,32 +43,36 @@ from node.workers.doubt import SharedDoubt
 from node.workers.group import MANAGER
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
     from contextlib import AsyncExitStack
 
     import structlog
     from prometheus_client.core import Metric
 
     from cluster.membership.cluster_file import ClusterFile
+    from node.api.events import TenantEvents
     from node.config.node_toml import NodeConfig
     from node.config.running import RunningConfig
     from node.config.tls_files import TlsPair
+    from node.delivery.service import Deliveries
     from node.start import OpenedNode
     from node.workers.group import WorkerGroup
     from node.workers.mesh import MeshEnds
 
 
 class Siblings(NamedTuple):
-    """What connects a worker with the others."""
+    """The connections from one worker to the other workers of its node."""
 
     group: WorkerGroup
     mesh: MeshEnds | None
     nonce: bytes
-    """Of this start; peers must see the same from all workers."""
+    """A random value for this start of the node. Peers must see the same one from all workers."""
 
 
 class Worker:
-    """One worker; `closing` stops what it has started."""
+    """One worker process of a node. Closing `closing` stops everything that it has started.
+
+    Only worker 0 has the audit trail, so only it gets `deliveries` and `tenant_events`.
+    """
 
     def __init__(
         self,
@@ -76,20 +80,22 @@ class Worker:
         siblings: Siblings,
         log: structlog.typing.FilteringBoundLogger,
         closing: AsyncExitStack,
+        *,
+        deliveries: Deliveries | None = None,
+        tenant_events: TenantEvents | None = None,
     ) -> None:
         config = _own_share(opened.config)
         self._opened = opened
         self._closing = closing
         self._mesh = siblings.mesh
-        self.group = group = siblings.group
+        self._group = group = siblings.group
         self._pair = opened.running.pair
         self._loop = asyncio.get_running_loop()
         self._hsm_healthy: bool | None = None
         self._timings = Timings()
         self._key_sets = KeySetCopies(lambda url: group.tell(MANAGER, KeySets.refresh, url))
         self._key_sets.adopt(config.tenants)
-        self.take_frame: Callable[[NodeId, bytes], bool] = lambda _peer, _frame: False
-        """Sees each service frame first; False if it is about shares."""
+        self._deliveries = deliveries
         self.listeners = Listeners(
             opened.sockets, config.limits.client_connections, self._mesh, opened.cluster.shards
         )
@@ -101,9 +107,9 @@ class Worker:
             files,
             addresses={NodeId(node): address for node, address in config.peer_addresses.items()},
             worker=opened.cluster_config.worker,
+            certificate_problem=self._certificate_problem,
         )
         replace_certificate(self.links.contexts, self._pair.cert_pem, self._pair.key_pem)
-        self.links.certificate_problem = self._certificate_problem
         self.runtime = self._make_runtime(files, siblings.nonce)
         self.parts = assemble(
             config,
@@ -116,6 +122,7 @@ class Worker:
             log=log,
             fatal=self._exit,
             key_sets=self._key_sets.by_url,
+            tenant_events=tenant_events,
         )
         closing.callback(self.parts.witness.close)
         self.parts.metrics.collect(lambda: hsm_metrics(opened.hsm.stats))
@@ -128,7 +135,7 @@ class Worker:
         group.provide(KeySetCopies, self._key_sets)
 
     def _make_runtime(self, files: SnapshotDirectory, nonce: bytes) -> Runtime:
-        opened, doubt = self._opened, SharedDoubt(self.group)
+        opened, doubt = self._opened, SharedDoubt(self._group)
         return Runtime(
             wall_clock=time.time,
             make_host=lambda ports: Host(
@@ -163,7 +170,7 @@ class Worker:
             fatal=self._exit,
         )
         closing.callback(reader.close)
-        self.group.provide(ShardReader, reader)
+        self._group.provide(ShardReader, reader)
         opened.hsm.on_health(self._on_hsm_thread)
         self._update_hsm()
         if self._mesh is not None:
@@ -175,7 +182,7 @@ class Worker:
         await self.listeners.listen(self._closing, "client", self.parts.api.serve, tls)
 
     def refuse_requests(self) -> int:
-        """Begin to stop; returns the number of requests under way."""
+        """Refuse new requests from now on, and return the number of those under way."""
         self.parts.gate.draining = True
         return self.parts.slots.taken
 
@@ -189,7 +196,7 @@ class Worker:
         self.parts.api.adopt(cluster)
 
     def reconfigure(self, running: RunningConfig) -> None:
-        """Apply a reload: the certificate first, because only that can fail."""
+        """Apply a reload. The certificate comes first, because only that step can fail."""
         opened, pair, config = self._opened, running.pair, _own_share(running.config)
         if pair.authorities != self._pair.authorities:
             self._change_authorities(pair)
@@ -213,7 +220,7 @@ class Worker:
 
     def check(self) -> WorkerState:
         """Bring the host and the request gate up to date with HSM, certificate and disk."""
-        self._update_hsm()  # an HSM that hangs makes no callback
+        self._update_hsm()  # a hanging HSM cannot report that it is unhealthy
         self.runtime.host.set_certificate(valid=not self._certificate_problem())
         health = self.parts.check()
         alarms = (
@@ -226,7 +233,7 @@ class Worker:
         return WorkerState(health, self.links.report(), self.listeners.report())
 
     def activity(self) -> Activity:
-        """The present numbers."""
+        """Return the current totals and timings of this worker."""
         return Activity(
             counts(self.parts.metrics, self.runtime.host.status()),
             self._timings.fsync_p99_ms(),
@@ -234,7 +241,7 @@ class Worker:
         )
 
     def metrics(self) -> list[Metric]:
-        """What this process has counted."""
+        """Return the metrics of this process."""
         return list(self.parts.metrics.registry.collect())
 
     def _certificate_problem(self) -> str:
@@ -244,7 +251,7 @@ class Worker:
         end_process(for_node(line, self._opened.entry.id))
 
     def _on_service(self, peer: NodeId, payload: bytes) -> None:
-        if not self.take_frame(peer, payload):
+        if self._deliveries is None or not self._deliveries.on_frame(peer, payload):
             self.parts.exchange.on_frame(peer, payload)
 
     def _on_peer_down(self, peer: NodeId) -> None:
@@ -264,7 +271,7 @@ class Worker:
 
     def _update_hsm(self) -> None:
         """Tell the host when the HSM has become available or unavailable."""
-        hsm, group = self._opened.hsm, self.group
+        hsm, group = self._opened.hsm, self._group
         healthy = hsm.healthy
         if healthy is self._hsm_healthy:
             return
@@ -280,7 +287,7 @@ class Worker:
 
 
 def _own_share(config: NodeConfig) -> NodeConfig:
-    """Divide the limits that are meant for the whole node."""
+    """Return the configuration with this worker's share of the limits for the whole node."""
     limits = msgspec.structs.replace(
         config.limits,
         concurrent_requests=math.ceil(config.limits.concurrent_requests / config.workers),

@@ -50,7 +50,7 @@ class Pool:
     infos: dict[int, Answer] = field(default_factory=dict)
     previous: Pool | None = None
     previous_id: UUID | None = None
-    """Of the previous vault; if that is retired, it has no pool."""
+    """The cluster id of the previous vault. A retired vault has an id here, but no pool."""
 
 
 class Account:
@@ -65,13 +65,12 @@ class Account:
     ) -> None:
         self.pool = pool
         self._store = StateFile(None if state_file is None else Path(state_file))
-        self._current = _Access(pool, token, self._store)
         self._previous: _Access | None = None
         if pool.previous is not None:
             if previous_token is None:
                 raise ValueError("give previous_token, the account's token for the previous vault")
             self._previous = _Access(pool.previous, previous_token, self._store)
-            self._current.session.previous = self._previous.session
+        self._current = _Access(pool, token, self._store, self._previous)
         self._locks: dict[int, asyncio.Lock] = {}  # by process id: a fork may copy a held lock
 
     async def call(
@@ -155,13 +154,16 @@ class Account:
 class _Access:
     """The token and the session of one account at one vault."""
 
-    def __init__(self, pool: Pool, token: Token, store: StateFile) -> None:
+    def __init__(
+        self, pool: Pool, token: Token, store: StateFile, previous: _Access | None = None
+    ) -> None:
         self.pool, self._token, self._store = pool, token, store
         self.session = Session(
             pool.endpoints,
             State(),
             durable=store.path is not None,
             hazmat_identity_ksf=pool.hazmat_identity_ksf,
+            previous=None if previous is None else previous.session,
         )
 
     def runner(

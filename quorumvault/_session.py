@@ -124,9 +124,10 @@ class Session:
         *,
         durable: bool = True,
         hazmat_identity_ksf: bool = False,
+        previous: Session | None = None,
     ) -> None:
         self.durable = durable
-        self.previous: Session | None = None
+        self.previous = previous
         self.registration_id: bytes | None = None
         self.endpoints = [EndpointState(each, seat=each.seat) for each in endpoints]
         self.order = list(range(len(endpoints)))

@@ -148,10 +148,7 @@ class VaultMap:
         number = self._range_of(account)
         if number not in self._loaded:
             current, previous = self._vaults[number]
-            file = _with_key(*current)
-            file.previous = _with_key(*previous) if isinstance(previous, Located) else previous
-            file.map = self
-            self._loaded.setdefault(number, file)
+            self._loaded.setdefault(number, _with_key(*current, previous, self))
         return self._loaded[number]
 
     def _range_of(self, account: str | None) -> int:
@@ -167,15 +164,21 @@ class ConnectionFile:
     """A loaded connection file, which makes tokens."""
 
     def __init__(
-        self, connection: Connection, tenant: TenantSigner, folder: Path, private_key: str
+        self,
+        connection: Connection,
+        tenant: TenantSigner,
+        folder: Path,
+        private_key: str,
+        previous: ConnectionFile | RetiredVault | None,
+        vault_map: VaultMap | None,
     ) -> None:
         self.cluster_id = connection.cluster_id
         self.issuer = tenant.iss
         self._tenant = tenant
         self.ca_file = folder / connection.ca_file
         self.endpoints = connection.listeners()
-        self.previous: ConnectionFile | RetiredVault | None = None
-        self.map: VaultMap | None = None
+        self.previous = previous
+        self.map = vault_map
         self._connection = connection
         self._private_key = private_key
 
@@ -299,7 +302,12 @@ def _decode(path: Path) -> Connection | Succession | Ranges:
         raise ConnectionFileError(f"the connection file {path} is malformed: {error}") from error
 
 
-def _with_key(connection: Connection, path: Path) -> ConnectionFile:
+def _with_key(
+    connection: Connection,
+    path: Path,
+    previous: Located | RetiredVault | None = None,
+    vault_map: VaultMap | None = None,
+) -> ConnectionFile:
     if connection.tenant is None:
         raise ConnectionFileError(
             f"the connection file {path} has no tenant key to make tokens with;"
@@ -316,7 +324,8 @@ def _with_key(connection: Connection, path: Path) -> ConnectionFile:
     try:
         key = _signing_key(folder / tenant.private_key_file, tenant.alg)
         check_authority(folder / connection.ca_file, "ca_file")
-        return ConnectionFile(connection, tenant, folder, key)
+        old = _with_key(*previous) if isinstance(previous, Located) else previous
+        return ConnectionFile(connection, tenant, folder, key, old, vault_map)
     except InputError as error:
         raise ConnectionFileError(f"the connection file {path}: {error}") from error
 

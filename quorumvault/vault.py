@@ -60,15 +60,13 @@ def _connect(
     except OSError as error:
         raise VaultError(f"cannot use the authority {ca_file}: {error}") from error
     public_key = None if opaque_public_key is None else Bytes32(opaque_public_key)
-    pool = Pool(listeners, transport, cluster_id, public_key, timeout_s, hazmat_identity_ksf)
-    if previous is not None:
-        if cluster_id in {None, previous.cluster_id}:
-            raise ValueError(
-                "`previous` needs the cluster_id of the current vault, and they must differ"
-            )
-        pool.previous_id = previous.cluster_id
+    if previous is not None and cluster_id in {None, previous.cluster_id}:
+        raise ValueError(
+            "`previous` needs the cluster_id of the current vault, and they must differ"
+        )
+    previous_pool = None
     if isinstance(previous, PreviousVault):
-        pool.previous = _connect(
+        previous_pool = _connect(
             previous.endpoints,
             previous.ca_file,
             previous.cluster_id,
@@ -76,7 +74,16 @@ def _connect(
             timeout_s=timeout_s,
             hazmat_identity_ksf=hazmat_identity_ksf,
         )
-    return pool
+    return Pool(
+        listeners,
+        transport,
+        cluster_id,
+        public_key,
+        timeout_s,
+        hazmat_identity_ksf,
+        previous=previous_pool,
+        previous_id=None if previous is None else previous.cluster_id,
+    )
 
 
 def _token_of(previous: PreviousVault | RetiredVault | None) -> Token | None:

@@ -43,6 +43,7 @@ class StateMachine:
         rules: Rules,
         overlay: Overlay,
         node_id: NodeId,
+        incarnation: int,
         total_shards: int,
         refused: Callable[[ShardId, str], None],
     ) -> None:
@@ -50,9 +51,9 @@ class StateMachine:
         self._rules = rules
         self._overlay = overlay
         self._node_id = node_id
+        self.incarnation = incarnation
         self._refused = refused
         self._shards = total_shards
-        self.incarnation = 0
         self.full: dict[int, dict[RecordId, int]] = {shard: {} for shard in overlay.shards}
         """Per shard: the era of each record whose list is full; their grace period runs."""
         self.states = {shard: record.no_records() for shard in overlay.shards}

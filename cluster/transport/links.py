@@ -89,6 +89,7 @@ class PeerLinks:
         addresses: Mapping[NodeId, str] | None = None,
         revoked: frozenset[str] = frozenset(),
         worker: WorkerSlot | None = None,
+        certificate_problem: Callable[[], str] = str,
     ) -> None:
         """Prepare the links; `start` opens them.
 
@@ -101,6 +102,7 @@ class PeerLinks:
                 replacement, unless that has its own.
             revoked: SHA-256 fingerprints of certificates, in hex.
             worker: this process, if the node has several.
+            certificate_problem: returns why this node's certificate is invalid, or an empty string.
 
         Raises:
             CertificateError: a TLS file is missing or wrong.
@@ -127,8 +129,7 @@ class PeerLinks:
         self._closing: set[asyncio.Task[None]] = set()
         self._say_replaced: set[NodeId] = set()
         """Peers that refuse this node because it was replaced."""
-        self.certificate_problem: Callable[[], str] = str
-        """Returns why this node's certificate is invalid, or nothing; set it before `start`."""
+        self._certificate_problem = certificate_problem
 
     @property
     def node_id(self) -> NodeId:
@@ -206,7 +207,7 @@ class PeerLinks:
             on_change=bundle.update,
             logged=bundle.logged,
             on_replaced=self._on_replaced,
-            certificate_problem=self.certificate_problem,
+            certificate_problem=self._certificate_problem,
         )
         link.start()
         return link

@@ -88,6 +88,7 @@ class Api:
         max_body: int,
         origins: tuple[str, ...],
         fatal: Callable[[str], None],
+        events: TenantEvents | None,
     ) -> None:
         self._context = context
         self._tokens = tokens
@@ -98,8 +99,8 @@ class Api:
         self._origins = origins
         self._fatal = fatal
         self._workers: Forwarder | None = None
-        self.events: TenantEvents | None = None
-        """Set by a node that has an audit trail."""
+        self._events = events
+        """None in all workers except worker 0, which has the audit trail."""
         self._node = str(context.node_id)
         self._documents = {"/openapi.json": document()}
         """Served without a token."""
@@ -142,8 +143,8 @@ class Api:
         self._max_body = limits.body_bytes
         self._origins = config.origins
         self._tokens.adopt(config.tenants)
-        if self.events is not None:
-            self.events.adopt(config.subscriptions)
+        if self._events is not None:
+            self._events.adopt(config.subscriptions)
         self._context.metrics.add_tenants(each.name for each in config.tenants)
 
     async def serve(self, request: web.BaseRequest) -> web.Response:
@@ -262,12 +263,12 @@ class Api:
     async def _perform_for_tenant(
         self, operation: ApiOperation, authorization: str, query: str
     ) -> bytes:
-        if self.events is None or (tenant := self.events.tenant(authorization)) is None:
+        if self._events is None or (tenant := self._events.tenant(authorization)) is None:
             detail = "Authorization: must be 'Bearer <token>', from a subscription's token_file"
             raise Problem(Code.TOKEN, detail, bearer_error=authorization and "invalid_token")
         self._rate.admit(tenant.encode())
         with self._slots:
-            return encode(await self.events.answer(operation, tenant, query))
+            return encode(await self._events.answer(operation, tenant, query))
 
     async def _counted(self, tenant: str, attempt: Awaitable[Struct]) -> Struct:
         """Count an attempt however it ends: a guesser must not hide by hanging up."""

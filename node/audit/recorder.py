@@ -21,7 +21,6 @@ from node.audit import checkpoints
 from node.audit.acts import MAX_TEXT, new_certificate
 from node.audit.database import Database, TrailError
 from node.audit.lines import Line, lines_of
-from node.audit.trail import Trail
 from node.logs import Throttle
 from node.monitoring.untrusted import cut
 
@@ -30,6 +29,7 @@ if TYPE_CHECKING:
 
     from cluster.membership.cluster_file import ClusterFile
     from node.audit.lines import Details
+    from node.audit.trail import Trail
     from node.config.running import RunningConfig
     from node.monitoring.events import EventLog
     from node.monitoring.metrics import Metrics
@@ -52,15 +52,14 @@ class Recorder:
 
     def __init__(
         self,
-        database: Database,
+        trail: Trail,
         workers: WorkerGroup,
         cluster: ClusterFile,
         running: Callable[[], RunningConfig],
         events: EventLog,
         metrics: Metrics,
     ) -> None:
-        self.trail = Trail(database)
-        self._database = database
+        self.trail = trail
         self._workers = workers
         self._cluster = cluster
         self._running = running
@@ -89,8 +88,8 @@ class Recorder:
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
         """Record events until the node stops. Enter it before the host starts."""
-        if self._database.loss:
-            self._report_loss(self._database.loss)
+        if self.trail.database.loss:
+            self._report_loss(self.trail.database.loss)
         self._release()
         task = asyncio.create_task(self._run())
         task.add_done_callback(self._ended)
@@ -184,7 +183,7 @@ class Recorder:
 
     def _release(self) -> None:
         """Let the stores delete the events that the trail has."""
-        state = self._database.state
+        state = self.trail.database.state
         head, count = msgspec.json.encode(state), self._workers.count
         for index in range(count):
             slot = WorkerSlot(index, count, self._cluster.shards)

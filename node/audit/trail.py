@@ -24,7 +24,7 @@ class Trail:
     """Every coroutine may raise TrailError. `Database` describes the methods of the same name."""
 
     def __init__(self, database: Database) -> None:
-        self._database = database
+        self.database = database
         self._thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="audit")
         self._changed = asyncio.Event()
         self.through: dict[int, int] = {}
@@ -38,28 +38,28 @@ class Trail:
     @property
     def head(self) -> int:
         """The number of the last line."""
-        return self._database.state.seq
+        return self.database.state.seq
 
     @property
     def positions(self) -> Mapping[int, Position]:
         """For each shard, the newest event or gap."""
-        return self._database.state.positions
+        return self.database.state.positions
 
     @property
     def pruned(self) -> Mapping[int, Position]:
         """For each shard, the newest event that retention removed."""
-        return self._database.state.pruned
+        return self.database.state.pruned
 
     @property
     def consumers(self) -> Mapping[str, int]:
         """For each consumer, the last line that it acknowledged."""
-        return self._database.state.consumers
+        return self.database.state.consumers
 
     async def run(self, call: Callable[[Database], T]) -> T:
         """Call the database on the trail's thread."""
         loop = asyncio.get_running_loop()
         try:
-            return await loop.run_in_executor(self._thread, call, self._database)
+            return await loop.run_in_executor(self._thread, call, self.database)
         finally:
             self._changed.set()
 
@@ -95,4 +95,4 @@ class Trail:
     def close(self) -> None:
         """Finish the calls under way and close the file; blocks."""
         self._thread.shutdown()
-        self._database.close()
+        self.database.close()

@@ -29,6 +29,9 @@ from tests.support.waiting import until
 @pytest.fixture
 async def two(world):
     """The client talks to worker 1; worker 0 has its account."""
+    events = TenantEvents(None, world.cluster, bytes(32), lambda: True)
+    events.adopt([SimpleNamespace(tenant="demo", tokens=["right"])])
+    world.assemble(2, tenant_events=events)
     phones = (Phone(world, f"user{number}") for number in itertools.count())
     phone = next(each for each in phones if shard_of(each.record_id, SHARDS) == 0)
     await phone.register(3)
@@ -141,9 +144,7 @@ async def test_both_workers_wait_for_a_forwarded_request_when_they_drain(two):
 
 
 @pytest.mark.parametrize(("token", "status"), [(b"right", b"200"), (b"\xff", b"401")])
-async def test_worker_0_answers_the_event_requests_of_tenants(world, two, token, status):
-    two.owner.api.events = TenantEvents(None, world.cluster, bytes(32), lambda: True)
-    two.owner.api.events.adopt([SimpleNamespace(tenant="demo", tokens=["right"])])
+async def test_worker_0_answers_the_event_requests_of_tenants(two, token, status):
     reader, writer = await asyncio.open_connection("127.0.0.1", two.port)
     writer.write(b"GET /v1/events/account-key HTTP/1.0\r\nAuthorization: Bearer %s\r\n\r\n" % token)
     answer = await reader.read()

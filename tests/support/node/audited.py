@@ -14,6 +14,7 @@ from cluster.transport.certificates import create_authority, issue, node_uri
 from node.audit.lines import decode_line
 from node.audit.recorder import Recorder
 from node.audit.recovery import open_database
+from node.audit.trail import Trail
 from node.config.node_toml import AuditSettings
 from node.monitoring.events import EventLog
 from node.monitoring.metrics import Metrics
@@ -46,7 +47,7 @@ class Audited:
         workers = WorkerGroup()
         workers.provide(Host, member.host)
         self.recorder = Recorder(
-            self.database, workers, cluster, lambda: running, self.events, self.metrics
+            Trail(self.database), workers, cluster, lambda: running, self.events, self.metrics
         )
         self.trail = self.recorder.trail
 

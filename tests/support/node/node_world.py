@@ -316,17 +316,22 @@ class World:
         for node_id in range(1, SEATS + 1):
             node = TableNode(TableHost(self, node_id), TableDevice(node_id))
             self.nodes[node_id] = node
-            node.assembly = assemble(
-                self.config(node_id, limits or Limits(account_per_minute=0)),
-                self.cluster,
-                node.host,
-                node.device,
-                send=lambda to, payload, _shard, me=node_id: self._send(me, to, payload),
-                route=lambda _peer, _record_id: 0,
-                space=lambda: Space(0, 1 << 30, 1 << 40, 1 << 40),
-                log=structlog.get_logger(),
-                fatal=self.fatal.append,
-            )
+            self.assemble(node_id, limits)
+
+    def assemble(self, node_id: int, limits: Limits | None = None, tenant_events=None) -> None:
+        node = self.nodes[node_id]
+        node.assembly = assemble(
+            self.config(node_id, limits or Limits(account_per_minute=0)),
+            self.cluster,
+            node.host,
+            node.device,
+            send=lambda to, payload, _shard: self._send(node_id, to, payload),
+            route=lambda _peer, _record_id: 0,
+            space=lambda: Space(0, 1 << 30, 1 << 40, 1 << 40),
+            log=structlog.get_logger(),
+            fatal=self.fatal.append,
+            tenant_events=tenant_events,
+        )
 
     def config(self, node_id: int, limits: Limits) -> NodeConfig:
         none = self.folder / "none"
