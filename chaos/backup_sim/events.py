@@ -25,6 +25,13 @@ MAX_AWAKE: Final = 5
 """No more devices are bought while so many are in use."""
 
 
+def play_day(home: Household, draws: Draws) -> None:
+    """The owner uses the devices, and a mishap may happen unless the plan leaves this night out."""
+    use_devices(home, draws)
+    if home.night not in home.without:
+        mishap(home, draws)
+
+
 def use_devices(home: Household, draws: Draws) -> None:
     """An ordinary day: the owner creates, changes, deletes and renames files."""
     for device in home.awake():
@@ -136,7 +143,7 @@ def asleep_in_backup(home: Household, device: Device, draws: Draws) -> None:
         home.say(f"{device}: falls asleep during its backup")
         device.asleep_until = home.night + nights + 1
         for _ in range(nights):
-            home.next_night()
+            home.next_night(play_day)
         home.say(f"{device}: continues its backup")
 
     home.drive.interrupt(device.name, draws.randrange(REQUESTS), sleep)

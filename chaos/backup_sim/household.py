@@ -9,7 +9,6 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 from unittest.mock import patch
 
-from chaos.backup_sim import events
 from chaos.backup_sim.clock import DAY_S, START_S, Clock
 from chaos.backup_sim.device import Device
 from chaos.backup_sim.drive import URL, Drive, Killed
@@ -59,7 +58,7 @@ class Household:
     def __init__(self, root: Path, seed: int, without: frozenset[int] = frozenset()) -> None:
         self.root = root
         self.seed = seed
-        self._without = without
+        self.without = without
         self.clock = Clock()
         self.drive = Drive(self.clock)
         self.expected = Expected()
@@ -90,12 +89,10 @@ class Household:
 
     # ------------------------------------------------------------ nights
 
-    def next_night(self) -> None:
-        """A day of the owner, perhaps a mishap, and the backups of all devices that are awake."""
+    def next_night(self, day: Callable[[Household, random.Random], None]) -> None:
+        """Let the events of `day` happen, then back up all devices that are awake."""
         draws = self._next_day()
-        events.use_devices(self, draws)
-        if self.night not in self._without:
-            events.mishap(self, draws)
+        day(self, draws)
         self._back_up_all(draws)
         if self.night % COPY_NIGHTS == 0:
             self._copy_storage()

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from chaos.backup_sim.check import check
-from chaos.backup_sim.events import KEEP_DAYS, Draws
+from chaos.backup_sim.events import KEEP_DAYS, Draws, play_day
 from chaos.backup_sim.household import Household, LostError
 from chaos.backup_sim.repeatable import repeatable
 
@@ -71,7 +71,7 @@ def play(plan: Plan) -> Result:
                 while home.night < plan.nights:
                     until = min(plan.nights, home.night + CHECK_NIGHTS)
                     while home.night < until:
-                        home.next_night()
+                        home.next_night(play_day)
                     check(home)
                 home.quiet_night()
                 check(home)

@@ -164,7 +164,8 @@ class NodeApi:
     """The request and share code of one process."""
 
     def __init__(self, api: SimApi, worker: SimWorker) -> None:
-        self._worker, node = worker, worker.node
+        self._world, self._worker = api.world, worker
+        node = api.world.machines[worker.id]
         config = api.world.config(node.id)
         seat, seats = int(config.seats[node.id]), len(config.seats)
         self.loop = SimLoop(node.soon, node.clock)  # type: ignore[abstract]
@@ -196,13 +197,13 @@ class NodeApi:
 
     def _route(self, peer: NodeId, record_id: bytes) -> int | None:
         """See `PeerLinks.route`."""
-        own, world = self._worker.slot, self._worker.node.world
+        own, world = self._worker.slot, self._world
         shard = shard_of(record_id, world.shards)
         theirs = world.machines[peer].worker_of(shard).slot
         return max(own.shards[0], theirs.shards[0]) if own.has(shard) else None
 
     def _send(self, to: NodeId, payload: bytes, shard: int | None) -> bool:
-        own, world = self._worker, self._worker.node.world
+        own, world = self._worker, self._world
         receiver = world.machines[to].worker_of(own.slot.shards[0] if shard is None else shard)
         return world.carry_service(own, receiver, payload)
 

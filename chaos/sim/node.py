@@ -1,4 +1,4 @@
-"""One simulated machine: its disk, files, HSM and clock survive, its processes do not.
+"""One simulated machine. Its disk, files, HSM and clock survive a crash of its processes.
 
 Its workers start, pause and end together. An exception that leaves any host ends them all.
 """
@@ -6,7 +6,7 @@ Its workers start, pause and end together. An exception that leaves any host end
 from __future__ import annotations
 
 import random
-from typing import TYPE_CHECKING, Literal, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Literal, ParamSpec, Protocol, TypeVar
 
 from chaos.sim.disk import SimStore
 from chaos.sim.worker import SimWorker
@@ -22,14 +22,48 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from chaos.sim.members import SimMembers
-    from chaos.sim.world import World
+    from chaos.sim.worker import Watcher
+    from cluster.host import Host
     from cluster.membership.config import ClusterConfig
+    from cluster.ports import Network
+
+
+class Surroundings(Protocol):
+    """What a node needs of the simulated cluster. `chaos.sim.world.World` implements it."""
+
+    seed: int
+    random: random.Random
+    now: int
+    shards: int
+    disk_ms: float
+    members: SimMembers
+    outdated: set[NodeId]
+    moves: int
+    lives: list[Callable[[SimNode, str], object]]
+    moments: list[Watcher]
+    make_host: Callable[..., Host]
+
+    def at(self, delay_ns: int, call: Callable[[], object]) -> None:
+        """Call after `delay_ns` of virtual time."""
+        ...
+
+    def choose_workers(self, node: SimNode) -> int:
+        """Return the number of workers for a start."""
+        ...
+
+    def network_of(self, worker: SimWorker) -> Network:
+        """Return the links of a worker to the other nodes."""
+        ...
+
+    def links_changed(self) -> None:
+        """Bring links up or down after a node has started or ended."""
+        ...
 
 
 class SimClock:
     """A monotonic clock that may jump forwards, or run too fast or too slowly (I10)."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: Surroundings) -> None:
         self._world = world
         self._rate = 1.0
         self._ahead = 0
@@ -83,13 +117,15 @@ class Killed(BaseException):
 class SimNode(SimWorker):
     """One machine. As in a real node, the process that manages the workers is also worker 0."""
 
-    def __init__(self, world: World, node_id: NodeId) -> None:
+    def __init__(self, world: Surroundings, node_id: NodeId) -> None:
         self.world = world
         self.id = node_id
         self.members = world.members
         """This machine's cluster.json."""
         config = self.members.config(node_id)
-        super().__init__(self, config.worker, SimStore(), enrolment(config.life_id, node_id))
+        super().__init__(
+            self, config.worker, SimStore(), enrolment(config.life_id, node_id), world.moments
+        )
         self.workers: list[SimWorker] = [self]
         self.life = 0
         self.stopped: str | None = None
@@ -142,7 +178,9 @@ class SimNode(SimWorker):
         seed = f"{self.world.seed}/{self.id}/{self.life}"
         nonce = random.Random(seed).randbytes(NONCE_BYTES) if workers > 1 else None  # noqa: S311
         for worker, (_, state) in zip(self.workers, booted, strict=True):
-            worker.open(config, state, seed, nonce)
+            worker.open(
+                config, state, seed, nonce, self.world.network_of(worker), self.world.make_host
+            )
         self._tell("started")
         for worker in self.workers:
             if worker.host is not None:  # it may have been killed with an earlier one
@@ -161,11 +199,13 @@ class SimNode(SimWorker):
         ]
 
     def _move(self, sources: Booted, config: ClusterConfig, count: int) -> Booted:
-        """Copy as `node.move` does, in one step; that module's own tests interrupt it."""
+        """Move the shards as `node.move` does, but in one step that no fault interrupts."""
         stamps = regrouped_stamps([state for _, state in sources], config, count)
         slots = [WorkerSlot(index, count, config.shards) for index in range(count)]
         self.slot, self.store, self.stamp = slots[0], SimStore(), stamps[0]
-        self.workers[1:] = [SimWorker(self, s, SimStore(), stamps[s.index]) for s in slots[1:]]
+        self.workers[1:] = [
+            SimWorker(self, s, SimStore(), stamps[s.index], self._watchers) for s in slots[1:]
+        ]
         self.set_free_bytes(self.space.free)
         for index, batch in regroup(sources, config, count):
             self.workers[index].store.apply(batch)
@@ -195,7 +235,7 @@ class SimNode(SimWorker):
     def crash(self) -> None:
         """SIGKILL or power cut."""
         for worker in self.workers:
-            worker.end()
+            worker.end(self.world.random)
         self.backlog = None
         self.life += 1
         self._tell("ended")

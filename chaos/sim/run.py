@@ -193,9 +193,9 @@ class _Life:
             grace_s=settings.grace_s,
             delay_ms=plan.delay_ms,
             members=None if inherited is None else inherited.members,
+            most_workers=min(plan.workers, settings.shards),
+            late_frames=bool(plan.seed % 2),
         )
-        world.late_frames = bool(plan.seed % 2)
-        world.most_workers = min(plan.workers, settings.shards)
         if plan.workers > 1 and plan.finalize_ms == 0:
             world.members = world.members.finalized()  # so that the first start has workers
         self.trace = Trace(world)

@@ -1,6 +1,6 @@
 """One worker process of a simulated node, with its store, snapshot files and stamp.
 
-It implements the ports of `cluster.host` by scheduling into the world's heap.
+It implements the interfaces of `cluster.ports` by scheduling events in virtual time.
 """
 
 from __future__ import annotations
@@ -8,21 +8,21 @@ from __future__ import annotations
 import random
 from collections import defaultdict, deque
 from functools import partial
-from typing import TYPE_CHECKING, Final, Literal, Protocol, TypeVar
+from typing import TYPE_CHECKING, Final, Literal, Protocol, TypeAlias, TypeVar
 
 from chaos.sim.disk import SimFiles, SimSpace, SimStore
 from chaos.sim.units import MS
 from cluster.limits import TICK_MS
 from cluster.ports import Batch, Ports
-from cluster.raft.worker_frames import FrameJoiner, split_frame
+from cluster.raft.worker_frames import FrameJoiner
 from cluster.types import HostStopped, NodeId
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from chaos.sim.node import SimNode
     from cluster.host import Host
     from cluster.membership.config import ClusterConfig
+    from cluster.ports import Clock, Network
     from cluster.raft.boot import BootState
     from cluster.workers import WorkerSlot
 
@@ -42,6 +42,10 @@ does not know yet; "durable": the host knows. The same for the stamp. "turned": 
 """
 
 
+Watcher: TypeAlias = "Callable[[SimWorker, Moment, bytes | Batch], object]"
+"""Is called at every step of a worker, and may raise `Killed`."""
+
+
 class Service(Protocol):
     """The part of a process that uses the same links as its host."""
 
@@ -51,6 +55,32 @@ class Service(Protocol):
 
     def on_link_down(self, peer: NodeId) -> None:
         """The link to `peer` is lost."""
+        ...
+
+
+class Machine(Protocol):
+    """What a worker needs of its node. `chaos.sim.node.SimNode` implements it."""
+
+    id: NodeId
+    stopped: str | None
+    hsm_away: bool
+    disk_fails: bool
+    disk_ms: float
+    stamp_ms: float
+    share_ms: float
+    background_ms: float
+
+    @property
+    def clock(self) -> Clock:
+        """The clock of the machine."""
+        ...
+
+    def soon(self, delay_ns: int, call: Callable[[], object]) -> None:
+        """Call after `delay_ns`, unless the process ends before."""
+        ...
+
+    def spread_doubt(self) -> None:
+        """Tell each worker whether another one is in doubt."""
         ...
 
 
@@ -136,8 +166,16 @@ class SimHsm:
 class SimWorker:
     """The data of one worker and, while its process runs, the host."""
 
-    def __init__(self, node: SimNode, slot: WorkerSlot, store: SimStore, stamp: bytes) -> None:
+    def __init__(
+        self,
+        node: Machine,
+        slot: WorkerSlot,
+        store: SimStore,
+        stamp: bytes,
+        watchers: list[Watcher],
+    ) -> None:
         self.node = node
+        self._watchers = watchers
         self.id: NodeId = node.id
         self.slot, self.store, self.stamp = slot, store, stamp
         self.files: dict[str, bytes] = {}
@@ -156,7 +194,15 @@ class SimWorker:
             raise AssertionError(f"node {self.id} is down: {self.node.stopped}")
         return self.host
 
-    def open(self, config: ClusterConfig, state: BootState, seed: str, nonce: bytes | None) -> None:
+    def open(
+        self,
+        config: ClusterConfig,
+        state: BootState,
+        seed: str,
+        nonce: bytes | None,
+        network: Network,
+        make_host: Callable[..., Host],
+    ) -> None:
         """Make the host of a new process."""
         self.hsm = SimHsm(self)
         ports = Ports(
@@ -164,7 +210,7 @@ class SimWorker:
             disk=self,
             store=self.store,
             background=self,
-            network=SimNetwork(self),
+            network=network,
             stamper=self.hsm,
             files=SimFiles(self.files, self.space),
             random=random.Random(seed + "+" * self.slot.index),  # noqa: S311 - to be repeatable
@@ -172,13 +218,13 @@ class SimWorker:
         )
         self.space.started()
         self.turn_due = self.in_doubt = False
-        self.host = self.node.world.make_host(
+        self.host = make_host(
             self, config.for_worker(self.slot), state, ports, nonce=nonce, on_doubt=self._on_doubt
         )
 
-    def end(self) -> None:
-        """The batch in flight is complete on the disk, or absent."""
-        if self.pending is not None and self.node.world.random.random() < 0.5:
+    def end(self, draws: random.Random) -> None:
+        """End the process. By chance, the batch in flight is on the disk in full or not at all."""
+        if self.pending is not None and draws.random() < 0.5:
             self.store.apply(self.pending)
         self.host = self.service = self.pending = None
         self.store = self.store.copy()
@@ -196,7 +242,7 @@ class SimWorker:
 
     def moment(self, moment: Moment, what: bytes | Batch = b"") -> None:
         """Report a step to the functions in `World.moments`, which may raise `Killed`."""
-        for watch in self.node.world.moments:
+        for watch in self._watchers:
             watch(self, moment, what)
 
     def tick(self) -> None:
@@ -246,61 +292,10 @@ class SimWorker:
         raise HostStopped(NO_SPACE if full else DISK_FAILED)
 
     def run(self, job: Callable[[], T], done: Callable[[T | Exception], None]) -> None:
-        """Run a long read, which sees the store as of now."""
+        """Run a background job at once, and deliver its result after `background_ms`."""
         result: T | Exception
         try:
             result = job()
         except Exception as error:  # noqa: BLE001 - the port hands it on
             result = error
         self.node.soon(int(self.node.background_ms * MS), lambda: done(result))
-
-
-class SimNetwork:
-    """A worker's links."""
-
-    def __init__(self, worker: SimWorker) -> None:
-        self.worker, self.node = worker, worker.node
-
-    def send(self, to: NodeId, frame: bytes) -> bool:
-        """Send a host frame; each of its parts may be lost alone."""
-        own, world = self.worker, self.node.world
-        own.moment("sending", frame)
-        theirs = world.machines[to].workers
-        if own.slot.count == len(theirs) == 1:
-            taken = world.carry(own.id, to, frame)
-        else:
-            taken = True
-            for index, part in split_frame(own.slot, len(theirs), frame):
-                taken &= world.carry_part(own, theirs[index], part)
-        own.moment("sent", frame)
-        return taken
-
-    def cut(self, peer: NodeId, reason: str) -> None:
-        """Record that a peer broke the protocol."""
-        self.node.world.cuts.append((self.node.id, peer, reason))
-
-    def fetch_snapshot(
-        self,
-        from_node: NodeId,
-        name: str,
-        into: str,
-        *,
-        shard: int,
-        size: int,
-        done: Callable[[bool], None],
-    ) -> None:
-        """Copy a peer's snapshot file."""
-        node, world = self.node, self.node.world
-        data = world.machines[from_node].worker_of(shard).files.get(name)
-        refused = world.refuse_file is not None and world.refuse_file(from_node, name)
-        if not world.reaches(self.worker, from_node) or refused or (data and len(data) > size):
-            data = None
-
-        def finish() -> None:
-            fits = data is not None and len(data) <= self.worker.space.left
-            if data is not None and fits:
-                spoil, world.spoil_once = world.spoil_once, None
-                self.worker.files[into] = spoil(data) if spoil else data
-            done(fits)
-
-        node.soon(world.fetch_ms * MS, finish)

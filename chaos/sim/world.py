@@ -1,7 +1,7 @@
 """A simulated cluster: virtual time, one heap of events, and the links between the nodes.
 
-The simulated implementations of `cluster.ports` schedule into that heap, so the same seed gives the
-same run. Nothing sleeps: the caller advances the time until a condition holds.
+The simulated implementations of `cluster.ports` put their events on that heap, so the same seed
+gives the same run. Nothing sleeps: the caller advances the time until a condition holds.
 
 A link is one TLS connection: its frames arrive once and in order, or the connection is lost. The
 host relies on that for its own items (a Forward that came twice could be refused once and appended
@@ -25,6 +25,7 @@ from cluster.host import Host
 from cluster.levels import WORKERS_LEVEL
 from cluster.raft.messages import HostFrame, Item, RaftMessages, decode_frame, encode_frame
 from cluster.raft.state import LEADER, Group
+from cluster.raft.worker_frames import split_frame
 from cluster.state_machine.commands import Barrier
 from cluster.types import NodeId, ShardId
 
@@ -32,9 +33,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from chaos.sim.disk import SimStore
-    from chaos.sim.worker import Moment, SimWorker
+    from chaos.sim.worker import SimWorker, Watcher
     from cluster.membership.config import ClusterConfig
-    from cluster.ports import Batch
     from cluster.state_hash import StateHash
     from cluster.state_machine.commands import Command, Outcome
 
@@ -87,6 +87,8 @@ class World:
         delay_ms: tuple[float, float] = (5, 15),
         disk_ms: float = 4,
         members: SimMembers | None = None,
+        most_workers: int = 1,
+        late_frames: bool = False,
     ) -> None:
         self.seed = seed
         self.random = random.Random(seed)  # noqa: S311 - a seed reproduces, it does not protect
@@ -116,16 +118,16 @@ class World:
         self.last_arrival: dict[tuple[SimWorker, SimWorker], int] = {}
         self.unreachable: set[tuple[int, int]] = set()
         """(node, index) of workers to which no link is up, whatever their siblings have."""
-        self.most_workers = 1
+        self.most_workers = most_workers
         self.moves = 0
         """Starts with another number of workers."""
         self.cuts: list[tuple[NodeId, NodeId, str]] = []
         self.frames = 0
-        self.late_frames = False
+        self.late_frames = late_frames
         """Whether frames of a process that has ended still arrive, as from a socket buffer."""
         self.lives: list[Callable[[SimNode, str], object]] = []
         """Functions to call when a process has started or ended."""
-        self.moments: list[Callable[[SimWorker, Moment, bytes | Batch], object]] = []
+        self.moments: list[Watcher] = []
         """Functions to call at every step of every node; see `chaos.sim.worker.Moment`."""
         self.observe: list[Callable[[NodeId, NodeId, bytes], object]] = []
         self.make_host: Callable[..., Host] = lambda _worker, *parts, **named: Host(*parts, **named)
@@ -145,6 +147,10 @@ class World:
     def config(self, node_id: int) -> ClusterConfig:
         """The cluster configuration that node `node_id` uses."""
         return self.machines[NodeId(node_id)].members.config(NodeId(node_id))
+
+    def network_of(self, worker: SimWorker) -> SimNetwork:
+        """Return the links of a worker to the other nodes."""
+        return SimNetwork(self, worker)
 
     def choose_workers(self, node: SimNode) -> int:
         """The number of workers for a start."""
@@ -251,7 +257,7 @@ class World:
                     one.soon(self._delay(), partial(self._up, worker, b))
 
     def _down(self, worker: SimWorker, link: Lives) -> None:
-        node = worker.node
+        node = self.machines[worker.id]
         if worker.host is not None and link[1] == node.life:
             node.call(partial(worker.host.on_link_down, link[2]))
             if worker.service is not None:
@@ -301,7 +307,7 @@ class World:
 
     def arrive(self, a: SimWorker, b: SimWorker, take: Callable[[], object], arrival: int) -> None:
         """Call `take` in the receiving process at that time, unless the connection is lost."""
-        source, target, pair = a.node, b.node, (a.id, b.id)
+        source, target, pair = self.machines[a.id], self.machines[b.id], (a.id, b.id)
         lives = (source.life, target.life)
 
         def arrived() -> None:
@@ -420,6 +426,57 @@ class World:
         if not isinstance(result, Applied):
             raise AssertionError(f"not applied: {result}")  # noqa: TRY004 - what a test expects
         return result.outcome
+
+
+class SimNetwork:
+    """Implements `cluster.ports.Network` for one worker."""
+
+    def __init__(self, world: World, worker: SimWorker) -> None:
+        self.world, self.worker = world, worker
+
+    def send(self, to: NodeId, frame: bytes) -> bool:
+        """Send a host frame; if it is split among the peer's workers, each part may be lost."""
+        own, world = self.worker, self.world
+        own.moment("sending", frame)
+        theirs = world.machines[to].workers
+        if own.slot.count == len(theirs) == 1:
+            taken = world.carry(own.id, to, frame)
+        else:
+            taken = True
+            for index, part in split_frame(own.slot, len(theirs), frame):
+                taken &= world.carry_part(own, theirs[index], part)
+        own.moment("sent", frame)
+        return taken
+
+    def cut(self, peer: NodeId, reason: str) -> None:
+        """Record that a peer broke the protocol."""
+        self.world.cuts.append((self.worker.id, peer, reason))
+
+    def fetch_snapshot(
+        self,
+        from_node: NodeId,
+        name: str,
+        into: str,
+        *,
+        shard: int,
+        size: int,
+        done: Callable[[bool], None],
+    ) -> None:
+        """Copy a peer's snapshot file."""
+        node, world = self.worker.node, self.world
+        data = world.machines[from_node].worker_of(shard).files.get(name)
+        refused = world.refuse_file is not None and world.refuse_file(from_node, name)
+        if not world.reaches(self.worker, from_node) or refused or (data and len(data) > size):
+            data = None
+
+        def finish() -> None:
+            fits = data is not None and len(data) <= self.worker.space.left
+            if data is not None and fits:
+                spoil, world.spoil_once = world.spoil_once, None
+                self.worker.files[into] = spoil(data) if spoil else data
+            done(fits)
+
+        node.soon(world.fetch_ms * MS, finish)
 
 
 def _group(node: SimNode, shard: int) -> Group:
