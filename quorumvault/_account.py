@@ -158,7 +158,7 @@ class _Access:
         self, pool: Pool, token: Token, store: StateFile, previous: _Access | None = None
     ) -> None:
         self.pool, self._token, self._store = pool, token, store
-        self.session = Session(
+        self.session: Session = Session(
             pool.endpoints,
             State(),
             durable=store.path is not None,

@@ -18,8 +18,8 @@ from msgspec import Struct
 from chaos.history import Event, History, Op, Phase, Reply, wrapped_name
 from chaos.sim.account import contents, digest, element, ke1
 from chaos.sim.api import caller_of, received
+from chaos.sim.clock import SimClock
 from chaos.sim.event_loop import SimLoop
-from chaos.sim.node import SimClock
 from chaos.sim.plan import Job, Work
 from chaos.sim.units import CLUSTER
 from cluster.levels import ATTRIBUTION_LEVEL

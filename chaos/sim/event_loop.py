@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Generator
     from contextvars import Context
 
-    from chaos.sim.node import SimClock
+    from chaos.sim.clock import SimClock
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")

@@ -8,6 +8,7 @@ from __future__ import annotations
 import random
 from typing import TYPE_CHECKING, Literal, ParamSpec, Protocol, TypeVar
 
+from chaos.sim.clock import SimClock, VirtualTime
 from chaos.sim.disk import SimStore
 from chaos.sim.worker import SimWorker
 from cluster.components import NONCE_BYTES
@@ -28,12 +29,11 @@ if TYPE_CHECKING:
     from cluster.ports import Network
 
 
-class Surroundings(Protocol):
+class Surroundings(VirtualTime, Protocol):
     """What a node needs of the simulated cluster. `chaos.sim.world.World` implements it."""
 
     seed: int
     random: random.Random
-    now: int
     shards: int
     disk_ms: float
     members: SimMembers
@@ -58,47 +58,6 @@ class Surroundings(Protocol):
     def links_changed(self) -> None:
         """Bring links up or down after a node has started or ended."""
         ...
-
-
-class SimClock:
-    """A monotonic clock that may jump forwards, or run too fast or too slowly (I10)."""
-
-    def __init__(self, world: Surroundings) -> None:
-        self._world = world
-        self._rate = 1.0
-        self._ahead = 0
-        """How far local time was ahead of virtual time at `_since`."""
-        self._since = 0
-        self._true = True
-
-    def monotonic_ns(self) -> int:
-        """Local time."""
-        now = self._world.now
-        if self._true:
-            return now
-        return self._since + self._ahead + int((now - self._since) * self._rate)
-
-    def unix_s(self) -> float:
-        """Local time; a run begins in 1970."""
-        return self.monotonic_ns() / 1e9
-
-    def real_ns(self, local_ns: int) -> int:
-        """The virtual duration of a local duration."""
-        return int(local_ns / self._rate)
-
-    def jump(self, ns: int) -> None:
-        """Jump forwards."""
-        self._set(self._rate, ns)
-
-    def run(self, rate: float) -> None:
-        """Run `rate` times as fast as virtual time from now on."""
-        self._set(rate, 0)
-
-    def _set(self, rate: float, jump_ns: int) -> None:
-        local = self.monotonic_ns() + jump_ns
-        self._true = False
-        self._rate, self._since = rate, self._world.now
-        self._ahead = local - self._since
 
 
 P = ParamSpec("P")

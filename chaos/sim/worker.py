@@ -20,9 +20,10 @@ from cluster.types import HostStopped, NodeId
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from chaos.sim.clock import SimClock
     from cluster.host import Host
     from cluster.membership.config import ClusterConfig
-    from cluster.ports import Clock, Network
+    from cluster.ports import Network
     from cluster.raft.boot import BootState
     from cluster.workers import WorkerSlot
 
@@ -69,11 +70,7 @@ class Machine(Protocol):
     stamp_ms: float
     share_ms: float
     background_ms: float
-
-    @property
-    def clock(self) -> Clock:
-        """The clock of the machine."""
-        ...
+    clock: SimClock
 
     def soon(self, delay_ns: int, call: Callable[[], object]) -> None:
         """Call after `delay_ns`, unless the process ends before."""

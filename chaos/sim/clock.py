@@ -1,0 +1,52 @@
+"""The clock of one simulated machine, which may differ from the virtual time of the world."""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+
+class VirtualTime(Protocol):
+    """The true time of a simulation, in nanoseconds."""
+
+    now: int
+
+
+class SimClock:
+    """A monotonic clock that may jump forwards, or run too fast or too slowly (I10)."""
+
+    def __init__(self, world: VirtualTime) -> None:
+        self._world = world
+        self._rate = 1.0
+        self._ahead = 0
+        """How far local time was ahead of virtual time at `_since`."""
+        self._since = 0
+        self._true = True
+
+    def monotonic_ns(self) -> int:
+        """Local time."""
+        now = self._world.now
+        if self._true:
+            return now
+        return self._since + self._ahead + int((now - self._since) * self._rate)
+
+    def unix_s(self) -> float:
+        """Local time; a run begins in 1970."""
+        return self.monotonic_ns() / 1e9
+
+    def real_ns(self, local_ns: int) -> int:
+        """The virtual duration of a local duration."""
+        return int(local_ns / self._rate)
+
+    def jump(self, ns: int) -> None:
+        """Jump forwards."""
+        self._set(self._rate, ns)
+
+    def run(self, rate: float) -> None:
+        """Run `rate` times as fast as virtual time from now on."""
+        self._set(rate, 0)
+
+    def _set(self, rate: float, jump_ns: int) -> None:
+        local = self.monotonic_ns() + jump_ns
+        self._true = False
+        self._rate, self._since = rate, self._world.now
+        self._ahead = local - self._since
