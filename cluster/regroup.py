@@ -1,7 +1,8 @@
-"""The stores and stamps of a node for another number of workers (I4, I8; worker-stores.md).
+"""Computes a node's stores and stamps for a new number of workers (I4, I8; worker-stores.md).
 
 Rows of a shard are copied unchanged. Ledger totals, marks and the head of the audit trail belong to
-a whole store, and are divided or joined. Nothing here writes: `node.move` has the order of steps.
+a whole store, so they are divided or joined. This module writes nothing itself. `node.move` does
+the writing, in an order that survives a crash.
 """
 
 from __future__ import annotations
@@ -31,10 +32,11 @@ if TYPE_CHECKING:
     Stores = Sequence[tuple[ReadView, BootState]]
     """The booted stores of all workers of a node, in their order."""
     _Rows = Iterator[tuple[int, Table, bytes, bytes]]
-    """The new worker, table, key and value; for `records` a key prefix and packed rows."""
+    """Rows as the index of the new worker, table, key and value. For the table `records`, the key
+    is a prefix and the value holds many packed rows."""
 
 BATCH_BYTES: Final = 4 << 20
-"""Keys and values in memory at one time, for all new stores together."""
+"""The most bytes of keys and values that are held in memory, for all new stores together."""
 _STORE_ROWS: Final = (schema.META_IDENTITY, schema.META_LEDGER, schema.META_AUDIT_HEAD)
 
 
@@ -54,7 +56,7 @@ def newest_head(heads: Iterable[bytes | None]) -> bytes:
 def regroup(sources: Stores, config: ClusterConfig, workers: int) -> Iterator[tuple[int, Batch]]:
     """Yield the writes that fill empty stores, each with the index of its worker.
 
-    Identities come last, so an unfinished store does not boot.
+    The identity row of each store comes last, so that an unfinished store does not boot.
 
     Raises:
         StoreForeignError: a source has a row that this version does not know.
@@ -96,7 +98,11 @@ def regrouped_stamps(
 
 
 def same_contents(sources: Stores, copies: Stores, shards: int) -> bool:
-    """Whether nothing was lost or changed. `boot` has compared records and ledger with hashes."""
+    """Whether the copies have the same contents as the sources.
+
+    For records and ledger it is enough to compare hashes, because `boot` has already checked the
+    rows of each store against them.
+    """
     pairs = zip_longest(_contents(sources, shards), _contents(copies, shards))
     return all(source == copy for source, copy in pairs)
 
@@ -130,7 +136,7 @@ def _events(sources: Stores, owners: Sequence[int]) -> _Rows:
 
 
 def _shards(sources: Stores, owners: Sequence[int]) -> _Rows:
-    """Leaves out the staging slot, which every start deletes."""
+    """Yield the rows of each shard, except a half-installed snapshot, which a start deletes."""
     for store, state in sources:
         for group in state.groups:
             shard, worker = group.shard, owners[group.shard]
@@ -144,7 +150,7 @@ def _shards(sources: Stores, owners: Sequence[int]) -> _Rows:
 
 
 def _ledger(sources: Stores, owners: Sequence[int], workers: int) -> _Rows:
-    """In the order of the keys, so that LMDB writes each page once."""
+    """Yield the ledger rows in the order of their keys, so that LMDB writes each page once."""
     rows, hashes = [0] * workers, [state_hash.EMPTY_HASH] * workers
     tables = [store.items("ledger", *schema.WHOLE_TABLE) for store, _ in sources]
     for key, value in heapq.merge(*tables):
@@ -158,7 +164,7 @@ def _ledger(sources: Stores, owners: Sequence[int], workers: int) -> _Rows:
 
 
 def _marks(sources: Stores, owners: Sequence[int], workers: int) -> _Rows:
-    """Every new worker remembers the latest start of a peer that any old one saw."""
+    """Yield the marks of peers, each with the peer's latest start that any old worker has seen."""
     for peer in sorted({peer for _, state in sources for peer in state.marks}):
         rows = [state.marks[peer] for _, state in sources if peer in state.marks]
         latest = max(rows, key=lambda row: row.incarnation)

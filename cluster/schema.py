@@ -1,7 +1,9 @@
-"""The keys and row types of the tables in a node's store, except those of records and ledger.
+"""The keys and row types of the tables in a node's store.
 
-Each shard has one row in `group` with all values that must change together, so that a crash cannot
-separate, say, the commit index from the applied one (I8). Rows are msgpack arrays with a version
+The row types of the tables `records` and `ledger` are in `cluster.state_machine`.
+
+Each shard has one row in `group` with all values that must change together. So a crash cannot
+separate, say, the commit index from the applied index (I8). Rows are msgpack arrays with a version
 tag. The store adds and checks a MAC over table, key and value.
 """
 
@@ -24,9 +26,9 @@ ShardNumber = Annotated[int, Meta(ge=0, lt=256)]
 
 
 class ShardMark(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """The durable log position of a node in one shard; it goes back only on a rolled-back disk.
+    """The durable log position of a node in one shard. Only a disk rollback lowers it.
 
-    `last_index` is the last index of an entry of this very term, or 0 if there is none yet.
+    `last_index` is the index of the last entry that was written in `term`, or 0 if there is none.
     """
 
     shard: ShardNumber
@@ -82,7 +84,8 @@ class GroupRow(Struct, frozen=True, array_like=True, tag=1, forbid_unknown_field
     revision: int = 0
     """Highest cluster file revision of an applied membership change."""
     ledger: bool = True
-    """The ledger of this shard is complete: always for founders, after the merge for others."""
+    """Whether this node's ledger is complete for the shard. A founding node's always is. A node
+    that joins later must first merge the ledgers of its peers."""
 
 
 class MarkRow(Struct, frozen=True, array_like=True, tag=1, forbid_unknown_fields=True):
@@ -105,11 +108,11 @@ def founding_group(
 ) -> GroupRow:
     """Return the row of a shard in an empty directory; see FIRST_TERM.
 
-    `voters` are the founding members, also on a node that joins later (`ledger` is then false). It
-    is not among them, so it starts no election until the log or a snapshot has added it.
+    `voters` are always the founding members. A node that joins later (with `ledger` false) is not
+    among them, so it starts no election until the log or a snapshot has made it a voter.
 
-    The founders of a restored vault begin at a higher `index`. A node that joins them does not, so
-    it cannot follow their log without a snapshot.
+    The founders of a restored vault begin at a higher `index`. A node that joins them later begins
+    at FIRST_INDEX, so it needs a snapshot before it can follow their log.
     """
     return GroupRow(
         term=FIRST_TERM,
@@ -144,7 +147,7 @@ def log_value(term: int, kind: int, data: bytes) -> bytes:
 
 
 def split_log_value(value: bytes) -> tuple[int, int, bytes]:
-    """(term, kind, data)."""
+    """Return the term, kind and data of a value in `log`."""
     return int.from_bytes(value[:8], "big"), value[8], value[9:]
 
 
@@ -154,12 +157,12 @@ def record_prefix(shard: ShardId, slot: int) -> bytes:
 
 
 def slot_range(shard: ShardId, slot: int) -> tuple[bytes, bytes]:
-    """(lo, hi) of one slot of a shard in `records`."""
+    """Return the range of keys in `records` that belongs to one slot of a shard."""
     return record_prefix(shard, slot), record_prefix(shard, slot + 1)
 
 
 def outbox_key(shard: int, index: int = 0, position: int = 0) -> bytes:
-    """Key of an account event in `meta`, where releases without an audit trail ignore it."""
+    """Key of an account event. It is in `meta`, so that older releases ignore the row."""
     return b"event/" + u16(shard) + u64(index) + u32(position)
 
 
@@ -179,4 +182,4 @@ def marks_key(node: NodeId) -> bytes:
 
 
 WHOLE_TABLE: Final = (b"", b"\xff" * 48)
-"""(lo, hi) beyond every key of any table."""
+"""A range of keys that includes all keys of any table."""

@@ -1,8 +1,8 @@
 """The state hash of a shard, updated with every record (I8: equal index, equal hash).
 
 It is the sum mod 2^256 of SHA-256(record_id ‖ canonical value) over all records. A change costs two
-hashes, and the order does not matter. It detects faults such as a lost record or a flipped bit. It
-is not secure against chosen records, and nothing secret depends on it.
+hashes, and the order does not matter. It detects faults such as a lost record or a flipped bit. An
+attacker who chooses records can make two states collide, so no secret depends on this hash.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ def combine(state: StateHash, change: StateHash) -> StateHash:
 
 
 def encode_hash(state: StateHash) -> bytes:
-    """32 bytes, big-endian."""
+    """Return the hash as 32 bytes, big-endian."""
     return state.to_bytes(STATE_HASH_BYTES, "big")
 
 

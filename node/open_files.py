@@ -1,4 +1,4 @@
-"""The files that a worker keeps open, and what it means when one is no longer at its path.
+"""Notices when a file that a worker keeps open has been deleted, moved or replaced.
 
 Sinks and SoftHSM open their files by name for each use, so they are not listed here.
 """
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 class OpenFiles:
-    """Create it when the worker has opened all its files."""
+    """The open files of one worker. Create this object after the worker has opened all of them."""
 
     def __init__(self, opened: OpenedNode) -> None:
         folder, store = opened.directory.path, opened.store.file
@@ -25,7 +25,8 @@ class OpenFiles:
         if opened.trail is not None:
             names = (FILE_NAME, f"{FILE_NAME}-wal")
             self._data += [OpenFile(folder / DIRECTORY_NAME / name) for name in names]
-            # Held open only so that it can be saved with the data: no start works without it.
+            # A node cannot start without its identity file. Keeping the file open lets an operator
+            # rescue it together with the data if the directory is deleted.
             opened.closing.enter_context((folder / IDENTITY_NAME).open("rb"))
             self._data.append(OpenFile(folder / IDENTITY_NAME))
             others.append(folder / LOCK_NAME)
@@ -38,7 +39,10 @@ class OpenFiles:
         return tuple(str(file.path) for file in self._data if file.is_gone())
 
     def alarms(self) -> tuple[str, ...]:
-        """One alarm for each other file that is gone; none while a restart would lose data."""
+        """Return an alarm for each missing file that a restart would simply create again.
+
+        These alarms advise a restart, so there are none while a restart would lose data.
+        """
         gone = [file.path for file in self._others if file.is_gone()]
         if not gone or self.lost():
             return ()

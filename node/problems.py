@@ -1,4 +1,4 @@
-"""Problems (RFC 9457): how a request ends that does not succeed (I12).
+"""The error responses of the client API, which RFC 9457 calls problems (I12).
 
 `charged` tells whether *this request* charged the attempt, not whether any request did:
 
@@ -39,9 +39,10 @@ PROBLEM_CONTENT_TYPE: Final = "application/problem+json"
 STEP_UP_CHALLENGE: Final = (
     'Bearer realm="quorumvault", error="insufficient_user_authentication", max_age="0"'
 )
-"""RFC 9470, section 3. With a higher `max_age`, the issuer might reuse a blocked sign-in."""
+"""Asks the client for a new sign-in (RFC 9470, section 3). `max_age` is 0, because otherwise the
+issuer might make the new token from the sign-in that was just refused."""
 RETRY_AFTER_S: Final = 1
-"""The default Retry-After; an election takes about two seconds, a busy moment less."""
+"""The default Retry-After; an election takes about two seconds, and an overload usually less."""
 
 
 class Charged(StrEnum):

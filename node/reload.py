@@ -5,9 +5,9 @@ nothing and raise an alarm until the next successful reload. The files are read 
 applied in one step on the event loop, so that no request and no handshake sees half of the change.
 The checks are those of a start.
 
-While its certificate is due, a node also looks for a renewed one by itself. That needs no admin
-call, which an expired certificate would make impossible. It reads only the TLS files, so that it
-never applies a node.toml that somebody is still editing.
+While its certificate is due for renewal, a node also looks for a new one by itself. It must not
+wait for an admin call, because an expired certificate would make that call impossible. In this case
+it reads only the TLS files, so that it never applies a node.toml that somebody is still editing.
 """
 
 from __future__ import annotations
@@ -75,10 +75,10 @@ class Reloader:
         self._reload_error = ""
         self._renewal_error = ""
         self._seen_error = ""
-        """From the last look at the TLS files; it counts if the next look finds it again."""
+        """The error of the last read of the TLS files. It is reported only if it occurs twice."""
 
     def adopt(self, cluster: ClusterFile) -> None:
-        """Check against a newer cluster file, in which this node may have other addresses."""
+        """Use a newer cluster file for later checks; this node may have other addresses in it."""
         self._cluster = cluster
         self._entry = next((e for e in cluster.nodes if e.id == self._entry.id), self._entry)
 
@@ -123,7 +123,7 @@ class Reloader:
             await self.load_renewal()
 
     async def load_renewal(self) -> None:
-        """Use the TLS files on disk, if the running certificate is due and they have a new one."""
+        """If the certificate in use is due for renewal and the files have a new one, load it."""
         if not tls_files.is_due(self.running.pair.chain, self._entry, dt.datetime.now(dt.UTC)):
             return
         async with self._lock:
@@ -135,7 +135,8 @@ class Reloader:
                     self._record("renewal", found)
             except (ConfigError, CertificateError, OSError) as error:
                 line = " ".join(str(error).split())
-                if line == self._seen_error != self._renewal_error:  # not just a copy in progress
+                # An error that occurs only once may come from a file that was still being copied.
+                if line == self._seen_error != self._renewal_error:
                     self._renewal_error = line
                     self._record_refusal("renewal", line)
                 self._seen_error = line

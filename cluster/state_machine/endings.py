@@ -1,8 +1,9 @@
 """The locks and deletions that a node knows of, by log index (vault-backup.md).
 
-A locked or deleted account keeps a record without a registration. A node reads every record when it
-starts or installs a snapshot, and collects those. Later endings come from the log. So the journal
-is complete without a table on disk, and queries do not read the store.
+A lock or a deletion is called an ending. After it, the account keeps a record without a
+registration. A node reads every record when it starts or installs a snapshot, and collects such
+records then. It learns of later endings as it applies the log. So the journal is complete without a
+table on disk, and queries do not read the store.
 """
 
 from __future__ import annotations
@@ -17,12 +18,13 @@ if TYPE_CHECKING:
     from cluster.state_machine.record import Record
 
 ENTRY: Final = struct.Struct(">32sQ?")
-"""Record id, era, locked."""
+"""One entry of the journal: the record id, the era, and whether the record is locked."""
 
 
 def entry_of(record_id: bytes, record: Record) -> bytes:
     """The entry for a locked or deleted record; empty for any other."""
-    # In the first era of a life nothing has ended yet: the record only has a pending registration.
+    # A record in the first era of its epoch has never been locked or deleted. If it has no active
+    # registration, its first one is still pending.
     if record.active is not None or record.era % EPOCH_SPAN == 0:
         return b""
     return ENTRY.pack(record_id, record.era, record.locked)
@@ -36,7 +38,7 @@ class Journal:
         """The log index of the most recently loaded state."""
         self._loaded = b""
         self._applied: dict[bytes, tuple[int, bytes]] = {}
-        """Index and entry by record id, oldest first."""
+        """For each record id, the log index and the entry of its ending; the oldest comes first."""
 
     def load(self, index: int, entries: bytes) -> None:
         """Load the endings found in the state at `index`; their own log indices are unknown."""

@@ -162,14 +162,12 @@ class StatusReport(Struct, frozen=True):
 
 
 class Counts(Struct, frozen=True):
-    """Numbers since the process began."""
+    """Totals since the process started."""
 
     attempts: int
-    """Charges proposed by this node that have any outcome."""
+    """Charges that this node proposed and that were applied, whatever their outcome."""
     lockouts: int
-    """Records that became locked in the log that this node applied, so every node counts all of
-    them.
-    """
+    """Records that became locked. All nodes apply the same log, so each counts all of them."""
     requests: int
     """Client requests answered by this node."""
     errors: int

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 BATCHES: Final = 1_000
 """Number of recent batches in the p99; a busy node writes that many in a few seconds."""
 LAG_S: Final = 10.0
-"""The period for the worst delay of the event loop."""
+"""The status shows the longest delay of the event loop within this period."""
 TICKS: Final = 256
 """Number of ticks kept: more than there are in LAG_S, as a tick is 50 ms."""
 

@@ -29,14 +29,15 @@ if TYPE_CHECKING:
     from node.workers.group import WorkerGroup
 
 SILENT_S: Final = 2.0
-"""A node is not ready while a worker owes an answer for this long; its shards elect others."""
+"""A node is not ready while one of its workers has not answered for this long. By then, the shards
+of that worker elect leaders on other nodes."""
 HUNG_ROUNDS: Final = 30
-"""The node ends when a worker owes one answer for this many rounds of `watch`. Rounds are counted,
-not seconds, so that a pause of the whole machine ends no node."""
+"""The node exits when a worker has not answered for this many calls of `watch`. Calls are counted
+instead of seconds, so that a pause of the whole machine does not make the node exit."""
 
 
 class Overview:
-    """Runs in the manager. What it has of other workers is as old as the last refresh."""
+    """Combines the reports of all workers. Those of other workers date from the last refresh."""
 
     def __init__(
         self, group: WorkerGroup, own: Worker, client_checks: Callable[[], tuple[HealthCheck, ...]]
@@ -48,7 +49,7 @@ class Overview:
         self._metrics = Poll(group, Worker.metrics, own)
         self.health = Health(self._read)
         self.links: tuple[LinkReport, ...] = ()
-        """Read together with the health checks; so are the listeners."""
+        """The links and the listeners are updated whenever the health checks are."""
         self.listeners: tuple[ListenerReport, ...] = ()
 
     async def start(self, closing: AsyncExitStack) -> None:
@@ -58,7 +59,7 @@ class Overview:
             await poll.start()
 
     async def watch(self) -> None:
-        """Refresh the inputs of `health`, and end the node if a worker hangs; once a second."""
+        """Refresh the inputs of `health`, and exit if a worker hangs. Call this once a second."""
         await self._states.refresh()
         for index, rounds in self._states.count_round().items():
             if rounds >= HUNG_ROUNDS:
@@ -70,7 +71,7 @@ class Overview:
             await asyncio.gather(self._states.refresh(), self._activity.refresh())
 
     def activity(self) -> Activity:
-        """The sums, and the slowest worker's times."""
+        """Return the totals of all workers, and the timings of the slowest one."""
         parts = self._activity.latest()
         return Activity(
             merge.summed([each.counts for each in parts]),

@@ -38,11 +38,12 @@ if TYPE_CHECKING:
     from node.status.overview import Overview
 
 MAX_ERROR: Final = 200
-"""Characters of a link's error that are shown: the peer may have chosen some of them."""
+"""A link's error is cut to this many characters, because the peer may have chosen its text."""
 MAX_SUBJECT: Final = 256
 """Characters of a certificate's subject that are shown."""
 MAX_JWKS_FAILURES: Final = 8
-"""Tenants that are named, those without keys first; a broken network makes all of them fail."""
+"""The status names at most this many tenants whose keys could not be fetched, because a network
+outage affects all tenants. Those without any keys come first."""
 
 
 def certificate_lines(

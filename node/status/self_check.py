@@ -37,11 +37,13 @@ if TYPE_CHECKING:
     from node.reload import Reloader
 
 LISTENER_EVERY_S: Final = 15.0
-"""A failure, a reload and a new address cause a handshake at the next tick."""
+"""The interval between two checks of the listener. After a failure, a reload or a new address,
+the next tick checks it at once."""
 HANDSHAKE_S: Final = 3.0
 WRONG_CLOCK_EVERY_S: Final = 5.0
 CLOCKS_EVERY_S: Final = 120.0
-"""For a drift. A step of this node's clock and a new link cause a measurement at once."""
+"""The interval between two comparisons of the clocks, which is enough to notice a drift. If this
+node's clock jumps or a link comes up, they are compared at once."""
 CLOCK_STEP_S: Final = 2.0
 
 
@@ -85,8 +87,9 @@ class SelfCheck:
         self._tenants = tenants
         self._listener = client_checks.NOT_CHECKED
         self._peer_clocks: dict[NodeId, tuple[float, float]] = {}
-        """Bounds of each peer's clock minus the monotonic one. They outlast a failed measurement,
-        because a clock that is far off makes the peers' certificates look invalid."""
+        """For each peer, the lower and upper bound of its wall clock minus our monotonic clock.
+        They are kept when a measurement fails: if our wall clock is far off, the peers'
+        certificates look invalid, and no new measurement can succeed."""
         self.clock_offset_s = 0.0
         self._failed_before = True
         self._dialled: tuple[str, RunningConfig] | None = None
@@ -95,7 +98,7 @@ class SelfCheck:
         self._tasks: dict[str, asyncio.Task[None]] = {}
 
     def checks(self) -> tuple[HealthCheck, ...]:
-        """The client checks now."""
+        """Return the current results of the checks for faults that would stop clients."""
         running, now = self._reloader.running, dt.datetime.now(dt.UTC)
         problems = {
             "certificate": certificate_problem(running.pair, now),
@@ -149,7 +152,11 @@ class SelfCheck:
         self.clock_offset_s = client_checks.clock_offset_s(offsets, members)
 
     async def _ahead_of(self, peer: NodeId) -> float:
-        """How far this clock is ahead of the peer's at least; a slow answer adds nothing."""
+        """Return how far this node's clock is ahead of the peer's, in seconds.
+
+        It is the smallest difference that fits the measurement, so a slow answer cannot make a
+        correct clock look wrong.
+        """
         asked_at = time.monotonic()
         theirs = await self._links.read_clock(peer)
         if theirs is not None:

@@ -30,7 +30,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 MANAGER: Final = 0
-"""The worker that starts the others, and runs what a node has only once."""
+"""The worker that starts the others, and runs the parts that a node has only once."""
 PASSED_ON: Final = (BackupRefused, HostStopped)
 """Exceptions that reach the caller in another process; any other becomes a ChannelError."""
 MAX_MESSAGE_BYTES: Final = (1 << 32) - 1
