@@ -81,7 +81,7 @@ def altered(rows):
         (lambda r: [*r, r[0][:50]], 9, "trail:6: not a whole audit line"),
     ],
 )
-def test_verify_names_the_change(rows, change, code, words):
+def test_verify_reports_how_a_trail_was_changed(rows, change, code, words):
     result = verify(change(rows))
     assert words in result.stdout
     assert result.exit_code == code
@@ -98,7 +98,7 @@ def test_a_gap_is_reported_unless_another_trail_fills_it(rows):
     assert "skipped" not in verify(behind + rows).stdout
 
 
-def test_show_has_each_event_once_and_no_control_characters(rows):
+def test_show_lists_each_event_once_without_control_characters(rows):
     verify(rows + exported("two", 2) + rows)
     shown = run("show trail").stdout
     assert (shown.count("locked"), shown.count("request"), shown.count("\n")) == (1, 4, 7)
@@ -107,7 +107,7 @@ def test_show_has_each_event_once_and_no_control_characters(rows):
 
 
 @pytest.mark.usefixtures("rows")
-def test_commands_on_the_cluster_directory_form_a_chain():
+def test_commands_on_the_cluster_directory_are_audited_in_a_hash_chain():
     for name in ("ada", "bob"):
         record_command(Path(), "certs issue", holder=f"operator {name}")
     assert run("verify audit.jsonl --ca ca.pem").exit_code == 0

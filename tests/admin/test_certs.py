@@ -60,7 +60,7 @@ def fits(folder, suffix="") -> bool:
     return True
 
 
-def test_a_renewed_node_is_the_same_node_with_another_key(created, directory):
+def test_a_renewed_certificate_keeps_the_node_identity_and_has_a_new_key(created, directory):
     folder = directory / "nodes" / "2"
     before = {name: (folder / name).read_bytes() for name in ("cert.pem", "key.pem")}
     assert run("renew", directory, "--node", 2).exit_code == 0
@@ -75,7 +75,7 @@ def test_a_renewed_node_is_the_same_node_with_another_key(created, directory):
     assert not (other / "key.pem.old").exists()
 
 
-def test_all_renews_every_node_and_the_operator(created, directory):
+def test_the_all_option_renews_every_node_and_the_operator(created, directory):
     assert run("renew", directory, "--all", "--days", 50).exit_code == 0
     assert identity(directory / "operator", created[1]) == OperatorIdentity("operator")
     listed = json.loads(run("list", directory, "-o", "json").stdout)["certificates"]

@@ -50,7 +50,7 @@ def refused(directory, command):
     return result
 
 
-def test_the_ends_are_a_week_apart_after_creation_renewal_and_rotation(directory):
+def test_node_certificates_expire_a_week_apart_after_creation_renewal_and_rotation(directory):
     def days():
         found = (read_tls_files(directory, f"nodes/{n}").own for n in range(1, 6))
         return [(each.not_valid_after_utc - each.not_valid_before_utc).days for each in found]
@@ -62,7 +62,7 @@ def test_the_ends_are_a_week_apart_after_creation_renewal_and_rotation(directory
     assert first == second == days() == [398, 391, 384, 377, 370]
 
 
-def test_a_timer_renews_what_is_due_once(directory):
+def test_a_timer_renews_each_due_certificate_once(directory):
     for folder, days_left in (("nodes/1", 101), ("nodes/2", 99), ("operator", -5)):
         age(directory, folder, days_left)
     (directory / "nodes/3/key.pem").write_text("")
@@ -75,7 +75,7 @@ def test_a_timer_renews_what_is_due_once(directory):
 
 
 @pytest.mark.parametrize("rename", [0, 1])
-def test_the_pair_is_usable_after_a_crash(directory, monkeypatch, rename):
+def test_certificate_and_key_still_match_after_a_crash(directory, monkeypatch, rename):
     for option in (("--node", 1), ("--operator", "operator")):
         with monkeypatch.context() as patch:
             fail_at(patch, "replace", rename)
@@ -124,7 +124,7 @@ def test_a_certificate_that_differs_from_the_request_is_refused(
     assert (code, message in line) == (2, True), line
 
 
-def test_a_host_that_the_node_uses_is_needed_even_on_loopback(created, directory, external):
+def test_a_certificate_must_name_every_host_of_the_node_even_loopback(created, directory, external):
     uri = f"quorumvault://{created[1].cluster.cluster_id}/node/2"
     command = external.command(extension=f"subjectAltName=URI:{uri}")
     assert "it lacks name 127.0.0.1;" in refused(directory, command)[1]
@@ -134,7 +134,7 @@ def test_an_unknown_authority_is_refused(directory, tmp_path):
     assert "root to ca.pem" in refused(directory, ExternalCa(tmp_path).command())[1]
 
 
-def test_a_restored_vault_needs_the_mark(created, directory, external):
+def test_a_certificate_for_a_restored_vault_must_name_the_restore(created, directory, external):
     point = Restore(epoch=7, revision=0, guesses=3, nonce="0" * 32, files=(), backups=(), ended=())
     restored = msgspec.structs.replace(created[1].cluster, restore=point)
     cluster_file.save(directory / "cluster.json", restored)
@@ -164,7 +164,9 @@ def test_a_failing_command_changes_nothing(directory, monkeypatch, command, code
     assert (found, message in line) == (code, True), line
 
 
-def test_a_backup_leads_through_its_intermediate_to_the_root(created, directory, external):
+def test_the_certificate_of_a_backup_chains_through_its_intermediate_to_the_root(
+    created, directory, external
+):
     renewed(directory, "--node", 2, "--sign-command", external.command())
     tls, cluster = read_tls_files(directory, "nodes/2"), created[1].cluster
     summary = Summary(id=new_id(0, 2), cluster_id=cluster.cluster_id, epoch=0, node=2, time=0)
@@ -176,7 +178,9 @@ def test_a_backup_leads_through_its_intermediate_to_the_root(created, directory,
     assert not authorities_of(read_tls_files(directory, "nodes/3").own, tls.chain, tls.authorities)
 
 
-def test_an_external_root_outlasts_a_rotation_and_renames_no_state(created, directory, external):
+def test_an_external_root_survives_a_rotation_and_keeps_the_names_of_state_files(
+    created, directory, external
+):
     before, after = (_default_state(each / "ca.pem", "a", "b") for each in (created[0], directory))
     assert before == after
     take_rotation_steps(directory, *ROTATION_STEPS)

@@ -20,7 +20,7 @@ def create(*arguments: str, nodes=NODES, name="prod") -> subprocess.CompletedPro
     return forked.run(["cluster", "create", *arguments, "--name", name, *options])
 
 
-def test_it_writes_private_keys_for_their_owner_only_and_no_custodians_words(tmp_path: Path):
+def test_private_keys_are_readable_only_by_their_owner_and_no_mnemonics_are_stored(tmp_path: Path):
     done = create(str(tmp_path / "c"))
     assert done.returncode == 0, done.stderr
     lines = done.stdout.splitlines()
@@ -51,7 +51,7 @@ def test_a_cluster_is_created_once(tmp_path: Path):
     assert (tmp_path / "c" / "cluster.json").read_bytes() == before
 
 
-def test_without_a_place_for_the_words_nothing_is_created(tmp_path: Path):
+def test_nothing_is_created_without_a_destination_for_the_mnemonics(tmp_path: Path):
     shares = tmp_path / "shares"
     assert create(str(tmp_path / "one"), "--shares-dir", str(shares)).returncode == 0
     refused = create(str(tmp_path / "two"), "--shares-dir", str(shares))

@@ -83,7 +83,7 @@ def test_a_dry_run_says_what_is_lost_and_needs_no_authority_key(lost):
 
 
 @pytest.mark.parametrize("damage", [flip, cut, Path.unlink])
-def test_a_damaged_backup_is_passed_over_only_on_request(lost, damage):
+def test_a_damaged_backup_is_skipped_only_on_request(lost, damage):
     damage(lost.shard_file(newest := lost.backup(2, 1, 20)))
     lost.refuses(7, "no other whole backup", *lost.restore)
     older = lost.backup()
@@ -101,7 +101,7 @@ def test_half_written_and_damaged_earlier_backups_are_warnings(lost):
     assert (used(plan), len(plan["warnings"])) == ({last: [0, 1], first: []}, 2)
 
 
-def test_storage_that_is_away_empty_or_of_another_vault(lost):
+def test_storage_that_is_missing_empty_or_of_another_vault_is_refused(lost):
     lost.refuses(7, "no usable backup", *lost.restore)
     other = uuid.uuid4()
     (lost.storage / f"vault-{other}").mkdir()
@@ -119,7 +119,7 @@ def test_full_storage_leaves_the_directory_as_it_is(lost, monkeypatch):
     lost.refuses(4, "full", *lost.restore)
 
 
-def test_a_backup_counts_only_under_a_present_or_former_authority(lost):
+def test_a_backup_is_accepted_only_from_a_current_or_former_authority(lost):
     other = certificates.create_authority("demo")
     issued = issue_for_node(other, lost.cluster, lost.cluster.node(1))
     key_pair.exchange(lost.directory / "nodes/1", issued)
@@ -129,7 +129,7 @@ def test_a_backup_counts_only_under_a_present_or_former_authority(lost):
     assert lost.prepare()["changed"]
 
 
-def test_a_node_of_the_old_life_cannot_claim_the_new_one(lost, created_vault):
+def test_a_node_from_before_the_restore_cannot_claim_the_new_life(lost, created_vault):
     lost.backup()
     lost.prepare()
     writer = lost.writer
@@ -155,7 +155,7 @@ def test_a_wrong_option_is_named(lost, code, options):
     lost.refuses(code, options.split()[0], *lost.restore, *options.split())
 
 
-def test_a_seat_moves_with_its_ports(lost):
+def test_a_seat_can_move_to_another_host_with_its_ports(lost):
     lost.backup()
     moved = lost.cluster.node(2).client.replace("127.0.0.1", "127.0.0.2")
     lost.prepare("--host", "2=127.0.0.2")
@@ -190,7 +190,7 @@ def test_an_old_copy_of_the_directory_never_repeats_an_epoch(lost):
     lost.refuses(8, "the vault was restored", *lost.restore)
 
 
-def test_a_repeated_command_keeps_the_life_unless_it_chooses_otherwise(lost):
+def test_repeating_the_command_keeps_the_life_unless_it_selects_other_backups(lost):
     older, _ = lost.backup(), lost.backup(2, 1, 15)
     lost.deleted(ADA, nodes=(1, 2, 3), hour=2)
     first = lost.prepare()
@@ -202,7 +202,7 @@ def test_a_repeated_command_keeps_the_life_unless_it_chooses_otherwise(lost):
     assert [each.name[-2:] for each in lost.cluster.restore.ended] == ["n1", "n3"]
 
 
-def test_what_ended_in_a_restored_vault_counts_only_for_the_same_backup(lost):
+def test_locks_and_deletions_in_a_restored_vault_apply_only_to_the_same_backup(lost):
     older, _ = lost.backup(), lost.backup(2, 1, 15)
     lost.prepare("--backup", older)
     lost.deleted(ADA, hour=2, through=lost.cluster.epoch * EPOCH_SPAN + 9)
@@ -214,7 +214,7 @@ def test_what_ended_in_a_restored_vault_counts_only_for_the_same_backup(lost):
 
 
 @pytest.mark.slow
-def test_it_can_be_run_again_after_a_failure_at_each_rename(lost, monkeypatch):
+def test_a_restore_can_be_repeated_after_a_failure_at_any_rename(lost, monkeypatch):
     lost.backup()
     before, rename = lost.cluster, os.replace
 
@@ -252,14 +252,16 @@ def test_a_survivor_is_backed_up_first(lost, monkeypatch):
 
 
 @pytest.mark.parametrize("days", [-2, 3650])
-def test_a_clock_outside_the_operators_certificate_is_refused(lost, monkeypatch, days):
+def test_a_clock_outside_the_validity_of_the_operator_certificate_is_refused(
+    lost, monkeypatch, days
+):
     lost.backup()
     wrong = time.time() + days * DAY_S
     monkeypatch.setattr(time, "time", lambda: wrong)
     lost.refuses(2, "set the clock", *lost.restore)
 
 
-def test_a_clock_before_the_backup_is_refused(lost):
+def test_a_clock_earlier_than_the_backup_is_refused(lost):
     lost.backup(hour=(time.time() - NOON) // 3600 + 48)
     lost.refuses(2, "set the clock", *lost.restore)
 
@@ -278,14 +280,14 @@ def test_the_epoch_rises_with_any_clock(last, day, epoch):
     assert next_epoch(last, FIRST_DAY + day * DAY_S) == epoch
 
 
-def test_a_later_life_does_not_displace_the_backup_that_was_asked_for(lost):
+def test_a_backup_of_a_later_life_does_not_displace_the_requested_backup(lost):
     wanted = lost.backup()
     lost.prepare()
     lost.backup(2, 1, index=1)  # a forged index, which makes it look like an earlier state
     assert used(lost.prepare("--backup", wanted)) == {wanted: [0, 1]}
 
 
-def test_a_node_that_runs_with_an_unusable_certificate_is_not_lost(lost, tmp_path):
+def test_a_running_node_with_an_unusable_certificate_is_not_treated_as_lost(lost, tmp_path):
     lost.backup()
     with closing(AdminServers(tmp_path)) as servers:
         *others, last = lost.cluster.nodes
@@ -295,7 +297,7 @@ def test_a_node_that_runs_with_an_unusable_certificate_is_not_lost(lost, tmp_pat
         assert lost.prepare("--without", 5)["changed"]
 
 
-def test_lists_of_a_life_that_the_directory_lacks_are_not_dropped(lost):
+def test_deletion_lists_of_a_life_that_the_directory_does_not_know_stop_the_restore(lost):
     old = lost.cluster
     lost.backup()
     epoch = lost.prepare()["epoch"]
@@ -315,7 +317,7 @@ def test_a_node_and_its_replacement_are_one_data_center(lost):
     assert used(lost.prepare("--without", 6)) == {other: [0, 1]}
 
 
-def test_a_shard_that_filled_lists_make_too_large_is_a_warning(lost, monkeypatch):
+def test_a_shard_that_the_restore_would_make_too_large_causes_a_warning(lost, monkeypatch):
     lost.backup()
     monkeypatch.setattr(choice, "MAX_SNAPSHOT_BYTES", 1400)  # the backup's file has 1,100 bytes
     (warning,) = lost.prepare()["warnings"]

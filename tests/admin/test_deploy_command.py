@@ -152,7 +152,7 @@ def test_a_wrong_machine_is_refused(field, message):
         ({"running": "1", "installed": "1"}, "install 2; restart"),
     ],
 )
-def test_only_what_differs_is_done(fields, steps):
+def test_only_the_differences_are_deployed(fields, steps):
     assert {str(each) for each in planned(running_machines(**fields))} == {steps}
 
 
@@ -196,7 +196,7 @@ def test_an_unreachable_machine_is_named():
         ("", SEATS, 5, [1, 2, 3, 4, 5], "seat 5 .* serves no client"),
     ],
 )
-def test_the_order_of_a_rollout_and_where_it_stops(
+def test_a_rollout_activates_the_nodes_in_order_and_stops_at_a_failure(
     monkeypatch, running, down, broken, order, message
 ):
     activated = []

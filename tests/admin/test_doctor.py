@@ -137,7 +137,7 @@ def test_a_healthy_node_has_no_problem_and_is_not_changed(copy):
     assert "9 keys are present and correct" in findings["HSM"]["found"]
 
 
-def test_it_recognises_the_running_node(second_life):
+def test_doctor_recognises_the_running_node(second_life):
     _, findings = second_life.found
     assert bad(findings) | bad(findings, "warn") == {"readiness"}, "it has no peers"
     assert "the node runs as process" in findings["data directory"]["found"]
@@ -165,7 +165,7 @@ def reissue(ground, *, hosts, days=398):
     (ground.root / "key.pem").write_bytes(issued.key_pem)
 
 
-def test_an_expired_certificate(copy, monkeypatch):
+def test_an_expired_certificate_is_reported(copy, monkeypatch):
     past = certificates.dt.timedelta(days=-2)
     real = certificates._validity
     monkeypatch.setattr(certificates, "_validity", lambda days: tuple(t + past for t in real(days)))
@@ -175,28 +175,28 @@ def test_an_expired_certificate(copy, monkeypatch):
     assert "certs renew" in said
 
 
-def test_a_missing_certificate(copy):
+def test_a_missing_certificate_is_reported(copy):
     (copy.root / "cert.pem").unlink()
     findings = examined(copy)[1]
     assert bad(findings) == {"file tls.cert_file", "certificate"}
     assert "nodes/1" in findings["certificate"]["next_step"]
 
 
-def test_a_certificate_without_the_address(copy):
+def test_a_certificate_without_the_address_of_the_node_is_reported(copy):
     reissue(copy, hosts=["vault.example"])
     said = diagnosed(copy, "certificate names")
     assert "lacks 127.0.0.1" in said
     assert "certs renew DIR --node 1" in said
 
 
-def test_the_key_of_another_node(copy):
+def test_the_key_of_another_node_is_reported(copy):
     shutil.copy2(copy.authority / "nodes" / "2" / "key.pem", copy.root / "key.pem")
     said = diagnosed(copy, "certificate key")
     assert "is not the key of tls.cert_file" in said
     assert "nodes/1" in said
 
 
-def test_a_key_and_a_pin_with_open_permissions(copy):
+def test_a_key_and_a_pin_file_with_open_permissions_are_reported(copy):
     (copy.root / "key.pem").chmod(0o604)
     (copy.root / "pin").chmod(0o640)
     code, out, _ = copy.run("doctor", "--config", str(copy.config))
@@ -216,7 +216,7 @@ def test_a_wrong_pin_is_tried_once(copy):
     assert "4321" not in said
 
 
-def test_a_missing_token(copy):
+def test_a_missing_token_is_reported(copy):
     shutil.rmtree(copy.root / "tokens")
     (copy.root / "tokens").mkdir()
     said = diagnosed(copy, "HSM")
@@ -224,14 +224,14 @@ def test_a_missing_token(copy):
     assert "SOFTHSM2_CONF" in said
 
 
-def test_an_unknown_key_of_the_configuration(copy):
+def test_an_unknown_configuration_key_is_reported(copy):
     copy.edit("[hsm]", "[hsm]\nslot = 1")
     said = diagnosed(copy, "configuration")
     assert "unknown field `slot` - at `$.hsm`" in said
     assert "docs/node.md" in said
 
 
-def test_the_data_directory_of_another_node(copy):
+def test_the_data_directory_of_another_node_is_reported(copy):
     identity = copy.data / "identity.json"
     identity.write_text(identity.read_text().replace('"node_id":1', '"node_id":3'))
     said = diagnosed(copy, "data directory")
@@ -239,7 +239,7 @@ def test_the_data_directory_of_another_node(copy):
     assert "do not delete" in said
 
 
-def test_an_old_copy_of_the_data_directory(healthy, second_life, tmp_path):
+def test_an_old_copy_of_the_data_directory_is_reported(healthy, second_life, tmp_path):
     copy = second_life.ground.copy(tmp_path / "node")
     shutil.rmtree(copy.data)
     shutil.copytree(healthy.data, copy.data)
@@ -248,12 +248,12 @@ def test_an_old_copy_of_the_data_directory(healthy, second_life, tmp_path):
     assert "restore the newest one" in said
 
 
-def test_a_lost_disk(copy):
+def test_a_lost_disk_is_reported(copy):
     shutil.rmtree(copy.data)
     assert "member replace" in diagnosed(copy, "HSM stamp")
 
 
-def test_a_disk_that_is_nearly_full(copy, tmp_path):
+def test_a_nearly_full_disk_is_reported(copy, tmp_path):
     if (why := disk.why_no_mount()) is not None:
         pytest.fail(f"this test fills a small disk of its own: {why}")
     small = disk.NodeDisk(copy.root / "small", tmp_path)
@@ -273,7 +273,7 @@ def test_a_disk_that_is_nearly_full(copy, tmp_path):
     assert findings["file system"]["level"] == "warn"
 
 
-def test_a_slow_disk(copy, tmp_path):
+def test_a_slow_disk_is_reported(copy, tmp_path):
     shim = DiskShim(disk_shim.build(tmp_path), tmp_path / "rules", copy.data)
     copy.environment |= shim.environment
     shim.set("sync", delay_s=0.6)
@@ -284,7 +284,7 @@ def test_a_slow_disk(copy, tmp_path):
     assert "faster disk" in findings["fsync"]["next_step"]
 
 
-def test_a_clock_that_is_behind(copy, tmp_path):
+def test_a_clock_that_is_behind_is_reported(copy, tmp_path):
     library = disk_shim.build(tmp_path, clock.SOURCE)
     wall = WallClock(library, tmp_path / "offset")
     copy.environment |= {"LD_PRELOAD": str(library), **wall.environment}
@@ -297,7 +297,7 @@ def test_a_clock_that_is_behind(copy, tmp_path):
     assert bad(findings) == {"clock", "certificate dates"}
 
 
-def test_a_clock_that_is_years_ahead(copy, tmp_path):
+def test_a_clock_that_is_years_ahead_is_reported(copy, tmp_path):
     library = disk_shim.build(tmp_path, clock.SOURCE)
     wall = WallClock(library, tmp_path / "offset")
     copy.environment |= {"LD_PRELOAD": str(library), **wall.environment}
@@ -324,12 +324,12 @@ def bad_library(copy, tmp_path, does: str) -> str:
         ("exit", "ended the process that loaded it (exit code 7); reinstall"),
     ],
 )
-def test_a_pkcs11_library_that_ends_its_process(copy, tmp_path, does, words):
+def test_a_pkcs11_library_that_ends_its_process_is_reported(copy, tmp_path, does, words):
     bad_library(copy, tmp_path, does)
     assert words in diagnosed(copy, "HSM")
 
 
-def test_a_pkcs11_library_that_hangs(copy, tmp_path, monkeypatch):
+def test_a_pkcs11_library_that_hangs_is_reported(copy, tmp_path, monkeypatch):
     library = bad_library(copy, tmp_path, "hang")
     monkeypatch.setenv("BAD_MODULE", "hang")
     monkeypatch.setattr(hsm, "TIMEOUT_S", 1.0)
@@ -349,7 +349,7 @@ def read(path: Path) -> str:
         return ""
 
 
-def test_a_port_in_use(copy):
+def test_a_port_in_use_is_reported(copy):
     host, _, port = copy.entry.client.rpartition(":")
     with socket.create_server((host, int(port))):
         said = diagnosed(copy, "port client")

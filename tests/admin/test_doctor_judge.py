@@ -63,7 +63,7 @@ def levels(findings: list[Finding]) -> dict[str, str]:
         (False, 0o666, 0, "fail"),
     ],
 )
-def test_file_permissions(secret, mode, owner, level):
+def test_file_permissions_are_checked(secret, mode, owner, level):
     facts = FileFacts("tls.key_file", "/k", secret, "", mode, owner)
     assert judge.file(facts, 1000).level == level
 
@@ -86,7 +86,7 @@ def test_another_user_and_a_folder_that_cannot_be_written_are_warnings():
         (replace(HERE, error="Permission denied"), "fail", "Permission denied"),
     ],
 )
-def test_the_owner_of_the_data_directory(facts, level, said):
+def test_the_data_directory_must_belong_to_this_node(facts, level, said):
     found = judge.directory(facts, ME)
     assert found.level == level
     assert said in line(found)
@@ -104,7 +104,7 @@ def test_the_owner_of_the_data_directory(facts, level, said):
         (50 * GIB, 0, "ext4", True, {"file system": "fail"}),
     ],
 )
-def test_the_limits_for_disk_space(free, used, kind, read_only, wrong):
+def test_free_disk_space_is_compared_with_its_limits(free, used, kind, read_only, wrong):
     facts = DiskFacts("/d", kind, read_only, Space(used, 64 * GIB, free, 100 * GIB))
     assert levels(judge.disk(facts)) == wrong
 
@@ -120,7 +120,7 @@ def test_the_limits_for_disk_space(free, used, kind, read_only, wrong):
         (0, 0, "No space left on device", "fail"),
     ],
 )
-def test_the_limits_for_fsync(p50, p99, error, level):
+def test_fsync_time_is_compared_with_its_limits(p50, p99, error, level):
     assert judge.sync(SyncFacts(200, p50, p99, error)).level == level
 
 
@@ -137,7 +137,7 @@ def test_the_limits_for_fsync(p50, p99, error, level):
         (ENDS, NOW, NOW, {"clock": "fail"}),
     ],
 )
-def test_a_wrong_clock(now, newest, made, wrong):
+def test_a_wrong_clock_is_reported(now, newest, made, wrong):
     dates = made and SimpleNamespace(
         own=SimpleNamespace(not_valid_before_utc=made),
         authorities=(SimpleNamespace(not_valid_after_utc=ENDS),),
@@ -167,7 +167,7 @@ def pair(authority=CA, uri="", *, hosts=("10.0.0.1",), server=True, days=398) ->
     )
 
 
-def test_a_good_certificate():
+def test_a_valid_certificate_passes():
     assert levels(judge.tls(pair(), FOUNDING, ENTRY, now())) == {}
 
 
@@ -182,7 +182,7 @@ def test_a_good_certificate():
         ({"days": 29}, {"certificate dates": "warn"}),
     ],
 )
-def test_a_certificate_with_a_problem(changed, wrong):
+def test_each_problem_of_a_certificate_is_reported(changed, wrong):
     assert levels(judge.tls(pair(**changed), FOUNDING, ENTRY, now())) == wrong
 
 
@@ -192,7 +192,7 @@ def test_the_issuer_may_be_the_second_of_two_authorities():
     assert levels(judge.tls(both, FOUNDING, ENTRY, now())) == {}
 
 
-def test_a_certificate_with_the_key_of_another():
+def test_a_certificate_with_a_mismatched_key_fails():
     other = dataclasses.replace(pair(), key_pem=pair().key_pem)
     assert levels(judge.tls(other, FOUNDING, ENTRY, now())) == {"certificate key": "fail"}
 
@@ -206,7 +206,7 @@ def test_a_certificate_with_the_key_of_another():
         (3651, {"certificate dates": "fail", "authority dates": "fail"}),
     ],
 )
-def test_the_dates_of_a_certificate(days, wrong):
+def test_the_validity_dates_of_a_certificate_are_checked(days, wrong):
     assert levels(judge.tls(pair(), FOUNDING, ENTRY, now() + days * DAY)) == wrong
 
 
@@ -219,7 +219,7 @@ def test_the_dates_of_a_certificate(days, wrong):
         (False, "Cannot assign requested address", 7, "fail"),
     ],
 )
-def test_a_port(taken, error, holder, level):
+def test_a_port_is_checked_for_being_free_or_held_by_the_node(taken, error, holder, level):
     assert judge.port(PortFacts("ops", "h:1", taken, error), holder).level == level
 
 
@@ -240,11 +240,11 @@ def test_a_port(taken, error, holder, level):
         ({"error": "away", "next_step": "look"}, 0, {"HSM": "fail"}),
     ],
 )
-def test_a_token_and_its_stamp(changed, holder, wrong):
+def test_a_token_and_its_stamp_are_checked(changed, holder, wrong):
     assert levels(judge.hsm(replace(HSM, **changed), ME, replace(HERE, holder=holder))) == wrong
 
 
-def test_a_machine_with_too_little():
+def test_too_few_open_files_and_too_little_memory_are_warnings():
     good = MachineFacts(4096, 0, 4 * GIB, "quorumvault 1", "3.11")
     assert levels(judge.machine(good, 3776)) == {}
     poor = replace(good, open_files=1024, memory_available=GIB // 4)
@@ -264,6 +264,6 @@ def test_every_finding_is_one_line():
         ({"stamped": 0, "stored": None}, False, ""),
     ],
 )
-def test_the_next_step_of_a_restore(changed, founder, step):
+def test_the_next_step_of_a_restore_is_shown(changed, founder, step):
     found = judge.hsm(replace(HSM, **changed), ME, HERE, 7, founder=founder)[-1]
     assert found.next_step.partition(" (")[0] == step

@@ -107,7 +107,7 @@ def test_missing_ops_addresses_are_not_a_problem():
         (dt.timedelta(seconds=-1), {"certificate dates node 3": "fail"}),
     ],
 )
-def test_the_days_left_of_the_certificate_for_clients(left, found):
+def test_the_days_left_of_the_client_facing_certificate_are_checked(left, found):
     assert wrong(judge(five(not_after=NOW + left), NOW)) == found
 
 
@@ -123,7 +123,7 @@ def test_the_days_left_of_the_certificate_for_clients(left, found):
         (None, {}),
     ],
 )
-def test_a_clock_that_differs_from_the_others(ahead, found):
+def test_a_clock_that_differs_from_the_others_is_reported(ahead, found):
     assert wrong(judge(five(clock_ahead_s=ahead), NOW)) == found
 
 
@@ -206,7 +206,7 @@ SAID = {
 
 
 @pytest.mark.parametrize(("change", "found", "words"), SAID.values(), ids=SAID)
-def test_problems_in_a_nodes_report(change, found, words):
+def test_problems_in_the_report_of_a_node_become_findings(change, found, words):
     findings = judge(saying(change), NOW)
     assert found.items() <= wrong(findings).items()
     assert wrong(findings).keys() - found.keys() <= {"cluster"}

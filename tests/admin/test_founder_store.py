@@ -110,7 +110,7 @@ def test_one_impossible_record_loads_nothing(tmp_path, pairs):
     assert not list(tmp_path.iterdir())
 
 
-def test_a_newer_file_may_add_records_but_not_omit_or_reset_one():
+def test_a_newer_backup_may_add_records_but_not_omit_or_reset_one():
     for left_out in PAIRS:
         fewer = [each for each in PAIRS if each != left_out]
         assert contradiction(CLUSTER, 0, 1, fewer, PAIRS) is None
@@ -118,7 +118,7 @@ def test_a_newer_file_may_add_records_but_not_omit_or_reset_one():
     assert "went back" in contradiction(CLUSTER, 0, 1, [pair(FRESH, 1)], PAIRS)
 
 
-def test_three_founders_serve_and_a_late_one_and_a_replacement_keep_the_count():
+def test_three_founders_serve_and_nodes_that_join_later_keep_the_guess_counts():
     world = restored_world(1, 2, 6)
     assert world.applied(1, FRESH.charge(0, ERA)).guesses_remaining == 2
     world.nodes[3].start()
@@ -132,7 +132,7 @@ def test_three_founders_serve_and_a_late_one_and_a_replacement_keep_the_count():
     assert world.applied(3, FRESH.prove(2, ERA)).guesses_remaining == 10
 
 
-def test_a_full_list_gets_its_grace_for_the_last_attempt_and_then_locks():
+def test_an_exhausted_account_gets_its_grace_period_and_then_locks():
     world = restored_world(1, 2, 3)
     world.run(RESTORED_MEMBERS.grace_s / 2)
     assert world.applied(1, LAST.charge(9, ERA)).status == "replayed"
@@ -144,7 +144,7 @@ def test_a_full_list_gets_its_grace_for_the_last_attempt_and_then_locks():
     assert not world.nodes[1].host.view(LAST.record_id)[0].locked
 
 
-def test_the_stamp_stays_small_and_refuses_the_store_as_it_was_loaded():
+def test_the_stamp_stays_small_and_refuses_a_store_that_was_loaded_again():
     world = restored_world(1, 2, 3)
     stamp = world.nodes[1].stamp
     assert decode_stamp(stamp).shards[0].applied == 1

@@ -40,12 +40,12 @@ def cost(seen: dict, old: int = 4) -> str | None:
 
 
 @pytest.mark.parametrize("there", [ALL, (1, 2, 3, 5), (1, 2, 3, 4), (1, 2, 3)])
-def test_a_node_is_replaced_while_three_others_are_up(there) -> None:
+def test_a_node_can_be_replaced_while_three_others_are_up(there) -> None:
     assert cost(statuses(there)) is None
 
 
 @pytest.mark.parametrize("there", [(1, 2, 4), (1, 2), (1,)])
-def test_it_is_refused_when_the_quorum_would_be_lost(there) -> None:
+def test_a_replacement_is_refused_if_the_quorum_would_be_lost(there) -> None:
     why = cost(statuses(there))
     assert why is not None
     assert f"{len(set(there) - {4})} of 4 voters of shard 0 would be up and 3 are needed" in why
@@ -59,15 +59,15 @@ def test_a_node_without_its_hsm_is_not_up() -> None:
     assert "bring back node 2, 3 first" in why
 
 
-def test_it_is_refused_when_no_node_answers() -> None:
+def test_a_replacement_is_refused_if_no_node_answers() -> None:
     assert "no node answers" in (cost({}) or "")
 
 
-def test_it_is_refused_while_a_shard_has_no_leader() -> None:
+def test_a_replacement_is_refused_while_a_shard_has_no_leader() -> None:
     assert "no leader now" in (cost(statuses(ALL, leader=0)) or "")
 
 
-def test_it_is_refused_when_too_few_ledgers_would_be_left_to_make_the_new_one() -> None:
+def test_a_replacement_is_refused_if_too_few_complete_ledgers_would_remain() -> None:
     """Only nodes with a complete ledger serve shares and ledger rows."""
     why = cost(statuses(ALL, complete=(1, 2, 4)))
     assert why is not None

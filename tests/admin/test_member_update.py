@@ -30,7 +30,7 @@ def update(directory, options):
         ("3 --host 127.0.0.2 --force --dry-run", 0, "127.0.0.2"),
     ],
 )
-def test_nothing_changes(directory, options, code, message):
+def test_a_refused_or_empty_update_changes_no_file(directory, options, code, message):
     before = file_contents(directory)
     found, line = update(directory, options)
     assert (found, message in line, file_contents(directory)) == (code, True, before), line
@@ -44,7 +44,7 @@ def test_a_name_must_resolve(directory, monkeypatch):
     assert "typo.test does not resolve" in update(directory, "3 --host typo.test")[1]
 
 
-def test_earlier_releases_never_get_the_file(created, directory):
+def test_addresses_cannot_be_updated_below_level_3(created, directory):
     old = at_level(created[1].cluster, 1)
     save(directory / "cluster.json", old)
     assert update(directory, "3 --host 127.0.0.2 --force")[0] == 8
@@ -66,7 +66,7 @@ def test_an_interrupted_update_is_repeated(directory, monkeypatch, rename):
     assert entry.client in (directory / "operator/connection.json").read_text()
 
 
-def test_a_node_accepts_later_addresses_and_nothing_else_with_them(created):
+def test_a_node_accepts_newer_addresses_but_no_other_change_with_them(created):
     first = created[1].cluster
     second = moved(first, 1, {"peer": "a.test:1"})
     third = moved(second, 1, first.node(1).addresses)

@@ -80,7 +80,7 @@ def test_the_authority_key_is_not_enough_to_make_a_backup(lost):
     lost.refuses(8, "not sealed with the keys of this vault", *lost.provision(), "--yes")
 
 
-def test_a_survivors_token_loads_nothing(lost):
+def test_no_backup_is_loaded_with_the_token_of_a_surviving_node(lost):
     lost.enrol()
     lost.backup()
     lost.refuses(2, "names no restore", *lost.load)
@@ -107,7 +107,7 @@ def test_custodians_cannot_be_misled_about_the_lists(prepared):
     prepared.refuses(8, "misstates", *prepared.load)
 
 
-def test_a_node_loads_until_it_has_run(prepared):
+def test_a_node_can_load_a_backup_repeatedly_until_its_first_start(prepared):
     prepared.enrol()
     assert prepared.json(*prepared.load)["states"] == ONE_DELETED
     assert "1 active" in prepared.run(*prepared.load).stdout
@@ -136,7 +136,7 @@ def test_a_node_that_had_several_workers_loads_nothing(prepared):
     prepared.refuses(8, "second load", *prepared.load)
 
 
-def test_a_directory_in_use_or_with_another_store_stays(prepared):
+def test_a_directory_in_use_or_with_another_store_is_not_overwritten(prepared):
     prepared.enrol()
     prepared.run(*prepared.load)
     running = DataDir.claim(prepared.root / "data", prepared.cluster.cluster_id, 1)
@@ -162,7 +162,7 @@ def test_storage_that_changes_a_pinned_file_loads_nothing(prepared):
     assert prepared.json(*prepared.load)["states"] == ONE_DELETED
 
 
-def test_a_node_that_omits_an_account_is_left_out(lost):
+def test_a_backup_that_omits_an_account_is_refused_and_its_node_can_be_excluded(lost):
     lost.backup()
     lost.backup(2, 1, 20, [BOB])
     lost.prepare()
@@ -195,13 +195,13 @@ def test_members_must_have_the_seats_that_the_backup_names(prepared):
     prepared.refuses(8, "other members", *prepared.provision(), "--yes")
 
 
-def test_a_copy_of_the_storage_from_before_the_restore_will_do(prepared):
+def test_a_copy_of_the_storage_from_before_the_restore_is_sufficient(prepared):
     shutil.rmtree(prepared.storage / prepared.repository.root / "pinned")
     prepared.enrol()
     assert prepared.json(*prepared.load)["states"] == ONE_DELETED
 
 
-def test_a_backup_outlives_its_authority_even_if_that_key_is_lost(lost):
+def test_a_backup_stays_usable_after_its_authority_is_replaced_or_its_key_is_lost(lost):
     lost.backup()
     lost.deleted(ADA)
     (lost.directory / "offline/ca.key").unlink()

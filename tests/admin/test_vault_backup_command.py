@@ -160,7 +160,7 @@ def files(vault):
     return sorted(path for path in vault.repository.storage.folder.rglob("*") if path.is_file())
 
 
-def test_nodes_that_fail_in_any_way_are_passed_over_and_leave_nothing(vault):
+def test_failing_nodes_are_skipped_and_leave_no_files(vault):
     alice = Account("alice").enrol(vault.world, 5)
     vault.servers.stop(1)
     vault.servers.set(SHARD, (NO_HTTP, HEAD + b"9\r\ncut"), 2)
@@ -201,7 +201,7 @@ def test_a_replacement_that_has_no_records_yet_gives_no_backup(vault):
         vault.ask(new, calls.Begin(new_id(0, new), barrier=False))
 
 
-def test_a_node_that_is_short_of_disk_or_of_the_former_release_says_so(vault):
+def test_a_node_that_lacks_disk_space_or_runs_the_former_release_says_so(vault):
     vault.space = Space(0, 100, 9, 100)
     vault.servers.answers[2].clear()
     for node, words in ((1, "short of disk space"), (2, "upgrade the node first")):
@@ -210,7 +210,7 @@ def test_a_node_that_is_short_of_disk_or_of_the_former_release_says_so(vault):
         assert words in line
 
 
-def test_a_node_that_stalls_or_sends_too_much_is_given_up(vault, monkeypatch):
+def test_a_node_that_stalls_or_sends_too_much_is_abandoned(vault, monkeypatch):
     over = threading.Event()
 
     def stalling():
@@ -276,7 +276,7 @@ def test_a_list_has_locks_and_deletions_and_replaces_the_one_before(vault):
     assert vault.ended() == [{locked.record_id: (2, True), gone.record_id: (2, False)}]
 
 
-def test_a_restart_loses_no_ending(vault):
+def test_a_restart_loses_no_lock_or_deletion(vault):
     world, again = vault.world, vault.deleted("registers again")
     for command in (again.register(2), again.activate(2), Account("only begun").register()):
         world.applied(2, command)
@@ -289,7 +289,7 @@ def test_a_restart_loses_no_ending(vault):
     assert vault.ended() == [{again.record_id: (2, False)}, {unfetched.record_id: (2, False)}]
 
 
-def test_a_snapshot_brings_what_ended_while_the_node_was_away(vault, monkeypatch):
+def test_a_snapshot_brings_the_locks_and_deletions_that_a_node_missed(vault, monkeypatch):
     monkeypatch.setattr("cluster.snapshots.compaction.LOG_CUT_ENTRIES", 10)
     monkeypatch.setattr("cluster.snapshots.compaction.LOG_KEEP_ENTRIES", 2)
     world = vault.world

@@ -70,7 +70,7 @@ def test_records_come_back_with_the_key_and_cannot_be_read_in_the_storage(
     assert h("value", 0) not in stored
 
 
-def test_a_shard_opens_only_with_its_key_and_in_its_place(writer, repository):
+def test_a_shard_file_opens_only_with_its_key_and_under_its_own_name(writer, repository):
     summary = writer.backup(repository).summary
     file, data = summary.shards[0], repository.storage.get(repository.shard_name(summary.id, 0), 99)
     for wrong in (
@@ -116,7 +116,9 @@ def test_a_certificate_without_the_vaults_keys_makes_no_backup(writer, repositor
         ([(1, 5), (2, 5), (3, 1)], 5),
     ],
 )
-def test_an_ending_counts_as_far_as_two_nodes_name_it(writer, repository, named, agreed):
+def test_a_lock_or_deletion_counts_up_to_the_era_that_two_nodes_confirm(
+    writer, repository, named, agreed
+):
     lists = [writer.ended(repository, node, entries=[(ALICE, era, True)]) for node, era in named]
     assert agreed_endings(KEY, writer.cluster, lists) == ({ALICE: (agreed, True)} if agreed else {})
 
@@ -129,7 +131,7 @@ def test_a_node_and_its_replacement_are_one_witness(writer, repository):
     assert agreed_endings(KEY, cluster, lists) == {}
 
 
-def test_lists_are_complete_until_the_first_gap_of_the_second_best_node(writer, repository):
+def test_lists_count_as_complete_while_two_nodes_have_no_gap(writer, repository):
     spans = [(1, 900, 0, 90), (2, 60, 5, 20), (2, 120, 20, 30), (2, 240, 40, 50)]
     lists = [writer.ended(repository, node, NOON + at, *span) for node, at, *span in spans]
     assert complete_until(writer.cluster, lists, (10, 10)) == NOON + 120
@@ -150,7 +152,7 @@ def test_lists_are_complete_until_the_first_gap_of_the_second_best_node(writer, 
         ("shard-001", lambda data: data[:-1], "damaged", "55 bytes, not 56"),
     ],
 )
-def test_a_spoiled_backup_is_listed_so_and_does_not_count(
+def test_a_damaged_backup_is_listed_as_such_and_does_not_count(
     writer, repository, tmp_path, name, change, state, words
 ):
     writer.backup(repository)
@@ -173,7 +175,7 @@ def test_verify_finds_changed_bytes(writer, repository, tmp_path):
     assert (code, line[:17]) == (Exit.DEGRADED, "shard 1 of backup")
 
 
-def test_a_foreign_or_renamed_backup_is_not_taken_for_a_new_one(
+def test_a_foreign_or_renamed_backup_is_not_mistaken_for_a_new_one(
     writer, stranger, repository, tmp_path
 ):
     folder = (tmp_path / repository.manifest_name(writer.backup(repository).summary.id)).parent
@@ -215,7 +217,7 @@ def test_an_empty_storage_a_file_and_an_impossible_age_are_refused(tmp_path):
         pytest.param([(1, 10), (2, 2**60), (2, 2**61)], 2, [0, 1, 2], id="one node claims much"),
     ],
 )
-def test_keep_removes_only_what_newer_backups_reach(writer, repository, made, keep, stay):
+def test_keep_removes_only_backups_that_newer_ones_supersede(writer, repository, made, keep, stay):
     manifests = series(writer, repository, *made)
     assert len(prune(repository, keep).spared) == len(stay) - keep
     assert left(repository, manifests) == stay
@@ -231,7 +233,7 @@ def test_keep_never_removes_what_a_restore_has_pinned(writer, repository):
     assert repository.ended_list(ended.summary.id, pinned=True) == ended
 
 
-def test_a_damaged_backup_takes_no_place_of_a_whole_one(writer, repository):
+def test_a_damaged_backup_does_not_count_towards_keep(writer, repository):
     manifests = series(writer, repository, (1, 10), (2, 20), (3, 30), (4, 40))
     repository.storage.delete([repository.shard_name(manifests[n].summary.id, 0) for n in (0, 3)])
     prune(repository, 2)
@@ -257,7 +259,7 @@ def test_other_vaults_and_later_formats_are_left_alone(writer, stranger, reposit
     assert left(other, theirs) == [0]
 
 
-def test_leftovers_go_once_nobody_can_be_writing_them(writer, repository):
+def test_leftovers_are_removed_once_no_writer_can_be_active(writer, repository):
     manifests = series(writer, repository, (1, 10), (2, 20), (3, 30))
     repository.storage.delete([repository.manifest_name(each.summary.id) for each in manifests[1:]])
     remove_leftovers(repository, repository.backups(), NOON + 3601 + MAX_BACKUP_S)

@@ -55,7 +55,9 @@ def test_backups_continue_after_a_forged_number(ground: Path, generation: int) -
 
 
 @pytest.mark.parametrize("generation", [9, 2**62 - 1, MAX_GENERATION])
-def test_a_new_phone_remembers_no_number_that_is_only_a_name(ground: Path, generation: int) -> None:
+def test_a_new_phone_ignores_a_generation_that_appears_only_in_a_forged_name(
+    ground: Path, generation: int
+) -> None:
     world = World(ground)
     digits = enabled(world)
     forged = forge(world, generation)

@@ -36,7 +36,7 @@ def test_what_is_shown_is_printable_and_names_the_same_file_when_typed_back(
         ((b"a b",), "a b"),
     ],
 )
-def test_text_is_shown_as_it_is_and_anything_else_byte_by_byte(
+def test_text_is_shown_unchanged_and_other_bytes_are_escaped(
     path: tuple[bytes, ...], text: str
 ) -> None:
     assert path_text(path) == text

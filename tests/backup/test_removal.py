@@ -35,7 +35,7 @@ def codes(made) -> list[str]:
     return [notice.code for notice in made.notices]
 
 
-def test_an_unused_chunk_goes_after_three_days_and_then_its_removal_list(home):
+def test_an_unused_chunk_is_deleted_after_three_days_and_then_its_removal_list(home):
     home.phone.back_up("photo")
     home.phone.back_up("other")
     (removal,) = home.provider.names("removals")
@@ -78,7 +78,7 @@ def test_chunks_that_were_named_for_removal_meanwhile_get_new_copies(home):
     assert home.contents("phone") == ["photo"]
 
 
-def test_chunks_are_asked_for_after_the_removal_lists(home):
+def test_a_writer_checks_its_chunks_after_it_has_read_the_removal_lists(home):
     writer = home.phone.start("photo").pause_before("put", "manifests")
     remover = about_to_delete(home)
     writer.pause_before("list", "removals")
@@ -150,14 +150,14 @@ def test_a_removal_list_that_is_once_read_wrongly_stays(home):
     assert home.contents("phone") == ["photo"]
 
 
-def test_a_removal_list_that_stays_damaged_goes(home):
+def test_a_removal_list_that_stays_damaged_is_deleted(home):
     junk = f"{KEYS.folder}/removals/{'ab' * 16}"
     home.provider.put(junk, b"junk")
     home.phone.nights(4, "photo")
     assert junk not in home.provider.objects
 
 
-def test_a_backup_that_was_never_confirmed_replaces_nothing_and_goes_if_it_has_gaps(home):
+def test_an_unconfirmed_backup_replaces_nothing_and_is_deleted_if_it_has_gaps(home):
     home.phone.back_up("old")
     writer = home.phone.start("photo").pause_before("put", "manifests")
     about_to_delete(home).finish()
@@ -198,7 +198,7 @@ def test_a_backup_that_expires_while_it_is_read_does_not_stop_removal(home):
     assert codes(remover.finish()) == []
 
 
-def test_format_1_is_stopped_in_the_folder_of_a_former_key_too(home):
+def test_the_folder_of_a_former_key_also_gets_the_gate_against_format_1(home):
     former = Keys.of(bytes(32))
     home.provider.put(former.chunk_name(bytes(32), b""), b"chunk")
     home.phone.back_up("photo", former=[former])

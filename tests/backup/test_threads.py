@@ -39,7 +39,7 @@ def put_many(threads: int) -> None:
 
 
 @pytest.mark.timeout(60)
-def test_the_first_error_comes_out_and_put_does_not_block() -> None:
+def test_the_first_error_is_raised_and_put_does_not_block() -> None:
     for threads in (1, 2, 5):
         for _ in range(100):
             with pytest.raises(ValueError, match="job"):
@@ -56,7 +56,7 @@ def interrupted() -> None:
         raise KeyboardInterrupt
 
 
-def test_an_error_of_the_caller_ends_the_threads_and_stays_the_error() -> None:
+def test_an_error_of_the_caller_ends_the_threads_and_is_raised_unchanged() -> None:
     with pytest.raises(KeyboardInterrupt):
         interrupted()
     assert left_behind() == []
@@ -74,7 +74,7 @@ def ctrl_c() -> Iterator[None]:
 @pytest.mark.usefixtures("ctrl_c")
 @pytest.mark.parametrize("jobs", [2, 1_000], ids=["waiting for the last", "queueing"])
 @pytest.mark.slow
-def test_ctrl_c_comes_out_when_no_job_is_at_work_any_more(jobs: int) -> None:
+def test_ctrl_c_is_raised_after_the_running_jobs_have_ended(jobs: int) -> None:
     at_work = threading.Semaphore(0)
     may_end = threading.Event()
     ended: list[int] = []

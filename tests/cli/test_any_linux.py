@@ -119,5 +119,5 @@ def test_doctor_names_the_hybrid_exchange_where_openssl_has_it():
 
 
 @pytest.mark.parametrize("answer", [b"", b"\x02\x28", b"HTTP/1.1 400" * 9, b"\x02" + bytes(99)])
-def test_an_answer_that_is_no_server_hello_names_no_group(answer):
+def test_an_answer_other_than_a_server_hello_names_no_group(answer):
     assert key_exchange._group(answer) is None

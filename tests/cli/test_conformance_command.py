@@ -35,7 +35,7 @@ def run(monkeypatch, capsys):
     return run
 
 
-def test_the_example_is_killed_and_goes_on(run):
+def test_the_example_client_continues_after_it_is_killed(run):
     code, out, _ = run(
         "--exec", SDK, "--only", "killed-at-proof,busy", "--skip", "b*", "-o", "json"
     )
@@ -63,7 +63,7 @@ def test_a_failure_is_reported_with_its_rule(run, client, says):
 
 
 @pytest.mark.parametrize(("words", "expected"), [(("--exec", "yes"), 4), ((), 124)])
-def test_a_client_without_an_end_is_given_up(run, words, expected):
+def test_a_client_that_never_finishes_times_out(run, words, expected):
     code, out, err = run(*words, "--only", "register", "--timeout", 1)
     assert code == expected
     assert "--timeout" in out + err

@@ -42,7 +42,7 @@ def shell(served, tmp_path, monkeypatch):
     return Shell(served, tmp_path, monkeypatch)
 
 
-def test_register_recover_status_delete(shell):
+def test_a_key_can_be_registered_recovered_inspected_and_deleted(shell):
     registered = json.loads(shell.run("register").stdout)
     assert registered["confirmed"] is True
     assert len(b64u_decode(registered["backup_key"])) == 32
@@ -73,7 +73,7 @@ def test_a_second_registration_destroys_a_key_only_when_told_to(shell):
     assert json.loads(shell.run("recover").stdout)["backup_key"] == second
 
 
-def test_a_wrong_password_says_what_remains_and_ends_with_6(shell):
+def test_a_wrong_password_shows_the_remaining_guesses_and_exits_with_6(shell):
     shell.run("register")
     result = shell.run("recover", password="wrong")
     assert result.exception.exit_code == Exit.DENIED
@@ -102,13 +102,13 @@ def test_every_final_refusal_has_its_exit_code(shell, monkeypatch, status, code,
     assert shell.code("recover") == ends
 
 
-def test_no_connection_ends_with_3(shell):
+def test_no_connection_exits_with_3(shell):
     for node in range(1, 6):
         shell.served.kill(node)
     assert shell.code("status", "--timeout", "10") == Exit.CONNECTION
 
 
-def test_no_quorum_ends_with_5_and_says_that_nothing_was_counted(shell):
+def test_no_quorum_exits_with_5_and_says_that_nothing_was_counted(shell):
     shell.served.vault.interfere = lambda call, answer: (
         problem(503, "no-quorum") if call.path == "/v1/attempts" else answer()
     )
@@ -152,7 +152,7 @@ def test_every_error_of_the_sdk_has_an_exit_code():
         (["register", "--account", "a", "--resume"], "no interrupted"),
     ],
 )
-def test_wrong_usage_ends_with_2_and_says_what_to_do(shell, arguments, says):
+def test_wrong_usage_exits_with_2_and_says_what_to_do(shell, arguments, says):
     assert shell.folder.exists()
     result = CliRunner().invoke(record.app, arguments)
     failure = result.exception if isinstance(result.exception, Failure) else result
@@ -160,7 +160,7 @@ def test_wrong_usage_ends_with_2_and_says_what_to_do(shell, arguments, says):
     assert says in f"{result.stderr}{result.exception}"
 
 
-def test_a_broken_connection_file_is_usage(shell, tmp_path):
+def test_a_broken_connection_file_is_a_usage_error(shell, tmp_path):
     path = tmp_path / "broken.json"
     path.write_text("{}")
     assert shell.code("status", "--connection", str(path)) == Exit.USAGE

@@ -79,32 +79,34 @@ def signs(loaded):
 
 @pytest.mark.parametrize("save", SAVED.values(), ids=SAVED)
 class TestSavedAgain:
-    def test_node_toml(self, write, save):
+    def test_node_toml_is_read_however_it_was_saved(self, write, save):
         write(PUBLIC, "tenant.pem")
         loaded = configuration.load(write(save(node_toml(token_label="Łódź"))), {})
         assert (loaded.node_id, loaded.hsm_token_label) == (1, "Łódź")
 
-    def test_cluster_json(self, write, save, cluster):
+    def test_cluster_json_is_read_however_it_was_saved(self, write, save, cluster):
         path = cluster / "cluster.json"
         assert cluster_file.load(write(save(path.read_text()))) == cluster_file.load(path)
 
-    def test_connection_json_and_the_tenants_key(self, write, save, cluster):
+    def test_connection_json_and_the_tenant_key_are_read_however_they_were_saved(
+        self, write, save, cluster
+    ):
         write(save(private().decode()), "key")
         path = write(save(connection_text(cluster)))
         assert signs(connection.load(path))
         assert AdminClient.from_connection(path).label(5) == "node 5 (Łódź)"
 
-    def test_tls_files(self, write, save, cluster):
+    def test_tls_files_are_read_however_they_were_saved(self, write, save, cluster):
         paths = [cluster / name for name in ("ca.pem", "nodes/1/cert.pem", "nodes/1/key.pem")]
         saved = [write(save(path.read_text()), path.name) for path in paths]
         assert len(certificates.client_context(*saved).get_ca_certs()) == 1
 
-    def test_words(self, write, save):
+    def test_mnemonic_files_are_read_however_they_were_saved(self, write, save):
         paths = [write(save(WORDS[n].replace(" ", "\n")), str(n)) for n in range(3)]
         assert hsm._words(paths) == WORDS[:3]
 
     @pytest.mark.parametrize("text", ["a.b.c\n", "Authorization: Bearer a.b.c\n", '"a.b\n.c"\n'])
-    def test_token(self, write, save, text):
+    def test_a_token_file_is_read_however_it_was_saved(self, write, save, text):
         assert files.read_token(write(save(text)), "--token-file") == "a.b.c"
 
 
@@ -155,7 +157,7 @@ def test_paths_in_a_pipe_start_in_the_working_directory(cluster, monkeypatch):
 
 
 @pytest.mark.parametrize("form", [{"encoding": Encoding.DER}, {"form": PrivateFormat.OpenSSH}])
-def test_a_tenant_key_in_another_form_signs(write, cluster, form):
+def test_a_tenant_key_in_another_format_can_sign(write, cluster, form):
     write(private(**form), "key")
     assert signs(connection.load(write(connection_text(cluster).encode())))
 
@@ -186,13 +188,13 @@ def test_a_tenant_key_that_cannot_sign_is_refused(write, cluster, says):
     ],
     ids=["four-letters", "sentence", "as-printed", "spreadsheet", "three-columns"],
 )
-def test_words_as_custodians_write_them(written):
+def test_mnemonics_are_read_in_the_forms_that_custodians_write(written):
     assert join_seat_key([written(each.split()) for each in WORDS[:3]]) == SEAT_KEY
 
 
 @pytest.mark.parametrize("place", [1, 2, 17, 33])
 @pytest.mark.parametrize("typos", [["qqqq"], ["acid", "zero"]])
-def test_a_wrong_word_is_told_by_its_place(place, typos):
+def test_a_wrong_word_is_reported_with_its_position(place, typos):
     words = WORDS[1].split()
     words[place - 1] = next(each for each in typos if each != words[place - 1])
     with pytest.raises(WordsWrong, match=rf"share 2 is mistyped \(word {place}\)"):
@@ -211,6 +213,6 @@ def test_a_custodian_with_a_wrong_list_is_asked_again_at_once(monkeypatch):
     "text",
     ["h", "h:0", "h:65536", "::1:80", "[h]:1", "010.0.0.1:1", "10.1:1", "a..b:1", "https://h:1"],
 )
-def test_what_is_no_address_is_refused(text):
+def test_an_invalid_address_is_refused(text):
     with pytest.raises(InputError, match="--peer"):
         values.parse_address(text, "--peer")

@@ -156,7 +156,7 @@ def test_reasons_are_wrapped_to_the_terminal():
         (150_000, "2m"), (7_200_000, "2h"), (180_000_000, "2d"),
     ],
 )  # fmt: skip
-def test_a_duration_has_two_figures(ms, text):
+def test_a_duration_is_shown_with_two_figures(ms, text):
     assert status_table.duration(ms) == text
 
 

@@ -68,7 +68,7 @@ def record(command, password, name="password"):
     return f"record {command} --account alice --password-file {name}"
 
 
-def test_a_password_from_notepad_is_the_typed_one_and_a_hex_key_is_the_key(phone):
+def test_a_password_saved_by_notepad_and_a_hex_key_are_read_as_intended(phone):
     Path("key").write_text("ab" * 32)
     command = record("register --key-file key", "cafe\u0301\r\n".encode("utf-8-sig"))
     assert "write hex: or base64url:" in refused(command)
@@ -77,7 +77,7 @@ def test_a_password_from_notepad_is_the_typed_one_and_a_hex_key_is_the_key(phone
     assert phone.recover("caf\xe9".encode()) == b"\xab" * 32
 
 
-def test_a_password_file_with_two_readings_does_not_reach_the_vault(served):
+def test_an_ambiguous_password_file_is_refused_before_the_vault_is_asked(served):
     served.connection_file()
     calls = []
     served.vault.interfere = lambda call, answer: calls.append(call) or answer()
@@ -87,7 +87,7 @@ def test_a_password_file_with_two_readings_does_not_reach_the_vault(served):
     assert not calls
 
 
-def test_a_key_under_the_bytes_of_a_file_opens_and_gets_a_password_that_can_be_typed(phone):
+def test_a_key_registered_with_raw_file_bytes_can_get_a_typable_password(phone):
     old = b"\xef\xbb\xbfcaf\xe9\n"
     key = phone.register(old).backup_key
     Path("new").write_text("new\n")
@@ -132,7 +132,7 @@ def test_nothing_is_sent_to_another_node_than_the_one_named(servers):
     assert {node for node, _, _ in servers.calls} == {3}
 
 
-def test_a_connection_file_with_fewer_endpoints_than_admin_urls(servers):
+def test_a_connection_file_with_fewer_endpoints_than_admin_urls_is_refused(servers):
     endpoints = json.loads(servers.connection_file().read_text())["endpoints"]
     servers.connection_file(endpoints=endpoints[:3])
     assert "3 endpoints and 5 admin.urls" in refused("cluster status")
@@ -151,7 +151,7 @@ def create(name, *hosts):
     return f"cluster create c --name '{name}' {nodes}"
 
 
-def test_all_mistakes_of_a_new_cluster_are_told_together():
+def test_all_mistakes_in_the_options_of_a_new_cluster_are_reported_together():
     said = refused(create("my vault", "10.1.0.256", "a.test", "A.test.", "::", "b..test"))
     assert said.count("--node") == 4
     assert "--name 'my vault'" in said
@@ -174,16 +174,16 @@ def test_hosts_are_stored_in_their_usual_form():
         ("record status --endpoint 127.0.0.1:1 --ca c --token-file t", "--endpoint"),
     ],
 )
-def test_a_message_names_what_the_person_wrote(command, says):
+def test_an_error_message_quotes_what_the_user_typed(command, says):
     assert says in refused(command)
 
 
-def test_seeds_with_a_hyphen():
+def test_a_range_of_seeds_can_be_written_with_a_hyphen():
     assert list(chaos._seeds("1-3")) == [1, 2, 3]
 
 
 @pytest.mark.slow
-def test_a_token_whose_pin_has_a_mark_opens_only_with_the_verbatim_file(tmp_path):
+def test_a_pin_with_a_byte_order_mark_works_only_from_a_verbatim_file(tmp_path):
     Path("tokens").mkdir()
     Path("conf").write_text(f"directories.tokendir = {tmp_path}/tokens\n")
     init = ["--init-token", "--free", "--label", "t", "--so-pin", "5678", "--pin", "\ufeff1234"]

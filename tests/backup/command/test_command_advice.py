@@ -33,7 +33,7 @@ def commands(message):
     return [shlex.split(each) for each in re.findall("quorumvault backup ([^`]+)", message)]
 
 
-def test_deleted_files_come_back_to_their_place_and_nothing_else_does(phone):
+def test_the_advised_command_restores_only_the_deleted_files_to_their_place(phone):
     (phone.notes / "a").unlink()
     [restore] = commands(notices(phone.ok("create"))["files-deleted"])
     assert phone.ok(*restore)["files"] == 1
@@ -62,7 +62,7 @@ def test_closing_a_database_is_no_loss_of_files(phone):
     assert not notices(phone.ok("create"))
 
 
-def test_an_unfinished_new_key_names_both_ways_on(phone):
+def test_an_unfinished_new_key_shows_how_to_finish_or_abandon_it(phone):
     shutil.rmtree(phone.files)
     shutil.rmtree(phone.notes)
     phone.fails("new-key", "--yes", "--digits-file", "second")
@@ -86,7 +86,7 @@ def test_new_key_says_to_keep_the_old_digits(phone):
     assert "Keep the old digits" in phone.run("new-key", "--yes", "--digits-file", "second").stderr
 
 
-def test_a_new_device_is_told_to_name_paths_and_what_a_restore_left_alone(phone):
+def test_a_new_device_is_told_to_name_paths_and_which_files_a_restore_skipped(phone):
     phone.device("phone-2")
     assert "create PATHS" in phone.run("recover", "--digits-file", "digits", text=True).stderr
     said = phone.run("restore", ".", "--missing", text=True).stderr

@@ -21,7 +21,9 @@ from quorumvault.cli.exits import Exit
         ('"copies"', "quotes"),
     ],
 )
-def test_a_name_of_another_place_does_not_become_a_folder(shell, monkeypatch, name, says):
+def test_the_name_of_a_remote_place_is_not_treated_as_a_local_folder(
+    shell, monkeypatch, name, says
+):
     monkeypatch.chdir(shell.folder)
     code, told = shell.fails("enable", "--key", "--digits-file", "digits", "--storage", name)
     assert code == Exit.USAGE
@@ -30,7 +32,7 @@ def test_a_name_of_another_place_does_not_become_a_folder(shell, monkeypatch, na
     assert absolute_url(f"./{name}") == f"{shell.folder}/{name}"
 
 
-def test_white_space_goes_unless_backups_may_be_under_that_name(tmp_path):
+def test_white_space_around_a_storage_name_is_stripped_unless_that_storage_exists(tmp_path):
     assert absolute_url(f" {tmp_path}/a \r") == f"{tmp_path}/a"
     (tmp_path / "a ").mkdir()
     assert parse_url(absolute_url(f"{tmp_path}/a ")).address == f"{tmp_path}/a "
@@ -39,7 +41,7 @@ def test_white_space_goes_unless_backups_may_be_under_that_name(tmp_path):
 
 
 @pytest.mark.parametrize(("no", "yes"), [("false", "True"), ("No", "yes"), ("0", "1")])
-def test_a_switch_means_what_it_says(no, yes):
+def test_the_plain_http_option_is_parsed_as_true_or_false(no, yes):
     url = "webdav://anna@nas.example/x"  # only parsed
     with pytest.raises(StorageError, match="unencrypted"):
         parse_url(url, {"plain_http": no})
@@ -49,7 +51,7 @@ def test_a_switch_means_what_it_says(no, yes):
     assert parse_url("s3://b", {"anon": no, "key": no}).options == {"anon": False, "key": no}
 
 
-def test_secrets_from_notepad(tmp_path):
+def test_secrets_saved_by_notepad_are_read(tmp_path):
     path, data = tmp_path / "secret", "a b".encode("utf-8-sig")
     path.write_bytes(data + b"\r\n")
     assert saved_settings.option_values([f"secret=@{path}"]) == {"secret": "a b"}
@@ -65,7 +67,7 @@ def test_a_password_with_a_second_line_is_not_registered(vaulted):
     assert vaulted.served.vault.record is None
 
 
-def test_an_exclude_file(shell):
+def test_patterns_are_read_from_an_exclude_file(shell):
     shell.with_digits()
     path = shell.folder / "patterns"
     create = ("create", str(shell.files), "--exclude-file", str(path))

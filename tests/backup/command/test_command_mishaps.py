@@ -34,7 +34,7 @@ def second_phone(shell, *only):
     shell.ok("create", "home/Notes", "--device-name", "new")
 
 
-def test_an_old_phone_that_is_charged_again_replaces_nothing_of_the_new_one(phone):
+def test_an_old_phone_that_is_switched_on_again_replaces_no_backup_of_the_new_one(phone):
     second_phone(phone)
     phone.device("phone-1")
     phone.ok("create", "--keep", "0")
@@ -73,7 +73,7 @@ def test_an_empty_mount_point_is_carried_over_until_it_is_dropped(phone):
     assert phone.fails("create", "--drop", "Photos")[0] == 2
 
 
-def test_a_folder_named_to_add_it_joins_the_others_and_their_exclusions_stay(phone):
+def test_a_newly_named_folder_is_added_to_the_sources_and_exclusions_are_kept(phone):
     phone.ok("create", "--exclude", "*.tmp")
     shutil.copytree("Notes", "More")
     assert phone.ok("create", "More")["files"] == 4
@@ -108,7 +108,7 @@ def test_a_long_list_of_problems_is_cut(phone):
 
 
 @pytest.mark.parametrize("leaked", [(), ("--leaked",)])
-def test_a_new_key_takes_along_what_the_sources_have_lost(phone, leaked):
+def test_a_new_key_keeps_the_files_that_are_missing_from_the_sources(phone, leaked):
     (phone.notes / "a.txt").unlink()
     new_key = ("new-key", *leaked, "--yes", "--digits-file")
     assert phone.fails(*new_key, "second")[0] == 9
@@ -139,7 +139,7 @@ def test_create_waits_for_an_interrupted_restore(phone, monkeypatch):
     phone.ok("create", "home")
 
 
-def test_restoring_an_unfinished_backup_ends_with_9(shell, monkeypatch):
+def test_restoring_an_unfinished_backup_exits_with_9(shell, monkeypatch):
     def stop(*_):
         raise Cancelled
 
@@ -165,7 +165,7 @@ def test_an_old_device_destroys_nothing_of_the_new_one(phone, command):
     assert phone.ok("verify")["device"] == "new"
 
 
-def test_what_removes_the_backups_of_another_device_names_them_and_needs_yes(phone):
+def test_removing_the_backups_of_another_device_names_them_and_needs_confirmation(phone):
     second_phone(phone)
     for command in (("forget", "old"), ("new-key", "--leaked", "--digits-file", "second")):
         result = phone.run(*command)
@@ -174,7 +174,7 @@ def test_what_removes_the_backups_of_another_device_names_them_and_needs_yes(pho
     assert phone.fails("forget", "old", "--yes")[0] == 7
 
 
-def test_two_sticks_take_turns_at_one_path(phone):
+def test_two_usb_sticks_can_be_used_in_turn_at_one_path(phone):
     first = phone.storage.rename("first")
     phone.storage.mkdir()
     code, told = phone.fails("create")
@@ -187,7 +187,7 @@ def test_two_sticks_take_turns_at_one_path(phone):
     assert phone.ok("verify", "--storage", "second")["generation"] == 2
 
 
-def test_a_date_selects_the_last_backup_until_its_end(phone, monkeypatch):
+def test_a_date_selects_the_last_backup_up_to_the_end_of_that_day(phone, monkeypatch):
     for made in ("2090-03-01T18:30:20", "2090-03-01T23:00", "2090-03-02T00:00"):
         monkeypatch.setattr(time, "time", datetime.fromisoformat(made).timestamp)
         phone.ok("create")
@@ -196,7 +196,7 @@ def test_a_date_selects_the_last_backup_until_its_end(phone, monkeypatch):
     assert phone.fails("list", "--files", "--at", "2001-01-01")[1]["code"] == "no-backup"
 
 
-def test_bad_values_end_with_2_and_a_code(phone):
+def test_bad_values_exit_with_2_and_an_error_code(phone):
     for arguments in (
         *(("verify", "--at", at) for at in ("yesterday", "0", "2026-02-30", "9" * 5000)),
         ("verify", "--at", "1", "--backup", "1"),
@@ -211,7 +211,7 @@ def test_bad_values_end_with_2_and_a_code(phone):
 
 
 @pytest.mark.slow
-def test_spare_digits_and_the_password_through_a_new_key(vaulted, monkeypatch):
+def test_spare_digits_and_the_password_work_across_a_key_change(vaulted, monkeypatch):
     monkeypatch.chdir(vaulted.folder)
     stdin, spare = ("--password-file", "-"), ("--also-digits", "--digits-file")
     vaulted.ok("enable", "--account", "alice", *stdin, *spare, "spare", typed=PASSWORD)

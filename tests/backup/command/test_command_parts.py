@@ -82,7 +82,7 @@ def test_every_error_has_its_exit_code(kind):
     assert command_errors.exit_code(_make(kind)) == Exit(ENDS[kind])
 
 
-def test_errors_of_the_vault_end_as_they_do_for_record():
+def test_vault_errors_have_the_same_exit_codes_as_in_the_record_commands():
     assert command_errors.exit_code(vault_errors.WrongPassword(3, verified=True)) == Exit.DENIED
     away = vault_errors.Unavailable("x", reason="no-quorum", charged="no")
     assert command_errors.exit_code(away) == Exit.NO_QUORUM
@@ -107,7 +107,7 @@ def test_errors_of_the_vault_end_as_they_do_for_record():
         ),
     ],
 )
-def test_json_tells_what_an_error_knows(error, tells):
+def test_json_output_has_the_fields_of_an_error(error, tells):
     told = json.loads(json.dumps(command_errors.facts(error)))
     assert told["error"] == type(error).__name__
     assert told["message"] == str(error)
@@ -316,7 +316,7 @@ def test_without_a_terminal_no_bar_is_drawn():
     assert bars.moved == {"restore": 10}
 
 
-def test_sizes_and_times_are_for_people():
+def test_sizes_and_times_are_human_readable():
     assert [size(n) for n in (0, 1023, 1536, 1 << 30)] == [
         "0 B",
         "1023 B",
@@ -337,7 +337,7 @@ def test_the_first_ctrl_c_asks_the_work_to_stop():
 
 
 @pytest.mark.parametrize("second", [signal.SIGINT, signal.SIGTERM])
-def test_the_second_ends_the_process_even_while_threads_wait_for_a_provider(second):
+def test_a_second_signal_ends_the_process_even_while_threads_wait_for_a_provider(second):
     child = os.fork()
     if not child:
         # Python would join this thread at a normal exit.

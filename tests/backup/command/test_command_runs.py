@@ -144,7 +144,7 @@ def test_an_interrupted_disable_is_finished_or_cancelled_only_by_disable(vaulted
 
 
 @pytest.mark.slow
-def test_s3_with_its_secret_in_a_file(shell, s3_server):
+def test_s3_works_with_its_secret_in_a_file(shell, s3_server):
     (shell.folder / "secret").write_text(f"{S3_SECRET}\n")
     shell.monkeypatch.setenv("QUORUMVAULT_STORAGE", f"s3://phones/{shell.folder.name}")
     options = [f"key={S3_KEY}", f"secret=@{shell.folder / 'secret'}", f"endpoint_url={s3_server}"]
@@ -160,7 +160,7 @@ def test_s3_with_its_secret_in_a_file(shell, s3_server):
     assert (code, told["error"]) == (2, "Usage")
 
 
-def test_webdav_with_its_password_in_a_file(shell, webdav_server):
+def test_webdav_works_with_its_password_in_a_file(shell, webdav_server):
     (shell.folder / "word").write_text(f"{DAV_PASSWORD}\n")
     host = webdav_server.removeprefix("http://")
     shell.monkeypatch.setenv("QUORUMVAULT_STORAGE", f"webdav://{host}/{shell.folder.name}")
@@ -181,7 +181,7 @@ def test_webdav_with_its_password_in_a_file(shell, webdav_server):
 
 
 @pytest.mark.slow
-def test_by_password_change_switch_and_back(vaulted):
+def test_a_script_can_enable_change_and_switch_a_password(vaulted):
     enabled = _enable(vaulted)
     assert (enabled["mode"], enabled["doubts"]) == ("password", [])
     assert "lost the backup" in enabled["warning"]
@@ -251,7 +251,7 @@ def test_an_unknown_outcome_says_that_the_same_password_repeats_the_same_attempt
 
 
 @pytest.mark.slow
-def test_a_key_in_the_vault_is_replaced_only_when_reported_to(vaulted):
+def test_a_key_in_the_vault_is_replaced_only_with_the_replace_option(vaulted):
     _enable(vaulted)
     first = vaulted.served.vault.record.active
     vaulted.device("phone-2")
@@ -296,7 +296,7 @@ def test_create_needs_no_vault_and_says_since_when_the_lock_is_unknown(vaulted, 
     assert "it had it on 20" in made.stderr
 
 
-def test_no_quorum_ends_with_5(vaulted):
+def test_no_quorum_exits_with_5(vaulted):
     vaulted.served.vault.interfere = lambda call, answer: (
         problem(503, "no-quorum") if call.path != "/v1/vault" else answer()
     )
@@ -324,7 +324,7 @@ def test_no_quorum_ends_with_5(vaulted):
         (("restore", "x", "--digits-file", "/nowhere"), "/nowhere"),
     ],
 )
-def test_wrong_usage_ends_with_2_and_says_what_to_do(shell, arguments, says):
+def test_wrong_usage_exits_with_2_and_says_what_to_do(shell, arguments, says):
     code, told = shell.fails(*arguments)
     assert code == Exit.USAGE
     assert says in told["message"]
@@ -358,7 +358,7 @@ def test_commands_fail_while_backups_are_off(shell, arguments):
     assert (code, told["error"]) in {(7, "NotEnabled"), (7, "KeyUnknown")}
 
 
-def test_what_would_destroy_something_needs_yes(shell):
+def test_destructive_commands_need_confirmation(shell):
     shell.with_digits()
     shell.ok("create", str(shell.files))
     for arguments in (
@@ -506,7 +506,7 @@ def test_the_environment_names_a_storage_only_for_a_profile_without_one(shell):
     assert "$QUORUMVAULT_STORAGE" not in shell.run("status", text=True).stderr
 
 
-def test_a_storage_written_in_another_way_is_the_same_one(shell):
+def test_another_spelling_of_a_storage_names_the_same_storage(shell):
     shell.with_digits()
     shell.ok("create", str(shell.files))
     result = shell.run("create", "--storage", f"file://{shell.storage}/", text=True)

@@ -105,7 +105,7 @@ def _mistyped(lines: list[str], at: int) -> list[str]:
 
 
 @pytest.mark.slow
-def test_64_digits_are_typed_back_with_mistakes_located_and_without_a_vault(person):
+def test_the_64_digits_are_confirmed_without_a_vault_and_typos_are_located(person):
     with person.at("enable", "--key") as screen:
         lines = _digits(screen.expect("Type them back"))
         assert "█" in screen.screen

@@ -21,7 +21,7 @@ from tests.support.backup.stored_backup import (
 pytestmark = pytest.mark.slow
 
 
-def test_backups_follow_one_another_and_each_leaves_nothing_but_itself(storage, ground):
+def test_each_backup_replaces_the_previous_one_without_leftovers(storage, ground):
     source = phone(ground / "phone")
     first = back_up(storage, KEYS, [source])
     assert read_backup(storage).files == on_disk(source)

@@ -48,7 +48,7 @@ def test_the_page_shows_the_values_of_the_vectors():
         assert padme(size) == expected
 
 
-def test_keys_and_folder():
+def test_keys_and_folder_name_match_the_vectors():
     assert KEYS.key_id.hex() == VECTORS["key_id"]
     assert KEYS.chunk_key.hex() == VECTORS["chunk_key"]
     assert KEYS.manifest_key.hex() == VECTORS["manifest_key"]
@@ -58,12 +58,12 @@ def test_keys_and_folder():
 
 
 @pytest.mark.parametrize(("size", "expected"), VECTORS["padme"])
-def test_padded_sizes(size, expected):
+def test_padded_sizes_match_the_vectors(size, expected):
     assert padme(size) == expected
 
 
 @pytest.mark.parametrize("case", VECTORS["streams"])
-def test_streams(case, fixed_salt):
+def test_streams_match_the_vectors(case, fixed_salt):
     aad = bytes.fromhex(VECTORS["stream_aad"])
     plain = bytes.fromhex(case["plaintext"])
     assert seal(KEYS.chunk_key, aad, plain).hex() == case["sealed"]
@@ -77,7 +77,7 @@ def counted(size):
 
 
 @pytest.mark.parametrize("case", VECTORS["chunks"], ids=lambda case: case["content_bytes"])
-def test_chunks(case, fixed_salt):
+def test_chunks_match_the_vectors(case, fixed_salt):
     content = counted(case["content_bytes"])
     chunk_id = KEYS.chunk_id(content)
     assert chunk_id.hex() == case["chunk_id"]
@@ -96,7 +96,7 @@ def test_the_manifest_of_format_1_is_read():
     assert list(map(as_second, entries)) == listing.entries
 
 
-def test_the_page(fixed_salt):
+def test_a_page_matches_the_vector(fixed_salt):
     vector, bodies = VECTORS["page"], []
     writer = PageWriter(KEYS, bodies.append)
     for entry in ENTRIES:
@@ -114,7 +114,7 @@ def test_the_page(fixed_salt):
 
 
 @pytest.mark.parametrize("kind", DOCUMENTS)
-def test_documents(kind, fixed_salt):
+def test_documents_match_the_vectors(kind, fixed_salt):
     vector, document = VECTORS["documents"][kind], DOCUMENTS[kind]
     obj = seal_document(KEYS, vector["name"], document)
     assert hashlib.sha256(obj).hexdigest() == vector["object_sha256"]

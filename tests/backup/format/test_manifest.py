@@ -53,7 +53,7 @@ def test_every_entry_comes_back():
     ]
 
 
-def test_it_counts_as_a_finished_backup_that_uses_all_its_chunks():
+def test_a_format_1_manifest_counts_as_a_finished_backup_that_uses_all_its_chunks():
     manifest = ReaderV1(KEYS, GENERATION, ID, io.BytesIO(written(SMALL))).manifest()
     assert (manifest.created_s, manifest.tool) == (HEAD.created_s, HEAD.tool)
     assert (manifest.finished, manifest.totals) == (True, Totals(3, 1, 9))
@@ -82,11 +82,11 @@ class Trickle(io.RawIOBase):
 
 
 @pytest.mark.parametrize("step", [1, 7, 4_000])
-def test_a_source_may_give_less_than_asked(step):
+def test_short_reads_from_the_source_are_handled(step):
     assert list(entries_in(Trickle(written(SMALL), step))) == read(written(SMALL))
 
 
-def test_an_error_of_the_storage_stays_what_it_is():
+def test_a_storage_error_is_passed_on_unchanged():
     class Away(io.RawIOBase):
         def read(self, size=-1):
             raise StorageUnreachable("away")
@@ -98,7 +98,7 @@ def test_an_error_of_the_storage_stays_what_it_is():
 # ------------------------------------------------------------------ names
 
 
-def test_a_name_tells_generation_and_backup():
+def test_a_manifest_name_has_the_generation_and_the_backup_id():
     assert parse_manifest_name(KEYS.manifest_name(7, ID)) == (7, ID)
     assert parse_manifest_name("qv2-x/manifests/0000000000000007-" + ID.hex()) == (7, ID)
     assert parse_manifest_name("qv2-x/manifests/0000000000000001-" + ID.hex()) == (1, ID)
@@ -123,14 +123,14 @@ def test_a_name_tells_generation_and_backup():
         "desktop.ini",
     ],
 )
-def test_what_is_no_manifest_has_no_generation(name):
+def test_a_name_that_is_not_a_manifest_has_no_generation(name):
     assert parse_manifest_name(name if "/" in name else f"qv2-x/manifests/{name}") is None
 
 
 # ------------------------------------------------------------------ the storage is hostile
 
 
-def test_every_changed_byte_is_seen_and_the_object_named():
+def test_every_changed_byte_is_detected_and_the_object_is_named():
     whole = written(SMALL)
     for place in range(len(whole)):
         changed = bytearray(whole)
@@ -141,7 +141,7 @@ def test_every_changed_byte_is_seen_and_the_object_named():
         assert KEYS.manifest_name(GENERATION, ID, 1) in str(caught.value)
 
 
-def test_every_cut_and_every_appended_byte_is_seen():
+def test_every_truncation_and_every_appended_byte_is_detected():
     whole = written(SMALL)
     for length in [*range(100), *range(100, len(whole), 61), len(whole) - 1]:
         with pytest.raises(Damaged):
@@ -163,7 +163,7 @@ def test_every_cut_and_every_appended_byte_is_seen():
     ],
     ids=["generation", "backup_id", "key", "chunk", "chunk said to be a manifest", "zeros"],
 )
-def test_a_manifest_of_another_place_is_damaged(foreign):
+def test_a_manifest_under_another_name_is_damaged(foreign):
     with pytest.raises(Damaged) as caught:
         read(foreign())
     assert caught.value.objects == (KEYS.manifest_name(GENERATION, ID, 1),)
@@ -176,7 +176,7 @@ def big(count):
     return [HEAD, *folders, End(0, len(folders), 0, 0)]
 
 
-def test_segments_of_a_big_manifest_keep_their_places():
+def test_segments_of_a_big_manifest_cannot_be_reordered():
     one, two = written(big(10)), written(big(10))
     assert len(read(one)) == 10 * 31
     cuts = [5, *range(5 + 1_048_576, len(one), 1_048_576), len(one)]
@@ -194,7 +194,7 @@ def test_segments_of_a_big_manifest_keep_their_places():
             read(b"".join(changed))
 
 
-def test_a_later_version_is_said_to_be_one():
+def test_a_later_version_is_reported_as_such():
     with pytest.raises(FutureVersion, match="format version 9"):
         read(b"QVB\x09\x01whatever")
 

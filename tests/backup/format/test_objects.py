@@ -54,7 +54,7 @@ def test_a_full_chunk_is_4_mib_before_sealing():
 
 
 @pytest.mark.parametrize("size", [0, CONTENT_BYTES + 1])
-def test_a_chunk_has_content_and_no_more_than_fits(size):
+def test_a_chunk_is_neither_empty_nor_oversized(size):
     with pytest.raises(ValueError, match="1 to 4,194,300"):
         seal_chunk(KEYS, bytes(32), bytes(size))
 
@@ -85,7 +85,7 @@ def test_many_threads_share_the_keys():
         assert all(threads.map(there_and_back, range(24)))
 
 
-def test_every_changed_byte_is_seen_and_the_object_named():
+def test_every_changed_byte_is_detected_and_the_object_is_named():
     whole = sealed(b"a short message")
     for place in range(len(whole)):
         changed = bytearray(whole)
@@ -112,7 +112,7 @@ def test_a_cut_off_or_longer_object_is_damaged(length):
         opened(obj, b"x")
 
 
-def test_later_versions_are_said_to_be_so_whatever_follows():
+def test_a_later_version_is_reported_whatever_follows_its_header():
     for rest in (bytes(sealed(b"x"))[4:], b"?", bytes(100)):
         with pytest.raises(FutureVersion, match=r"format version 3.*update"):
             opened(b"QVB\x03" + rest, b"x")
@@ -147,7 +147,7 @@ def as_kind_chunk(obj):
         "zeros",
     ],
 )
-def test_what_is_not_this_chunk_is_damaged(foreign):
+def test_an_object_that_is_not_the_requested_chunk_is_damaged(foreign):
     with pytest.raises(Damaged) as caught:
         opened(foreign(), b"x")
     assert caught.value.objects == (KEYS.chunk_name(KEYS.chunk_id(b"x"), COPY),)
@@ -168,7 +168,7 @@ def sealed_plain(plain, chunk_id):
     return CHUNK_PREAMBLE + seal(KEYS.chunk_key, aad, plain)
 
 
-def test_a_writer_without_care_is_noticed():
+def test_wrong_length_padding_or_content_in_a_validly_sealed_chunk_is_detected():
     chunk_id = KEYS.chunk_id(b"x")
     for plain, what in (
         (u32(2) + b"x" + bytes(4_091), "another length than"),

@@ -92,7 +92,7 @@ def night(root, monkeypatch):
     return create
 
 
-def test_it_is_listed_verified_and_restored_without_a_change(root):
+def test_the_old_backup_is_listed_verified_and_restored_without_a_change(root):
     (listed,) = run("list")["backups"]
     assert (listed["generation"], listed["files"], listed["bytes"]) == (2, 4, 5_051)
     assert run("status")["mode"] == "digits"
@@ -116,7 +116,9 @@ def test_the_next_backup_stores_only_the_gate_a_page_and_a_manifest(root, night)
 
 
 @pytest.mark.slow
-def test_the_manifest_expires_and_its_chunk_goes_three_days_after_its_last_use(root, night):
+def test_the_old_manifest_expires_and_its_chunk_is_deleted_three_days_after_its_last_use(
+    root, night
+):
     nights = [night("--keep", 2) for _ in range(7)]
     assert [OLD_MANIFEST in each for each in nights] == [True] * 2 + [False] * 5
     assert restored(root / "unchanged") == FILES
@@ -128,7 +130,9 @@ def test_the_manifest_expires_and_its_chunk_goes_three_days_after_its_last_use(r
 
 
 @pytest.mark.slow
-def test_a_new_device_restores_it_by_the_digits_and_never_expires_it(root, night, monkeypatch):
+def test_a_new_device_restores_the_old_backup_with_the_digits_and_never_expires_it(
+    root, night, monkeypatch
+):
     monkeypatch.setenv("XDG_STATE_HOME", str(root / "another state"))
     options = ("--key", "--digits-file", RELEASED / "digits", "--storage", root / "storage")
     assert restored(root / "target", *options) == FILES
@@ -137,7 +141,7 @@ def test_a_new_device_restores_it_by_the_digits_and_never_expires_it(root, night
         assert night(root / "target/Phone", "--keep", 0).items() > STORED.items()
 
 
-def test_a_source_that_is_not_named_is_carried_over_from_it(root, night):
+def test_a_source_that_is_not_named_is_carried_over_from_the_old_backup(root, night):
     shutil.rmtree(root / "Phone")
     plant(root / "Other", {"file": b"new"})
     assert OLD_MANIFEST not in night(root / "Other", "--keep", 0)

@@ -146,7 +146,7 @@ def spliced():
 
 
 @pytest.mark.parametrize("change", spliced())
-def test_no_splicing_opens(change):
+def test_a_spliced_stream_does_not_open(change):
     sealed = b"".join(spliced()[change])
     with pytest.raises(ValueError):
         unseal(KEY, AAD, sealed)
@@ -156,7 +156,7 @@ def test_no_splicing_opens(change):
 
 
 @pytest.mark.parametrize(("key", "aad"), [(bytes(32), AAD), (KEY, AAD + b"!"), (KEY, b"")])
-def test_another_key_or_use_does_not_open(key, aad):
+def test_a_stream_does_not_open_with_another_key_or_purpose(key, aad):
     with pytest.raises(ValueError):
         unseal(key, aad, seal(KEY, AAD, b"x"))
 
@@ -210,11 +210,11 @@ def test_a_buffer_of_another_size_is_refused():
             open_into(KEY, AAD, sealed, bytearray(size))
 
 
-def test_two_seals_of_the_same_differ():
+def test_sealing_the_same_data_twice_gives_different_bytes():
     assert seal(KEY, AAD, b"x") != seal(KEY, AAD, b"x")
 
 
-def test_a_finished_stream_takes_no_more():
+def test_a_finished_stream_accepts_no_more_data():
     opener = Opener(KEY, AAD)
     opener.feed(seal(KEY, AAD, b""))
     opener.finish()

@@ -31,7 +31,7 @@ KEY = bytes(range(32))
 # ---------------------------------------------------------------- files
 
 
-def test_everything_on_the_device_is_the_owners_alone(tmp_path):
+def test_every_file_on_the_device_is_accessible_only_to_its_owner(tmp_path):
     world = World(tmp_path)
     old = os.umask(0)
     try:
@@ -95,7 +95,7 @@ def test_a_profile_of_format_1_is_read_and_upgraded_by_the_next_write(tmp_path):
         (b'{"format":3,"mode":"pin"}', "format 3, this version supports formats up to 2: update"),
     ],
 )
-def test_a_profile_that_is_none_is_refused_and_left_alone(tmp_path, text, says):
+def test_an_invalid_profile_is_refused_and_left_alone(tmp_path, text, says):
     path = tmp_path / "profile.json"
     path.write_bytes(text)
     with pytest.raises(errors.DeviceStateError, match=says) as caught:
@@ -260,7 +260,7 @@ def test_no_secret_is_in_any_file_log_or_error(tmp_path, caplog, capfd):
         assert secret not in text
 
 
-def test_where_the_backups_are_is_reported_without_credentials(tmp_path):
+def test_the_storage_location_is_reported_without_credentials(tmp_path):
     url = "webdavs://alice:canary@dav.example/phone"
     backup = Backup(url, tmp_path / "phone", storage_options={"password": "canary"})
     backup.make_digits()
@@ -271,7 +271,7 @@ def test_where_the_backups_are_is_reported_without_credentials(tmp_path):
     assert Backup(None, tmp_path / "another").status().storage is None
 
 
-def test_a_vault_that_is_not_given_is_asked_for_only_when_needed(tmp_path):
+def test_a_vault_is_required_only_by_calls_that_need_it(tmp_path):
     world = World(tmp_path)
     phone = world.phone(vault=None)
     assert phone.guesses() is None
@@ -350,7 +350,7 @@ async def test_a_cancelled_call_stops_and_is_waited_for(tmp_path, impatient):
         assert (await backup.create([world.data])).generation == 1
 
 
-async def test_what_ends_just_before_it_is_cancelled_is_as_done(tmp_path):
+async def test_a_call_that_finishes_just_before_it_is_cancelled_keeps_its_effect(tmp_path):
     world = World(tmp_path)
     async with AsyncBackup(str(world.storage), world.root / "phone", vault=None) as backup:
         task = asyncio.ensure_future(backup.make_digits())

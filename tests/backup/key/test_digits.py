@@ -106,7 +106,7 @@ def test_the_zeros_that_a_spreadsheet_removes_are_put_back():
     assert digits.locate(";".join(cells), key.__eq__) == key
 
 
-def test_an_error_in_a_numbered_copy_is_reported_by_its_place():
+def test_an_error_in_a_numbered_copy_is_reported_with_its_position():
     typed = COPIES["numbers without dots"].replace(GROUPS[5], GROUPS[5][1:])
     assert located(typed).positions == (21,)
     typed = COPIES["lines with names"].replace(GROUPS[5], "x" + GROUPS[5][1:])
@@ -123,7 +123,7 @@ def test_an_error_in_a_numbered_copy_is_reported_by_its_place():
     ],
     ids=["neighbours", "far apart", "lines", "columns"],
 )
-def test_groups_in_another_order_are_put_right_or_reported(order):
+def test_groups_in_the_wrong_order_are_corrected_or_reported(order):
     typed = " ".join(GROUPS[at] for at in order)
     assert digits.locate(typed, KEY.__eq__) == KEY
     mistake = digits.compare(typed, KEY)
@@ -187,7 +187,7 @@ def test_labels_do_not_make_a_part_complete():
         ("?" * 100_000, "99936 too many"),
     ],
 )
-def test_another_number_of_digits_is_refused(typed, says):
+def test_a_wrong_number_of_digits_is_refused(typed, says):
     with pytest.raises(MistypedDigits, match=says) as caught:
         digits.read_digits(typed)
     assert caught.value.positions == ()
@@ -201,7 +201,7 @@ def test_letters_that_are_no_digits_are_reported_by_group_and_digit():
 
 
 @pytest.mark.parametrize("letter", ["İ", "ß", "\x00", "\ud800", "é", "½", "𝟘𝟙x"])  # noqa: RUF001 - digits of other alphabets
-def test_odd_letters_never_raise_anything_else(letter):
+def test_unusual_characters_raise_no_unexpected_error(letter):
     with pytest.raises(MistypedDigits):
         digits.read_digits(put(TEXT, 9, letter))
     digits.locate(put(TEXT, 9, letter), KEY.__eq__)
@@ -260,7 +260,7 @@ def test_a_missing_and_an_extra_digit_are_reported_by_their_place(at):
     assert abs(extra.positions[0] - at - 1) <= 1
 
 
-def test_several_slips_are_reported_in_order_and_not_without_end():
+def test_several_typos_are_reported_in_order_up_to_a_limit():
     typed = put(put(put(TEXT, 60, ""), 30, TEXT[31] + TEXT[30], 2), 2, OTHER[TEXT[2]])
     mistake = digits.compare(typed, KEY)
     assert str(mistake) == (
@@ -273,7 +273,7 @@ def test_several_slips_are_reported_in_order_and_not_without_end():
 
 
 @given(keys, st.text(max_size=80))
-def test_no_mistake_tells_a_digit_of_the_key(key, typed):
+def test_no_error_message_reveals_a_digit_of_the_key(key, typed):
     for mistake in (digits.compare(typed, key), digits.locate(typed, lambda _: False)):
         said = str(mistake)
         assert not any(key.hex()[at : at + 6] in said for at in range(59))
@@ -282,7 +282,7 @@ def test_no_mistake_tells_a_digit_of_the_key(key, typed):
 # ---------------------------------------------------------------- located by trying
 
 
-def test_the_right_digits_need_one_look():
+def test_correct_digits_need_only_one_lookup():
     looks: list[bytes] = []
 
     def matches(key: bytes) -> bool:
@@ -337,7 +337,7 @@ def test_two_wrong_digits_are_located(key, two):
 @pytest.mark.slow
 @settings(max_examples=8, deadline=None)
 @given(keys, places, places)
-def test_two_left_out_or_one_left_out_and_another_doubled_are_located(key, one, other):
+def test_two_missing_digits_or_one_missing_and_one_doubled_are_located(key, one, other):
     text = key.hex()
     assert located(put(put(text, one, ""), min(other, 62), ""), key).positions
     doubled = put(text, other, text[other] * 2)
@@ -362,7 +362,7 @@ def test_an_unreadable_letter_and_a_wrong_digit_are_located():
     ("typed", "positions"),
     [("".join(OTHER[d] for d in TEXT), ()), ("x" * 64, tuple(range(1, 65))), ("", ()), ("z", (1,))],
 )
-def test_digits_of_no_key_here_say_so(typed, positions):
+def test_digits_that_match_no_key_are_reported_as_such(typed, positions):
     found = digits.locate(typed, KEY.__eq__)
     assert isinstance(found, MistypedDigits)
     assert found.positions == positions

@@ -83,7 +83,7 @@ def test_changing_the_password_locks_the_key_again(world, how):
     assert world.phone("new").recover_with_password(OTHER_PASSWORD).generation == 2
 
 
-def test_a_vault_that_is_away_leaves_the_time_of_its_last_answer(world, monkeypatch):
+def test_an_unreachable_vault_keeps_the_time_of_its_last_answer(world, monkeypatch):
     phone = enabled(world)
     known_s = phone.create([world.data]).lock.known_s
     assert abs(known_s - time.time()) < 60
@@ -97,7 +97,7 @@ def test_a_vault_that_is_away_leaves_the_time_of_its_last_answer(world, monkeypa
 
 
 @pytest.mark.parametrize("broken", ["no vault", "a token that cannot be renewed"])
-def test_a_complete_backup_is_reported_whatever_the_question_to_the_vault_raises(world, broken):
+def test_a_complete_backup_is_reported_even_if_the_vault_query_fails(world, broken):
     enabled(world)
 
     def fail(path):
@@ -109,7 +109,7 @@ def test_a_complete_backup_is_reported_whatever_the_question_to_the_vault_raises
     assert made.lock.no_answer == (None if broken == "no vault" else "RuntimeError")
 
 
-def test_only_a_key_under_a_password_is_asked_for(world):
+def test_the_vault_is_asked_only_about_a_key_with_a_password(world):
     def unwanted(path):
         raise AssertionError("the vault was opened")
 

@@ -30,14 +30,14 @@ def test_passwords_are_rated_from_0_to_4(password, least, most):
     assert least <= rate(password).score <= most
 
 
-def test_what_the_owner_is_known_by_counts_as_known():
+def test_personal_details_of_the_owner_weaken_a_password():
     assert (
         rate("marguerite-yourcenar").score
         > rate("marguerite-yourcenar", ["Marguerite", "yourcenar"]).score
     )
 
 
-def test_a_bad_one_comes_with_advice_and_a_good_one_without():
+def test_a_weak_password_gets_advice_and_a_strong_one_does_not():
     assert rate("password").advice[0] == "This is a top-10 common password."
     assert all(sentence.endswith(".") for sentence in rate("abcabcabc").advice)
     good = rate(GOOD)

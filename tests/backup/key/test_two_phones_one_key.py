@@ -19,7 +19,7 @@ def world(ground: Path) -> World:
     return made
 
 
-def test_a_key_whose_backup_is_still_there_is_not_forgotten_for_the_one_in_the_vault(
+def test_a_key_that_still_has_a_backup_is_not_replaced_by_the_key_in_the_vault(
     world: World,
 ) -> None:
     with world.phone("other") as other:
@@ -64,7 +64,9 @@ def test_the_new_key_of_another_phone_takes_the_place_of_the_old_one(world: Worl
     assert world.key() == world.key("other")
 
 
-def test_digits_say_so_when_another_phones_password_still_opens_the_key(world: World) -> None:
+def test_switching_to_digits_warns_if_the_password_of_another_phone_still_works(
+    world: World,
+) -> None:
     with world.phone("other") as other:
         other.recover_with_password(PASSWORD)
         other.change_password(OTHER_PASSWORD)
@@ -75,7 +77,7 @@ def test_digits_say_so_when_another_phones_password_still_opens_the_key(world: W
         assert whole(third)
 
 
-def test_digits_end_the_own_password(world: World) -> None:
+def test_switching_to_digits_deletes_the_password_of_this_device(world: World) -> None:
     with world.phone() as phone:
         assert not phone.confirm_digits(phone.switch_to_digits()).others
     with world.phone("third") as third:
@@ -94,7 +96,7 @@ def test_a_profile_that_others_can_write_to_is_not_used(world: World, mode: int)
         assert whole(phone)
 
 
-def test_a_new_key_tells_what_the_vault_could_not_confirm(world: World) -> None:
+def test_a_new_key_reports_what_the_vault_could_not_confirm(world: World) -> None:
     world.vault.down = {2, 4}
     with world.phone() as phone:
         made = phone.new_key([world.data], password=OTHER_PASSWORD)
@@ -132,7 +134,7 @@ def test_a_storage_named_by_a_relative_path_is_the_same_from_everywhere(
 
 
 @pytest.mark.parametrize("reads", ["verify", "restore"])
-def test_a_new_phone_that_has_read_a_newer_backup_of_another_one_notices_an_older_one(
+def test_a_new_phone_detects_a_rollback_after_it_has_read_a_newer_backup(
     world: World, reads: str
 ) -> None:
     old = {path: path.read_bytes() for path in world.storage.rglob("*") if path.is_file()}

@@ -52,7 +52,7 @@ def test_nothing_is_filled_in_through_a_symlink(phone: Phone, tmp_path: Path) ->
     assert (phone.restored / "Voice/1").exists()
 
 
-def test_another_disk_that_lacks_nothing_is_no_obstacle(phone: Phone) -> None:
+def test_another_disk_inside_the_target_is_accepted_if_it_lacks_no_files(phone: Phone) -> None:
     with small_disk(phone.restored / "Voice", size="1m"):
         (phone.restored / "Voice/1").touch()
         assert phone.restore(missing=True).existing == 1
@@ -68,7 +68,9 @@ def test_files_that_appeared_since_an_interruption_stay(phone: Phone) -> None:
     assert list(phone.target.iterdir()) == [phone.restored]
 
 
-def test_a_database_brings_its_log_and_another_file_does_not(phone: Phone) -> None:
+def test_a_database_is_restored_with_its_log_and_other_files_are_restored_alone(
+    phone: Phone,
+) -> None:
     phone.restore(only=["phone/db", "phone/work"])
     assert content_of(phone.restored).keys() == {"db", "db-wal", "work"}
     with contextlib.closing(sqlite3.connect(phone.restored / "db")) as database:

@@ -40,7 +40,9 @@ def opened(path: Path) -> Iterator[int]:
 # ---------------------------------------------------------------- the way to the target
 
 
-def test_a_target_is_made_with_its_parents_for_its_owner_alone(tmp_path: Path) -> None:
+def test_a_target_and_its_parents_are_created_accessible_only_to_their_owner(
+    tmp_path: Path,
+) -> None:
     target = tmp_path / "a" / "b" / "c"
     descriptor, made = open_target(target)
     os.close(descriptor)
@@ -50,13 +52,13 @@ def test_a_target_is_made_with_its_parents_for_its_owner_alone(tmp_path: Path) -
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_target_that_is_there_is_opened_and_stays(tmp_path: Path) -> None:
+def test_an_existing_target_is_opened_and_kept(tmp_path: Path) -> None:
     descriptor, made = open_target(tmp_path)
     os.close(descriptor)
     assert made == 0
 
 
-def test_a_relative_target_starts_where_we_are(
+def test_a_relative_target_starts_in_the_working_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "here").mkdir()
@@ -69,7 +71,7 @@ def test_a_relative_target_starts_where_we_are(
         os.close(descriptor)
 
 
-def test_what_was_removed_with_the_target_is_only_what_was_made_for_it(tmp_path: Path) -> None:
+def test_removing_a_target_removes_only_the_empty_folders_created_for_it(tmp_path: Path) -> None:
     target = tmp_path / "mine" / "new"
     target.parent.mkdir()
     descriptor, made = open_target(target)
@@ -83,7 +85,7 @@ def test_what_was_removed_with_the_target_is_only_what_was_made_for_it(tmp_path:
 
 
 @pytest.mark.parametrize("place_of_link", ["last", "middle", "dangling"])
-def test_a_users_symlink_on_the_way_is_refused_and_the_real_path_named(
+def test_a_symlink_of_a_user_in_the_path_is_refused_and_the_real_path_is_named(
     tmp_path: Path, place_of_link: str
 ) -> None:
     real = tmp_path / "real"
@@ -97,7 +99,7 @@ def test_a_users_symlink_on_the_way_is_refused_and_the_real_path_named(
     assert not real.exists() or list(real.iterdir()) == []
 
 
-def test_symlinks_of_root_on_the_way_are_followed(tmp_path: Path) -> None:
+def test_symlinks_owned_by_root_in_the_path_are_followed(tmp_path: Path) -> None:
     (tmp_path / "private" / "var").mkdir(parents=True)
     (tmp_path / "var").symlink_to("private/var")
     (tmp_path / "home").symlink_to(tmp_path / "var")
@@ -109,7 +111,7 @@ def test_symlinks_of_root_on_the_way_are_followed(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("link", ["to-a-users", "loop", "dangling", "shared/link"])
-def test_a_symlink_of_root_that_leads_to_no_certain_place_is_refused(
+def test_a_symlink_owned_by_root_with_an_uncertain_destination_is_refused(
     tmp_path: Path, link: str
 ) -> None:
     for name in ("real", "shared"):
@@ -124,7 +126,7 @@ def test_a_symlink_of_root_that_leads_to_no_certain_place_is_refused(
     assert list((tmp_path / "real").iterdir()) == []
 
 
-def test_a_file_on_the_way_is_refused_and_what_was_made_before_is_gone(tmp_path: Path) -> None:
+def test_a_file_in_the_path_is_refused_and_the_created_folders_are_removed(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with pytest.raises(TargetRefused, match=r"file in .* is not a folder"):
         open_target(tmp_path / "file" / "new")
@@ -227,7 +229,7 @@ def test_a_folder_is_moved_to_a_free_name_and_never_over_another(
     assert (tmp_path / "to" / "owners" / "file").read_bytes() == b"precious"
 
 
-def test_a_disk_that_knows_no_exclusive_rename_gets_the_plain_way(
+def test_moves_work_on_a_disk_without_exclusive_rename(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def unknown(*_: object) -> int:

@@ -61,7 +61,7 @@ def names(storage: Storage, prefix: str = "") -> set[str]:
     return {stored.name for stored in storage.list(prefix)}
 
 
-def test_what_was_put_is_got_byte_for_byte(storage: Storage) -> None:
+def test_get_returns_exactly_what_was_put(storage: Storage) -> None:
     data = os.urandom(FULL)
     storage.put(CHUNK, data)
     storage.sync()
@@ -91,13 +91,13 @@ def test_an_object_larger_than_the_limit_is_damage_and_no_more_of_it_is_read(
     assert len(storage.get(CHUNK, 1001)) == 1001
 
 
-def test_an_object_that_was_emptied_is_got_empty(storage: Storage) -> None:
+def test_an_emptied_object_is_returned_empty(storage: Storage) -> None:
     storage.put(CHUNK, b"")
     assert storage.get(CHUNK, 10) == b""
     assert storage.size(CHUNK) == 0
 
 
-def test_an_object_that_is_not_there_is_reported_so(storage: Storage) -> None:
+def test_a_missing_object_is_reported_as_missing(storage: Storage) -> None:
     storage.put(CHUNK, b"1")
     absent = CHUNK[:-1]
     assert storage.size(absent) is None
@@ -135,7 +135,7 @@ def test_a_storage_that_does_not_exist_yet_is_empty(storage: Storage) -> None:
     storage.sync()
 
 
-def test_a_removed_object_is_gone_and_its_folders_with_it(storage: Storage) -> None:
+def test_removing_an_object_also_removes_its_empty_folders(storage: Storage) -> None:
     others = ["qv1-00ff/manifests/01", "qv2-0/x"]
     for name in (CHUNK, *others):
         storage.put(name, b"1")
@@ -165,7 +165,7 @@ def test_a_stream_gives_the_complete_object(storage: Storage) -> None:
 
 
 @pytest.mark.slow
-def test_a_file_is_stored_from_where_it_stands(
+def test_a_file_is_stored_from_its_current_position(
     storage: Storage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("quorumvault.backup.storage.remote.MAX_SINGLE_BYTES", 1 << 20)
@@ -208,7 +208,7 @@ def test_four_threads_store_many_objects(
 
 
 @pytest.mark.slow
-def test_a_listing_longer_than_one_answer_of_s3_is_complete_and_so_is_its_removal(
+def test_more_objects_than_one_s3_page_are_all_listed_and_removed(
     s3_server: str,
 ) -> None:
     prefix = uuid4().hex
@@ -223,7 +223,7 @@ def test_a_listing_longer_than_one_answer_of_s3_is_complete_and_so_is_its_remova
         assert names(storage) == set()
 
 
-def test_four_threads_that_store_one_name_leave_one_of_theirs_complete(
+def test_concurrent_puts_of_one_name_leave_one_complete_object(
     folder_storage: Storage, s3_storage: Storage
 ) -> None:
     for storage in (folder_storage, s3_storage):
@@ -254,7 +254,7 @@ def test_a_prefix_in_a_bucket_may_have_any_name(s3_server: str) -> None:
             assert names(storage) == set()
 
 
-def test_a_webdav_folder_may_have_any_name_without_three_characters(webdav_server: str) -> None:
+def test_a_webdav_folder_name_may_have_all_but_three_characters(webdav_server: str) -> None:
     for name in ("Ünïcode 備份", "with space", "&+=@[x]", "a/b/c"):
         where = quote(f"{uuid4().hex}/{name}")
         with webdav_storage_at(webdav_server, where) as storage:
@@ -269,7 +269,7 @@ def test_a_webdav_folder_may_have_any_name_without_three_characters(webdav_serve
 @pytest.mark.parametrize(
     "name", ["", "/x", "x/", "a//b", "../x", "a/../b", "a/.b", ".qv-1.part", "a\0b", "ä", "a b"]
 )
-def test_a_name_that_is_not_ours_is_never_sent(storage: Storage, name: str) -> None:
+def test_an_invalid_object_name_is_never_sent(storage: Storage, name: str) -> None:
     for call in (storage.size, storage.open, lambda name: storage.put(name, b"")):
         with pytest.raises(ValueError, match="not a valid object name"):
             call(name)

@@ -80,7 +80,7 @@ def test_a_repeated_request_makes_no_second_file_or_folder(drive, proxy, phone, 
 
 @pytest.mark.parametrize("part", [0, 1, 2])
 @pytest.mark.parametrize("fault", [loses_answer, cuts_upload])
-def test_a_large_upload_goes_on_where_it_was_cut(drive, proxy, phone, fault, part):
+def test_a_large_upload_resumes_where_it_was_interrupted(drive, proxy, phone, fault, part):
     proxy.on("PUT", lambda exchange: exchange.send(exchange.forward()), times=part)
     proxy.on("PUT", fault, times=1)
     phone.put(CHUNK, LARGE)
@@ -140,7 +140,7 @@ def test_a_chunk_takes_two_requests_to_store_and_two_to_read(proxy, phone):
 # ---------------------------------------------------------------- several devices
 
 
-def test_folders_that_two_devices_created_at_once_are_one(drive, device):
+def test_folders_that_two_devices_created_at_once_are_treated_as_one(drive, device):
     first, second = device(), device()
     drive.lag()
     first.put(CHUNK, b"1")
@@ -226,7 +226,7 @@ def test_all_pages_are_read_and_again_if_a_page_token_is_rejected(drive, proxy, 
         Answer(404, [], b"<html>"),
     ],
 )
-def test_a_broken_listing_is_no_empty_storage(proxy, phone, monkeypatch, answer):
+def test_a_broken_listing_is_not_mistaken_for_an_empty_storage(proxy, phone, monkeypatch, answer):
     monkeypatch.setattr("quorumvault.backup.storage.drive.api.MAX_PAGES", 3)
     proxy.on("GET", sends(answer))
     for call in (lambda: listed(phone), lambda: phone.size(CHUNK)):
@@ -262,7 +262,7 @@ def test_a_folder_that_was_moved_away_is_left_alone(drive, device, change):
 
 
 @pytest.mark.parametrize("trashed", [CHUNK, "ab", "backups"])
-def test_erasing_takes_revisions_and_its_own_part_of_the_trash(drive, device, trashed):
+def test_erasing_removes_revisions_and_the_trashed_files_of_this_storage(drive, device, trashed):
     storage = device()
     for name in (CHUNK, OTHER, OTHER, MOVED, "qv2-0000/stays"):
         storage.put(name, b"1")
@@ -303,7 +303,7 @@ def test_the_path_begins_where_the_options_say(drive, device, options, top):
     assert drive.named(MOVED) == []
 
 
-def test_an_unknown_root_is_no_empty_storage(device):
+def test_an_unknown_root_is_not_mistaken_for_an_empty_storage(device):
     with pytest.raises(StorageError, match="root_file_id mistyped is no folder"):
         device(root_file_id="mistyped").size(CHUNK)
 
@@ -320,7 +320,9 @@ def test_an_unknown_root_is_no_empty_storage(device):
         refusal(429, "rateLimitExceeded"),
     ],
 )
-def test_a_rate_limit_is_waited_for_and_is_no_full_storage(proxy, phone, device, answer):
+def test_a_rate_limit_is_waited_out_and_not_reported_as_a_full_storage(
+    proxy, phone, device, answer
+):
     rule = proxy.on("POST", sends(answer), within="/upload", times=QUICK.tries)
     phone.put(CHUNK, b"1")
     rule.times = None

@@ -62,7 +62,7 @@ def versioned(s3_server: str, bucket: Bucket) -> Iterator[Storage]:
         yield storage
 
 
-def test_erasing_takes_the_versions_of_deleted_objects_too(
+def test_erasing_also_removes_the_versions_of_deleted_objects(
     versioned: Storage, bucket: Bucket
 ) -> None:
     assert bucket.versions().count(CHUNK) == 2  # a version, and the marker that hides it

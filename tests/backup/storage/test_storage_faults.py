@@ -95,7 +95,7 @@ def storage(make: Make) -> Storage:
 
 
 @pytest.mark.parametrize("status", [500, 503, 429])
-def test_an_error_that_passes_is_not_noticed(
+def test_a_transient_error_is_retried(
     storage: Storage, proxy: Proxy, kind: str, status: int
 ) -> None:
     listing = "GET" if kind == "s3" else "PROPFIND"
@@ -121,7 +121,7 @@ def test_a_rate_limit_and_a_lock_are_waited_for_longer_than_other_errors(
         make(replace(QUICK, patience_s=0.05)).put(OTHER, b"2")
 
 
-def test_an_error_that_stays_is_reported_after_a_few_tries(storage: Storage, proxy: Proxy) -> None:
+def test_a_persistent_error_is_reported_after_a_few_tries(storage: Storage, proxy: Proxy) -> None:
     rule = proxy.on("PUT", answers(500))
     with pytest.raises(StorageUnreachable, match=r"500.*Try again when it is reachable"):
         storage.put(OTHER, b"1")
@@ -147,7 +147,7 @@ def test_an_upload_that_is_always_cut_off_is_reported_and_never_passes_for_compl
     assert make().get(CHUNK, len(DATA)) == DATA
 
 
-def test_a_server_that_swallows_half_an_upload_and_says_yes_is_detected(
+def test_a_server_that_acknowledges_half_an_upload_is_detected(
     webdav_server: str,
 ) -> None:
     with proxied(webdav_server) as proxy:
@@ -197,7 +197,7 @@ def test_a_stream_resumes_where_it_was_cut_off(storage: Storage, proxy: Proxy) -
     assert rule.hits == 1 or proxy.asked("GET", OTHER) == 1
 
 
-def test_a_stream_that_breaks_raises_an_error_of_ours(storage: Storage, proxy: Proxy) -> None:
+def test_a_broken_stream_raises_a_storage_error(storage: Storage, proxy: Proxy) -> None:
     proxy.on("GET", cuts_answer)
     with storage.open(CHUNK) as file, pytest.raises(StorageUnreachable):
         file.read()
@@ -255,7 +255,7 @@ def test_no_answer_in_time_is_reported(
     assert rule.hits == (1 if once else IMPATIENT.tries)
 
 
-def test_a_server_that_is_away_is_reported(proxy: Proxy, kind: str) -> None:
+def test_an_unreachable_server_is_reported(proxy: Proxy, kind: str) -> None:
     nobody = "http://127.0.0.1:9"
     at = s3_storage_at if kind == "s3" else webdav_storage_at
     with at(nobody, "phones/a") as storage:
@@ -364,7 +364,7 @@ class ReportedError(Exception):
         (409, "This operation is not permitted on an archived blob. BlobArchived", "archived"),
     ],
 )
-def test_a_quota_of_requests_is_no_full_disk(status: int, text: str, kind: str) -> None:
+def test_a_request_quota_is_not_reported_as_a_full_disk(status: int, text: str, kind: str) -> None:
     assert classify(ReportedError(status, text)).kind == kind
 
 
@@ -411,7 +411,7 @@ def lagging(proxy: Proxy, kind: str, before: Callable[[Exchange], None]) -> Iter
         rule.times = 0
 
 
-def test_a_listing_may_lack_a_fresh_object_but_its_name_finds_it(
+def test_a_new_object_that_a_listing_lacks_is_found_by_name(
     storage: Storage, proxy: Proxy, kind: str
 ) -> None:
     assert {stored.name for stored in storage.list("qv1-00ff/chunks/")} == {CHUNK}
@@ -424,7 +424,7 @@ def test_a_listing_may_lack_a_fresh_object_but_its_name_finds_it(
     assert {stored.name for stored in storage.list("qv1-00ff/chunks/")} == {CHUNK, OTHER}
 
 
-def test_a_listing_may_show_a_removed_object_but_its_name_does_not_find_it(
+def test_a_removed_object_that_a_listing_shows_is_not_found_by_name(
     storage: Storage, proxy: Proxy, kind: str
 ) -> None:
     storage.put(OTHER, b"1")
@@ -456,7 +456,7 @@ def test_a_folder_that_another_device_removed_meanwhile_is_made_again(
         assert theirs.get(CHUNK, 1) == b"2"
 
 
-def test_a_removal_takes_nothing_along_that_a_late_listing_does_not_show(
+def test_a_removal_spares_objects_that_an_outdated_listing_does_not_show(
     storage: Storage, proxy: Proxy, kind: str
 ) -> None:
     listing = "GET" if kind == "s3" else "PROPFIND"
@@ -467,7 +467,7 @@ def test_a_removal_takes_nothing_along_that_a_late_listing_does_not_show(
     assert storage.get(CHUNK, len(DATA)) == DATA
 
 
-def test_threads_that_were_given_up_end_with_the_connection(storage: Storage, proxy: Proxy) -> None:
+def test_abandoned_threads_end_with_the_connection(storage: Storage, proxy: Proxy) -> None:
     storage._store._calls._policy = replace(IMPATIENT, tries=1)
     proxy.on("PUT", never_answers)
     with pytest.raises(StorageUnreachable):

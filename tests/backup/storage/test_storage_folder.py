@@ -84,7 +84,7 @@ def test_a_path_a_relative_path_and_a_file_url_are_the_same_folder(
         assert Storage(url).safe_url == str(tmp_path / "with space")
 
 
-def test_a_relative_storage_stays_where_it_was_when_the_process_moves(
+def test_a_relative_storage_stays_the_same_when_the_working_directory_changes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "elsewhere").mkdir()
@@ -95,7 +95,7 @@ def test_a_relative_storage_stays_where_it_was_when_the_process_moves(
     assert (tmp_path / "storage" / CHUNK).exists()
 
 
-def test_a_missing_parent_is_a_disk_that_is_not_connected(tmp_path: Path) -> None:
+def test_a_missing_parent_folder_is_reported_as_a_disconnected_disk(tmp_path: Path) -> None:
     storage = Storage(str(tmp_path / "usb" / "backups"))
     with pytest.raises(StorageUnreachable, match="is the disk connected"):
         storage.put(CHUNK, b"1")
@@ -119,13 +119,15 @@ def test_the_storage_may_be_a_symlink_to_a_folder(tmp_path: Path) -> None:
     assert (tmp_path / "real" / CHUNK).read_bytes() == b"1"
 
 
-def test_a_symlink_to_nowhere_is_an_error_not_a_loop(tmp_path: Path) -> None:
+def test_a_dangling_symlink_is_an_error_and_not_a_loop(tmp_path: Path) -> None:
     (tmp_path / "storage").symlink_to("nowhere")
     with pytest.raises(StorageUnreachable, match="links to a missing folder"):
         Storage(str(tmp_path / "storage")).put(CHUNK, b"1")
 
 
-def test_a_symlink_inside_leads_nowhere(tmp_path: Path, storage: Storage, root: Path) -> None:
+def test_a_symlink_inside_the_storage_is_not_followed(
+    tmp_path: Path, storage: Storage, root: Path
+) -> None:
     outside = tmp_path / "outside"
     (outside / "ab").mkdir(parents=True)
     (outside / "ab" / "abcdef").write_bytes(b"the owner's")
@@ -207,7 +209,7 @@ def half_written(root: Path) -> Iterator[subprocess.Popen[bytes]]:
             writer.send_signal(signal.SIGKILL)
 
 
-def test_a_killed_write_is_not_seen_and_is_swept(root: Path, storage: Storage) -> None:
+def test_a_killed_write_is_invisible_and_is_cleaned_up(root: Path, storage: Storage) -> None:
     storage.put(CHUNK, b"whole")
     with half_written(root) as writer:
         writer.send_signal(signal.SIGKILL)
@@ -220,7 +222,9 @@ def test_a_killed_write_is_not_seen_and_is_swept(root: Path, storage: Storage) -
     assert storage.remove_partial() == 0
 
 
-def test_the_part_of_a_writer_at_work_is_not_swept(root: Path, storage: Storage) -> None:
+def test_the_partial_file_of_an_active_writer_is_not_cleaned_up(
+    root: Path, storage: Storage
+) -> None:
     with half_written(root) as writer:
         assert storage.remove_partial() == 0
         assert writer.stdin is not None
@@ -230,7 +234,7 @@ def test_the_part_of_a_writer_at_work_is_not_swept(root: Path, storage: Storage)
     assert storage.size(CHUNK) == 2_000_000
 
 
-def test_a_removal_takes_leftovers_of_killed_writes_along(root: Path, storage: Storage) -> None:
+def test_a_removal_also_deletes_leftovers_of_killed_writes(root: Path, storage: Storage) -> None:
     with half_written(root) as writer:
         writer.send_signal(signal.SIGKILL)
         writer.wait()
@@ -239,7 +243,7 @@ def test_a_removal_takes_leftovers_of_killed_writes_along(root: Path, storage: S
     assert list(root.iterdir()) == []
 
 
-def test_where_there_are_no_locks_the_age_of_a_part_tells(
+def test_without_file_locks_a_partial_file_is_cleaned_up_by_its_age(
     root: Path, storage: Storage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     storage.put(CHUNK, b"1")
@@ -287,7 +291,7 @@ def all_of(root: Path) -> set[int]:
     return {path.stat().st_ino for path in (root.parent, root, *root.rglob("*"))}
 
 
-def test_settled_objects_and_all_folders_on_the_way_are_on_the_disk(
+def test_sync_makes_objects_and_all_their_parent_folders_durable(
     root: Path, storage: Storage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     steps = Steps(monkeypatch)
@@ -301,7 +305,7 @@ def test_settled_objects_and_all_folders_on_the_way_are_on_the_disk(
     assert steps.synced == set()
 
 
-def test_what_a_killed_run_left_and_this_one_has_read_is_settled_too(
+def test_sync_also_covers_objects_of_a_killed_run_that_this_run_has_read(
     root: Path, storage: Storage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     Storage(str(root)).put(CHUNK, b"1")
@@ -311,7 +315,7 @@ def test_what_a_killed_run_left_and_this_one_has_read_is_settled_too(
     assert steps.synced == all_of(root)
 
 
-def test_reading_back_what_was_settled_asks_for_no_more(
+def test_reading_a_synced_object_needs_no_further_sync(
     storage: Storage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     storage.put(CHUNK, b"1")
@@ -326,7 +330,7 @@ def test_reading_back_what_was_settled_asks_for_no_more(
     assert steps.synced != set()
 
 
-def test_a_second_thread_that_settles_waits_for_the_first(
+def test_a_second_thread_that_syncs_waits_for_the_first(
     storage: Storage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     started, go = threading.Event(), threading.Event()
@@ -350,7 +354,7 @@ def test_a_second_thread_that_settles_waits_for_the_first(
         second.result(20)
 
 
-def test_an_object_is_replaced_only_by_one_that_is_on_the_disk(
+def test_an_object_is_replaced_only_by_a_durable_one(
     storage: Storage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     storage.put(CHUNK, b"old")
@@ -373,7 +377,7 @@ def test_a_disk_without_hard_links_is_written_durably_at_once(
     assert [path.name for path in (root / CHUNK).parent.iterdir()] == ["abcdef"]
 
 
-def test_a_failed_settle_is_not_forgotten(
+def test_a_failed_sync_is_not_forgotten(
     root: Path, storage: Storage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     storage.put(CHUNK, b"1")
@@ -391,7 +395,7 @@ def test_a_failed_settle_is_not_forgotten(
     assert steps.synced == all_of(root)
 
 
-def test_removals_are_settled(
+def test_sync_makes_removals_durable(
     root: Path, storage: Storage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     storage.put(CHUNK, b"1")

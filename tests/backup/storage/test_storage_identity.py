@@ -35,7 +35,7 @@ def world(ground: Path) -> World:
         ("gs://bucket/phone", "gcs://bucket/phone"),
     ],
 )
-def test_one_storage_written_in_two_ways(first: str, second: str) -> None:
+def test_two_spellings_of_one_storage_are_the_same_storage(first: str, second: str) -> None:
     assert same_storage(first, second)
     assert same_storage(second, first)
 
@@ -54,7 +54,7 @@ def test_one_storage_written_in_two_ways(first: str, second: str) -> None:
         ("nonsense", "http://nonsense"),
     ],
 )
-def test_two_storages(first: str, second: str) -> None:
+def test_different_storages_are_distinguished(first: str, second: str) -> None:
     assert not same_storage(first, second)
 
 
@@ -94,7 +94,7 @@ def another_stick(storage: Path) -> None:
 
 
 @pytest.mark.parametrize("away", [unmounted, another_stick])
-def test_copies_on_a_disk_that_is_away_are_not_reported_as_removed(world: World, away: Any) -> None:
+def test_copies_on_a_disconnected_disk_are_not_reported_as_removed(world: World, away: Any) -> None:
     phone = world.phone()
     phone.enable_with_password(PASSWORD)
     phone.create([world.data])

@@ -77,7 +77,7 @@ def test_a_wrong_password_is_reported(server: SftpServer) -> None:
     assert "not-her-password" not in str(caught.value)
 
 
-def test_the_usual_port_makes_no_other_storage() -> None:
+def test_naming_the_default_port_gives_the_same_storage() -> None:
     assert same_storage("sftp://host:22/phone", "sftp://host/phone")
     assert not same_storage("sftp://host:2222/phone", "sftp://host/phone")
 

@@ -61,7 +61,7 @@ def clear(storage: Storage, name: str) -> None:
 
 
 @pytest.mark.parametrize("kind", EVERY)
-def test_a_name_tells_what_the_other_device_just_did(devices):
+def test_access_by_name_shows_the_latest_change_of_the_other_device(devices):
     first, second = devices
     first.put(OTHER, b"1")
     assert first.size(CHUNK) is None
@@ -86,7 +86,7 @@ def test_an_upload_outlasts_the_removal_of_its_folder(devices, before):
 
 
 @pytest.mark.parametrize("kind", ["webdav"])
-def test_an_upload_that_went_with_its_folder_is_repeated(devices, before):
+def test_an_upload_that_was_deleted_with_its_folder_is_repeated(devices, before):
     first, second = devices
     before("check", lambda: clear(second, CHUNK))
     first.put(CHUNK, b"1")
@@ -143,7 +143,7 @@ class Interrupted(io.BytesIO):
 
 @pytest.mark.parametrize("kind", ["folder"])
 @pytest.mark.parametrize(("looks_old", "writes"), [(False, 1), (True, 2)])
-def test_a_share_whose_locks_other_machines_do_not_see(
+def test_a_write_succeeds_on_a_share_whose_locks_other_machines_do_not_see(
     devices, tmp_path, monkeypatch, looks_old, writes
 ):
     first, second = devices
@@ -161,7 +161,7 @@ def test_a_share_whose_locks_other_machines_do_not_see(
 
 @pytest.mark.parametrize("kind", ["folder"])
 @pytest.mark.parametrize(("call", "code"), [("link", errno.ESTALE), ("rmdir", errno.EBUSY)])
-def test_a_share_s_errors_for_what_another_machine_removed_or_uses(
+def test_errors_of_a_share_about_files_of_another_machine_are_tolerated(
     devices, monkeypatch, call, code
 ):
     def fails_once(*_, **__):
