@@ -28,22 +28,22 @@ from cluster.transport.certificates import CertificateError, OperatorIdentity, p
 from node.audit import acts
 from node.audit.lines import Line
 from node.audit.trail import TrailError
-from node.backup.calls import BY_PATH, MAX_BODY_BYTES, FetchEnded, FetchShard, Stored
 from node.config.cluster_updates import ClusterFileConflict
 from node.config.node_toml import ConfigError
 from node.monitoring.events import BadQuery, parse_query
 from node.operator_actions import Stopping, describe
 from node.problems import PROBLEM_CONTENT_TYPE, PROBLEM_TYPE_PREFIX
 from node.refusals import BackupRefused
+from node.vault_backup.calls import BY_PATH, MAX_BODY_BYTES, FetchEnded, FetchShard, Stored
 
 if TYPE_CHECKING:
     from node.audit.recorder import Recorder
-    from node.backup.routes import BackupRoutes
     from node.config.cluster_updates import RunningClusterFile
     from node.monitoring.events import EventLog
     from node.operator_actions import OperatorActions
     from node.reload import Reloader
     from node.status.reporter import Reporter
+    from node.vault_backup.routes import BackupRoutes
 
 BODY_S: Final = 10.0
 """Time limit for the whole body; a cluster file has some 3 KiB."""

@@ -12,7 +12,6 @@ import threading
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from cluster.backup.document import Author
 from cluster.fatal import end_process
 from cluster.host import Host
 from cluster.membership.cluster_file import split_address
@@ -22,14 +21,12 @@ from cluster.transport.certificates import (
     server_context,
     to_pem,
 )
+from cluster.vault_backup.document import Author
 from node.admin import Admin
 from node.api.events import TenantEvents
 from node.api.key_sets import KeySetCopies, KeySets
 from node.audit.recorder import Recorder
 from node.audit.trail import Trail, TrailError
-from node.backup.last_stored import LastStored
-from node.backup.routes import BackupRoutes
-from node.backup.source import BackupSource
 from node.config.cluster_updates import RunningClusterFile
 from node.config.node_toml import ConfigError
 from node.console.state import ClusterSurvey
@@ -48,6 +45,9 @@ from node.reload import Reloader
 from node.status.overview import Overview
 from node.status.reporter import Reporter
 from node.status.self_check import SelfCheck
+from node.vault_backup.last_stored import LastStored
+from node.vault_backup.routes import BackupRoutes
+from node.vault_backup.source import BackupSource
 from node.worker import Worker
 from quorumvault_engines._engines import __version__
 from quorumvault_engines.version import commit, describe

@@ -28,7 +28,6 @@ from node import logs
 from node.api.admission import RequestGate
 from node.api.key_sets import KeySetCopies, KeySets
 from node.assembly import assemble
-from node.backup.reader import ShardReader
 from node.config import public_certificate
 from node.config.tls_files import certificate_problem
 from node.listeners import Listeners
@@ -39,6 +38,7 @@ from node.monitoring.metrics import counts
 from node.monitoring.timings import Timings
 from node.monitoring.worker_report import Activity, WorkerState
 from node.open_files import OpenFiles
+from node.vault_backup.reader import ShardReader
 from node.workers.doubt import SharedDoubt
 from node.workers.group import MANAGER
 

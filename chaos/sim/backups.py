@@ -16,15 +16,15 @@ from cryptography import x509
 
 from chaos.sim.account import digest
 from chaos.sim.units import CLUSTER, MS
-from cluster.backup.document import Author, new_id
-from cluster.backup.ended_list import WITNESSES, vote
-from cluster.backup.manifest import read_manifest, write_manifest
-from cluster.backup.shard_file import ShardFile, open_shard, seal_shard
 from cluster.state_hash import decode_hash
 from cluster.state_machine.endings import ENTRY
 from cluster.state_machine.restore import Ending, guesses_after_restore
 from cluster.transport import certificates
 from cluster.types import EPOCH_SPAN, RecordId, ShardId
+from cluster.vault_backup.document import Author, new_id
+from cluster.vault_backup.ended_list import WITNESSES, vote
+from cluster.vault_backup.manifest import read_manifest, write_manifest
+from cluster.vault_backup.shard_file import ShardFile, open_shard, seal_shard
 from quorumvault.admin.errors import AdminError
 from quorumvault.admin.restore.choice import Trust, choose
 from quorumvault.admin.restore.founder_store import RestoreSource
@@ -39,9 +39,9 @@ if TYPE_CHECKING:
     from chaos.sim.node import SimNode
     from chaos.sim.reference import Reference
     from chaos.sim.world import World
-    from cluster.backup.manifest import Manifest
     from cluster.membership.cluster_file import ClusterFile
     from cluster.types import NodeId
+    from cluster.vault_backup.manifest import Manifest
     from quorumvault.admin.restore.reading import Pairs
 
 KEY: Final = digest("backup key")

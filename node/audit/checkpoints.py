@@ -17,9 +17,9 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from cluster.backup.document import CERTIFICATE_ERRORS
 from cluster.transport.certificates import CertificateError, NodeIdentity, peer_identity, to_pem
 from cluster.transport.chains import authorities_of, intermediates_of
+from cluster.vault_backup.document import CERTIFICATE_ERRORS
 from node.audit.lines import encode_line
 from quorumvault_engines.encoding import enc
 

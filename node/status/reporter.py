@@ -29,13 +29,13 @@ if TYPE_CHECKING:
 
     from cryptography import x509
 
-    from node.backup.last_stored import LastStored
     from node.config.cluster_updates import RunningClusterFile
     from node.monitoring.events import EventLog
     from node.monitoring.status_report import TenantLine
     from node.monitoring.worker_report import Activity
     from node.reload import Reloader
     from node.status.overview import Overview
+    from node.vault_backup.last_stored import LastStored
 
 MAX_ERROR: Final = 200
 """A link's error is cut to this many characters, because the peer may have chosen its text."""

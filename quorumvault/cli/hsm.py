@@ -270,7 +270,7 @@ def _show_restore(cluster: ClusterFile, key: bytes, *, ask: bool) -> None:
     restore = cluster.restore
     if restore is UNSET:
         return
-    from cluster.backup.document import BackupDamagedError
+    from cluster.vault_backup.document import BackupDamagedError
     from quorumvault.admin.restore.restore_set import RestoreMismatchError, open_pinned
     from quorumvault.cli.terminal import confirm_or_cancel
     from quorumvault.cli.vault_restore.report import describe

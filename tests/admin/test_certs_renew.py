@@ -8,11 +8,11 @@ import shutil
 import msgspec
 import pytest
 
-from cluster.backup.document import Author, Summary, new_id, read_document
 from cluster.membership import cluster_file
 from cluster.membership.restore_point import Restore
 from cluster.transport.certificates import Authority
 from cluster.transport.chains import authorities_of
+from cluster.vault_backup.document import Author, Summary, new_id, read_document
 from node.config import tls_files
 from quorumvault.admin.certs import key_pair, sign_command
 from quorumvault.admin.client import AdminClient

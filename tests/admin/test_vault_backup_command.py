@@ -16,15 +16,15 @@ import pytest
 import structlog
 
 from chaos.sim import Account, World
-from cluster.backup.document import Author, new_id
-from cluster.backup.ended_list import open_ended
 from cluster.host import Host
 from cluster.storage.disk_space import Space
-from node.backup import calls
-from node.backup.reader import ShardReader
-from node.backup.source import BackupSource
+from cluster.vault_backup.document import Author, new_id
+from cluster.vault_backup.ended_list import open_ended
 from node.monitoring.events import EventLog
 from node.refusals import BackupRefused
+from node.vault_backup import calls
+from node.vault_backup.reader import ShardReader
+from node.vault_backup.source import BackupSource
 from node.workers.group import WorkerGroup
 from quorumvault.admin.https import StreamLimits
 from quorumvault.admin.vault_backup import fetch
@@ -149,7 +149,9 @@ def cluster(tmp_path_factory):
 
 @pytest.fixture
 def vault(tmp_path, cluster, monkeypatch):
-    monkeypatch.setattr("node.backup.source.LIST_BARRIER_S", 60)  # the hosts have virtual time
+    monkeypatch.setattr(
+        "node.vault_backup.source.LIST_BARRIER_S", 60
+    )  # the hosts have virtual time
     monkeypatch.setattr(fetch, "LIST", StreamLimits(read_s=60, total_s=60, size=fetch.LIST.size))
     made = Vault(tmp_path, cluster)
     yield made
@@ -304,7 +306,7 @@ def test_a_snapshot_brings_the_locks_and_deletions_that_a_node_missed(vault, mon
 
 def test_long_lists_are_split_and_not_fetched_again(vault, monkeypatch):
     monkeypatch.setattr(fetch, "GROWING_ENTRIES", 1)
-    monkeypatch.setattr("node.backup.source.LIST_BYTES", 1)
+    monkeypatch.setattr("node.vault_backup.source.LIST_BYTES", 1)
     first, second = vault.deleted("first", 0), vault.deleted("second", 1)
     vault.ended()
     assert vault.repository.ended_list(vault.repository.ended_ids()[0]).summary.complete_at == 0

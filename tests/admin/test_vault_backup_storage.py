@@ -10,11 +10,11 @@ import pytest
 from cryptography import x509
 from msgspec.structs import replace
 
-from cluster.backup.document import BackupDamagedError, new_id
-from cluster.backup.ended_list import agreed_endings, complete_until
-from cluster.backup.manifest import open_manifest, read_manifest
-from cluster.backup.shard_file import open_shard
 from cluster.membership.cluster_file import Retired
+from cluster.vault_backup.document import BackupDamagedError, new_id
+from cluster.vault_backup.ended_list import agreed_endings, complete_until
+from cluster.vault_backup.manifest import open_manifest, read_manifest
+from cluster.vault_backup.shard_file import open_shard
 from quorumvault.admin.vault_backup.repository import Repository
 from quorumvault.admin.vault_backup.retention import MAX_BACKUP_S, prune, remove_leftovers
 from quorumvault.backup.storage import Storage

@@ -8,10 +8,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.backup.document import BackupDamagedError, read_document
-from cluster.backup.ended_list import open_ended, read_ended
-from cluster.backup.manifest import open_manifest, read_manifest
-from cluster.backup.shard_file import open_shard
+from cluster.vault_backup.document import BackupDamagedError, read_document
+from cluster.vault_backup.ended_list import open_ended, read_ended
+from cluster.vault_backup.manifest import open_manifest, read_manifest
+from cluster.vault_backup.shard_file import open_shard
 from quorumvault.admin.vault_backup.repository import Repository
 from quorumvault.backup.storage import Storage
 from quorumvault_engines.encoding import enc, u32

@@ -10,17 +10,17 @@ import structlog
 from aiohttp import ClientPayloadError, ClientSession
 from aiohttp.test_utils import RawTestServer
 
-from cluster.backup.document import new_id
 from cluster.host import Host
 from cluster.ports import Batch
 from cluster.storage.disk_space import Space
 from cluster.storage.store import LmdbStore
-from node.backup.calls import Begin, FetchShard, Finish
-from node.backup.reader import ShardReader
-from node.backup.routes import BackupRoutes
-from node.backup.source import BackupSource
+from cluster.vault_backup.document import new_id
 from node.monitoring.events import EventLog
 from node.refusals import BackupRefused
+from node.vault_backup.calls import Begin, FetchShard, Finish
+from node.vault_backup.reader import ShardReader
+from node.vault_backup.routes import BackupRoutes
+from node.vault_backup.source import BackupSource
 from node.workers.group import WorkerGroup
 from tests.support.admin.vault_backup_kit import KEY, ROOMY, Writer
 
@@ -94,7 +94,7 @@ async def test_a_backup_is_paced_while_the_node_serves_clients_and_has_time_left
 ):
     pauses = asyncio.Queue()
     reader.host.status().groups[0].leader = leader
-    monkeypatch.setattr("node.backup.source.PACED_S", paced_s)
+    monkeypatch.setattr("node.vault_backup.source.PACED_S", paced_s)
     with monkeypatch.context() as patch:
         patch.setattr(asyncio, "sleep", pauses.put)
         await source.send_shard(FETCH, asyncio.Queue().put)

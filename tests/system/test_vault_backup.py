@@ -12,8 +12,8 @@ from uuid import UUID
 
 import pytest
 
-from cluster.backup.document import new_id, node_of
-from node.backup.calls import BY_PATH
+from cluster.vault_backup.document import new_id, node_of
+from node.vault_backup.calls import BY_PATH
 from quorumvault.admin.client import AdminClient
 from quorumvault.admin.vault_backup.repository import Repository
 from quorumvault.backup.storage import Storage

@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING, Any, Final, Self
 from cryptography.hazmat.primitives.serialization import Encoding
 from msgspec import UNSET
 
-from cluster.backup.document import BackupDamagedError, node_of
-from cluster.backup.ended_list import complete_until
-from cluster.backup.manifest import reaches
 from cluster.levels import HIGHEST_LEVEL, unknown_level
 from cluster.limits import MAX_SNAPSHOT_BYTES
 from cluster.state_machine.restore import guesses_after_restore
 from cluster.transport.certificates import restore_mark
+from cluster.vault_backup.document import BackupDamagedError, node_of
+from cluster.vault_backup.ended_list import complete_until
+from cluster.vault_backup.manifest import reaches
 from quorumvault.admin.certs.rotation import FORMER_NAME
 from quorumvault.admin.errors import (
     AdminError,
@@ -41,10 +41,10 @@ if TYPE_CHECKING:
 
     from cryptography import x509
 
-    from cluster.backup.document import Document, Summary
-    from cluster.backup.ended_list import EndedList
-    from cluster.backup.manifest import Manifest
     from cluster.membership.cluster_file import ClusterFile
+    from cluster.vault_backup.document import Document, Summary
+    from cluster.vault_backup.ended_list import EndedList
+    from cluster.vault_backup.manifest import Manifest
     from quorumvault.admin.vault_backup.repository import Repository
     from quorumvault.backup.progress import Progress
 

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Final
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from cluster.backup.document import time_of
 from cluster.levels import HIGHEST_LEVEL
 from cluster.membership.cluster_file import (
     ClusterFileError,
@@ -19,6 +18,7 @@ from cluster.membership.cluster_file import (
     save,
     split_address,
 )
+from cluster.vault_backup.document import time_of
 from quorumvault.admin.certs import key_pair
 from quorumvault.admin.create import issue_for_node
 from quorumvault.admin.errors import ConflictError, InvalidInputError, translating

@@ -10,8 +10,6 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import UNSET
 
-from cluster.backup.document import BackupDamagedError
-from cluster.backup.ended_list import agreed_endings, complete_until
 from cluster.membership import cluster_file
 from cluster.membership.config import ClusterConfig
 from cluster.next_step import replace_node
@@ -27,6 +25,8 @@ from cluster.storage.format import (
     StoreWrongKeyError,
 )
 from cluster.storage.layout import layouts, unfinished_move
+from cluster.vault_backup.document import BackupDamagedError
+from cluster.vault_backup.ended_list import agreed_endings, complete_until
 from hsm.errors import KeyMismatch, KeyMissing, StampMissing
 from hsm.probe import open_keys
 from hsm.provisioning import with_token
@@ -58,9 +58,9 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
     from pathlib import Path
 
-    from cluster.backup.ended_list import EndedList
     from cluster.membership.cluster_file import ClusterFile
     from cluster.membership.restore_point import PinnedFile
+    from cluster.vault_backup.ended_list import EndedList
     from hsm.probe import SeatKeys
     from hsm.settings import HsmSettings
     from node.config.node_toml import NodeConfig

@@ -13,20 +13,20 @@ from typing import TYPE_CHECKING, Final
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from cluster.backup.ended_list import complete_until
-from cluster.backup.manifest import open_manifest, read_manifest
 from cluster.membership.cluster_file import same_cluster
 from cluster.membership.restore_point import PinnedFile, Restore
 from cluster.state_machine.restore import guesses_after_restore
 from cluster.types import MAX_EPOCH
+from cluster.vault_backup.ended_list import complete_until
+from cluster.vault_backup.manifest import open_manifest, read_manifest
 from quorumvault.admin.errors import ConflictError
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Sequence
 
-    from cluster.backup.ended_list import EndedList
-    from cluster.backup.manifest import Manifest
     from cluster.membership.cluster_file import ClusterFile
+    from cluster.vault_backup.ended_list import EndedList
+    from cluster.vault_backup.manifest import Manifest
 
 DAY_S: Final = 86_400
 FIRST_DAY: Final = 1_767_225_600

@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 from cryptography import x509
 
-from cluster.backup.document import BackupDamagedError, new_id, node_of, time_of
-from cluster.backup.ended_list import MAX_LIST_BYTES, WITNESSES, read_ended
-from cluster.backup.manifest import MAX_MANIFEST_BYTES, read_manifest
-from cluster.backup.shard_file import MAX_FILE_BYTES
-from node.backup import calls
+from cluster.vault_backup.document import BackupDamagedError, new_id, node_of, time_of
+from cluster.vault_backup.ended_list import MAX_LIST_BYTES, WITNESSES, read_ended
+from cluster.vault_backup.manifest import MAX_MANIFEST_BYTES, read_manifest
+from cluster.vault_backup.shard_file import MAX_FILE_BYTES
 from node.monitoring.untrusted import Unintelligible, decode
+from node.vault_backup import calls
 from quorumvault.admin.errors import (
     AdminError,
     CancelledError,
@@ -37,9 +37,9 @@ if TYPE_CHECKING:
     import threading
     from collections.abc import Iterator, Mapping, Sequence
 
-    from cluster.backup.document import Document, S
-    from cluster.backup.ended_list import EndedList, EndedSummary
-    from cluster.backup.manifest import BackupSummary
+    from cluster.vault_backup.document import Document, S
+    from cluster.vault_backup.ended_list import EndedList, EndedSummary
+    from cluster.vault_backup.manifest import BackupSummary
     from quorumvault.admin.client import AdminClient
     from quorumvault.admin.vault_backup.repository import Repository
     from quorumvault.backup.progress import Progress

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from cluster.backup.document import BackupDamagedError
+from cluster.vault_backup.document import BackupDamagedError
 from quorumvault.admin.errors import DegradedError, NotFoundError
 from quorumvault.admin.vault_backup.repository import (
     BackupState,

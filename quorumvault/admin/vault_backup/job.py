@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from contextlib import AbstractContextManager
     from pathlib import Path
 
-    from cluster.backup.manifest import BackupSummary
+    from cluster.vault_backup.manifest import BackupSummary
     from quorumvault.admin.errors import AdminError
     from quorumvault.admin.vault_backup.fetch import EndedRound
     from quorumvault.admin.vault_backup.retention import Pruned

@@ -18,7 +18,8 @@ from enum import StrEnum
 from typing import TYPE_CHECKING, Final
 from uuid import UUID
 
-from cluster.backup.document import (
+from cluster.transport.certificates import CLOCK_SKEW
+from cluster.vault_backup.document import (
     ID_PATTERN,
     BackupDamagedError,
     BackupFormatError,
@@ -26,10 +27,9 @@ from cluster.backup.document import (
     node_of,
     time_of,
 )
-from cluster.backup.ended_list import MAX_LIST_BYTES, EndedList, read_ended
-from cluster.backup.manifest import MAX_MANIFEST_BYTES, Manifest, reaches, read_manifest
-from cluster.backup.shard_file import checked, open_shard
-from cluster.transport.certificates import CLOCK_SKEW
+from cluster.vault_backup.ended_list import MAX_LIST_BYTES, EndedList, read_ended
+from cluster.vault_backup.manifest import MAX_MANIFEST_BYTES, Manifest, reaches, read_manifest
+from cluster.vault_backup.shard_file import checked, open_shard
 from quorumvault.backup.errors import Damaged, NotThere
 from quorumvault.backup.progress import SILENT, Progress
 from quorumvault_engines.stream import SEGMENT_BYTES

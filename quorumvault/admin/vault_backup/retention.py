@@ -10,16 +10,16 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
-from cluster.backup.document import BackupDamagedError, BackupFormatError, node_of, time_of
-from cluster.backup.ended_list import WITNESSES
-from cluster.backup.manifest import reaches
 from cluster.transport.certificates import CLOCK_SKEW
+from cluster.vault_backup.document import BackupDamagedError, BackupFormatError, node_of, time_of
+from cluster.vault_backup.ended_list import WITNESSES
+from cluster.vault_backup.manifest import reaches
 from quorumvault.admin.vault_backup.repository import BackupState
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from cluster.backup.manifest import BackupSummary
+    from cluster.vault_backup.manifest import BackupSummary
     from quorumvault.admin.vault_backup.repository import Repository, VaultBackup
 
 MAX_BACKUP_S: Final = 4 * 3600

@@ -18,7 +18,7 @@ from quorumvault_engines.inputs import InputError
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from cluster.backup.manifest import BackupSummary
+    from cluster.vault_backup.manifest import BackupSummary
     from quorumvault.admin.vault_backup.job import BackupJob
     from quorumvault.admin.vault_backup.retention import Pruned
 

@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING, Final
 
 import typer
 
-from cluster.backup.document import node_of, time_of
+from cluster.vault_backup.document import node_of, time_of
 from quorumvault.admin.vault_backup.inventory import age
 from quorumvault.cli.options import Format
 from quorumvault.cli.output import one_line, print_json, table
 from quorumvault_engines.text import size
 
 if TYPE_CHECKING:
-    from cluster.backup.manifest import BackupSummary
+    from cluster.vault_backup.manifest import BackupSummary
     from quorumvault.admin.vault_backup.inventory import Inventory
     from quorumvault.admin.vault_backup.repository import Repository, VaultBackup
 

@@ -19,7 +19,7 @@ from quorumvault_engines.text import size
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from cluster.backup.manifest import BackupSummary
+    from cluster.vault_backup.manifest import BackupSummary
     from quorumvault.admin.vault_backup.fetch import EndedRound
     from quorumvault.admin.vault_backup.job import BackupResult
     from quorumvault.admin.vault_backup.retention import Pruned

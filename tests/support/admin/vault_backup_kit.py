@@ -10,16 +10,16 @@ from msgspec.structs import replace
 from typer.testing import CliRunner
 
 from cluster import state_hash
-from cluster.backup.document import Author, new_id
-from cluster.backup.ended_list import EndedSummary, read_ended
-from cluster.backup.manifest import read_manifest, write_manifest
-from cluster.backup.shard_file import seal_shard
 from cluster.membership.cluster_file import NodeEntry
 from cluster.ports import Batch
 from cluster.schema import encode_row, founding_group, group_key, record_prefix
 from cluster.state_machine.endings import ENTRY
 from cluster.storage.disk_space import Space
 from cluster.storage.store import LmdbStore
+from cluster.vault_backup.document import Author, new_id
+from cluster.vault_backup.ended_list import EndedSummary, read_ended
+from cluster.vault_backup.manifest import read_manifest, write_manifest
+from cluster.vault_backup.shard_file import seal_shard
 from quorumvault.admin.create import create_cluster
 from quorumvault.cli import app
 from quorumvault.cli.exits import Failure

@@ -7,29 +7,29 @@ import time
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
-from cluster.backup.document import node_of
-from cluster.backup.ended_list import EndedSummary
-from cluster.backup.manifest import reaches, write_manifest
 from cluster.host import Host
 from cluster.limits import MIB
 from cluster.state_machine.endings import ENTRY
 from cluster.types import ShardId
+from cluster.vault_backup.document import node_of
+from cluster.vault_backup.ended_list import EndedSummary
+from cluster.vault_backup.manifest import reaches, write_manifest
 from cluster.workers import worker_of
 from node.api.replica import PROPOSE_S
-from node.backup.calls import SHARD_S, Begun
-from node.backup.reader import Endings, ShardReader
 from node.refusals import BackupRefused
+from node.vault_backup.calls import SHARD_S, Begun
+from node.vault_backup.reader import Endings, ShardReader
 from node.workers.merge import host_status
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from cluster.backup.document import Author
-    from cluster.backup.shard_file import ShardFile
     from cluster.status import HostStatus
-    from node.backup.calls import Begin, FetchEnded, FetchShard, Finish
+    from cluster.vault_backup.document import Author
+    from cluster.vault_backup.shard_file import ShardFile
     from node.config.cluster_updates import RunningClusterFile
     from node.monitoring.events import EventLog
+    from node.vault_backup.calls import Begin, FetchEnded, FetchShard, Finish
     from node.workers.group import WorkerGroup
 
 

@@ -11,12 +11,12 @@ from aiohttp import web
 
 from cluster.transport.abort import abort_transport
 from cluster.transport.certificates import CertificateError
-from node.backup import calls
 from node.refusals import BackupRefused
+from node.vault_backup import calls
 
 if TYPE_CHECKING:
-    from node.backup.last_stored import LastStored
-    from node.backup.source import BackupSource
+    from node.vault_backup.last_stored import LastStored
+    from node.vault_backup.source import BackupSource
 
 WRITE_S: Final = 30.0
 """The time limit for sending one segment to the client."""
@@ -24,7 +24,7 @@ WRITE_S: Final = 30.0
 
 @dataclass(frozen=True)
 class BackupRoutes:
-    """Serves the calls in `node.backup.calls` to an authenticated operator."""
+    """Serves the calls in `node.vault_backup.calls` to an authenticated operator."""
 
     source: BackupSource
     last_stored: LastStored

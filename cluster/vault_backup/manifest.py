@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING, Annotated, Final, TypeAlias
 import msgspec
 from msgspec import Meta
 
-from cluster.backup.document import (
+from cluster.membership.cluster_file import MAX_FILE_BYTES, MAX_SHARDS, ClusterFileError, parse
+from cluster.vault_backup.document import (
     BackupDamagedError,
     Document,
     Number,
@@ -15,14 +16,13 @@ from cluster.backup.document import (
     node_of,
     read_document,
 )
-from cluster.backup.shard_file import ShardFile  # noqa: TC001 - msgspec reads the annotations
-from cluster.membership.cluster_file import MAX_FILE_BYTES, MAX_SHARDS, ClusterFileError, parse
+from cluster.vault_backup.shard_file import ShardFile  # noqa: TC001 - msgspec reads the annotations
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from cluster.backup.document import Author
     from cluster.membership.cluster_file import ClusterFile
+    from cluster.vault_backup.document import Author
 
 MAX_MANIFEST_BYTES: Final = 2 * MAX_FILE_BYTES
 """A typical manifest is about 8 KiB."""

@@ -14,14 +14,14 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 from msgspec import Struct
 
-from cluster.backup.document import UnixTime  # noqa: TC001 - msgspec reads the annotations
+from cluster.vault_backup.document import UnixTime  # noqa: TC001 - msgspec reads the annotations
 from quorumvault_engines.durable_file import replace_file
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from node.backup.calls import Stored
     from node.monitoring.metrics import Metrics
+    from node.vault_backup.calls import Stored
 
 FILE_NAME: Final = "last-backup.json"
 

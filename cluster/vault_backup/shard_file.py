@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Annotated, Final
 from msgspec import Meta, Struct
 
 from cluster import state_hash
-from cluster.backup.document import BackupDamagedError, Number
 from cluster.limits import MAX_SNAPSHOT_BYTES
 from cluster.schema import RECORD_KEY_PREFIX_BYTES, slot_range
 from cluster.snapshots.snapshot_file import ID_BYTES, LENGTH_BYTES, group_row
+from cluster.vault_backup.document import BackupDamagedError, Number
 from quorumvault_engines.encoding import enc, u32
 from quorumvault_engines.stream import Opener, Sealer, sealed_length
 

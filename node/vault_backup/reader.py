@@ -17,13 +17,13 @@ from functools import partial
 from typing import IO, TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 from cluster.api import Applied
-from cluster.backup.document import BackupDamagedError
-from cluster.backup.shard_file import ShardFile, seal_shard
 from cluster.limits import MIB
 from cluster.snapshots.snapshot_file import group_row
 from cluster.state_machine.commands import Barrier
 from cluster.storage.disk_space import Space, SpaceLevel, space_level
 from cluster.storage.format import StoreError
+from cluster.vault_backup.document import BackupDamagedError
+from cluster.vault_backup.shard_file import ShardFile, seal_shard
 from node.refusals import BackupRefused
 
 if TYPE_CHECKING:

@@ -10,7 +10,11 @@ from typing import TYPE_CHECKING, Annotated, Final, TypeAlias
 
 from msgspec import Meta
 
-from cluster.backup.document import (
+from cluster.limits import MIB
+from cluster.membership.cluster_file import MAX_SHARDS
+from cluster.state_machine.endings import ENTRY
+from cluster.state_machine.restore import Ending
+from cluster.vault_backup.document import (
     BackupDamagedError,
     Document,
     Number,
@@ -18,11 +22,7 @@ from cluster.backup.document import (
     UnixTime,
     read_document,
 )
-from cluster.backup.manifest import reaches
-from cluster.limits import MIB
-from cluster.membership.cluster_file import MAX_SHARDS
-from cluster.state_machine.endings import ENTRY
-from cluster.state_machine.restore import Ending
+from cluster.vault_backup.manifest import reaches
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence

@@ -8,9 +8,9 @@ from typing import Annotated, ClassVar, Final, TypeAlias, get_args
 
 from msgspec import Meta, Struct
 
-from cluster.backup.document import DocumentId, Number, UnixTime
-from cluster.backup.ended_list import Indices
 from cluster.membership.cluster_file import MAX_SHARDS
+from cluster.vault_backup.document import DocumentId, Number, UnixTime
+from cluster.vault_backup.ended_list import Indices
 
 MAX_BODY_BYTES: Final = 8192
 """Large enough for one log index per shard."""
