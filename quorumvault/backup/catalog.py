@@ -9,7 +9,6 @@ hidden backup is noticed if this device knows of it, or if a backup of another d
 from __future__ import annotations
 
 import contextlib
-import shlex
 from collections import Counter
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NoReturn
@@ -33,6 +32,7 @@ from quorumvault.backup.format.documents import (
 from quorumvault.backup.format.keys import FORMAT_VERSION, KeyFolder, Keys
 from quorumvault.backup.format.manifest_v1 import SERIES_V1, ReaderV1, gate_name
 from quorumvault.backup.format.objects import raise_damaged
+from quorumvault.backup.messages import Message, Remedy
 from quorumvault.backup.paths import path_text
 from quorumvault.backup.stored import parse_manifest_name, read_document
 from quorumvault.backup.threads import default_threads, run_all
@@ -306,10 +306,8 @@ class Catalog:
                 raise each.error
         wanted = "that old" if dated else generation
         whose = "" if device is None else f" of {device}"
-        raise NoBackup(
-            f"{self.storage.safe_url} holds no backup {wanted}{whose};"
-            " `quorumvault backup list` shows those that it holds"
-        )
+        message = f"{self.storage.safe_url} holds no backup {wanted}{whose}"
+        raise NoBackup(Message(message, Remedy("list-backups")))
 
     def _check_newest(self, backup: StoredBackup, known_generation: int) -> None:
         """Raise if there are signs of a newer backup that is damaged or hidden."""
@@ -318,10 +316,8 @@ class Catalog:
             if complete < each.generation < IMPLAUSIBLE_GENERATION:
                 if isinstance(each.error, FutureVersion):
                     raise each.error
-                raise Damaged(
-                    f"{each.error}. It may be the newest backup; {self._advice(backup)}",
-                    objects=(each.name,),
-                )
+                message = Message(each.error, ". It may be the newest backup")
+                raise Damaged(self._offer(message, backup), objects=(each.name,))
         series = self.series_of(backup)
         hidden = [
             seen.generation
@@ -345,18 +341,20 @@ class Catalog:
                 self._raise_hidden(backup, parsed[0])
 
     def _raise_hidden(self, backup: StoredBackup, generation: int) -> NoReturn:
-        raise RolledBack(
+        message = (
             f"{self.storage.safe_url} shows backup {backup.generation} as the newest, but backup"
             f" {generation} was made: that is on another disk or was removed, the storage was"
-            " rolled back, or its listing is outdated. Try again in a few minutes;"
-            f" {self._advice(backup)}"
+            " rolled back, or its listing is outdated. Try again in a few minutes"
         )
+        raise RolledBack(self._offer(message, backup))
 
-    def _advice(self, backup: StoredBackup) -> str:
+    def _offer(self, message: str, backup: StoredBackup) -> Message:
+        """Add to an error's message how to use this backup although it is not the newest."""
         devices = self.devices()
-        advice = f"to use backup {backup.generation}: --at {backup.generation}"
-        name = shlex.quote(devices[self.series_of(backup)])
-        return advice if len(devices) == 1 else f"{advice} --device {name}"
+        device = None if len(devices) == 1 else devices[self.series_of(backup)]
+        fields: dict[str, object] = {"generation": backup.generation, "device": device}
+        remedy = Remedy("select-backup", ", select it by its number", fields)
+        return Message(message, f"; to use backup {backup.generation}", remedy)
 
 
 def _age(backup: StoredBackup) -> tuple[int, bool, int, int, str]:
@@ -400,7 +398,5 @@ def _explain_absence(storage: Storage, folders: list[KeyFolder], own: list[Keys]
             " the digits and the storage belong together. If another device has made a new key,"
             " recover that one"
         )
-    raise NoBackup(
-        f"{storage.safe_url} holds no complete backup: check its address, and that its disk is"
-        " connected; `quorumvault backup create` makes a new one"
-    )
+    message = f"{storage.safe_url} holds no complete backup: check its address, and that its disk"
+    raise NoBackup(Message(f"{message} is connected", Remedy("create-backup")))

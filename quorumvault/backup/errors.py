@@ -8,11 +8,17 @@ complete, and no file of the user's was overwritten.
 
 from __future__ import annotations
 
+from quorumvault.backup.messages import Remedy, remedies_of
 from quorumvault.errors import PicklableError
 
 
 class BackupError(PicklableError):
     """Base class of all errors here."""
+
+    @property
+    def remedies(self) -> tuple[Remedy, ...]:
+        """The steps that the message advises, each with a code and fields."""
+        return remedies_of(self)
 
 
 class Cancelled(BackupError):

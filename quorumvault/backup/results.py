@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Literal, TypeAlias
 
+from quorumvault.backup.messages import Remedy, remedies_of
+
 if TYPE_CHECKING:
     from quorumvault.backup.key.lock_state import KeyLock
 
@@ -20,6 +22,11 @@ class Notice:
     code: str
     message: str
 
+    @property
+    def remedies(self) -> tuple[Remedy, ...]:
+        """The steps that the message advises, each with a code and fields."""
+        return remedies_of(self.message)
+
 
 @dataclass(frozen=True, slots=True)
 class Kept:
@@ -31,7 +38,7 @@ class Kept:
         files: how many files were carried over; 0 if no earlier backup had any.
         unavailable: how many more the last backup had, which this storage no longer has.
         generation, created_s: identify the backup that last read it; 0 if `files` is 0.
-        message: all that in words, with the next step.
+        message: says all of this in words, and advises the next step.
 
     """
 
@@ -42,6 +49,11 @@ class Kept:
     generation: int
     created_s: int
     message: str
+
+    @property
+    def remedies(self) -> tuple[Remedy, ...]:
+        """The steps that the message advises, each with a code and fields."""
+        return remedies_of(self.message)
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,6 +17,7 @@ from quorumvault.backup.file_list import temporary_lists
 from quorumvault.backup.format.entries import File
 from quorumvault.backup.format.manifest_v1 import gate_name
 from quorumvault.backup.format.objects import chunk_object_bytes
+from quorumvault.backup.messages import Message, Remedy
 from quorumvault.backup.paths import path_text
 from quorumvault.backup.progress import SILENT
 from quorumvault.backup.restorer.damage import explain_damage
@@ -174,11 +175,15 @@ class _Run:
                     named.append(path_text(file.path))
         need = f"{affected:,} files, the first of them {named[0]}" if named else "its list of files"
         keys = self._backup.keys
-        return Damaged(
+        message = Message(
             f"backup {self._backup.generation} is damaged: {len(damaged):,} of {checked:,} objects,"
             f" needed for {need}. The first object: {self._damaged[damaged[0]]}. While the files"
-            " are still on this device, `quorumvault backup create --check all` stores the damaged"
-            " objects again",
+            " are still on this device, ",
+            Remedy("check-all", "a new backup that checks all stored data"),
+            " stores the damaged objects again",
+        )
+        return Damaged(
+            message,
             objects=tuple(keys.chunk_name(chunk.id, chunk.copy) for chunk in damaged[:MAX_NAMED]),
             files=tuple(named),
         )

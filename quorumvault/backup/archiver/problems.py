@@ -6,11 +6,12 @@ import errno
 import os
 import stat
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Literal
 
-from quorumvault.backup.archiver.sources import exclude_option, local_text, shell_quote
+from quorumvault.backup.archiver.sources import drop_remedy, exclude_remedy, local_text
 from quorumvault.backup.errors import SourceChanged, SourceRefused, SourceUnreadable
 from quorumvault.backup.format.entries import is_within
+from quorumvault.backup.messages import Message, Remedy
 from quorumvault.backup.paths import path_text
 
 if TYPE_CHECKING:
@@ -23,11 +24,12 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """Why a file or folder is not backed up as it is now."""
+    """Why a file or folder is not backed up as it is now, and what the user can do about it."""
 
     reason: Reason
     why: str
     advice: str
+    remedy: Remedy | Literal[""] = ""
 
 
 class Problems:
@@ -81,8 +83,7 @@ class Problems:
             "not-named": ("was not named this time", "name it to back it up again"),
         }[reason]
         text = self.text(path)
-        drop = f"quorumvault backup create --drop {shell_quote(text)}"
-        return Problem(reason, f"{text} {why}", f"{advice}, or let its files go: {drop}")
+        return Problem(reason, f"{text} {why}", f"{advice}, or let its files go", drop_remedy(text))
 
     def unreadable(self, path: Path, error: OSError, database: Path | None = None) -> None:
         """Report a path that the system refused or failed to read."""
@@ -92,26 +93,23 @@ class Problems:
             why = f"{text} was replaced by something that is not a regular file"
             self._add(path, SourceRefused, Problem("changing", why, "try again"), database)
             return
+        remedy = exclude_remedy(text)
         if error.errno in {errno.EACCES, errno.EPERM}:
-            advice = f"allow reading it, or exclude it: {exclude_option(text)}"
+            advice = "allow reading it, or exclude it"
         elif self._first or error.errno == errno.E2BIG:
-            advice = f"check it, or exclude it: {exclude_option(text)}"
+            advice = "check it, or exclude it"
         else:
-            only = shell_quote(path_text(path))
-            advice = (
-                "the disk may be failing; restore the last good copy first:"
-                f" quorumvault backup restore FOLDER --only {only}"
-            )
-        self._add(path, SourceUnreadable, Problem("unreadable", why, advice), database)
+            advice = "the disk may be failing; restore the last good copy first"
+            remedy = Remedy("restore-path", "", {"path": path_text(path)})
+        self._add(path, SourceUnreadable, Problem("unreadable", why, advice, remedy), database)
 
     def special(self, path: Path, mode: int) -> None:
         """Report a path that is neither a file, a folder nor a symlink."""
         text = self.text(path)
         kind = {stat.S_IFIFO: "FIFO", stat.S_IFSOCK: "socket"}.get(stat.S_IFMT(mode), "device")
         why = f"{text} is a {kind}, which can't be backed up"
-        self._add(
-            path, SourceRefused, Problem("unsupported", why, f"exclude it: {exclude_option(text)}")
-        )
+        problem = Problem("unsupported", why, "exclude it", exclude_remedy(text))
+        self._add(path, SourceRefused, problem)
 
     def too_long(self, path: Path, error: ValueError) -> None:
         """Report a path that is too long for a backup."""
@@ -125,11 +123,13 @@ class Problems:
         changed = f"changed each of the {tries} times it was read"
         if is_sqlite:
             why = f"{text} is a SQLite database in use: it {changed}"
-            advice = f'back up a snapshot of it instead: sqlite3 {shell_quote(text)} ".backup COPY"'
+            advice = "back up a snapshot of it instead"
+            remedy = Remedy("snapshot-database", "", {"path": text})
         else:
             why = f"{text} {changed}"
-            advice = f"close the program that writes to it, or exclude it: {exclude_option(text)}"
-        self._add(path, SourceChanged, Problem("changing", why, advice), database)
+            advice = "close the program that writes to it, or exclude it"
+            remedy = exclude_remedy(text)
+        self._add(path, SourceChanged, Problem("changing", why, advice, remedy), database)
 
     def inconsistent(self, database: Path) -> None:
         """Report a database that changed before its log was read, in every pass."""
@@ -138,11 +138,9 @@ class Problems:
             f"{text} is a database in use: during each attempt it was changed before its log was"
             f" read"
         )
-        advice = (
-            f"back up a snapshot of it instead (SQLite: VACUUM INTO), or exclude it:"
-            f" {exclude_option(text)}"
-        )
-        self._add(database, SourceChanged, Problem("changing", why, advice), database)
+        advice = "back up a snapshot of it instead (SQLite: VACUUM INTO), or exclude it"
+        problem = Problem("changing", why, advice, exclude_remedy(text))
+        self._add(database, SourceChanged, problem, database)
 
     def _add(
         self, path: Path, kind: type[SourceError], problem: Problem, database: Path | None = None
@@ -154,10 +152,11 @@ class Problems:
                 f"{problem.why}; it is the log of the database {text}, which is incomplete without"
                 f" it",
                 "back up a snapshot of the database instead (SQLite: VACUUM INTO), and exclude"
-                f" both: {exclude_option(text)} {exclude_option(self.text(path))}",
+                " both",
+                exclude_remedy(text, self.text(path)),
             )
         if self._first and (database is not None or not self._skip):
-            raise kind(f"{problem.why}; {problem.advice}")
+            raise kind(Message(f"{problem.why}; {problem.advice}", problem.remedy))
         if database is None:
             self.found[path] = problem
         else:

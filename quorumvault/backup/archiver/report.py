@@ -7,9 +7,10 @@ import time
 from typing import TYPE_CHECKING, Final
 
 from quorumvault.backup.archiver.source_file import READS_ATTRIBUTES
-from quorumvault.backup.archiver.sources import local_text, shell_quote
+from quorumvault.backup.archiver.sources import drop_remedy, local_text
 from quorumvault.backup.format.documents import KeptPath
 from quorumvault.backup.format.entries import is_within
+from quorumvault.backup.messages import Message, Remedy
 from quorumvault.backup.paths import path_text
 from quorumvault.backup.results import Kept, Notice
 from quorumvault.backup.series import DAY_S
@@ -86,6 +87,7 @@ class Report:
             message += "it is not in this backup"
         if gone:
             message += f", and this storage has no copy of {_files(gone)} of it"
+        advice = problem.advice[0].upper() + problem.advice[1:]
         return Kept(
             path=self._scope.problems.text(path),
             reason=problem.reason,
@@ -93,7 +95,7 @@ class Report:
             unavailable=gone,
             generation=origin.generation,
             created_s=origin.created_s,
-            message=f"{message}. {problem.advice[0].upper()}{problem.advice[1:]}",
+            message=Message(f"{message}. {advice}", problem.remedy),
         )
 
     def notices(self) -> Iterator[Notice]:
@@ -103,20 +105,21 @@ class Report:
             renamed = counts.deleted == 1 and counts.present >= counts.earlier
             if counts.deleted and not renamed and counts.deleted * SHRUNK >= counts.earlier:
                 what = f"{text} no longer has {counts.deleted:,} of its {_files(counts.earlier)}"
-                yield Notice("files-deleted", f"{what}. {self._older_backup(counts.path)}")
+                yield Notice("files-deleted", self._with_older_backup(what, counts.path))
             if counts.excluded and len(counts.path) == 1:
                 what = f"The patterns now exclude {_files(counts.excluded)} of {text}"
-                yield Notice("files-excluded", f"{what}. {self._older_backup(counts.path)}")
+                yield Notice("files-excluded", self._with_older_backup(what, counts.path))
         yield from self._excluded_sources()
         for pattern in self._scope.exclude.unmatched:
             # Warn only about a new pattern: one such as *.tmp often has nothing to match.
             if os.fsencode(pattern) not in self._earlier_patterns:
-                yield Notice(
-                    "pattern-unmatched",
-                    f"The pattern {pattern!r} matched nothing, so it excluded nothing. Each"
-                    " --exclude takes one name ('*.tmp'), one full path, or one path that begins"
-                    " with the name of a source.",
+                message = Message(
+                    f"The pattern {pattern!r} matched nothing, so it excluded nothing. ",
+                    Remedy("fix-pattern", "Each pattern is"),
+                    " one name ('*.tmp'), one full path, or one path that begins with the name of"
+                    " a source.",
                 )
+                yield Notice("pattern-unmatched", message)
         for path in self._scope.unknown_drops:
             yield Notice(
                 "nothing-dropped", f"{path} is in no source of this device, so nothing was dropped."
@@ -137,25 +140,29 @@ class Report:
                 folder=os.path.isdir(source.path),  # noqa: PTH112 - bytes
             ):
                 text = local_text(source.path)
-                yield Notice(
-                    "source-excluded",
+                message = Message(
                     f"{text} is not backed up, because a pattern excludes all of it. Name all paths"
-                    " again without that pattern, or let it go:"
-                    f" quorumvault backup create --drop {shell_quote(text)}",
+                    " again without that pattern, or let it go",
+                    drop_remedy(text),
                 )
+                yield Notice("source-excluded", message)
 
-    def _older_backup(self, path: Path) -> str:
+    def _with_older_backup(self, what: str, path: Path) -> str:
+        """Add to the sentence `what` which older backup still has the files at this path."""
         last, days = self._history.last, self._history.series.state.keep_days
         if last is None or all(each.name != last.name for each in self._history.catalog.backups):
-            return "The backup before this one is no longer in the storage."
+            return f"{what}. The backup before this one is no longer in the storage."
         parent = os.path.dirname(self._scope.locations.get(path[0], b""))  # noqa: PTH120 - bytes
-        # A restore writes to its target, and a shell does not undo the escapes of `local_text`.
+        # Suggest a restore to the original folder only if that is writable, and if its printable
+        # name has no escapes, which a restore would take literally.
         in_place = os.access(parent, os.W_OK) and "\\" not in local_text(parent)
-        target = shell_quote(local_text(parent)) if in_place else "NEW-FOLDER"
-        return (
-            f"Backup {last.generation} has them at least until {_date(time.time() + days * DAY_S)}:"
-            f" quorumvault backup restore {target} --at {last.generation} --missing"
-            f" --only {shell_quote(path_text(path))}"
+        target = local_text(parent) if in_place else None
+        fields: dict[str, object]
+        fields = {"generation": last.generation, "path": path_text(path), "target": target}
+        until = _date(time.time() + days * DAY_S)
+        return Message(
+            f"{what}. Backup {last.generation} has them at least until {until}",
+            Remedy("restore-deleted", ".", fields),
         )
 
 

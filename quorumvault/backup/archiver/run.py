@@ -30,6 +30,7 @@ from quorumvault.backup.errors import (
 from quorumvault.backup.format.entries import Folder
 from quorumvault.backup.format.keys import BACKUP_ID_BYTES
 from quorumvault.backup.format.objects import chunk_object_bytes
+from quorumvault.backup.messages import Message, Remedy
 from quorumvault.backup.results import Made
 from quorumvault.backup.threads import check_stop
 
@@ -98,20 +99,17 @@ class Run:
                 self._publisher.remove_expired(spare=self._index.chosen.values())
             if not any(each.manifest.finished for each in self._history.catalog.backups):
                 raise
-            raise StorageFull(
-                f"{error}. A shorter --keep, or `quorumvault backup forget DEVICE`, frees the space"
-                " of older backups after three days"
-            ) from error
+            remedy = Remedy("free-storage", "Keeping backups for fewer days, or removing a device,")
+            frees = " frees the space of older backups after three days"
+            raise StorageFull(Message(error, ". ", remedy, frees)) from error
         chunks = self._history.lists.chunks(backup)
         report.remember()
         self._progress.phase("clean", None)
         try:
             removed = self._publisher.remove_unconfirmed() + self._publisher.remove_expired()
         except StorageError as error:
-            raise type(error)(
-                f"the new backup is complete, but older objects could not be deleted: {error}."
-                " The next backup deletes them"
-            ) from error
+            what = "the new backup is complete, but older objects could not be deleted: "
+            raise type(error)(Message(what, error, ". The next backup deletes them")) from error
         manifest, sizes = backup.manifest, self._publisher.sizes
         return Made(
             generation=manifest.generation,

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final
 
 from quorumvault.backup.errors import SourceRefused, SourceUnreadable
 from quorumvault.backup.format.entries import DATABASE_LOGS
+from quorumvault.backup.messages import Message, Remedy
 from quorumvault.backup.paths import path_text
 
 if TYPE_CHECKING:
@@ -52,17 +53,15 @@ def local_text(path: bytes) -> str:
     return path_text(tuple(path.split(b"/")))
 
 
-def exclude_option(path: str) -> str:
-    """The command line option that excludes just this path (from `local_text`).
-
-    A file's name may come from a stranger, so it is quoted: a user may paste it into a shell.
-    """
-    return f"--exclude {shell_quote('*'.join(map(glob.escape, _ESCAPES.split(path))))}"
+def exclude_remedy(*paths: str) -> Remedy:
+    """The remedy of excluding just these paths, which are given as `local_text` writes them."""
+    patterns = tuple("*".join(map(glob.escape, _ESCAPES.split(path))) for path in paths)
+    return Remedy("exclude", "", {"patterns": patterns})
 
 
-def shell_quote(text: str) -> str:
-    """The text as one quoted word of a shell."""
-    return "'" + text.replace("'", "'\\''") + "'"
+def drop_remedy(path: str) -> Remedy:
+    """The remedy of no longer carrying over this path."""
+    return Remedy("drop", " by dropping it from the backup", {"path": path})
 
 
 def resolve_sources(
@@ -165,7 +164,6 @@ def _check_forbidden(source: Source, forbidden: bytes, exclude: Exclude) -> None
         path += (name,)
         if exclude.matches(path, source.parent, folder=True):
             return
-    raise SourceRefused(
-        f"{local_text(source.path)} contains {local_text(forbidden)}, which can't be backed up;"
-        f" exclude it: {exclude_option(local_text(forbidden))}"
-    )
+    text = local_text(forbidden)
+    why = f"{local_text(source.path)} contains {text}, which can't be backed up"
+    raise SourceRefused(Message(f"{why}; exclude it", exclude_remedy(text)))

@@ -18,7 +18,7 @@ from msgspec import Struct
 
 from quorumvault import _platform
 from quorumvault.backup.archiver.source_file import fingerprint, read_attributes, settled_status
-from quorumvault.backup.archiver.sources import exclude_option, local_text
+from quorumvault.backup.archiver.sources import exclude_remedy, local_text
 from quorumvault.backup.errors import SourceRefused, UnfinishedRestore
 from quorumvault.backup.format.entries import (
     DATABASE_LOGS,
@@ -29,6 +29,7 @@ from quorumvault.backup.format.entries import (
     clamp_time,
     database_of,
 )
+from quorumvault.backup.messages import Message
 from quorumvault.backup.restorer.staging import PREFIX
 
 if TYPE_CHECKING:
@@ -230,10 +231,8 @@ class Walk:
         status = settled_status(descriptor, self._stop)
         if (status.st_dev, status.st_ino) in self._forbidden:
             text = self.problems.text(path)
-            raise SourceRefused(
-                f"{text} belongs to the backup itself and can't be in it;"
-                f" exclude it: {exclude_option(text)}"
-            )
+            why = f"{text} belongs to the backup itself and can't be in it"
+            raise SourceRefused(Message(f"{why}; exclude it", exclude_remedy(text)))
         disk = 0
         if status.st_dev != level.device:
             disk = (os.fstatvfs(descriptor).f_fsid ^ status.st_ino) & INT64 or 1

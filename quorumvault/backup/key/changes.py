@@ -12,6 +12,7 @@ from typing import Literal, TypeAlias
 from msgspec import Struct
 
 from quorumvault.backup.format.keys import KeyFolder
+from quorumvault.backup.messages import Message, Remedy
 
 Mode: TypeAlias = Literal["off", "password", "digits"]
 Lock: TypeAlias = Literal["password", "digits"]
@@ -198,10 +199,9 @@ def describe(change: Change | None) -> str | None:
                 " for the state and finishes it"
             )
         case NewKey():
-            return (
-                "a new key was made, but the old one is still valid: keep its password or digits."
-                " The same `quorumvault backup new-key` command finishes the new key, and"
-                " `quorumvault backup new-key --abandon` gives it up"
+            return Message(
+                "a new key was made, but the old one is still valid: keep its password or digits. ",
+                Remedy("finish-or-abandon", "Make a new key again to finish it, or give it up"),
             )
         case Disable():
             return (

@@ -12,6 +12,7 @@ from quorumvault.backup.format.keys import KeyFolder, Keys
 from quorumvault.backup.key.changes import folder_of, folders_of
 from quorumvault.backup.key.former_keys import follow
 from quorumvault.backup.key.replaced_keys import read_moved
+from quorumvault.backup.messages import Message, Remedy
 from quorumvault.backup.removal import delete_key_folder
 from quorumvault.backup.series import Series
 from quorumvault.backup.stored import parse_manifest_name
@@ -129,11 +130,13 @@ class Copies:
                 or self._has_foreign(change.key_id)
             )
         ):
-            raise DeviceStateError(
+            message = Message(
                 "the new key may be in use already, or the old key opens no backup in the storage;"
-                " nothing was removed. Finish it with `quorumvault backup new-key`, or run"
-                " `quorumvault backup recover` with the newest password or digits"
+                " nothing was removed. ",
+                Remedy("finish-or-recover", "Finish the new key, or recover the key"),
+                " with the newest password or digits",
             )
+            raise DeviceStateError(message)
         for folder in folders:
             delete_key_folder(self._storage(), folder)
 

@@ -42,6 +42,7 @@ from quorumvault.backup.key.lock_state import (
     held_now,
 )
 from quorumvault.backup.key.steps import KeySteps, folders_to_delete
+from quorumvault.backup.messages import Message
 from quorumvault.errors import Tampered
 
 if TYPE_CHECKING:
@@ -368,4 +369,6 @@ class KeyManager(KeySteps):
     @staticmethod
     def _check_no_other_change(profile: Profile) -> None:
         if not isinstance(profile.change, SwitchToDigits | None):
-            raise AlreadyEnabled(f"{describe(profile.change)}; finish or abandon that first")
+            raise AlreadyEnabled(
+                Message(describe(profile.change) or "", "; finish or abandon that first")
+            )

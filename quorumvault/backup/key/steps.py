@@ -34,6 +34,7 @@ from quorumvault.backup.key.changes import (
 from quorumvault.backup.key.device_profile import Profile
 from quorumvault.backup.key.lock_state import held_now
 from quorumvault.backup.key.verifier import make_verifier
+from quorumvault.backup.messages import Message, Remedy
 from quorumvault.backup.series import erase_series
 from quorumvault.errors import Conflict, Superseded, Tampered, VaultError
 
@@ -77,8 +78,10 @@ class KeySteps:
         """
         if profile.mode == "off":
             pending = describe(profile.change)
-            hint = f" ({pending})" if pending else ""
-            raise NotEnabled(f"backups are off on this device{hint}: enable them, or recover a key")
+            hint = Message(" (", pending, ")") if pending else ""
+            raise NotEnabled(
+                Message("backups are off on this device", hint, ": enable them, or recover a key")
+            )
         if isinstance(profile.change, Disable) and self._store.load("current") is None:
             raise KeyUnknown(
                 "turning backups off was interrupted, and the key is no longer on this device: turn"
@@ -239,12 +242,14 @@ class KeySteps:
         # A former key may be replaced too, because the current key can decrypt it.
         if not self._is_ours(profile, status, or_former=True):
             if status.restored:
-                raise AlreadyEnabled(
+                message = Message(
                     "the vault was restored, and has a key that this device does not recognise. If"
                     " another device has set the newest password or key, recover with that"
-                    " password. Otherwise run `quorumvault backup change-password --replace`, which"
-                    " destroys the key in the vault"
+                    " password. Otherwise ",
+                    Remedy("replace-vault-key", "change the password and confirm the replacement"),
+                    ", which destroys the key in the vault",
                 )
+                raise AlreadyEnabled(message)
             raise AlreadyEnabled(
                 "another device has changed the key or its password in the vault: recover with the"
                 " current password, then call again"

@@ -6,6 +6,7 @@ import contextlib
 from typing import TYPE_CHECKING
 
 from quorumvault.backup.errors import AnotherWriter, BackupError, Damaged
+from quorumvault.backup.messages import Message, Remedy
 
 if TYPE_CHECKING:
     from quorumvault.backup.catalog import Catalog, StoredBackup
@@ -27,12 +28,12 @@ def explain_damage(
             )
         for older in catalog.of_series(series):
             if older.generation < backup.generation and _is_unaffected(lists, older, damage):
-                return Damaged(
-                    f"{damage}. The older backup {older.generation} does not have this damage;"
-                    f" restore it with --at {older.generation}",
-                    objects=damage.objects,
-                    files=damage.files,
+                message = Message(
+                    damage,
+                    f". The older backup {older.generation} does not have this damage; restore it",
+                    Remedy("restore-older", " instead", {"generation": older.generation}),
                 )
+                return Damaged(message, objects=damage.objects, files=damage.files)
     return damage
 
 

@@ -15,6 +15,7 @@ import msgspec
 
 from quorumvault.backup.errors import TargetExists, TargetRefused
 from quorumvault.backup.format.entries import logs_of
+from quorumvault.backup.messages import Message, Remedy
 from quorumvault.backup.paths import path_text
 from quorumvault.backup.restorer.databases import database_of, leftover_log, may_be_database
 from quorumvault.backup.restorer.notices import Difference, Differences
@@ -61,11 +62,13 @@ class Moves:
         database = database_of(path)
         if database is not None and self._is_another_database(goal, database, ours):
             if self._skipped is None:
-                raise TargetExists(
+                message = Message(
                     f"{path_text(database)} was changed since a restore was interrupted, so its log"
-                    " would corrupt it. Add --missing to restore the other files, and restore the"
-                    " database again to another folder"
+                    " would corrupt it. ",
+                    Remedy("skip-database", "Restore only the files that are missing"),
+                    ", and restore the database again to another folder",
                 )
+                raise TargetExists(message)
             self._skipped.add(Difference.APPEARED_MEANWHILE, path)
             return True
         # Do not log a name that exists: a later call would mistake an empty file there for our
@@ -118,11 +121,13 @@ class Moves:
             return
         text = path_text(path)
         if self._earlier:
-            raise TargetExists(
+            message = Message(
                 f"{text} was created in the target since a restore was interrupted; it was not"
                 " touched. The files that were already restored stay; to restore the others, move"
-                f" {text} away and try again, or add --missing"
+                f" {text} away and try again, or ",
+                Remedy("skip-existing", "restore only the files that are missing"),
             )
+            raise TargetExists(message)
         raise TargetExists(
             f"{text} was created in the target during the restore; it was not touched, and nothing"
             " was restored: move it away and try again"

@@ -20,6 +20,7 @@ from quorumvault.backup.errors import (
     TargetRefused,
 )
 from quorumvault.backup.format.entries import File, Folder, Symlink, is_within, logs_of
+from quorumvault.backup.messages import Message, Remedy
 from quorumvault.backup.paths import MAX_NAME_BYTES, path_text, why_impossible
 from quorumvault.backup.restorer.databases import database_of, leftover_log, may_be_database
 from quorumvault.backup.restorer.notices import MAX_NAMED, Difference, Differences, name_paths
@@ -98,11 +99,12 @@ class Preflight:
             raise self._error
         count = self._existing_count
         if count and not self._missing:
-            raise TargetExists(
+            message = (
                 f"{name_paths(self._existing, count)} {'exists' if count == 1 else 'exist'} in the"
                 " target already; nothing was restored or changed: restore to an empty folder, move"
-                " them away, or restore only the other files with --missing"
+                " them away, or restore only the other files"
             )
+            raise TargetExists(Message(message, Remedy("restore-missing")))
         modes = tuple(self._final_modes)
         return Totals(ticket, self._files, self._folders, self._bytes, modes, existing=count)
 
@@ -120,17 +122,19 @@ class Preflight:
         needed = self._disk_bytes - present
         if needed > free:
             units = ("bytes", "KiB", "MiB", "GiB", "TiB")
-            raise NoSpace(
+            message = (
                 f"the files need {size(needed, units)}, the disk of the target has"
-                f" {size(free, units)} free: free some space or restore a part with --only"
+                f" {size(free, units)} free: free some space or restore a part"
             )
+            raise NoSpace(Message(message, Remedy("restore-part")))
         entries = self._files + self._folders - self._hard_links
         inodes = disk.f_favail if os.geteuid() else disk.f_ffree
         if disk.f_files and not present and entries > inodes:
-            raise NoSpace(
+            message = (
                 f"there are {entries:,} files and folders, but the disk of the target allows only"
-                f" {inodes:,} more: restore to another disk or a part with --only"
+                f" {inodes:,} more: restore to another disk or a part"
             )
+            raise NoSpace(Message(message, Remedy("restore-part")))
 
     def _check(self, entry: Entry) -> bool:
         path = entry.path
@@ -138,10 +142,11 @@ class Preflight:
             return False
         why = why_impossible(path[-1], system=self._system)
         if why is not None:
-            raise NameNotPossible(
+            message = (
                 f"this system does not allow {path_text(path)}: {path_text(path[-1:])} {why}."
-                " Restore on another system, or only the other files with --only"
+                " Restore on another system, or only the other files"
             )
+            raise NameNotPossible(Message(message, Remedy("restore-part")))
         if len(path) == 1 or path[:-1] in self.merged:
             if (status := self._status(path)) is not None:
                 self._check_existing(entry, status)

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from quorumvault.backup.errors import NotInBackup
 from quorumvault.backup.format.entries import File, Folder, logs_of
+from quorumvault.backup.messages import Message, Remedy
 from quorumvault.backup.paths import parse_path_text, path_text
 from quorumvault.backup.restorer.databases import may_be_database
 
@@ -73,10 +74,8 @@ class Selection:
         similar = _similar(missing[0], entries)
         more = f" (and {len(missing) - 1} more)" if len(missing) > 1 else ""
         hint = f"; similar names: {', '.join(similar)}" if similar else ""
-        return NotInBackup(
-            f"the backup contains no file or folder {missing[0]}{more}{hint}. To list all names:"
-            " `quorumvault backup list --files`"
-        )
+        message = f"the backup contains no file or folder {missing[0]}{more}{hint}"
+        return NotInBackup(Message(message, Remedy("list-files")))
 
 
 def _similar(wanted: str, entries: Iterable[Entry]) -> list[str]:

@@ -27,6 +27,7 @@ import msgspec
 
 from quorumvault import _platform
 from quorumvault.backup.errors import InUse, TargetError, TargetRefused
+from quorumvault.backup.messages import Message, Remedy
 from quorumvault.backup.restorer.moves import Moves, exists, frame, frames
 from quorumvault.backup.restorer.safe_moves import (
     FOLDER_FLAGS,
@@ -326,10 +327,9 @@ class Staging:
             paths = [msgspec.msgpack.decode(path, type=_Path) for path in moved]
             return msgspec.msgpack.decode(totals, type=Totals), paths
         except (ValueError, msgspec.MsgspecError) as error:
-            raise TargetRefused(
-                f"{self.name} in the target is damaged or from a newer version; remove it, then"
-                " restore the remaining files with --missing"
-            ) from error
+            why = f"{self.name} in the target is damaged or from a newer version"
+            advice = "remove it, then restore the remaining files"
+            raise TargetRefused(Message(f"{why}; {advice}", Remedy("restore-missing"))) from error
 
     # ------------------------------------------------------------ small files
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 from quorumvault import _platform
 from quorumvault.backup.errors import NameNotPossible, TargetError
+from quorumvault.backup.messages import Message, Remedy
 from quorumvault.backup.paths import path_text
 from quorumvault.backup.restorer.metadata import Metadata, remove_acls
 from quorumvault.backup.restorer.notices import Difference, Differences
@@ -176,10 +177,9 @@ def data_bytes(file: File) -> int:
 def entry_error(error: OSError, entry: Entry) -> TargetError:
     """The error to raise if an entry can't be written to the tree."""
     if isinstance(error, FileExistsError):
-        return NameNotPossible(
-            f"this disk does not distinguish {path_text(entry.path)} from another name; restore to"
-            " another disk, or restore only one of the two files with --only"
-        )
+        why = f"this disk does not distinguish {path_text(entry.path)} from another name"
+        advice = "restore to another disk, or restore only one of the two files"
+        return NameNotPossible(Message(f"{why}; {advice}", Remedy("restore-part")))
     return target_error(error, path_text(entry.path))
 
 

@@ -27,6 +27,7 @@ from typing import TYPE_CHECKING, BinaryIO, Final
 
 from quorumvault import _platform
 from quorumvault.backup.errors import Damaged, NotThere, StorageError, StorageUnreachable
+from quorumvault.backup.messages import Message, Remedy
 from quorumvault.backup.page_cache import drop_cache
 from quorumvault.backup.storage.errors import TooShortError, disk_error, too_large
 from quorumvault.backup.storage.part_files import (
@@ -77,10 +78,9 @@ class FolderStore:
         with self._disk_errors("look for", ""):
             self._check_root()
             if not any(map(self.folders, key_folders)):
-                raise StorageUnreachable(
-                    f"the backups of this device are not in {self._location.safe_url}: is the disk"
-                    " connected? To start on another disk: `quorumvault backup create --new-disk`"
-                )
+                why = f"the backups of this device are not in {self._location.safe_url}"
+                remedy = Remedy("new-disk", "To start on another disk, confirm that it is new")
+                raise StorageUnreachable(Message(f"{why}: is the disk connected? ", remedy))
 
     # ------------------------------------------------------------ reading
 

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 from quorumvault.backup.errors import StorageError
+from quorumvault.backup.messages import Message, Remedy
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.values import parse_bool
 from quorumvault_engines.text import printable
@@ -274,7 +275,7 @@ def exact_url(url: str) -> str:
 
 
 def parse_options(pairs: Iterable[str]) -> dict[str, object]:
-    """Options from a command line: `KEY=TEXT`, or `KEY:=JSON` for numbers, booleans and objects.
+    """Parse options given as text: `KEY=TEXT`, or `KEY:=JSON` for numbers, booleans and objects.
 
     Raises:
         StorageError: neither form; the message leaves the value out, it may be a secret.
@@ -350,10 +351,11 @@ def _webdav(
         options["auth"] = tuple(map(str, options["auth"]))  # type: ignore[call-overload]
     plain_http = options.pop("plain_http", is_loopback(host))
     if scheme == "http" and "auth" in options and not plain_http:
-        raise StorageError(
-            f"{safe_url} would send the password unencrypted: write webdavs://, or set the option"
-            " plain_http:=true if the network is private"
+        why = (
+            f"{safe_url} would send the password unencrypted: write webdavs://, or set the option "
         )
+        remedy = Remedy("allow-plain-http", "plain_http")
+        raise StorageError(Message(why, remedy, " if the network is private"))
     bracketed = f"[{host}]" if ":" in host else host
     usual = port in {None, 443 if scheme == "https" else 80}
     server = f"{scheme}://{bracketed}" + ("" if usual else f":{port}")

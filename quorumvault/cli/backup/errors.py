@@ -8,6 +8,7 @@ from typing import Final
 from quorumvault.backup import errors
 from quorumvault.backup.errors import BackupError
 from quorumvault.cli import exits, vault_errors
+from quorumvault.cli.backup.advice import with_advice
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.output import one_line
 from quorumvault.errors import (
@@ -88,7 +89,7 @@ def message(error: BackupError | VaultError) -> str:
         return f"{NO_GUESSES}. If another device is recovering right now, wait for it and try again"
     if isinstance(error, Locked):
         return NO_GUESSES
-    text = one_line(str(error))
+    text = one_line(with_advice(error))
     if isinstance(error, SignInRequired) and error.charged == "no":
         text += ". No guess was counted."
     if isinstance(error, Unavailable) and error.charged == "unknown":
@@ -101,7 +102,7 @@ def message(error: BackupError | VaultError) -> str:
 
 def facts(error: BackupError | VaultError) -> dict[str, object]:
     """The error as JSON."""
-    kind, text = type(error).__name__, one_line(str(error))
+    kind, text = type(error).__name__, one_line(with_advice(error))
     if isinstance(error, VaultError):
         return vault_errors.facts(error) | {"code": f"vault-{code_of(kind)}", "message": text}
     found: dict[str, object] = {"error": kind, "code": code_of(kind), "message": text}

@@ -15,6 +15,7 @@ import typer
 from quorumvault.backup.errors import AlreadyEnabled
 from quorumvault.backup.key.manager import WARNING
 from quorumvault.cli.backup import prompts
+from quorumvault.cli.backup.advice import with_advice
 from quorumvault.cli.backup.create import report_created, report_doubts, sources_of
 from quorumvault.cli.backup.errors import Refused
 from quorumvault.cli.backup.options import Lock
@@ -62,7 +63,9 @@ def enable(
         before = session.backup.status()
         if before.mode != "off":
             if before.unfinished is not None:
-                raise AlreadyEnabled(f"{before.unfinished}; see `quorumvault backup status`")
+                raise AlreadyEnabled(
+                    f"{with_advice(before.unfinished)}; see `quorumvault backup status`"
+                )
             raise AlreadyEnabled(
                 f"backups are on already, by {before.mode}: see `quorumvault backup status`,"
                 " `switch`, `change-password`, `new-key`"

@@ -18,6 +18,8 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final, Self
 
 from quorumvault.backup.errors import BackupError
+from quorumvault.backup.messages import Message
+from quorumvault.cli.backup.advice import with_advice
 from quorumvault.cli.backup.errors import Reported, exit_code, facts
 from quorumvault.cli.exits import Exit
 from quorumvault.cli.output import one_line
@@ -56,7 +58,7 @@ def print_line(text: str) -> None:
 def say_some(lines: Sequence[str]) -> None:
     """Print warnings to stderr; of a long list only the first ones."""
     for line in lines[:MAX_LINES]:
-        say(one_line(line), style="yellow")
+        say(one_line(with_advice(line)), style="yellow")
     if len(lines) > MAX_LINES:
         say(f"and {len(lines) - MAX_LINES:,} more (-o json lists them)")
 
@@ -98,7 +100,7 @@ def unfinished_text(status: Status) -> str:
     """What was interrupted, with the commands that end it."""
     if status.disabling:
         return f"{status.unfinished} (`quorumvault backup disable`, or `disable --cancel`)"
-    return status.unfinished or ""
+    return with_advice(status.unfinished or "")
 
 
 def speed(count: int, seconds: float) -> str:
@@ -123,7 +125,7 @@ def print_stream(name: str, rows: Iterable[dict[str, object]]) -> None:
             raise  # nothing is written yet
         found = {key: value for key, value in facts(error).items() if key != name}
         sys.stdout.write("\n], " + json.dumps(found).removeprefix("{") + "\n")
-        raise Reported(one_line(str(error)), exit_code(error)) from error
+        raise Reported(one_line(with_advice(error)), exit_code(error)) from error
     sys.stdout.write(("" if between.startswith(",") else between) + "\n]}\n")
 
 
@@ -210,9 +212,11 @@ def stoppable(console: Console) -> Iterator[threading.Event]:
 
 
 def plain(value: object) -> object:
-    """A result as JSON types: bytes in hexadecimal, dataclasses as objects."""
+    """A result as JSON types: bytes in hexadecimal, dataclasses as objects, messages with advice."""
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
         return {each.name: plain(getattr(value, each.name)) for each in dataclasses.fields(value)}
+    if isinstance(value, Message):
+        return with_advice(value)
     if isinstance(value, bytes):
         return value.hex()
     if isinstance(value, list | tuple):

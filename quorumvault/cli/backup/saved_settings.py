@@ -24,6 +24,7 @@ from quorumvault import _files
 from quorumvault.backup.errors import DeviceStateError, StorageError
 from quorumvault.backup.storage import urls
 from quorumvault.backup.storage.urls import parse_options
+from quorumvault.cli.backup.advice import with_advice
 from quorumvault_engines import durable_file
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.files import read_text
@@ -185,7 +186,7 @@ def check_url(url: str, what: str = "--storage") -> None:
         url = urls.absolute_url(url)
         urls.check_url(url)
     except StorageError as error:
-        raise typer.BadParameter(f"{what}: {error}") from error
+        raise typer.BadParameter(f"{what}: {with_advice(error)}") from error
     if urlsplit(url).password is not None:
         raise typer.BadParameter(
             f"{what} has a password that others can read; give it by"

@@ -14,6 +14,7 @@ from urllib.parse import quote_plus, urlencode
 import msgspec
 
 from quorumvault.backup.errors import StorageDenied
+from quorumvault.backup.messages import Message, Remedy
 from quorumvault.backup.storage.drive.settings import is_confidential
 from quorumvault.backup.storage.drive.transport import HttpError
 
@@ -127,7 +128,6 @@ class Login:
             raise self._denied(f"can't be read from credentials_file: {error.strerror}") from None
 
     def _denied(self, problem: str) -> StorageDenied:
-        return StorageDenied(
-            f"the credentials for {self._url} {problem}. Sign in as docs/storage.md describes, and"
-            " give the storage option credentials=@FILE"
-        )
+        why = f"the credentials for {self._url} {problem}"
+        advice = "Sign in as docs/storage.md describes, and give the storage option "
+        return StorageDenied(Message(f"{why}. {advice}", Remedy("give-credentials", "credentials")))

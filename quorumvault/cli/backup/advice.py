@@ -1,0 +1,76 @@
+"""The commands and flags that the command line advises for the remedies of the backup library."""
+
+from __future__ import annotations
+
+import shlex
+from typing import TYPE_CHECKING, Final
+
+from quorumvault.backup.messages import Message, Remedy
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+
+def _quote(text: str) -> str:
+    """Quote a path for a shell: a stranger may have named the file, and the user may paste it."""
+    return "'" + text.replace("'", "'\\''") + "'"
+
+
+def _restore_deleted(generation: int, path: str, target: str | None) -> str:
+    folder = "NEW-FOLDER" if target is None else _quote(target)
+    only = _quote(path)
+    return f": quorumvault backup restore {folder} --at {generation} --missing --only {only}"
+
+
+def _select_backup(generation: int, device: str | None) -> str:
+    return f": --at {generation}" + ("" if device is None else f" --device {shlex.quote(device)}")
+
+
+ADVICE: Final[dict[str, Callable[..., str]]] = {
+    # Making a backup
+    "exclude": lambda patterns: ":" + "".join(f" --exclude {_quote(each)}" for each in patterns),
+    "fix-pattern": lambda: "Each --exclude takes",
+    "drop": lambda path: f": quorumvault backup create --drop {_quote(path)}",
+    "snapshot-database": lambda path: f': sqlite3 {_quote(path)} ".backup COPY"',
+    "create-backup": lambda: "; `quorumvault backup create` makes a new one",
+    "check-all": lambda: "`quorumvault backup create --check all`",
+    "new-disk": lambda: "To start on another disk: `quorumvault backup create --new-disk`",
+    "free-storage": lambda: "A shorter --keep, or `quorumvault backup forget DEVICE`,",
+    # Restoring
+    "list-backups": lambda: "; `quorumvault backup list` shows those that it holds",
+    "list-files": lambda: ". To list all names: `quorumvault backup list --files`",
+    "select-backup": _select_backup,
+    "restore-older": lambda generation: f" with --at {generation}",
+    "restore-deleted": _restore_deleted,
+    "restore-path": lambda path: f": quorumvault backup restore FOLDER --only {_quote(path)}",
+    "restore-part": lambda: " with --only",
+    "restore-missing": lambda: " with --missing",
+    "skip-existing": lambda: "add --missing",
+    "skip-database": lambda: "Add --missing to restore the other files",
+    # The key
+    "recover-new-key": lambda: "Run `quorumvault backup recover`",
+    "test-password": lambda: "`quorumvault backup recover`",
+    "finish-or-recover": lambda: (
+        "Finish it with `quorumvault backup new-key`, or run `quorumvault backup recover`"
+    ),
+    "finish-or-abandon": lambda: (
+        "The same `quorumvault backup new-key` command finishes the new key, and"
+        " `quorumvault backup new-key --abandon` gives it up"
+    ),
+    "replace-leaked-key": lambda: ": `quorumvault backup new-key --leaked`",
+    "replace-vault-key": lambda: "run `quorumvault backup change-password --replace`",
+    "show-digits": lambda: "`quorumvault backup show-digits` shows the new ones.",
+    "keep-copies": lambda: ": `quorumvault backup disable --keep-copies`",
+    # Options of a storage
+    "give-credentials": lambda: "credentials=@FILE",
+    "allow-plain-http": lambda: "plain_http:=true",
+}
+"""For each code, the words that replace `Remedy.text`; the arguments are `Remedy.fields`."""
+
+
+def with_advice(message: str | BaseException) -> str:
+    """A message or an error of the backup library, with the commands and flags to type."""
+    return "".join(
+        ADVICE[part.code](**part.fields) if isinstance(part, Remedy) else part
+        for part in Message(message).parts
+    )
