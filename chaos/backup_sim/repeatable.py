@@ -47,7 +47,7 @@ def _replacements() -> dict[str, object]:
         "threads.ThreadPool.__exit__": lambda *_: None,
         "storage.calls.with_timeout": lambda _, call: call(),
         # These would only take real time.
-        "client_devices.LOOK_AGAIN_S": 0,
+        "operations.devices.LOOK_AGAIN_S": 0,
         "key.verifier.COST": 4,
         "key.digits.similar_keys": lambda _: (),
     }

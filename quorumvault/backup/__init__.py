@@ -15,9 +15,6 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from quorumvault.backup.client import Backup
     from quorumvault.backup.client_async import AsyncBackup
-    from quorumvault.backup.client_devices import Device, Disabled
-    from quorumvault.backup.client_profile import Status
-    from quorumvault.backup.create import Check
     from quorumvault.backup.errors import (
         AlreadyEnabled,
         AnotherWriter,
@@ -57,6 +54,9 @@ if TYPE_CHECKING:
     from quorumvault.backup.key.lock_state import KeyLock
     from quorumvault.backup.key.manager import Secured
     from quorumvault.backup.key.strength import Strength, rate
+    from quorumvault.backup.operations.devices import Device, Disabled
+    from quorumvault.backup.operations.status import Status
+    from quorumvault.backup.options import Check
     from quorumvault.backup.progress import SILENT, Progress
     from quorumvault.backup.restore import Restored
     from quorumvault.backup.results import Kept, Made, Notice
@@ -124,9 +124,9 @@ __all__ = [
 _MODULES: Final = {
     "client": ("Backup",),
     "client_async": ("AsyncBackup",),
-    "client_devices": ("Disabled", "Device"),
-    "client_profile": ("Status",),
-    "create": ("Check",),
+    "operations.devices": ("Disabled", "Device"),
+    "operations.status": ("Status",),
+    "options": ("Check",),
     "key.lock_state": ("KeyLock",),
     "key.manager": ("Secured",),
     "key.key_store": ("FileKeyStore", "KeyStore", "MemoryKeyStore"),

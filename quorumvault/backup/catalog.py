@@ -42,6 +42,7 @@ if TYPE_CHECKING:
 
     from quorumvault.backup.format.documents import Seen
     from quorumvault.backup.format.entries import Chunk
+    from quorumvault.backup.options import Selector
     from quorumvault.backup.storage import Storage
 
 IMPLAUSIBLE_GENERATION: Final = 2**62 - 1
@@ -79,6 +80,22 @@ class UnreadableBackup:
     error: Damaged | FutureVersion
 
 
+@dataclass(frozen=True, slots=True)
+class Known:
+    """What this device knows of its backups, so that it notices if the storage hides one.
+
+    Attributes:
+        series: the series of this device, which is preferred if no device is selected.
+        generation: the newest backup that this device knows of.
+        manifests: the names of its newest manifests, for `Catalog(expected=…)`.
+
+    """
+
+    series: bytes | None = None
+    generation: int = 0
+    manifests: Sequence[str] = ()
+
+
 class Catalog:
     """The backups of all devices, under one key and under the keys that it has replaced.
 
@@ -113,7 +130,7 @@ class Catalog:
         self.storage = storage
         self.keys = keys
         self._expected = tuple(expected)
-        self._threads = threads or default_threads(storage)
+        self.threads = threads or default_threads(storage)
         # Backups share most pages, so intern them to save memory.
         self._pages: dict[Chunk, Chunk] = {}
         self._continued: dict[bytes, bytes] = {}
@@ -167,7 +184,7 @@ class Catalog:
         new = set(names).difference(
             (each.name for each in self.backups), (each.name for each in self.unreadable)
         )
-        run_all(sorted(new), self._read, min(self._threads, len(new)))
+        run_all(sorted(new), self._read, min(self.threads, len(new)))
         self.backups.sort(key=_age, reverse=True)
         self.unreadable.sort(key=lambda each: (each.generation, each.name), reverse=True)
         self._continued = {each.manifest.continues: each.manifest.series for each in self.backups}
@@ -254,50 +271,36 @@ class Catalog:
         if not self.backups and not self.unreadable:
             _explain_absence(self.storage, self.folders, self.all_keys)
 
-    def select(
-        self,
-        *,
-        generation: int | None = None,
-        at_s: float | None = None,
-        device: str | None = None,
-        own_series: bytes | None = None,
-        known_generation: int = 0,
-    ) -> StoredBackup:
+    def select(self, selector: Selector, known: Known) -> StoredBackup:
         """The newest matching backup; finished backups take priority over unfinished ones.
-
-        Args:
-            generation: the backup with this number.
-            at_s: the last backup started at or before this Unix time.
-            device: the name of the device whose backup to use.
-            own_series: without `device`, this series is preferred.
-            known_generation: the newest backup that this device knows of.
 
         Raises:
             NoBackup, WrongKey: there is none; the message says what there is.
-            RolledBack: the storage hides a newer one; never with `generation` or `at_s`.
+            RolledBack: the storage hides a newer one; only if the newest backup is selected.
             Damaged, FutureVersion: a manifest that may be the wanted one does not decrypt.
 
         """
+        generation, at_s, device = selector.generation, selector.at_s, selector.device
         if not (self.backups or self.unreadable) and any(map(parse_manifest_name, self._listed)):
             gone = f"{self.storage.safe_url} lists only backups that are gone: its listing"
-            if known_generation:
+            if known.generation:
                 raise RolledBack(f"{gone} is outdated. Try again in a few minutes")
             raise Damaged(f"{gone} may be outdated. Try again in a few minutes")
         self.require_backups()
         found = self.backups if device is None else self.of_series(self.find_device(device))
         if generation is not None:
             found = [each for each in found if each.generation == generation]
-        found = [each for each in found if self.series_of(each) == own_series] or found
+        found = [each for each in found if self.series_of(each) == known.series] or found
         if at_s is not None:
             found = [each for each in found if each.manifest.created_s <= at_s]
             found.sort(key=lambda each: -each.manifest.created_s)  # a clock may have been reset
         if not found:
             self._raise_none(generation, device, dated=at_s is not None)
         backup = next((each for each in found if each.manifest.finished), found[0])
-        if generation is None and at_s is None:
-            self._check_newest(backup, known_generation)
-            if device is None or self.series_of(backup) == own_series:
-                self._check_own(backup, own_series, known_generation)
+        if selector.is_newest:
+            self._check_newest(backup, known.generation)
+            if device is None or self.series_of(backup) == known.series:
+                self._check_own(backup, known.series, known.generation)
         return backup
 
     def _raise_none(self, generation: int | None, device: str | None, *, dated: bool) -> NoReturn:

@@ -10,14 +10,13 @@ from __future__ import annotations
 
 import contextlib
 import os
-import threading
 from dataclasses import dataclass, field
 from itertools import compress
 from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from quorumvault.backup.catalog import Catalog
+from quorumvault.backup.catalog import Catalog, Known
 from quorumvault.backup.errors import (
     Cancelled,
     Damaged,
@@ -26,7 +25,7 @@ from quorumvault.backup.errors import (
     TargetRefused,
 )
 from quorumvault.backup.file_list import temporary_lists
-from quorumvault.backup.progress import SILENT
+from quorumvault.backup.options import Controls, RestoreOptions, Selector
 from quorumvault.backup.restorer.damage import explain_damage
 from quorumvault.backup.restorer.fetch import Fetcher
 from quorumvault.backup.restorer.leftovers import (
@@ -45,20 +44,18 @@ from quorumvault.backup.restorer.safe_moves import (
 )
 from quorumvault.backup.restorer.selection import Selection
 from quorumvault.backup.restorer.staging import Staging
-from quorumvault.backup.restorer.tickets import Request, Ticket, Totals
+from quorumvault.backup.restorer.tickets import Ticket, Totals
 from quorumvault.backup.restorer.tree import Tree
 from quorumvault.backup.results import Notice
-from quorumvault.backup.threads import default_threads
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
+    from collections.abc import Iterator, Sequence
     from pathlib import Path
 
     from quorumvault.backup.catalog import StoredBackup
     from quorumvault.backup.file_list import FileLists
     from quorumvault.backup.format.entries import Entry
     from quorumvault.backup.format.keys import Keys
-    from quorumvault.backup.progress import Progress
     from quorumvault.backup.storage import Storage
 
 _INTERRUPTIONS: Final = (StorageError, Cancelled, KeyboardInterrupt, SystemExit, GeneratorExit)
@@ -95,41 +92,12 @@ class Restored:
 
 
 def restore(
-    storage: Storage,
-    keys: Keys,
-    target: Path,
-    *,
-    only: Sequence[str] = (),
-    missing: bool = False,
-    generation: int | None = None,
-    at_s: float | None = None,
-    device: str | None = None,
-    own_series: bytes | None = None,
-    known_generation: int = 0,
-    expected: Iterable[str] = (),
-    workers: int | None = None,
-    progress: Progress = SILENT,
-    stop: threading.Event | None = None,
+    storage: Storage, keys: Keys, options: RestoreOptions, known: Known, controls: Controls
 ) -> Restored:
-    """Restore a backup to the folder `target`, which is created if necessary.
+    """Restore the selected backup, or finish the one that an interrupted call began to restore.
 
-    Args:
-        storage: where the backup is.
-        keys: derived from the backup key.
-        target: only symlinks owned by root are allowed in its path. Existing folders are merged.
-        only: files and folders as `show.contents` returns them; default: everything.
-            Selecting a database also selects its log.
-        missing: restore only what the target lacks, except for the logs of existing databases.
-        generation: the backup with this number; default: the newest, or the one that an interrupted
-            call began to restore.
-        at_s: the last backup started at or before this Unix time.
-        device: the name of the device whose backup to use.
-        own_series: without `device`, this series is preferred.
-        known_generation: the newest backup that this device knows of; an older one is refused.
-        expected: names of manifests to ask for even if the listing lacks them.
-        workers: threads, with about 12 MiB of memory each.
-        progress: receives the phases "read" and "restore".
-        stop: set it to cancel.
+    Existing folders in the target are merged. Only symlinks owned by root are allowed in the
+    target's path. Each thread needs about 12 MiB of memory.
 
     Raises:
         NoBackup, WrongKey, FutureVersion, RolledBack, NotInBackup: there is nothing to restore.
@@ -140,31 +108,15 @@ def restore(
         Cancelled, StorageError: the same call resumes.
 
     """
-    selection, request = Selection(only), Request(generation, at_s, device)
-    workers = workers or default_threads(storage)
+    target, selection = options.target, Selection(options.only)
     _refuse_storage(storage, target)
     folder, created = open_target(target)
     try:
-        run = _Run(
-            target,
-            folder,
-            request,
-            selection,
-            missing,
-            workers,
-            progress,
-            stop or threading.Event(),
-        )
+        run = _Run(options, folder, selection, controls)
         if restored := run.complete_earlier([keys]):  # needs no storage
             return restored
-        catalog = Catalog(storage, keys, expected=expected, threads=workers)
-        backup = catalog.select(
-            generation=generation,
-            at_s=at_s,
-            device=device,
-            own_series=own_series,
-            known_generation=known_generation,
-        )
+        catalog = Catalog(storage, keys, expected=known.manifests, threads=controls.threads)
+        backup = catalog.select(options.selector, known)
         return run.complete_earlier(catalog.all_keys, backup) or run.restore(
             catalog, backup, created
         )
@@ -189,16 +141,12 @@ def _refuse_storage(storage: Storage, target: Path) -> None:
 
 @dataclass
 class _Run:
-    """One call of `restore`; `folder` is the open `target`."""
+    """One call of `restore`; `folder` is the descriptor of the open target."""
 
-    target: Path
+    options: RestoreOptions
     folder: int
-    request: Request
     selection: Selection
-    missing: bool
-    workers: int
-    progress: Progress
-    stop: threading.Event
+    controls: Controls
     _completed: list[Totals] = field(default_factory=list)
 
     def complete_earlier(
@@ -219,7 +167,7 @@ class _Run:
         for totals in self._completed:
             ticket = totals.ticket
             if ticket.only == self.selection.paths and (
-                self.request in {totals.request, Request(ticket.generation)}
+                self.options.selector in {totals.request, Selector(ticket.generation)}
                 or (backup is not None and ticket == Ticket.of(backup, ticket.only))
             ):
                 return self._result(totals)
@@ -228,19 +176,22 @@ class _Run:
     def restore(self, catalog: Catalog, selected: StoredBackup, created: int) -> Restored:
         """Download everything into a staging folder, then move it to the target."""
         only = self.selection.paths
-        backup = interrupted_backup(self.folder, catalog, selected, self.request, only) or selected
+        backup = (
+            interrupted_backup(self.folder, catalog, selected, self.options.selector, only)
+            or selected
+        )
         ticket = Ticket.of(backup, only)
-        earlier = resume(self.folder, self.target, ticket, catalog.all_keys)
-        staging = earlier or Staging.create(self.folder, ticket, created, self.request)
+        earlier = resume(self.folder, self.options.target, ticket, catalog.all_keys)
+        staging = earlier or Staging.create(self.folder, ticket, created, self.options.selector)
         with self._cleaning_up(staging):
-            with temporary_lists(catalog.storage, self.workers) as lists:
+            with temporary_lists(catalog.storage, catalog.threads) as lists:
                 try:
-                    totals = self._fetch(catalog.storage, lists, backup, staging)
+                    totals = self._fetch(catalog, lists, backup, staging)
                 except Damaged as error:
                     raise explain_damage(catalog, lists, backup, error) from error
             totals = replace(
                 totals,
-                request=self.request,
+                request=self.options.selector,
                 device=catalog.devices()[catalog.series_of(backup)],
                 created_s=backup.manifest.created_s,
                 finished=backup.manifest.finished,
@@ -260,7 +211,7 @@ class _Run:
                 resumes = isinstance(error, _INTERRUPTIONS) and not isinstance(error, NotThere)
                 if not resumes or staging.is_unused():
                     staging.remove()
-                    remove_created(self.target, staging.created)
+                    remove_created(self.options.target, staging.created)
             if isinstance(error, OSError):
                 raise target_error(error, "the restored files") from error
             raise
@@ -268,15 +219,15 @@ class _Run:
             staging.close()
 
     def _fetch(
-        self, storage: Storage, lists: FileLists, backup: StoredBackup, staging: Staging
+        self, catalog: Catalog, lists: FileLists, backup: StoredBackup, staging: Staging
     ) -> Totals:
         def entries(renamed: Differences | None = None) -> Iterator[Entry]:
             selected = filter(self.selection.includes, lists.entries(backup))
             return rename_stagings(selected, renamed) if backup.is_v1 else selected
 
-        lists.download(backup, self.progress)
+        lists.download(backup, self.controls.progress)
         differences = Differences()
-        plan = Preflight(self.folder, differences, missing=self.missing)
+        plan = Preflight(self.folder, differences, missing=self.options.missing)
         plan.check(entries(differences))
         if self.selection.missing():
             raise self.selection.missing_error(lists.entries(backup))
@@ -286,14 +237,16 @@ class _Run:
             if staging.resumed and not all(plan.wanted):
                 tree.discard(compress(entries(), (not wanted for wanted in plan.wanted)))
             plan.check_space(descriptor, staging.tree_usage()[1] if staging.resumed else 0)
-            self.progress.phase("restore", totals.bytes)
-            fetcher = Fetcher(storage, backup.keys, tree, self.progress, self.stop)
-            fetcher.run(compress(entries(), plan.wanted), self.workers)
+            self.controls.progress.phase("restore", totals.bytes)
+            fetcher = Fetcher(
+                catalog.storage, backup.keys, tree, self.controls.progress, self.controls.stop
+            )
+            fetcher.run(compress(entries(), plan.wanted), catalog.threads)
             tree.finish_folders(plan.merged)
         refused = differences.counts[Difference.SYMLINK_NOT_RESTORED]
         if staging.resumed and staging.tree_usage()[0] != sum(plan.wanted) - refused:
             raise TargetRefused(
-                f"somebody put files into {staging.name} in {self.target}; it was removed:"
+                f"somebody put files into {staging.name} in {self.options.target}; it was removed:"
                 " try again"
             )
         return replace(totals, files=totals.files - refused, notices=differences.notices())
@@ -302,7 +255,7 @@ class _Run:
         """Move everything to the target, and remove the staging folder."""
         skipped = Differences()
         if staging.done() is None:
-            staging.move_all(skipped if self.missing else None)
+            staging.move_all(skipped if self.options.missing else None)
             staging.finish(totals)
         staging.remove()
         return replace(totals, notices=totals.notices + skipped.notices())
@@ -311,8 +264,9 @@ class _Run:
         others = tuple(
             Notice(
                 "other-restore-unfinished",
-                f"Another restore into {self.target} is not finished, which prevents backups of"
-                f" that folder. Run it again, or give it up by removing {staging.name} there.",
+                f"Another restore into {self.options.target} is not finished, which prevents"
+                " backups of that folder. Run it again, or give it up by removing"
+                f" {staging.name} there.",
             )
             for staging in idle_stagings(self.folder)
         )
@@ -321,7 +275,7 @@ class _Run:
             files=totals.files,
             folders=totals.folders,
             bytes=totals.bytes,
-            target=self.target,
+            target=self.options.target,
             device=totals.device,
             created_s=totals.created_s,
             finished=totals.finished,

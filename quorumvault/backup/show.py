@@ -7,20 +7,20 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import TYPE_CHECKING
 
-from quorumvault.backup.catalog import Catalog
+from quorumvault.backup.catalog import Catalog, Known
 from quorumvault.backup.errors import Damaged, FutureVersion
 from quorumvault.backup.file_list import FileLists, temporary_lists
 from quorumvault.backup.format.entries import File, Folder
 from quorumvault.backup.format.objects import chunk_object_bytes
 from quorumvault.backup.paths import path_text
-from quorumvault.backup.threads import default_threads
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Iterator
     from pathlib import Path
 
     from quorumvault.backup.catalog import StoredBackup
     from quorumvault.backup.format.keys import Keys
+    from quorumvault.backup.options import Selector
     from quorumvault.backup.storage import Storage
 
 
@@ -88,12 +88,7 @@ class Summary:
 
 
 def summaries(
-    storage: Storage,
-    keys: Keys,
-    *,
-    own_series: bytes | None = None,
-    expected: Iterable[str] = (),
-    cache: Path | None = None,
+    storage: Storage, keys: Keys, known: Known, cache: Path | None = None
 ) -> list[Summary]:
     """The backups of all devices, newest first.
 
@@ -105,7 +100,7 @@ def summaries(
         StorageError: the provider refused or failed.
 
     """
-    catalog = Catalog(storage, keys, expected=expected)
+    catalog = Catalog(storage, keys, expected=known.manifests)
     catalog.require_backups()
     found: list[Summary] = []
     for each in catalog.unreadable:
@@ -113,7 +108,7 @@ def summaries(
             raise each.error
         size = storage.size(each.name) or 0
         found.append(Summary(each.generation, each.backup_id, 0, 0, 0, 0, size, str(each.error)))
-    devices, threads = catalog.devices(), default_threads(storage)
+    devices, threads = catalog.devices(), catalog.threads
     with (
         contextlib.nullcontext(FileLists(storage, cache, threads))
         if cache
@@ -121,22 +116,12 @@ def summaries(
     ) as lists:
         for backup in catalog.backups:
             series = catalog.series_of(backup)
-            found.append(_summary(lists, backup, devices[series], own=series == own_series))
+            found.append(_summary(lists, backup, devices[series], own=series == known.series))
     return sorted(found, key=lambda summary: summary.generation, reverse=True)
 
 
-def contents(
-    storage: Storage,
-    keys: Keys,
-    *,
-    generation: int | None = None,
-    at_s: float | None = None,
-    device: str | None = None,
-    own_series: bytes | None = None,
-    known_generation: int = 0,
-    expected: Iterable[str] = (),
-) -> Iterator[Item]:
-    """The items of the backup that `Catalog.select` selects, sorted by path, read one by one.
+def contents(storage: Storage, keys: Keys, selector: Selector, known: Known) -> Iterator[Item]:
+    """The items of the selected backup, sorted by path, read one by one.
 
     Each item is authentic, but only the end of the iteration shows that none is missing.
 
@@ -146,15 +131,9 @@ def contents(
         StorageError: the provider refused or failed.
 
     """
-    catalog = Catalog(storage, keys, expected=expected)
-    backup = catalog.select(
-        generation=generation,
-        at_s=at_s,
-        device=device,
-        own_series=own_series,
-        known_generation=known_generation,
-    )
-    with temporary_lists(storage, default_threads(storage)) as lists:
+    catalog = Catalog(storage, keys, expected=known.manifests)
+    backup = catalog.select(selector, known)
+    with temporary_lists(storage, catalog.threads) as lists:
         lists.download(backup)
         for entry in lists.entries(backup):
             path = path_text(entry.path)

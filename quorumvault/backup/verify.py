@@ -7,11 +7,10 @@ cache is not used, nor are other copies of a chunk, which may be removed at any 
 from __future__ import annotations
 
 import contextlib
-import threading
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from quorumvault.backup.catalog import Catalog
+from quorumvault.backup.catalog import Catalog, Known
 from quorumvault.backup.errors import Cancelled, Damaged
 from quorumvault.backup.file_list import temporary_lists
 from quorumvault.backup.format.entries import File
@@ -19,10 +18,9 @@ from quorumvault.backup.format.manifest_v1 import gate_name
 from quorumvault.backup.format.objects import chunk_object_bytes
 from quorumvault.backup.messages import Message, Remedy
 from quorumvault.backup.paths import path_text
-from quorumvault.backup.progress import SILENT
 from quorumvault.backup.restorer.damage import explain_damage
 from quorumvault.backup.stored import parse_chunk_name, read_chunk
-from quorumvault.backup.threads import ThreadBuffer, default_threads, run_all
+from quorumvault.backup.threads import ThreadBuffer, run_all
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -31,7 +29,7 @@ if TYPE_CHECKING:
     from quorumvault.backup.file_list import FileLists
     from quorumvault.backup.format.entries import Chunk
     from quorumvault.backup.format.keys import Keys
-    from quorumvault.backup.progress import Progress
+    from quorumvault.backup.options import Controls, Selector
     from quorumvault.backup.storage import Storage
 
 MAX_NAMED: Final = 1_000  # the most damaged objects or files that an error lists
@@ -63,20 +61,9 @@ class Verified:
 
 
 def verify(
-    storage: Storage,
-    keys: Keys,
-    *,
-    generation: int | None = None,
-    at_s: float | None = None,
-    device: str | None = None,
-    own_series: bytes | None = None,
-    known_generation: int = 0,
-    expected: Iterable[str] = (),
-    workers: int | None = None,
-    progress: Progress = SILENT,
-    stop: threading.Event | None = None,
+    storage: Storage, keys: Keys, selector: Selector, known: Known, controls: Controls
 ) -> Verified:
-    """Check every byte of the backup that `Catalog.select` selects; changes nothing.
+    """Check every byte of the selected backup; changes nothing.
 
     Raises:
         NoBackup, WrongKey, FutureVersion, RolledBack: there is nothing to check.
@@ -86,18 +73,11 @@ def verify(
         StorageError: the provider refused or failed, so the result is unknown.
 
     """
-    workers = workers or default_threads(storage)
-    catalog = Catalog(storage, keys, expected=expected, threads=workers)
-    backup = catalog.select(
-        generation=generation,
-        at_s=at_s,
-        device=device,
-        own_series=own_series,
-        known_generation=known_generation,
-    )
-    with temporary_lists(storage, workers) as lists:
+    catalog = Catalog(storage, keys, expected=known.manifests, threads=controls.threads)
+    backup = catalog.select(selector, known)
+    with temporary_lists(storage, catalog.threads) as lists:
         try:
-            chunks = _Run(storage, lists, backup, progress, stop or threading.Event()).run(workers)
+            chunks = _Run(storage, lists, backup, controls).run(catalog.threads)
         except Damaged as error:
             raise explain_damage(catalog, lists, backup, error) from error
         return Verified(
@@ -115,26 +95,21 @@ class _Run:
     """One call of `verify`."""
 
     def __init__(
-        self,
-        storage: Storage,
-        lists: FileLists,
-        backup: StoredBackup,
-        progress: Progress,
-        stop: threading.Event,
+        self, storage: Storage, lists: FileLists, backup: StoredBackup, controls: Controls
     ) -> None:
         self._storage = storage
         self._lists = lists
         self._backup = backup
-        self._progress = progress
-        self._stop = stop
+        self._progress = controls.progress
+        self._stop = controls.stop
         self._buffer = ThreadBuffer()
         self._pages = set(backup.manifest.pages)
         self._damaged: dict[Chunk, str] = {}  # the error message for each damaged chunk
 
-    def run(self, workers: int) -> set[Chunk]:
+    def run(self, threads: int) -> set[Chunk]:
         """Check the pages, then the chunks of the files; returns both."""
         self._progress.phase("read", _object_bytes(self._pages))
-        run_all(self._pages, self._check, workers)
+        run_all(self._pages, self._check, threads)
         try:
             chunks = {chunk for file in self._files() for chunk, _, _ in file.parts if chunk}
         except Damaged as error:
@@ -142,7 +117,7 @@ class _Run:
                 raise
             raise self._damage(len(self._pages), ()) from error
         self._progress.phase("check", _object_bytes(chunks))
-        run_all(chunks, self._check, workers)
+        run_all(chunks, self._check, threads)
         chunks |= self._pages
         if self._damaged:
             raise self._damage(len(chunks), self._files())

@@ -15,8 +15,8 @@ from uuid import uuid4
 import pytest
 
 from chaos.conformance.vault import HonestVault
-from quorumvault.backup import client_devices
 from quorumvault.backup.key import strength, verifier
+from quorumvault.backup.operations import devices
 from quorumvault.backup.storage import Storage
 from tests.support.backup.backup_shell import Shell
 from tests.support.backup.storage_servers import (
@@ -73,7 +73,7 @@ def _give_memory_back() -> Iterator[None]:
 @pytest.fixture(autouse=True)
 def _no_deliberate_delays(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(verifier, "COST", 4)
-    monkeypatch.setattr(client_devices, "LOOK_AGAIN_S", 0)
+    monkeypatch.setattr(devices, "LOOK_AGAIN_S", 0)
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -686,7 +686,7 @@ def test_an_app_plugs_in_its_own_key_store(world):
 
 def test_two_calls_at_once_on_one_profile_are_not_let_in(world):
     phone, other = enabled(world), Backup(str(world.storage), world.root / "phone")
-    with other._device.locked():
+    with other._parts.device.locked():
         for call in (lambda: phone.create([world.data]), phone.finish, phone.verify):
             with pytest.raises(errors.InUse, match="wait until it ends"):
                 call()

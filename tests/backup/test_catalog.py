@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 import pytest
@@ -10,7 +11,9 @@ from quorumvault.backup.catalog import Catalog
 from quorumvault.backup.errors import Damaged, FutureVersion, NoBackup, RolledBack, WrongKey
 from quorumvault.backup.format.keys import Keys
 from quorumvault.backup.storage import Storage
+from tests.support.backup import calls
 from tests.support.backup.backup_builder import Tree, put_backup
+from tests.support.backup.calls import advises
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -36,8 +39,8 @@ def test_backups_are_found_newest_first_by_their_names(storage: Storage) -> None
     for one in found:
         assert one.name == KEYS.manifest_name(one.generation, one.manifest.backup_id)
         assert one.size == storage.size(one.name)
-    assert Catalog(storage, KEYS).select() == found[0]
-    assert Catalog(storage, KEYS).select(generation=17) == found[1]
+    assert calls.select(Catalog(storage, KEYS)) == found[0]
+    assert calls.select(Catalog(storage, KEYS), generation=17) == found[1]
 
 
 @pytest.mark.parametrize(
@@ -55,32 +58,32 @@ def test_backups_are_found_newest_first_by_their_names(storage: Storage) -> None
 def test_what_is_not_named_like_a_backup_is_none(storage: Storage, name: str) -> None:
     storage.put(f"{KEYS.folder}/manifests/{name}", b"x")
     with pytest.raises(NoBackup):
-        Catalog(storage, KEYS).select()
+        calls.select(Catalog(storage, KEYS))
 
 
 def test_an_empty_storage_holds_no_backup_and_the_message_says_where(storage: Storage) -> None:
     with pytest.raises(NoBackup, match="no complete backup") as caught:
-        Catalog(storage, KEYS).select()
+        calls.select(Catalog(storage, KEYS))
     assert storage.safe_url in str(caught.value)
 
 
 def test_a_backup_of_another_key_is_reported_from_none(storage: Storage) -> None:
     put_backup(storage, OTHER, TREE)
     with pytest.raises(WrongKey, match="of another key"):
-        Catalog(storage, KEYS).select()
+        calls.select(Catalog(storage, KEYS))
 
 
 def test_chunks_of_another_key_without_a_manifest_are_no_backup(storage: Storage) -> None:
     storage.put(OTHER.chunk_name(bytes(32), bytes(8)), b"x")
     with pytest.raises(NoBackup):
-        Catalog(storage, KEYS).select()
+        calls.select(Catalog(storage, KEYS))
 
 
 def test_a_backup_in_a_later_format_asks_for_an_update(storage: Storage) -> None:
     put_backup(storage, OTHER, TREE)
     storage.put(f"qv3-{KEYS.key_id.hex()}/manifests/{'0' * 15}1-{'a' * 32}", b"x")
     with pytest.raises(FutureVersion, match="format 3"):
-        Catalog(storage, KEYS).select()
+        calls.select(Catalog(storage, KEYS))
 
 
 def test_a_backup_is_not_taken_for_the_newest_beside_one_in_a_later_format(
@@ -89,7 +92,7 @@ def test_a_backup_is_not_taken_for_the_newest_beside_one_in_a_later_format(
     put_backup(storage, KEYS, TREE)
     storage.put(f"qv3-{KEYS.key_id.hex()}/manifests/{'0' * 15}1-{'a' * 32}", b"x")
     with pytest.raises(FutureVersion, match="format 3"):
-        Catalog(storage, KEYS).select()
+        calls.select(Catalog(storage, KEYS))
 
 
 def test_files_of_strangers_are_no_backup(storage: Storage) -> None:
@@ -97,31 +100,31 @@ def test_files_of_strangers_are_no_backup(storage: Storage) -> None:
     storage.put("qv1-notes/manifests/x", b"x")
     storage.put("qvx", b"x")
     with pytest.raises(NoBackup):
-        Catalog(storage, KEYS).select()
+        calls.select(Catalog(storage, KEYS))
 
 
 def test_a_storage_that_was_rolled_back_is_detected_by_who_knows_better(
     storage: Storage,
 ) -> None:
     put_backup(storage, KEYS, TREE, generation=6)
-    assert Catalog(storage, KEYS).select(known_generation=6).generation == 6
+    assert calls.select(Catalog(storage, KEYS), known_generation=6).generation == 6
     with pytest.raises(RolledBack, match=r"shows backup 6 .* backup 7 was made"):
-        Catalog(storage, KEYS).select(known_generation=7)
-    assert Catalog(storage, KEYS).select(generation=6, known_generation=7).generation == 6
+        calls.select(Catalog(storage, KEYS), known_generation=7)
+    assert calls.select(Catalog(storage, KEYS), generation=6, known_generation=7).generation == 6
 
 
 def test_a_generation_that_is_not_there_points_to_those_that_are(storage: Storage) -> None:
     for generation in (3, 4):
         put_backup(storage, KEYS, TREE, generation=generation)
-    with pytest.raises(NoBackup, match="no backup 5; `quorumvault backup list`"):
-        Catalog(storage, KEYS).select(generation=5)
+    with pytest.raises(NoBackup, check=advises("no backup 5; `quorumvault backup list`")):
+        calls.select(Catalog(storage, KEYS), generation=5)
 
 
 def test_the_own_series_is_preferred_unless_a_device_or_a_number_is_named(storage: Storage) -> None:
     own = b"o" * 16
     put_backup(storage, KEYS, TREE, generation=1, series=own)
     put_backup(storage, KEYS, TREE, generation=2, device="Laptop")
-    select = Catalog(storage, KEYS).select
+    select = partial(calls.select, Catalog(storage, KEYS))
     assert select().generation == 2
     assert select(own_series=own).generation == 1
     assert select(own_series=own, device="laptop").generation == 2
@@ -133,13 +136,13 @@ def test_the_own_series_is_preferred_unless_a_device_or_a_number_is_named(storag
 def test_two_devices_with_one_name_are_told_apart(storage: Storage) -> None:
     for generation, series in enumerate((b"a" * 16, b"b" * 16), 1):
         put_backup(storage, KEYS, TREE, generation=generation, series=series)
-    assert Catalog(storage, KEYS).select(device="phone-616161").generation == 1
+    assert calls.select(Catalog(storage, KEYS), device="phone-616161").generation == 1
 
 
 def test_a_date_does_not_select_a_later_backup_whose_clock_was_reset(storage: Storage) -> None:
     for generation, created_s in enumerate((1_000, 2_000, 2_000, 3_000, 5), 1):
         put_backup(storage, KEYS, TREE, generation=generation, created_s=created_s)
-    select = Catalog(storage, KEYS).select
+    select = partial(calls.select, Catalog(storage, KEYS))
     assert [select(at_s=at_s).generation for at_s in (1_999, 2_000)] == [1, 3]
     assert select().generation == 5
     with pytest.raises(NoBackup, match="that old"):
@@ -148,24 +151,24 @@ def test_a_date_does_not_select_a_later_backup_whose_clock_was_reset(storage: St
 
 def test_an_unfinished_backup_is_selected_only_if_there_is_no_other(storage: Storage) -> None:
     put_backup(storage, KEYS, TREE, generation=2, finished=False)
-    assert Catalog(storage, KEYS).select().generation == 2
+    assert calls.select(Catalog(storage, KEYS)).generation == 2
     put_backup(storage, KEYS, TREE, generation=1)
-    assert Catalog(storage, KEYS).select().generation == 1
+    assert calls.select(Catalog(storage, KEYS)).generation == 1
 
 
 def test_a_damaged_manifest_is_reported_if_it_may_be_the_wanted_one(storage: Storage) -> None:
     put_backup(storage, KEYS, TREE, generation=1)
     storage.put(KEYS.manifest_name(2, bytes(16)), b"junk")
-    with pytest.raises(Damaged, match="--at 1"):
-        Catalog(storage, KEYS).select()
+    with pytest.raises(Damaged, check=advises("--at 1")):
+        calls.select(Catalog(storage, KEYS))
     put_backup(storage, KEYS, TREE, generation=3)
-    assert Catalog(storage, KEYS).select().generation == 3
+    assert calls.select(Catalog(storage, KEYS)).generation == 3
     with pytest.raises(Damaged):
-        Catalog(storage, KEYS).select(generation=2)
+        calls.select(Catalog(storage, KEYS), generation=2)
 
 
 def test_a_checkpoint_does_not_hide_that_the_backup_it_led_to_is_damaged(storage: Storage) -> None:
     put_backup(storage, KEYS, TREE, finished=False)
     storage.put(KEYS.manifest_name(1, bytes(16)), b"junk")
     with pytest.raises(Damaged, match="may be the newest"):
-        Catalog(storage, KEYS).select()
+        calls.select(Catalog(storage, KEYS))

@@ -12,9 +12,9 @@ import pytest
 from quorumvault.backup.format.entries import CONTENT_BYTES
 from quorumvault.backup.format.keys import Keys
 from quorumvault.backup.page_cache import LARGE_BYTES, drop_cache, write_and_drop
-from quorumvault.backup.restore import restore
 from quorumvault.backup.storage import Storage
 from tests.support.backup.backup_builder import Tree, put_backup
+from tests.support.backup.calls import restore
 
 KEYS = Keys.of(bytes(range(32)))
 LIBC = ctypes.CDLL(None, use_errno=True)

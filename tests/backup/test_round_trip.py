@@ -12,11 +12,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from quorumvault.backup.create import create
 from quorumvault.backup.format.keys import Keys
-from quorumvault.backup.restore import restore
 from quorumvault.backup.storage import Storage
-from quorumvault.backup.verify import verify
+from tests.support.backup.calls import create, restore, verify
 
 pytestmark = pytest.mark.slow
 

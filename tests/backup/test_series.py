@@ -13,6 +13,7 @@ from quorumvault.backup.format.documents import FormerKey
 from quorumvault.backup.format.keys import Keys
 from quorumvault.backup.series import DAY_S, Series
 from quorumvault.backup.stored import write_document
+from tests.support.backup.calls import advises, select
 from tests.support.backup.interleaved import KEY, KEYS, Connection, Device, Provider, new_home
 
 YEAR_S = 365 * DAY_S
@@ -32,7 +33,7 @@ def newest(device: Device, known_generation: int):
     """What `restore` takes on that device."""
     series = Series(device.profile)
     catalog = Catalog(Connection(device.home.provider), KEYS, expected=series.expected)
-    return catalog.select(own_series=series.state.id, known_generation=known_generation)
+    return select(catalog, own_series=series.state.id, known_generation=known_generation)
 
 
 def test_a_backup_stays_for_its_days_after_it_was_replaced(home):
@@ -164,12 +165,12 @@ def test_a_new_device_misses_a_backup_that_another_one_has_seen(home):
     home.laptop.back_up("letter")
     first, second, _ = home.provider.names("manifests")
     home.provider.delete(second)
-    with pytest.raises(RolledBack, match=r"backup 2 was made.*--at 1 --device phone"):
-        home.catalog().select(device="phone")
-    assert home.catalog().select(generation=1).name == first
+    with pytest.raises(RolledBack, check=advises(r"backup 2 was made.*--at 1 --device phone")):
+        select(home.catalog(), device="phone")
+    assert select(home.catalog(), generation=1).name == first
     home.provider.delete(first)
     with pytest.raises(NoBackup, match="It had backup 2"):
-        home.catalog().select(device="phone")
+        select(home.catalog(), device="phone")
 
 
 @pytest.mark.parametrize(("text", "advice"), [("{", "remove it"), ('{"format": 9}', "update")])

@@ -21,7 +21,6 @@ from quorumvault.backup.format.pages import PageWriter, page_content
 from quorumvault.backup.stored import read_any_copy
 
 if TYPE_CHECKING:
-    import threading
     from collections.abc import Callable, Iterable, Iterator
     from concurrent.futures import Future
 
@@ -32,7 +31,7 @@ if TYPE_CHECKING:
     from quorumvault.backup.archiver.scope import Scope
     from quorumvault.backup.catalog import StoredBackup
     from quorumvault.backup.format.entries import Entry, File, Path, Totals
-    from quorumvault.backup.progress import Progress
+    from quorumvault.backup.options import Controls
 
 NEW_PAGES: Final = 8
 """Each backup replaces at least this many pages, to hide from the provider how little changed."""
@@ -66,19 +65,15 @@ class Passes:
         history: History,
         index: ChunkIndex,
         schedule: Schedule,
-        *,
-        threads: int,
-        progress: Progress,
-        stop: threading.Event,
+        controls: Controls,
     ) -> None:
         self._scope = scope
         self._last = history.last
         self._lists = history.lists
         self._index = index
         self._schedule = schedule
-        self._threads = threads
-        self._progress = progress
-        self._stop = stop
+        self._threads = history.catalog.threads
+        self._controls = controls
         self._pages: dict[bytes, Chunk] = {}  # keyed by the hash of the page body
         # Maps each chunk of the last backup to its new copy, or to None if it is lost.
         self._copies: dict[Chunk, Chunk | None] = {}
@@ -103,7 +98,7 @@ class Passes:
             unchanged, last = read_twice(lambda: self._entries(known))
         with (
             self._scope.walk() as walk,
-            Uploads(index, threads=self._threads, stop=self._stop) as uploads,
+            Uploads(index, threads=self._threads, stop=self._controls.stop) as uploads,
         ):
             databases = Databases(walk)
             chunker = Chunker(
@@ -114,8 +109,8 @@ class Passes:
                 builder=EntryBuilder(),
                 databases=databases,
                 schedule=self._schedule,
-                stop=self._stop,
-                advance=self._progress.advance,
+                stop=self._controls.stop,
+                advance=self._controls.progress.advance,
             )
 
             def copy(file: File) -> File | None:

@@ -39,7 +39,6 @@ class Publisher:
         history: the device's earlier backups.
         index: the chunks of the new backup.
         key_is_locked: the owner can recover this key, so its backups replace those of former keys.
-        threads: number of threads.
         stop: set it to cancel.
 
     Attributes:
@@ -48,20 +47,13 @@ class Publisher:
     """
 
     def __init__(
-        self,
-        history: History,
-        index: ChunkIndex,
-        *,
-        key_is_locked: bool,
-        threads: int,
-        stop: threading.Event,
+        self, history: History, index: ChunkIndex, *, key_is_locked: bool, stop: threading.Event
     ) -> None:
         self._history = history
         self._catalog = catalog = history.catalog
         self._series = history.series
         self._index = index
         self._all_keys = catalog.all_keys if key_is_locked else [catalog.keys]
-        self._threads = threads
         self._stop = stop
         self._checkpoints = [each.name for each in self._own() if not each.manifest.finished]
         self.sizes: list[int] = []
@@ -113,7 +105,7 @@ class Publisher:
     def _missing(self, chunks: set[Chunk]) -> set[Chunk]:
         catalog = self._catalog
         return missing_chunks(
-            catalog.storage, catalog.keys, sorted(chunks), threads=self._threads, stop=self._stop
+            catalog.storage, catalog.keys, sorted(chunks), threads=catalog.threads, stop=self._stop
         )
 
     # ------------------------------------------------------------ removing

@@ -18,52 +18,37 @@ from quorumvault.backup.threads import ThreadBuffer, check_stop, run_all
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection
 
+    from quorumvault.backup.archiver.chunk_index import ChunkIndex
     from quorumvault.backup.format.entries import Chunk
     from quorumvault.backup.format.keys import Keys
-    from quorumvault.backup.progress import Progress
+    from quorumvault.backup.options import Controls
     from quorumvault.backup.storage import Storage
 
 BATCH_BYTES: Final = 50_331_648
 
 
 def damaged_chunks(
-    storage: Storage,
-    keys: Keys,
-    chunks: Collection[Chunk],
-    *,
-    uploaded: Collection[Chunk],
-    threads: int,
-    progress: Progress,
-    stop: threading.Event,
+    index: ChunkIndex, chunks: Collection[Chunk], threads: int, controls: Controls
 ) -> set[Chunk]:
-    """Read chunks back; returns those that are missing or damaged.
-
-    Args:
-        storage: holds the chunks.
-        keys: the keys to decrypt with.
-        chunks: the chunks to read.
-        uploaded: chunks that this call encrypted itself: their chunk_id need not be recomputed.
-        threads: threads; each needs 8 MiB.
-        progress: receives the objects' sizes.
-        stop: set it to cancel.
+    """Read chunks back; returns those that are missing or damaged. Each thread needs 8 MiB.
 
     Raises:
         StorageError: the provider failed, so nothing is known.
         Cancelled: `stop` is set.
 
     """
-    progress.phase("check", sum(chunk_object_bytes(chunk.length) for chunk in chunks))
+    controls.progress.phase("check", sum(chunk_object_bytes(chunk.length) for chunk in chunks))
     damaged: set[Chunk] = set()
     buffer = ThreadBuffer()
 
     def check(chunk: Chunk) -> None:
-        check_stop(stop)
-        check_id = chunk not in uploaded
+        check_stop(controls.stop)
+        check_id = chunk not in index.uploaded  # this call has computed the ids of its own uploads
         try:
-            read_chunk(storage, keys, chunk, into=buffer.data, check_id=check_id)
+            read_chunk(index.storage, index.keys, chunk, into=buffer.data, check_id=check_id)
         except Damaged:
             damaged.add(chunk)
-        progress.advance(chunk_object_bytes(chunk.length))
+        controls.progress.advance(chunk_object_bytes(chunk.length))
 
     run_all(chunks, check, min(threads, len(chunks)))
     return damaged

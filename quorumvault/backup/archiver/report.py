@@ -70,7 +70,7 @@ class Report:
             (comparison.lost | problems.found | problems.databases).items()
         ):
             had_files = comparison.carried[path] or comparison.unavailable[path]
-            may_skip = self._scope.skip_unreadable and problem.reason != "missing"
+            may_skip = self._scope.options.skip_unreadable and problem.reason != "missing"
             if had_files or path in problems.databases or (path in problems.found and not may_skip):
                 yield self._kept(path, problem)
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from quorumvault.backup.archiver import schedule
-from quorumvault.backup.archiver.passes import Passes
+from quorumvault.backup.archiver.passes import Passes, PassResult
 from quorumvault.backup.archiver.publish import Publisher, store_gate
 from quorumvault.backup.archiver.readback import damaged_chunks
 from quorumvault.backup.archiver.report import Report
@@ -31,17 +31,15 @@ from quorumvault.backup.format.entries import Folder
 from quorumvault.backup.format.keys import BACKUP_ID_BYTES
 from quorumvault.backup.format.objects import chunk_object_bytes
 from quorumvault.backup.messages import Message, Remedy
+from quorumvault.backup.options import Check, Controls
 from quorumvault.backup.results import Made
 from quorumvault.backup.threads import check_stop
 
 if TYPE_CHECKING:
-    import threading
-
     from quorumvault.backup.archiver.history import History
     from quorumvault.backup.archiver.scope import Scope
     from quorumvault.backup.format.documents import Manifest
     from quorumvault.backup.format.entries import Chunk, Path
-    from quorumvault.backup.progress import Progress
 
 PASSES: Final = 3
 """The most passes to make if folders or databases keep changing."""
@@ -52,35 +50,27 @@ MAX_RESERVED: Final = 100_000
 
 
 class Run:
-    """One call of `create`; `template` is its manifest without the files."""
+    """Makes one backup; `template` is its manifest without the files."""
 
     def __init__(
         self,
         scope: Scope,
         history: History,
         template: Manifest,
+        controls: Controls,
         *,
-        check_all: bool,
         key_is_locked: bool,
-        threads: int,
-        progress: Progress,
-        stop: threading.Event,
     ) -> None:
         self._scope = scope
         self._history = history
         self._template = template
-        self._threads = threads
-        self._progress = progress
-        self._stop = stop
+        self._controls = controls
+        check_all = scope.options.check is Check.ALL
         self._index = index = history.chunk_index(check_all=check_all)
         turn = None if check_all else history.series.state.completed
         self._schedule = schedule.Schedule(index, turn, self._checkpoint)
-        self._passes = Passes(
-            scope, history, index, self._schedule, threads=threads, progress=progress, stop=stop
-        )
-        self._publisher = Publisher(
-            history, index, key_is_locked=key_is_locked, threads=threads, stop=stop
-        )
+        self._passes = Passes(scope, history, index, self._schedule, controls)
+        self._publisher = Publisher(history, index, key_is_locked=key_is_locked, stop=controls.stop)
         self._known = history.known
         self._consistent = template if history.known is None else history.known.manifest
         self._reserved = self._consistent.reserved
@@ -95,7 +85,7 @@ class Run:
         try:
             backup, report = self._publish()
         except StorageFull as error:
-            with contextlib.suppress(StorageError):  # otherwise a full storage would stay full
+            with contextlib.suppress(StorageError):  # free some space for the next attempt
                 self._publisher.remove_expired(spare=self._index.chosen.values())
             if not any(each.manifest.finished for each in self._history.catalog.backups):
                 raise
@@ -104,7 +94,7 @@ class Run:
             raise StorageFull(Message(error, ". ", remedy, frees)) from error
         chunks = self._history.lists.chunks(backup)
         report.remember()
-        self._progress.phase("clean", None)
+        self._controls.progress.phase("clean", None)
         try:
             removed = self._publisher.remove_unconfirmed() + self._publisher.remove_expired()
         except StorageError as error:
@@ -130,13 +120,13 @@ class Run:
         )
 
     def _look(self) -> None:
-        """Measure the sources, and raise for unusable ones before anything is written."""
+        """Measure the sources, and refuse unusable ones before anything is written."""
         scope, standing = self._scope, self._history.standing
         since_s = 0 if standing is None else standing.manifest.created_s
         files = new_bulk = new_other = 0
         with scope.walk() as walk:
             for found in walk:
-                check_stop(self._stop)
+                check_stop(self._controls.stop)
                 files += not isinstance(found.entry, Folder)
                 self._total += found.size
                 if found.status.st_ctime >= since_s:
@@ -176,37 +166,54 @@ class Run:
         )
 
     def _read_sources(self) -> tuple[StoredBackup, Report]:
-        """Make passes until one has all files."""
-        scope, problems, tries = self._scope, self._scope.problems, 1
-        # For each database, the number of consecutive passes that found it inconsistent.
-        in_a_row: dict[Path, int] = {}
+        """Repeat passes over the sources until one lists all files in a consistent state."""
+        attempt = 1
+        failures: dict[Path, int] = {}
         while True:
-            self._progress.phase("upload", self._total)
-            left_out, last_try = len(problems.databases) + scope.unplugged, tries >= PASSES
-            result = self._passes.run(self._known, self._lost, add_moved=last_try)
-            report = Report(self._scope, self._history, result.comparison)
-            backup = self._known = self._backup(
-                pages=result.pages, totals=result.totals, kept=report.kept_paths()
-            )
-            in_a_row = {each: in_a_row.get(each, 0) + 1 for each in result.inconsistent}
-            for database, count in in_a_row.items():
-                if count >= PASSES or tries >= 2 * PASSES:
-                    problems.inconsistent(database)
-            consistent = (
-                not result.inconsistent and len(problems.databases) + scope.unplugged == left_out
-            )
-            if self._schedule.postponed:
-                damaged = self._read_back(self._history.lists.chunks(backup))
-                self._index.reject(damaged)
-                if consistent and not damaged:
-                    self._consistent = backup.manifest
-                self._checkpoint()
+            is_last, given_up = attempt >= PASSES, self._scope.given_up
+            result, backup, report = self._make_pass(add_moved=is_last)
+            failures = self._count_failures(result.inconsistent, failures, attempt)
+            # A pass may list part of a database or a disk that was given up while it ran.
+            consistent = not result.inconsistent and self._scope.given_up == given_up
+
+            if self._schedule.postponed:  # the next pass reads the postponed files
+                self._end_stage(backup, consistent=consistent)
             elif result.comparison.lost.keys() != self._lost.keys():
-                self._lost = result.comparison.lost
-            elif consistent and (last_try or not result.folders_changed):
-                return backup, report
+                self._lost = result.comparison.lost  # the next pass carries these folders over
+            elif not consistent or (result.folders_changed and not is_last):
+                attempt += 1  # the sources changed while they were read
             else:
-                tries += 1
+                return backup, report
+
+    def _make_pass(self, *, add_moved: bool) -> tuple[PassResult, StoredBackup, Report]:
+        """Make one pass. The next pass reads only the files that have changed since."""
+        self._controls.progress.phase("upload", self._total)
+        result = self._passes.run(self._known, self._lost, add_moved=add_moved)
+        report = Report(self._scope, self._history, result.comparison)
+        backup = self._backup(pages=result.pages, totals=result.totals, kept=report.kept_paths())
+        self._known = backup
+        return result, backup, report
+
+    def _count_failures(
+        self, inconsistent: list[Path], before: dict[Path, int], attempt: int
+    ) -> dict[Path, int]:
+        """Count in how many passes in a row each database was inconsistent; give up after too many.
+
+        Databases that fail in turns never reach that count, so the attempts are limited as well.
+        """
+        failures = {database: before.get(database, 0) + 1 for database in inconsistent}
+        for database, count in failures.items():
+            if count >= PASSES or attempt >= 2 * PASSES:
+                self._scope.problems.inconsistent(database)
+        return failures
+
+    def _end_stage(self, backup: StoredBackup, *, consistent: bool) -> None:
+        """Store a checkpoint, which lists the files of this pass only if they can be restored."""
+        damaged = self._read_back(self._history.lists.chunks(backup))
+        self._index.reject(damaged)
+        if consistent and not damaged:
+            self._consistent = backup.manifest
+        self._checkpoint()
 
     def _backup(self, **fields: object) -> StoredBackup:
         manifest = replace(self._template, backup_id=os.urandom(BACKUP_ID_BYTES), **fields)
@@ -227,18 +234,11 @@ class Run:
         )
 
     def _read_back(self, chunks: set[Chunk]) -> set[Chunk]:
-        """Return the missing or damaged chunks; raises Damaged if one was uploaded twice."""
+        """Return the missing or damaged chunks; raises Damaged if a second upload failed too."""
         index = self._index
         index.storage.sync()
-        damaged = damaged_chunks(
-            index.storage,
-            index.keys,
-            sorted(chunks - index.verified),
-            uploaded=index.uploaded,
-            threads=self._threads,
-            progress=self._progress,
-            stop=self._stop,
-        )
+        threads = self._history.catalog.threads
+        damaged = damaged_chunks(index, sorted(chunks - index.verified), threads, self._controls)
         index.verified |= chunks - damaged
         uploaded = {chunk.id for chunk in damaged & index.uploaded}
         if uploaded & self._damaged_once:

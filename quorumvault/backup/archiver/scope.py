@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import contextlib
 import os
+import pathlib
 from typing import TYPE_CHECKING
 
+from quorumvault.backup.archiver.exclude import Exclude
 from quorumvault.backup.archiver.problems import Problems
 from quorumvault.backup.archiver.sources import is_inside, locate, resolve_sources
 from quorumvault.backup.archiver.walk import Walk
@@ -13,26 +15,24 @@ from quorumvault.backup.format.entries import Folder, database_of, is_within
 from quorumvault.backup.paths import parse_path_text
 
 if TYPE_CHECKING:
-    import pathlib
     import threading
     from collections.abc import Iterator, Sequence
 
-    from quorumvault.backup.archiver.exclude import Exclude
     from quorumvault.backup.archiver.history import History
     from quorumvault.backup.archiver.problems import Problem
     from quorumvault.backup.archiver.sources import Source
     from quorumvault.backup.format.entries import Path
+    from quorumvault.backup.options import CreateOptions
 
 
 class Scope:
-    """The sources of one backup; the arguments are those of `create`.
+    """The sources of one backup.
 
     Attributes:
-        sources: those to walk.
+        sources: the sources to walk.
         locations: the full path of each top entry, by its name; only the name if that is unknown.
         not_named: earlier sources that are carried over.
         carried: how many files the last backup carried over, by path; 0 if that is unknown.
-        unplugged: how many disks went away during this backup.
         unknown_drops: paths of `drop` that are in no source.
 
     Raises:
@@ -42,24 +42,22 @@ class Scope:
 
     def __init__(
         self,
-        paths: Sequence[pathlib.Path],
+        options: CreateOptions,
         history: History,
         *,
-        exclude: Exclude,
-        drop: Sequence[pathlib.Path],
         forbidden: Sequence[pathlib.Path],
-        skip_unreadable: bool,
         stop: threading.Event,
     ) -> None:
-        self.exclude = exclude
+        self.options = options
+        self.exclude = exclude = Exclude(options.exclude)
+        paths, drop = [*map(pathlib.Path, options.paths)], [*map(pathlib.Path, options.drop)]
         self._forbidden = forbidden
         self._stop = stop
         self._mount_points: set[Path] = set()
         carried = dict(history.series.state.carried)
         kept = () if history.last is None else history.last.manifest.kept
         self.carried = {each.path: carried.get(each.path, 0) for each in kept}
-        self.unplugged = 0
-        self.skip_unreadable = skip_unreadable
+        self._unplugged = 0
         earlier = {path.rpartition(b"/")[2]: path for path in history.sources}
         may_be_missing = {*history.sources, *(locate(path).path for path in drop)}
         sources = resolve_sources(
@@ -85,7 +83,7 @@ class Scope:
             if not self.is_dropped((each.name,)) or os.path.lexists(each.path)
         ]
         self.problems = Problems(
-            self.locations, first=not history.has_backups, skip=skip_unreadable
+            self.locations, first=not history.has_backups, skip=options.skip_unreadable
         )
         self.not_named: dict[Path, Problem] = {
             (name,): self.problems.lost((name,), "not-named")
@@ -100,6 +98,11 @@ class Scope:
         return tuple(
             self.locations[name] for name in sorted(names + [path[0] for path in self.not_named])
         )
+
+    @property
+    def given_up(self) -> int:
+        """How many databases and unplugged disks this backup has given up so far."""
+        return len(self.problems.databases) + self._unplugged
 
     @contextlib.contextmanager
     def walk(self) -> Iterator[Walk]:
@@ -117,7 +120,7 @@ class Scope:
                 if not walk.is_mount_point(path):
                     self._mount_points.remove(path)
                     self.problems.missing(path)
-                    self.unplugged += 1
+                    self._unplugged += 1
 
     def is_dropped(self, path: Path) -> bool:
         """Whether the owner has asked to stop carrying over this path."""

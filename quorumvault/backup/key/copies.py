@@ -58,7 +58,7 @@ class Copies:
 
     def names_registration(self, profile: Profile, registration: bytes, *, or_former: bool) -> bool:
         """Whether a backup says that this registration locks the current key; False if unknown."""
-        keys = self.held_keys().get(str(profile.key_id))
+        keys = self.current_keys(profile)
         with contextlib.suppress(BackupError):
             if keys is not None and profile.storage is not None:
                 return any(
@@ -66,6 +66,10 @@ class Copies:
                     for each in self.catalog(keys).backups
                 )
         return False
+
+    def current_keys(self, profile: Profile) -> Keys | None:
+        """The keys that the profile names, if the key store has them."""
+        return self.held_keys().get(str(profile.key_id))
 
     def held_keys(self) -> dict[str, Keys]:
         """The keys in the key store, by their ids."""
@@ -119,7 +123,7 @@ class Copies:
 
         """
         folders = folders_of(change.key_id)
-        old = self.held_keys().get(str(profile.key_id))
+        old = self.current_keys(profile)
         moved = None if old is None else read_moved(self._storage(), old)
         if (moved is not None and moved.key_id.hex() == change.key_id) or (
             any(self._manifests(*folders))

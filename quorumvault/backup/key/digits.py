@@ -369,3 +369,10 @@ def _steps(right: str, typed: str, i: int, j: int) -> list[tuple[int, int, int, 
     if j:
         steps.append((i, j - 1, 1, "extra"))
     return steps
+
+
+def check_digits(typed: str, key: bytes) -> None:
+    """Raise MistypedDigits unless these are the digits of the key."""
+    error = compare(typed, key)
+    if error is not None:
+        raise error

@@ -19,6 +19,7 @@ from quorumvault.backup.errors import (
     KeyReplaced,
     KeyUnknown,
     NotEnabled,
+    NoVerifier,
 )
 from quorumvault.backup.format.keys import Keys
 from quorumvault.backup.key.changes import (
@@ -31,7 +32,9 @@ from quorumvault.backup.key.changes import (
     folder_of,
     folders_of,
     may_be_in_vault,
+    needs_vault,
 )
+from quorumvault.backup.key.digits import check_digits
 from quorumvault.backup.key.former_keys import make_link
 from quorumvault.backup.key.key_store import KEY_BYTES
 from quorumvault.backup.key.lock_state import (
@@ -41,8 +44,9 @@ from quorumvault.backup.key.lock_state import (
     describe_lock,
     held_now,
 )
+from quorumvault.backup.key.replaced_keys import TAKE_NEW_KEY
 from quorumvault.backup.key.steps import KeySteps, folders_to_delete
-from quorumvault.backup.messages import Message
+from quorumvault.backup.messages import Message, Remedy
 from quorumvault.errors import Tampered
 
 if TYPE_CHECKING:
@@ -130,8 +134,14 @@ class KeyManager(KeySteps):
         self._save(profile, change=change)
         return self.next_key(change)
 
-    def confirm_new_digits(self, profile: Profile) -> Secured:
-        """Turn backups on, now that the user has typed back the digits of the first key."""
+    def confirm_new_digits(self, typed: str) -> Secured:
+        """Turn backups on, if the user has typed back the digits of the first key."""
+        profile = self.finish_pending()
+        if profile.mode != "off":
+            raise AlreadyEnabled("backups are on already")
+        if not isinstance(profile.change, Enable):
+            raise NotEnabled("no digits were made yet: make and show them first")
+        check_digits(typed, self.next_key(profile.change))
         self._complete(profile, None)
         return Secured("digits", WARNING["digits"])
 
@@ -156,8 +166,12 @@ class KeyManager(KeySteps):
         self._save(profile, change=SwitchToDigits())
         return key
 
-    def confirm_digits(self, profile: Profile) -> Secured:
-        """The digits of the current key were typed back: delete the vault's record."""
+    def confirm_digits(self, typed: str) -> Secured:
+        """Delete the vault's record, if the user has typed back the digits of the current key."""
+        profile = self.finish_pending()
+        if not isinstance(profile.change, SwitchToDigits):
+            raise NotEnabled("the digits were not shown: switch to digits first")
+        check_digits(typed, self.key(profile))
         profile = self._save(
             profile,
             mode="digits",
@@ -167,6 +181,36 @@ class KeyManager(KeySteps):
         )
         record = self._end_password(profile)
         return Secured("digits", WARNING["digits"], others=record == "others")
+
+    def spare_key(self) -> bytes:
+        """The current key, to be shown as spare digits; the profile records that it was shown."""
+        profile = self.finish_pending(strict=False)
+        key = self.key(profile)
+        if profile.moved is not None:
+            raise KeyReplaced(Message("another device has made a new key. ", TAKE_NEW_KEY))
+        self.update(spare_key_id=profile.key_id)
+        return key
+
+    def check_password(self, secret: bytes) -> bool:
+        """Test a password against the profile's verifier; this call needs no lock."""
+        profile = self._device.load()
+        key, verifier = self.key(profile), profile.verifier
+        if profile.mode != "password":
+            raise NotEnabled("the key is locked by digits: it has no password")
+        replaced = (
+            profile.vault_answer is not None and profile.vault_answer.answer in OTHER_REGISTRATION
+        )
+        if verifier is None:
+            why = "this device has nothing to test the password against yet"
+        elif profile.change is not None and needs_vault(profile.change):
+            why = "a change of the key or its password was interrupted"
+        elif replaced or profile.moved or verifier.registration != profile.registration:
+            why = "the password or the key was changed since the password was last used here"
+        else:
+            return verifier.accepts(key, secret)
+        remedy = Remedy("test-password", "Recovering the key")
+        how = " tests it at the vault, where a wrong one costs a guess; after that it can be tested"
+        raise NoVerifier(Message(f"{why}. ", remedy, f"{how} here"))
 
     def begin_new_key(self, profile: Profile) -> NewKey:
         """Make a new key, or return the unfinished change of an earlier call."""

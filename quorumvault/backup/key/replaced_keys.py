@@ -7,13 +7,14 @@ outdated listing has left undone.
 from __future__ import annotations
 
 import contextlib
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from quorumvault.backup.catalog import list_folders
 from quorumvault.backup.errors import Damaged, FutureVersion, NotThere
 from quorumvault.backup.format.documents import FormerKey, Moved
 from quorumvault.backup.format.manifest_v1 import GATE, gate_name
 from quorumvault.backup.key.former_keys import follow, make_link
+from quorumvault.backup.messages import Message, Remedy
 from quorumvault.backup.storage import Erased
 from quorumvault.backup.stored import read_document, write_document
 
@@ -23,6 +24,10 @@ if TYPE_CHECKING:
     from quorumvault.backup.format.keys import Keys
     from quorumvault.backup.key.former_keys import Former, Link
     from quorumvault.backup.storage import Storage
+
+TAKE_NEW_KEY: Final = Message(
+    Remedy("recover-new-key", "Recover the key"), " with the new password or digits"
+)
 
 
 def read_moved(storage: Storage, keys: Keys) -> Moved | None:

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from quorumvault.backup.catalog import Catalog, StoredBackup
     from quorumvault.backup.format.entries import Entry, Path
     from quorumvault.backup.format.keys import Keys
-    from quorumvault.backup.restorer.tickets import Request
+    from quorumvault.backup.options import Selector
 
 
 def idle_stagings(target: int) -> Iterator[Staging]:
@@ -36,7 +36,7 @@ def idle_stagings(target: int) -> Iterator[Staging]:
 
 
 def interrupted_backup(
-    target: int, catalog: Catalog, selected: StoredBackup, request: Request, only: tuple[Path, ...]
+    target: int, catalog: Catalog, selected: StoredBackup, request: Selector, only: tuple[Path, ...]
 ) -> StoredBackup | None:
     """The backup that the same request began to restore, if the storage still has it.
 

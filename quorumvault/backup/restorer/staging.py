@@ -28,6 +28,7 @@ import msgspec
 from quorumvault import _platform
 from quorumvault.backup.errors import InUse, TargetError, TargetRefused
 from quorumvault.backup.messages import Message, Remedy
+from quorumvault.backup.options import Selector
 from quorumvault.backup.restorer.moves import Moves, exists, frame, frames
 from quorumvault.backup.restorer.safe_moves import (
     FOLDER_FLAGS,
@@ -38,7 +39,7 @@ from quorumvault.backup.restorer.safe_moves import (
     sync_disk,
     target_error,
 )
-from quorumvault.backup.restorer.tickets import PREFIX, Request, Ticket, TicketFile, Totals
+from quorumvault.backup.restorer.tickets import PREFIX, Ticket, TicketFile, Totals
 from quorumvault_engines import durable_file
 
 if TYPE_CHECKING:
@@ -86,12 +87,12 @@ class Staging:
         file = self._read("ticket", TicketFile)
         self.ticket = file.ticket if file else None
         self.created = file.created if file else 0
-        self.request = file.request if file else Request()
+        self.request = file.request if file else Selector()
 
     # ------------------------------------------------------------ opening and removing
 
     @classmethod
-    def create(cls, target: int, ticket: Ticket, created: int, request: Request) -> Staging:
+    def create(cls, target: int, ticket: Ticket, created: int, request: Selector) -> Staging:
         """Create the folder and write the ticket.
 
         Raises:

@@ -11,6 +11,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from quorumvault.backup.format.entries import Path  # noqa: TC001 - msgspec reads it
+from quorumvault.backup.options import Selector
 from quorumvault.backup.results import Notice  # noqa: TC001 - msgspec reads it
 
 if TYPE_CHECKING:
@@ -21,19 +22,6 @@ if TYPE_CHECKING:
 
 PREFIX: Final = ".quorumvault-restore-"
 FORMAT: Final = 1
-
-
-class Request(Struct, frozen=True, forbid_unknown_fields=True):
-    """How the user chose the backup; see `Catalog.select`."""
-
-    generation: int | None = None
-    at_s: float | None = None
-    device: str | None = None
-
-    @property
-    def is_newest(self) -> bool:
-        """Whether the request asks for the newest backup, not for a number or a time."""
-        return self.generation is None and self.at_s is None
 
 
 class Ticket(Struct, frozen=True, forbid_unknown_fields=True):
@@ -92,7 +80,7 @@ class Totals(Struct, frozen=True, forbid_unknown_fields=True):
         name="late"
     )
     existing: int = 0
-    request: Request = Request()
+    request: Selector = Selector()
     device: str = ""
     created_s: int = 0
     finished: bool = True
@@ -104,4 +92,4 @@ class TicketFile(Struct, frozen=True, forbid_unknown_fields=True):
 
     ticket: Ticket
     created: int = msgspec.field(name="made")
-    request: Request = Request()
+    request: Selector = Selector()

@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from quorumvault.backup.options import Check, CreateOptions
 from quorumvault.cli.backup.options import (
     AlsoDigits,
     At,
     BackupOptions,
     BackupVaultOptions,
-    Check,
     Device,
     DigitsFile,
     Exclude,
@@ -29,6 +29,7 @@ from quorumvault.cli.backup.options import (
     Number,
     PasswordFlag,
     Paths,
+    Recovery,
     Replace,
     SkipUnreadable,
     YesGuess,
@@ -153,17 +154,16 @@ def create_(
     """
     from quorumvault.cli.backup import create
 
-    create.create(
-        options,
-        paths or [],
-        _patterns(options, exclude, exclude_file),
+    wanted = CreateOptions(
+        paths=paths or [],
+        exclude=_patterns(options, exclude, exclude_file),
         skip_unreadable=skip_unreadable,
-        check_all=check is Check.ALL,
         keep_days=keep,
         drop=drop or [],
-        device_name=device_name,
         new_disk=new_disk,
+        check=check,
     )
+    create.back_up(options, wanted, device_name)
 
 
 @app.command("list")
@@ -229,17 +229,8 @@ def restore(
 
     from quorumvault.cli.backup import recover
 
-    recover.restore(
-        options,
-        target,
-        only or [],
-        selection,
-        lock,
-        password_file,
-        digits_file,
-        missing=missing,
-        yes=yes,
-    )
+    recovery = Recovery(lock, password_file, digits_file, yes)
+    recover.restore(options, target, only or [], selection, recovery, missing=missing)
 
 
 @app.command("recover")
@@ -258,7 +249,7 @@ def recover_(
 
     from quorumvault.cli.backup import recover
 
-    recover.recover(options, lock, password_file, digits_file, yes=yes)
+    recover.recover(options, Recovery(lock, password_file, digits_file, yes))
 
 
 @app.command()
@@ -354,11 +345,9 @@ def new_key(
         return
     keys.new_key(
         options,
-        paths or [],
-        _patterns(options, exclude, exclude_file),
+        CreateOptions(paths or [], _patterns(options, exclude, exclude_file), skip_unreadable),
         password_file,
         digits_file,
-        skip_unreadable=skip_unreadable,
         leaked=leaked,
         also_digits=also_digits,
         yes=yes,

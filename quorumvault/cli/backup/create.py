@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import typer
 
 from quorumvault.backup.archiver.sources import is_inside, locate
-from quorumvault.backup.create import Check
+from quorumvault.backup.options import CreateOptions
 from quorumvault.cli.backup.errors import Reported
 from quorumvault.cli.backup.output import Bars, as_dict, plural, say_some, speed, stoppable
 from quorumvault.cli.backup.session import absolute, display_url, run
@@ -20,30 +20,20 @@ from quorumvault_engines.text import size
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
+    from os import PathLike
 
     from quorumvault.backup.results import Made
     from quorumvault.cli.backup.options import BackupOptions
     from quorumvault.cli.backup.session import Session
 
 
-def create(
-    options: BackupOptions,
-    paths: Sequence[Path],
-    exclude: Sequence[str],
-    *,
-    skip_unreadable: bool,
-    check_all: bool,
-    keep_days: int | None,
-    drop: Sequence[Path],
-    device_name: str | None,
-    new_disk: bool,
-) -> None:
-    """Back up these paths, or the remembered ones."""
+def back_up(options: BackupOptions, given: CreateOptions, device_name: str | None) -> None:
+    """Back up the given paths, or the remembered ones."""
 
     def work(session: Session) -> None:
         session.lock()
         session.report_unfinished()
-        sources = sources_of(session, paths, exclude, skip_unreadable=skip_unreadable, drop=drop)
+        sources = sources_of(session, given)
         former = session.former.storage
         if former not in {None, session.settings.storage}:
             say(
@@ -51,17 +41,7 @@ def create(
                 f" backups in {one_line(display_url(former or ''))} stay."
             )
         with Bars(console) as bars, stoppable(console) as stop:
-            made = session.backup.create(
-                sources.paths,
-                exclude=sources.exclude,
-                skip_unreadable=sources.skip_unreadable,
-                keep_days=keep_days,
-                drop=drop,
-                new_disk=new_disk,
-                check=Check.ALL if check_all else Check.NEW,
-                progress=bars,
-                stop=stop,
-            )
+            made = session.backup.create(**vars(sources.options), progress=bars, stop=stop)
         report_created(session, sources, made, bars.seconds)
 
     run(
@@ -74,47 +54,41 @@ def create(
 
 @dataclass(frozen=True)
 class Sources:
-    """What is backed up, by absolute paths; `not_named` are remembered, but not read this time."""
+    """The options of one backup, and the remembered paths that it does not read this time."""
 
-    paths: tuple[str, ...]
-    exclude: tuple[str, ...]
-    skip_unreadable: bool
+    options: CreateOptions
     not_named: tuple[str, ...] = ()
 
 
-def sources_of(
-    session: Session,
-    paths: Sequence[Path],
-    exclude: Sequence[str],
-    *,
-    skip_unreadable: bool,
-    drop: Sequence[Path] = (),
-) -> Sources:
-    """The given paths; if there are none, the remembered paths and exclusions."""
+def sources_of(session: Session, given: CreateOptions) -> Sources:
+    """Make the given paths absolute; if there are none, use the remembered paths and exclusions."""
     former = session.former
-    remembered = tuple(each for each in former.paths if not _is_dropped(Path(each), drop))
-    if paths:
-        named = tuple(absolute(each) for each in paths)
+    remembered = tuple(each for each in former.paths if not _is_dropped(Path(each), given.drop))
+    if given.paths:
+        named = tuple(absolute(Path(each)) for each in given.paths)
         rest = tuple(each for each in remembered if not _is_replaced(Path(each), named))
         if session.backup.status().last_created_s is None:  # remembered from before `disable`
             rest = ()
-        return Sources(named, tuple(exclude), skip_unreadable, rest)
+        return Sources(replace(given, paths=named), rest)
     if former.paths and not remembered:
         raise typer.BadParameter("--drop leaves nothing to back up: give other PATHS… too")
     if not remembered:
         raise typer.BadParameter(
             "what is to be backed up? Give PATHS…; the next command remembers them"
         )
-    both = tuple(dict.fromkeys((*former.exclude, *exclude)))
-    return Sources(remembered, both, former.skip_unreadable or skip_unreadable)
+    exclude = tuple(dict.fromkeys((*former.exclude, *given.exclude)))
+    skip = former.skip_unreadable or given.skip_unreadable
+    return Sources(replace(given, paths=remembered, exclude=exclude, skip_unreadable=skip))
 
 
-def _is_dropped(path: Path, drop: Sequence[Path]) -> bool:
-    return any(locate(each).path == locate(path).path or str(each) == path.name for each in drop)
+def _is_dropped(path: Path, drop: Sequence[str | PathLike[str]]) -> bool:
+    return any(
+        locate(each).path == locate(path).path or str(each) == path.name for each in map(Path, drop)
+    )
 
 
 def _is_replaced(path: Path, named: Sequence[str]) -> bool:
-    """A backup knows a source by its name, and has no two sources of which one is in the other."""
+    """Whether a named path replaces this one, because it contains it or has the same name."""
     return _is_within(str(path), named) or any(Path(each).name == path.name for each in named)
 
 
@@ -123,17 +97,17 @@ def _is_within(path: str, folders: Sequence[str]) -> bool:
 
 
 def report_created(session: Session, sources: Sources, made: Made, seconds: float) -> None:
-    """Save the sources for the next time, and print the result; a partial one ends the command."""
-    former, adds = session.former, bool(sources.not_named)
-    added = [each for each in sources.paths if not _is_within(each, sources.not_named)]
+    """Save the sources for the next time, print the result, and fail if the backup is partial."""
+    former, used, adds = session.former, sources.options, bool(sources.not_named)
+    added = [each for each in map(str, used.paths) if not _is_within(each, sources.not_named)]
     paths = (*sources.not_named, *added)
     for each in former.paths:
         if not _is_within(each, paths):
             say(one_line(f"{each} is no longer backed up."), style="yellow")
     session.save(
         paths=paths,
-        exclude=tuple(dict.fromkeys((*(former.exclude if adds else ()), *sources.exclude))),
-        skip_unreadable=sources.skip_unreadable or (adds and former.skip_unreadable),
+        exclude=tuple(dict.fromkeys((*(former.exclude if adds else ()), *used.exclude))),
+        skip_unreadable=used.skip_unreadable or (adds and former.skip_unreadable),
     )
     kept = {each.path for each in made.kept}
     say_some([f"skipped: {each}" for each in made.skipped if each not in kept])

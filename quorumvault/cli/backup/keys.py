@@ -14,6 +14,7 @@ import typer
 
 from quorumvault.backup.errors import AlreadyEnabled
 from quorumvault.backup.key.manager import WARNING
+from quorumvault.backup.options import CreateOptions
 from quorumvault.cli.backup import prompts
 from quorumvault.cli.backup.advice import with_advice
 from quorumvault.cli.backup.create import report_created, report_doubts, sources_of
@@ -31,8 +32,6 @@ from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.terminal import can_ask, choose, confirm, console, say
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
     from quorumvault.backup.key.manager import Secured
     from quorumvault.cli.backup.options import BackupOptions, BackupVaultOptions
     from quorumvault.cli.backup.session import Session
@@ -171,12 +170,10 @@ def switch(
 
 def new_key(
     options: BackupVaultOptions,
-    paths: Sequence[Path],
-    exclude: Sequence[str],
+    given: CreateOptions,
     password_file: str | None,
     digits_file: Path | None,
     *,
-    skip_unreadable: bool,
     leaked: bool,
     also_digits: bool,
     yes: bool,
@@ -186,7 +183,7 @@ def new_key(
     def work(session: Session) -> None:
         session.report_unfinished()
         lock = session.lock()
-        sources = sources_of(session, paths, exclude, skip_unreadable=skip_unreadable)
+        sources = sources_of(session, given)
         renews_spare = also_digits and lock is Lock.PASSWORD
         if renews_spare:
             prompts.check_digits_file(digits_file, storage_folder(session.settings), new=True)
@@ -203,13 +200,13 @@ def new_key(
             say("Keep the old digits until the backup under the new key is verified.")
         with Bars(console) as bars, stoppable(console) as stop:
             made = session.backup.new_key(
-                [Path(each) for each in sources.paths],
+                sources.options.paths,
                 password=password,
                 digits=digits,
                 leaked=leaked,
                 hints=_hints(session),
-                exclude=sources.exclude,
-                skip_unreadable=sources.skip_unreadable,
+                exclude=sources.options.exclude,
+                skip_unreadable=sources.options.skip_unreadable,
                 progress=bars,
                 stop=stop,
             )

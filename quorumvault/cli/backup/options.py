@@ -40,11 +40,14 @@ class BackupVaultOptions(VaultOptions, BackupOptions):
     """The options of `BackupOptions`, and those of the vault."""
 
 
-class Check(StrEnum):
-    """What `create` reads back before a backup counts as complete."""
+@dataclass(frozen=True)
+class Recovery:
+    """How the user wants to get the key; what is None is asked for when it is needed."""
 
-    NEW = "new"
-    ALL = "all"
+    lock: Lock | None
+    password_file: str | None
+    digits_file: str | None
+    yes: bool
 
 
 PasswordFlag = Annotated[

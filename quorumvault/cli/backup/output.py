@@ -32,9 +32,9 @@ if TYPE_CHECKING:
     from rich.console import Console
     from rich.progress import Progress, TaskID
 
-    from quorumvault.backup.client_devices import Device
-    from quorumvault.backup.client_profile import Status
     from quorumvault.backup.key.lock_state import KeyLock
+    from quorumvault.backup.operations.devices import Device
+    from quorumvault.backup.operations.status import Status
 
 PHASES: Final = {
     "look": "Scanning",
@@ -212,7 +212,7 @@ def stoppable(console: Console) -> Iterator[threading.Event]:
 
 
 def plain(value: object) -> object:
-    """A result as JSON types: bytes in hexadecimal, dataclasses as objects, messages with advice."""
+    """A result as JSON types: bytes in hexadecimal, dataclasses as objects, texts with advice."""
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
         return {each.name: plain(getattr(value, each.name)) for each in dataclasses.fields(value)}
     if isinstance(value, Message):

@@ -6,15 +6,16 @@ it asks for confirmation.
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import typer
 
 from quorumvault._state import StateFile
-from quorumvault.backup.client_create import SPARE_DIGITS_OUTDATED
 from quorumvault.backup.errors import AlreadyEnabled
 from quorumvault.backup.key.device_profile import VAULT_FILE
+from quorumvault.backup.operations.back_up import SPARE_DIGITS_OUTDATED
 from quorumvault.cli.backup import prompts
 from quorumvault.cli.backup.errors import NO_GUESSES, Refused, Reported
 from quorumvault.cli.backup.options import Lock
@@ -38,7 +39,7 @@ from quorumvault_engines.text import size
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from quorumvault.cli.backup.options import BackupVaultOptions
+    from quorumvault.cli.backup.options import BackupVaultOptions, Recovery
     from quorumvault.cli.backup.selection import Selection
     from quorumvault.cli.backup.session import Session
 
@@ -48,25 +49,23 @@ def restore(
     target: Path,
     only: Sequence[str],
     selection: Selection,
-    lock: Lock | None,
-    password_file: str | None,
-    digits_file: str | None,
+    recovery: Recovery,
     *,
     missing: bool,
-    yes: bool,
 ) -> None:
     """Recover the key if this device does not have it, then restore the files."""
 
     def work(session: Session) -> None:
-        given = lock is not None or password_file is not None or digits_file is not None
+        given = (recovery.lock, recovery.password_file, recovery.digits_file) != (None, None, None)
         if not _has_key(session, given=given):
-            _recover_key(session, lock, password_file, digits_file, yes=yes)
+            _recover_key(session, recovery)
             say("This device has the key now.")
-        if selection["device"] is None and selection["generation"] is None:
-            selection["device"] = _ask_device(session)
+        chosen = selection
+        if chosen.device is None and chosen.generation is None:
+            chosen = replace(chosen, device=_ask_device(session))
         with Bars(console) as bars, stoppable(console) as stop:
             restored = session.backup.restore(
-                target, only=only, missing=missing, **selection, progress=bars, stop=stop
+                target, only=only, missing=missing, **vars(chosen), progress=bars, stop=stop
             )
         result = as_dict(restored) | {"seconds": round(bars.seconds, 3)}
         existing = (
@@ -94,18 +93,11 @@ def restore(
     )
 
 
-def recover(
-    options: BackupVaultOptions,
-    lock: Lock | None,
-    password_file: str | None,
-    digits_file: str | None,
-    *,
-    yes: bool,
-) -> None:
+def recover(options: BackupVaultOptions, recovery: Recovery) -> None:
     """Bring the key to this device, and restore nothing."""
 
     def work(session: Session) -> None:
-        _recover_key(session, lock, password_file, digits_file, yes=yes)
+        _recover_key(session, recovery)
         status = session.backup.status()
         paths = "" if session.former.paths else " PATHS…"
         session.report(
@@ -119,16 +111,10 @@ def recover(
     run(options, work, "The same command starts again.")
 
 
-def _recover_key(
-    session: Session,
-    lock: Lock | None,
-    password_file: str | None,
-    digits_file: str | None,
-    *,
-    yes: bool,
-) -> None:
-    if (lock or _method(session, password_file, digits_file)) is Lock.PASSWORD:
-        _recover_with_password(session, password_file, yes=yes)
+def _recover_key(session: Session, recovery: Recovery) -> None:
+    password_file, digits_file = recovery.password_file, recovery.digits_file
+    if (recovery.lock or _method(session, password_file, digits_file)) is Lock.PASSWORD:
+        _recover_with_password(session, password_file, yes=recovery.yes)
     else:
         prompts.read_digits(digits_file, session.backup.recover_with_digits)
         _warn_of_digits_in(storage_folder(session.settings), digits_file)

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import re
+from dataclasses import dataclass
 from datetime import datetime, timedelta
-from typing import Final, TypedDict
+from typing import Final
 
 import typer
 
@@ -14,7 +15,8 @@ _DATE: Final = re.compile(
 )
 
 
-class Selection(TypedDict):
+@dataclass(frozen=True)
+class Selection:
     """The arguments of `Backup.restore`, `verify` and `files`."""
 
     generation: int | None

@@ -18,9 +18,9 @@ import typer
 from quorumvault._constants import DEFAULT_TIMEOUT_S
 from quorumvault._state import StateFile
 from quorumvault.backup.client import Backup
-from quorumvault.backup.client_profile import log
 from quorumvault.backup.errors import BackupError, Cancelled, Damaged, NotEnabled
 from quorumvault.backup.key.device_profile import VAULT_FILE
+from quorumvault.backup.operations.back_up import log
 from quorumvault.backup.storage import Storage, urls
 from quorumvault.cli.backup import saved_settings
 from quorumvault.cli.backup.errors import Refused, Reported, code_of, exit_code, facts, message

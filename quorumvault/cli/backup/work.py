@@ -31,7 +31,7 @@ from quorumvault_engines.text import size
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from quorumvault.backup.client_profile import Status
+    from quorumvault.backup.operations.status import Status
     from quorumvault.backup.show import Summary
     from quorumvault.cli.backup.options import BackupOptions, BackupVaultOptions
     from quorumvault.cli.backup.selection import Selection
@@ -84,7 +84,7 @@ def list_files(options: BackupOptions, selection: Selection) -> None:
     """List the files and folders of one backup."""
 
     def work(session: Session) -> None:
-        items = session.backup.files(**selection)
+        items = session.backup.files(**vars(selection))
         if session.output is TextFormat.JSON:
             print_stream("files", (as_dict(each) for each in items))
             return
@@ -103,7 +103,7 @@ def verify(options: BackupOptions, selection: Selection) -> None:
 
     def work(session: Session) -> None:
         with Bars(console) as bars, stoppable(console) as stop:
-            checked = session.backup.verify(**selection, progress=bars, stop=stop)
+            checked = session.backup.verify(**vars(selection), progress=bars, stop=stop)
         session.report(
             as_dict(checked) | {"seconds": round(bars.seconds, 3)},
             f"Backup {checked.generation} is complete: {plural(checked.files, 'file')} of"

@@ -15,7 +15,6 @@ from pathlib import Path
 
 import pytest
 
-from quorumvault.backup.create import Check
 from quorumvault.backup.errors import (
     Cancelled,
     FutureVersion,
@@ -25,8 +24,10 @@ from quorumvault.backup.errors import (
     SourceUnreadable,
 )
 from quorumvault.backup.format.keys import Keys
+from quorumvault.backup.options import Check
 from quorumvault.backup.removal import delete_key_folder
 from quorumvault.backup.storage import Storage
+from tests.support.backup.calls import advises
 from tests.support.backup.mishaps import Watch, mounted, permissions_enforced
 from tests.support.backup.stored_backup import (
     KEYS,
@@ -391,7 +392,7 @@ def test_a_backup_that_would_hold_its_own_storage_is_refused(tmp_path, source):
     profile = tmp_path / "profile"
     with Storage(f"file://{source}/copies") as storage:
         for _ in range(2):
-            with pytest.raises(SourceRefused, match=r"phone contains .*copies.*--exclude"):
+            with pytest.raises(SourceRefused, check=advises(r"phone contains .*copies.*--exclude")):
                 back_up(storage, KEYS, [source], profile=profile)
             (source / "copies").mkdir(exist_ok=True)
         back_up(storage, KEYS, [source], exclude=["copies"], profile=profile)

@@ -13,6 +13,7 @@ from quorumvault.backup.errors import SourceError, SourceUnreadable, UnfinishedR
 from quorumvault.backup.format.keys import Keys
 from quorumvault.backup.restorer.staging import PREFIX
 from quorumvault.backup.storage import Storage
+from quorumvault.cli.backup.advice import with_advice
 from tests.support.backup.faulty_storage import Faulty
 from tests.support.backup.mishaps import Owner, Watch, mounted, permissions_enforced, unplug
 from tests.support.backup.stored_backup import KEYS, names, on_disk, read_backup, remaining
@@ -174,8 +175,8 @@ def test_after_a_disk_error_the_advice_is_to_restore_the_file(owner, before, mon
 
     monkeypatch.setattr(os, "preadv", fail)
     (told,) = owner.night(*BOTH).kept
-    assert "restore FOLDER --only 'card/001'" in told.message
-    assert "exclude" not in told.message
+    assert "restore FOLDER --only 'card/001'" in with_advice(told.message)
+    assert "exclude" not in with_advice(told.message)
     assert (len(failures), owner.files()) == (1, before)
 
 
@@ -223,7 +224,7 @@ def test_deleted_files_go_and_a_fifth_of_a_source_is_told(owner, count, told):
     assert (made.files, made.kept, codes(made)) == (15 - count, (), ["files-deleted"] * told)
     for notice in made.notices:
         assert "card no longer has 3 of its 12 files" in notice.message
-        assert "--at 1 --missing" in notice.message
+        assert "--at 1 --missing" in with_advice(notice.message)
 
 
 @pytest.mark.usefixtures("before")

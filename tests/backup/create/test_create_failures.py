@@ -97,7 +97,7 @@ def ground(ground):
 def count_of(ground: Ground) -> list[tuple[str, str]]:
     """Count the storage operations of the second backup if nothing fails."""
     with ground.faulty(lambda *_: "") as storage:
-        back_up(storage, KEYS, [ground.source], workers=1)
+        back_up(storage, KEYS, [ground.source], threads=1)
     ground.again()
     return storage.operations
 
@@ -115,7 +115,7 @@ def test_any_operation_may_fail_and_a_complete_backup_is_there(ground, what):
             continue
         with ground.faulty(lambda number, *_, at=at: what if number == at else "") as storage:
             with contextlib.suppress(StorageError):
-                back_up(storage, KEYS, [ground.source], workers=1)
+                back_up(storage, KEYS, [ground.source], threads=1)
                 failed -= 1
             failed += 1
         ground.whole()
@@ -135,7 +135,7 @@ def test_a_storage_that_goes_away_at_any_operation_leaves_a_complete_backup(grou
                 ) as storage,
                 pytest.raises(StorageUnreachable),
             ):
-                back_up(storage, KEYS, [ground.source], workers=1)
+                back_up(storage, KEYS, [ground.source], threads=1)
             ground.whole()
             if what != "before":
                 ground.goes_on()
@@ -214,7 +214,7 @@ def kill_at(ground: Ground, moment: str) -> str:
                 threading.Event().wait()
             return ""
         with Faulty(sys.argv[1], fault) as storage:
-            back_up(storage, KEYS, [Path(sys.argv[2])], workers=1)
+            back_up(storage, KEYS, [Path(sys.argv[2])], threads=1)
     """
     arguments = [sys.executable, "-c", script, ground.url, str(ground.source), moment]
     with subprocess.Popen(arguments, stdout=subprocess.PIPE, text=True) as process:
@@ -346,7 +346,7 @@ def test_a_backup_of_another_device_that_came_meanwhile_stays_beside_ours(ground
         back_up(storage, KEYS, [other], profile=other.parent / "profile")
 
     with meanwhile(ground, at, writes) as storage:
-        back_up(storage, KEYS, [ground.source], workers=1)
+        back_up(storage, KEYS, [ground.source], threads=1)
     both_are_complete(ground, other)
 
 
@@ -357,7 +357,7 @@ def test_two_devices_at_the_same_time_leave_a_complete_backup_each(ground):
     def run(source, **options):
         with Storage(ground.url) as storage:
             start.wait()
-            back_up(storage, KEYS, [source], workers=2, **options)
+            back_up(storage, KEYS, [source], threads=2, **options)
 
     for _ in range(6):
         with ThreadPoolExecutor() as threads:

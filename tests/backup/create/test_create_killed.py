@@ -16,9 +16,8 @@ import pytest
 from chaos.phone_data import MIB, a_day_later, fingerprint, make_phone
 from quorumvault.backup.catalog import Catalog
 from quorumvault.backup.format.keys import Keys
-from quorumvault.backup.restore import restore
 from quorumvault.backup.storage import Storage
-from quorumvault.backup.verify import verify
+from tests.support.backup.calls import restore, select, verify
 from tests.support.backup.stored_backup import read_backup, remaining
 
 if TYPE_CHECKING:
@@ -84,7 +83,7 @@ def test_the_first_backup_is_complete_wherever_the_second_dies(
         assert ended["code"] in {0, -9}
         place = Storage(str(storage / "storage"))
         keys = Keys.of(KEY)
-        generation = Catalog(place, keys).select().generation
+        generation = select(Catalog(place, keys)).generation
         verify(place, keys)
         target = tmp_path / "restored"
         restore(place, keys, target)

@@ -14,9 +14,9 @@ import pytest
 
 from quorumvault.backup.archiver import chunker, passes, schedule
 from quorumvault.backup.archiver.walk import Walk
-from quorumvault.backup.create import Check
 from quorumvault.backup.errors import Cancelled
 from quorumvault.backup.format.objects import chunk_object_bytes
+from quorumvault.backup.options import Check
 from quorumvault.backup.storage import Storage
 from tests.support.backup.faulty_storage import Faulty
 from tests.support.backup.mishaps import Owner, Watch
@@ -86,7 +86,7 @@ def until_checkpoint(owner: Owner, **options):
 
     owner.storage = Faulty(str(owner.storage.folder), watch)
     with contextlib.suppress(Cancelled):
-        owner.night("p", stop=stop, workers=1, **options)
+        owner.night("p", stop=stop, threads=1, **options)
     return read_backup(owner.storage)
 
 
@@ -122,7 +122,7 @@ def test_every_file_is_read_again_once_in_thirty_nights(owner, opened, check, ni
     opened.clear()
     for _ in range(nights):
         count = len(opened)
-        owner.night("p", check=check, workers=1)
+        owner.night("p", check=check, threads=1)
         assert nights == 1 or len(opened) - count < 12
     assert sorted(opened) == sorted(on_disk(folder))
 
@@ -244,6 +244,6 @@ def test_a_file_that_changes_in_every_stage_does_not_use_the_stages_up(owner, mo
     monkeypatch.setattr(schedule, "STAGE_BYTES", 15 * chunk_object_bytes(3_000))
     monkeypatch.setattr(schedule, "STAGE_MIN_S", 0)
     watch = Watch("upload", lambda: (folder / "!busy").write_bytes(os.urandom(20 * 3_000)))
-    owner.night("p", progress=watch, workers=1)
+    owner.night("p", progress=watch, threads=1)
     assert [name for name, _ in watch.phases].count("upload") == 2
     assert owner.files() == on_disk(folder)

@@ -15,7 +15,7 @@ from quorumvault.backup.errors import (
     StorageUnreachable,
 )
 from quorumvault.backup.format.entries import CONTENT_BYTES
-from quorumvault.backup.verify import verify
+from tests.support.backup.calls import verify
 from tests.support.backup.storage_servers import (
     Exchange,
     Proxy,

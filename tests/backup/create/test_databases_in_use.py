@@ -14,8 +14,9 @@ from quorumvault.backup.archiver.chunker import Chunker
 from quorumvault.backup.archiver.source_file import ChangedError
 from quorumvault.backup.archiver.walk import Found
 from quorumvault.backup.errors import SourceChanged
-from quorumvault.backup.restore import restore
 from quorumvault.backup.storage import Storage
+from quorumvault.cli.backup.advice import with_advice
+from tests.support.backup.calls import restore
 from tests.support.backup.stored_backup import KEYS, back_up, read_backup
 
 
@@ -181,7 +182,7 @@ def test_a_database_is_never_kept_without_a_log_that_is_never_quiet(
         says = r"messages\.db-wal changed each.*the log of the database .*messages\.db, .*VACUUM"
         with pytest.raises(SourceChanged, match=says) as told:
             back_up(storage, KEYS, [phone], skip_unreadable=skip)
-    assert f"exclude both: --exclude '{phone}/messages.db' --exclude" in str(told.value)
+    assert f"exclude both: --exclude '{phone}/messages.db' --exclude" in with_advice(told.value)
     database.close()
 
 

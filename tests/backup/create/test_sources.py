@@ -19,6 +19,7 @@ from quorumvault.backup.errors import (
     SourceUnreadable,
 )
 from quorumvault.backup.paths import path_text
+from tests.support.backup.calls import advises
 from tests.support.backup.mishaps import permissions_enforced
 
 
@@ -236,7 +237,7 @@ def special(place: Path, kind: str) -> None:
 def test_a_special_file_is_refused_with_advice_or_skipped(tmp_path, kind):
     make(tmp_path / "p", "1", "3")
     special(tmp_path / "p/2", kind)
-    with pytest.raises(SourceRefused, match=rf"p/2 is a {kind}.*--exclude '.*p/2'"):
+    with pytest.raises(SourceRefused, check=advises(rf"p/2 is a {kind}.*--exclude '.*p/2'")):
         walk(tmp_path / "p")
     assert walk(tmp_path / "p", exclude=(str(tmp_path / "p/2"),)) == ["p", "p/1", "p/3"]
     assert walk(tmp_path / "p", skip=True) == ["p", "p/1", "p/3"]

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from quorumvault.backup.create import create
 from quorumvault.backup.errors import SourceChanged, SourceRefused
 from quorumvault.backup.format.keys import Keys
-from quorumvault.backup.restore import restore
 from quorumvault.backup.storage import Storage
+from quorumvault.cli.backup.advice import with_advice
+from tests.support.backup.calls import create, restore
 
 KEYS = Keys.of(bytes(range(32)))
 
@@ -68,7 +68,7 @@ def test_what_a_message_says_to_type_leaves_out_that_file_and_is_one_word_of_a_s
     with Storage(str(ground / "storage")) as storage:
         with pytest.raises(SourceRefused) as refused:
             create(storage, KEYS, [source], profile=ground / "profile")
-        said = str(refused.value)
+        said = with_advice(refused.value)
         option, pattern = shlex.split(said[said.index("--exclude ") :])
         assert option == "--exclude"
         assert (

@@ -10,9 +10,9 @@ import pytest
 from quorumvault.backup.errors import Damaged, FutureVersion
 from quorumvault.backup.format.keys import Keys
 from quorumvault.backup.storage import Storage
-from quorumvault.backup.verify import verify
 from tests.support.backup import second_reader as second
 from tests.support.backup import second_series as series
+from tests.support.backup.calls import verify
 from tests.support.backup.second_msgpack import pack
 from tests.support.backup.second_objects import MANIFEST
 from tests.support.backup.second_writer import put, seal_chunk

@@ -11,16 +11,14 @@ from typing import Any
 
 import pytest
 
-from quorumvault.backup.create import create
 from quorumvault.backup.format.entries import CONTENT_BYTES
 from quorumvault.backup.format.keys import Keys
-from quorumvault.backup.restore import restore
 from quorumvault.backup.storage import Storage
-from quorumvault.backup.verify import verify
 from tests.support.backup import second_objects as objects
 from tests.support.backup import second_reader as second
 from tests.support.backup import second_series as series
 from tests.support.backup import second_writer as writer
+from tests.support.backup.calls import create, restore, verify
 from tests.support.backup.second_msgpack import Unpacker, pack
 
 KEY = bytes(range(32))

@@ -14,11 +14,10 @@ import pytest
 
 from quorumvault.backup.errors import BackupError, Damaged, FutureVersion, NoBackup, WrongKey
 from quorumvault.backup.format.keys import Keys
-from quorumvault.backup.restore import restore
 from quorumvault.backup.storage import Storage
-from quorumvault.backup.verify import verify
 from tests.support.backup import second_reader as second
 from tests.support.backup import second_writer as writer
+from tests.support.backup.calls import restore, verify
 from tests.support.backup.second_msgpack import pack
 from tests.support.backup.second_objects import SEGMENT
 

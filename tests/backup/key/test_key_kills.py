@@ -285,7 +285,7 @@ def test_a_new_key_by_password_never_leaves_a_backup_without_a_way_in(lives, lea
 
 
 def phone_data(phone: Backup) -> Path:
-    return phone._device.folder.parent / "data"
+    return phone._parts.device.folder.parent / "data"
 
 
 def test_a_new_key_can_be_given_up_while_it_is_not_locked(lives):
@@ -473,7 +473,7 @@ def test_recovering_by_digits_may_be_repeated(lives):
         old.create([world.data])
 
     def recover(phone: Backup) -> None:
-        digits = (phone._device.folder.parent / "old" / "key.current").read_bytes().hex()
+        digits = (phone._parts.device.folder.parent / "old" / "key.current").read_bytes().hex()
         phone.recover_with_digits(digits)
 
     for world, step in lives.each(begin, recover, least=2):

@@ -9,8 +9,9 @@ import time
 import pytest
 
 from quorumvault import errors as vault_errors
-from quorumvault.backup import client_create, errors
+from quorumvault.backup import errors
 from quorumvault.backup.format.keys import Keys
+from quorumvault.backup.operations import back_up
 from tests.support.backup.phones import MESSAGES, OTHER_PASSWORD, PASSWORD, World, restored, whole
 from tests.support.backup.storage_servers import s3_options
 
@@ -172,9 +173,9 @@ def test_the_password_is_tested_without_the_vault(world, phone, tablet):
     tried = (OTHER_PASSWORD, PASSWORD, f"{OTHER_PASSWORD}\0")
     assert [alone.check_password(each) for each in tried] == [True, False, False]
     assert tablet.check_password(PASSWORD)  # it has not heard of the change yet
-    assert not phone._device.load().verifier.accepts(bytes(32), OTHER_PASSWORD.encode())
+    assert not phone._parts.device.load().verifier.accepts(bytes(32), OTHER_PASSWORD.encode())
     phone.confirm_digits(phone.switch_to_digits())
-    assert phone._device.load().verifier is None
+    assert phone._parts.device.load().verifier is None
 
 
 def test_spare_digits_open_the_backup_until_there_is_a_new_key(world, phone):
@@ -241,14 +242,14 @@ def test_a_leaked_key_and_its_former_ones_open_nothing_and_stop_other_devices(wo
 
 
 def test_what_is_stored_under_a_leaked_key_later_is_erased_too(world, phone, tablet, monkeypatch):
-    create = client_create.create
+    create = back_up.make_backup
 
     def overtaken(*args, **options):
-        monkeypatch.setattr(client_create, "create", create)
+        monkeypatch.setattr(back_up, "make_backup", create)
         phone.new_key([world.data], password=OTHER_PASSWORD, leaked=True)
         return create(*args, **options)
 
-    monkeypatch.setattr(client_create, "create", overtaken)
+    monkeypatch.setattr(back_up, "make_backup", overtaken)
     with pytest.raises(errors.KeyReplaced):
         tablet.create([world.data])
     next(world.storage.glob("*/moved")).unlink()

@@ -9,6 +9,7 @@ import pytest
 
 from chaos.conformance.vault import HonestVault
 from quorumvault.backup import errors
+from tests.support.backup.calls import advises
 from tests.support.backup.phones import OTHER_PASSWORD, PASSWORD, Reaper, World, whole
 from tests.support.sdk.client import Client, Killed, restore
 
@@ -95,7 +96,7 @@ def test_a_leaked_key_that_a_restore_brought_back_can_be_replaced(world):
     world.phone().new_key([world.data], password=OTHER_PASSWORD, leaked=True)
     restore(world.vault, backup)
     assert nightly(world) == "reverted"
-    with pytest.raises(errors.AlreadyEnabled, match="--replace"):
+    with pytest.raises(errors.AlreadyEnabled, check=advises("--replace")):
         world.phone().change_password(OTHER_PASSWORD)
     world.phone().change_password(OTHER_PASSWORD, replace=True)
     world.phone("new").recover_with_password(OTHER_PASSWORD)

@@ -19,16 +19,16 @@ from quorumvault.backup.errors import (
     NoBackup,
 )
 from quorumvault.backup.format.keys import Keys
-from quorumvault.backup.restore import restore
-from quorumvault.backup.show import contents, summaries
 from quorumvault.backup.storage import Storage
-from quorumvault.backup.verify import Verified, verify
+from quorumvault.backup.verify import Verified
+from quorumvault.cli.backup.advice import with_advice
 from tests.support.backup.backup_builder import (
     COPY,
     Tree,
     chunk_name,
     put_backup,
 )
+from tests.support.backup.calls import contents, restore, select, summaries, verify
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -187,7 +187,7 @@ def test_an_older_backup_that_is_there_is_offered_but_only_restored_when_asked(
     backup_id = put_backup(storage, KEYS, TREE, generation=8)
     storage.put(KEYS.manifest_name(8, backup_id), b"QVB\2\2")
     damage = refuse(storage, ground / "target")
-    assert "--at 7" in str(damage)
+    assert "--at 7" in with_advice(damage)
     newest, older = summaries(storage, KEYS)
     assert newest.damage
     assert (older.generation, older.files, older.damage) == (7, 1, "")
@@ -291,7 +291,7 @@ def test_nothing_to_show_is_an_error_that_says_so(storage: Storage) -> None:
 
 def test_a_cut_list_of_files_is_damage_to_whoever_reads_to_its_end(storage: Storage) -> None:
     put_backup(storage, KEYS, Tree({f"{number:05}": b"" for number in range(3_000)}))
-    page = Catalog(storage, KEYS).select().manifest.pages[-1]
+    page = select(Catalog(storage, KEYS)).manifest.pages[-1]
     path = objects(storage)[KEYS.chunk_name(page.id, page.copy)]
     path.write_bytes(path.read_bytes()[:-100])
     with pytest.raises(Damaged):

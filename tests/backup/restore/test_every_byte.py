@@ -10,15 +10,13 @@ import pytest
 
 from chaos.phone_data import files_below
 from quorumvault.backup.catalog import Catalog
-from quorumvault.backup.create import create
 from quorumvault.backup.errors import Damaged, FutureVersion
 from quorumvault.backup.file_list import FileLists
 from quorumvault.backup.format.documents import Manifest
 from quorumvault.backup.format.keys import Keys
-from quorumvault.backup.restore import restore
 from quorumvault.backup.storage import Storage
 from quorumvault.backup.stored import read_chunk, read_document
-from quorumvault.backup.verify import verify
+from tests.support.backup.calls import create, restore, select, verify
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -44,7 +42,7 @@ def test_every_mutation_of_every_stored_byte_is_noticed(ground: Path) -> None:
     buffer = bytearray(1 << 22)
     with Storage(str(ground / "storage")) as storage:
         create(storage, KEYS, [source], profile=ground / "profile")
-        backup = Catalog(storage, KEYS).select()
+        backup = select(Catalog(storage, KEYS))
         readers = {backup.name: partial(read_document, storage, KEYS, backup.name, Manifest)}
         for chunk in FileLists(storage, ground / "cache", 1).chunks(backup):
             name = KEYS.chunk_name(chunk.id, chunk.copy)

@@ -9,7 +9,6 @@ import pytest
 
 from quorumvault.backup.errors import Damaged, TargetRefused
 from quorumvault.backup.format.keys import Keys
-from quorumvault.backup.restore import restore
 from quorumvault.backup.restorer import staging
 from quorumvault.backup.storage import Storage
 from tests.support.backup.backup_builder import (
@@ -17,6 +16,7 @@ from tests.support.backup.backup_builder import (
     chunk_name,
     put_backup,
 )
+from tests.support.backup.calls import restore
 
 KEYS = Keys.of(bytes(range(32)))
 TREE = Tree({"Photos/a": b"photo", "calls": os.urandom(150_000)})

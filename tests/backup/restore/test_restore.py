@@ -22,7 +22,7 @@ from quorumvault.backup.errors import (
 )
 from quorumvault.backup.format.entries import CONTENT_BYTES
 from quorumvault.backup.format.keys import Keys
-from quorumvault.backup.restore import Restored, restore
+from quorumvault.backup.restore import Restored
 from quorumvault.backup.restorer import staging
 from quorumvault.backup.restorer.notices import Differences
 from quorumvault.backup.restorer.preflight import Preflight
@@ -40,6 +40,7 @@ from tests.support.backup.backup_builder import (
     put_chunk,
     put_entries,
 )
+from tests.support.backup.calls import restore
 from tests.support.backup.restore_kit import Meddler, small_disk
 
 if TYPE_CHECKING:
@@ -96,12 +97,12 @@ def test_every_byte_mode_and_time_comes_back(storage: Storage, target: Path) -> 
     assert watcher.phases[1][1] == watcher.done == total
 
 
-@pytest.mark.parametrize("workers", [1, 7])
+@pytest.mark.parametrize("threads", [1, 7])
 def test_any_number_of_threads_gives_the_same_files(
-    storage: Storage, target: Path, workers: int
+    storage: Storage, target: Path, threads: int
 ) -> None:
     put_backup(storage, KEYS, TREE, pack=False)
-    restore(storage, KEYS, target, workers=workers)
+    restore(storage, KEYS, target, threads=threads)
     assert content_of(target) == expected(TREE)
 
 

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from quorumvault.backup.create import create
 from quorumvault.backup.format.keys import Keys
 from quorumvault.backup.storage import Storage
+from tests.support.backup.calls import create
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -28,18 +28,17 @@ WORK = """
 import resource, sys
 from pathlib import Path
 from quorumvault.backup.format.keys import Keys
-from quorumvault.backup.restore import restore
 from quorumvault.backup.storage import Storage
-from quorumvault.backup.verify import verify
+from tests.support.backup.calls import restore, verify
 
 def peak():
     return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
 
 base, keys = peak(), Keys.of(bytes(range(32)))
 with Storage(sys.argv[1]) as storage:
-    verify(storage, keys, workers=4)
+    verify(storage, keys, threads=4)
     verified = peak()
-    restore(storage, keys, Path(sys.argv[2]), workers=4)
+    restore(storage, keys, Path(sys.argv[2]), threads=4)
 print(verified - base, peak() - base)
 """
 

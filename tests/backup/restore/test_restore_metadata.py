@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from quorumvault.backup.show import contents
+from tests.support.backup.calls import contents
 from tests.support.backup.restore_kit import Phone, as_nobody, notices, small_disk
 
 MIB = 1 << 20

@@ -22,7 +22,7 @@ from quorumvault.backup.errors import (
 )
 from quorumvault.backup.format.entries import CONTENT_BYTES
 from quorumvault.backup.format.keys import Keys
-from quorumvault.backup.restore import Restored, restore
+from quorumvault.backup.restore import Restored
 from quorumvault.backup.restorer import moves, staging
 from quorumvault.backup.storage import Storage
 from tests.support.backup.backup_builder import (
@@ -34,6 +34,7 @@ from tests.support.backup.backup_builder import (
     expected,
     put_backup,
 )
+from tests.support.backup.calls import restore
 from tests.support.backup.restore_kit import as_nobody
 
 if TYPE_CHECKING:
@@ -91,7 +92,7 @@ def cut_off(storage: Watched, target: Path, *, after: int) -> None:
     """Begin a restore with one thread, and cancel it after `after` objects were fetched."""
     storage.fetched, storage.stop_after, storage.stop = 0, after, threading.Event()
     with pytest.raises(Cancelled, match="the same call resumes"):
-        restore(storage, KEYS, target, workers=1, stop=storage.stop)
+        restore(storage, KEYS, target, threads=1, stop=storage.stop)
     storage.fetched, storage.stop = 0, None
 
 
@@ -162,7 +163,7 @@ def test_whenever_it_is_killed_the_same_call_completes_it(ground: Path, merged: 
                 (target / "Photos" / "2024").mkdir(parents=True)
                 (target / "Photos" / "mine").write_bytes(b"mine")
                 owners = {"Photos/mine": b"mine"}
-            died = dies_at(moment, lambda to=target: restore(storage, KEYS, to, workers=1))
+            died = dies_at(moment, lambda to=target: restore(storage, KEYS, to, threads=1))
             if died:
                 over = not any(list(left.iterdir()) for left in target.glob(f"{staging.PREFIX}*"))
                 all_there = content_of(target).keys() >= expected(SMALL).keys()
@@ -202,7 +203,7 @@ def test_killed_while_it_gives_up_it_leaves_nothing_strange(ground: Path) -> Non
 
 def fails(storage: Storage, target: Path) -> None:
     with pytest.raises(Damaged):
-        restore(storage, KEYS, target, workers=1)
+        restore(storage, KEYS, target, threads=1)
 
 
 @pytest.mark.slow
@@ -212,7 +213,7 @@ def test_killed_again_and_again_it_still_ends(ground: Path) -> None:
         target = ground / "target"
         lives = 0
         while not all((target / name).exists() for name in expected(BIG)):
-            dies_at(15 + 3 * lives, lambda: restore(storage, KEYS, target, workers=2))
+            dies_at(15 + 3 * lives, lambda: restore(storage, KEYS, target, threads=2))
             lives += 1
         assert lives > 3
         for name, data in BIG.files.items():
@@ -324,7 +325,7 @@ def test_a_storage_that_went_away_leaves_what_was_fetched(ground: Path) -> None:
         put_backup(storage, KEYS, BIG)
         storage.reachable_for = 3
         with pytest.raises(StorageUnreachable, match="cable"):
-            restore(storage, KEYS, ground / "target", workers=1)
+            restore(storage, KEYS, ground / "target", threads=1)
         storage.fetched, storage.reachable_for = 0, 1 << 30
         restore(storage, KEYS, ground / "target")
         assert storage.fetched == 9 - 3

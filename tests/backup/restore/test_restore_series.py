@@ -11,19 +11,16 @@ import pytest
 from msgspec.msgpack import encode
 
 from quorumvault.backup.catalog import Catalog
-from quorumvault.backup.create import create
 from quorumvault.backup.errors import Cancelled, Damaged
 from quorumvault.backup.format.documents import FormerKey, KeptPath
 from quorumvault.backup.format.keys import Keys
 from quorumvault.backup.format.objects import padded
-from quorumvault.backup.restore import restore
 from quorumvault.backup.restorer.moves import frame
-from quorumvault.backup.show import summaries
 from quorumvault.backup.stored import read_chunk, write_document
-from quorumvault.backup.verify import verify
 from quorumvault_engines.encoding import enc, u64
 from quorumvault_engines.stream import seal_into, sealed_length
 from tests.support.backup.backup_builder import Tree, chunk_name, content_of, put_backup, put_chunk
+from tests.support.backup.calls import advises, create, restore, select, summaries, verify
 from tests.support.backup.restore_kit import Phone, notices
 
 KEYS = Phone.keys
@@ -158,7 +155,7 @@ def test_an_unfinished_backup_and_carried_over_files_are_named(phone: Phone) -> 
 def test_another_copy_serves_restore_but_not_verify(phone: Phone) -> None:
     put(phone, 1)
     storage = phone.storage
-    (page,) = Catalog(storage, KEYS).select().manifest.pages
+    (page,) = select(Catalog(storage, KEYS)).manifest.pages
     for content in (bytes(read_chunk(storage, KEYS, page)), b"1"):
         put_chunk(storage, KEYS, content, copy=os.urandom(8))
     lost = [KEYS.chunk_name(page.id, page.copy), chunk_name(KEYS, b"1")]
@@ -176,7 +173,7 @@ def test_the_older_backup_offered_is_of_the_device_and_lacks_the_damage(phone: P
     put(phone, 3, b"shared")
     put(phone, 4, b"shared")
     phone.storage.delete([chunk_name(KEYS, b"shared")])
-    with pytest.raises(Damaged, match=r"--at 1$"):
+    with pytest.raises(Damaged, check=advises(r"--at 1$")):
         phone.restore()
 
 

@@ -7,15 +7,11 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from quorumvault.backup.create import create
 from quorumvault.backup.errors import Damaged, RolledBack, StorageDenied, StorageUnreachable
 from quorumvault.backup.format.entries import CONTENT_BYTES
 from quorumvault.backup.format.keys import Keys
-from quorumvault.backup.restore import restore
 from quorumvault.backup.restorer.staging import PREFIX
-from quorumvault.backup.show import contents, summaries
 from quorumvault.backup.storage import Storage
-from quorumvault.backup.verify import verify
 from tests.support.backup.backup_builder import (
     COPY,
     Tree,
@@ -24,6 +20,7 @@ from tests.support.backup.backup_builder import (
     expected,
     put_backup,
 )
+from tests.support.backup.calls import contents, create, restore, summaries, verify
 from tests.support.backup.storage_servers import (
     Proxy,
     answers,
@@ -104,7 +101,7 @@ def test_a_server_that_is_away_for_a_while_costs_only_what_was_missing(
                 proxy.on("GET", answers(status), within="/chunks/")
 
     with pytest.raises(error):
-        restore(storage, KEYS, ground / "target", workers=1, progress=Pulling())
+        restore(storage, KEYS, ground / "target", threads=1, progress=Pulling())
     assert [path.name.startswith(PREFIX) for path in (ground / "target").iterdir()] == [True]
     proxy.rules.clear()
     proxy.seen.clear()

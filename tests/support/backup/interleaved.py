@@ -19,7 +19,6 @@ from chaos.backup_sim.drive import Killed
 from chaos.backup_sim.repeatable import repeatable
 from quorumvault.backup.archiver import chunker
 from quorumvault.backup.catalog import Catalog
-from quorumvault.backup.create import create
 from quorumvault.backup.errors import NotThere, StorageFull
 from quorumvault.backup.file_list import FileLists
 from quorumvault.backup.format.entries import File
@@ -28,6 +27,7 @@ from quorumvault.backup.results import Made
 from quorumvault.backup.series import Series
 from quorumvault.backup.storage import Storage, StoredObject
 from quorumvault.backup.stored import read_chunk
+from tests.support.backup.calls import create
 
 KEY = bytes(range(32))
 KEYS = Keys.of(KEY)
@@ -135,7 +135,7 @@ class Running:
         self._go.acquire()
         try:
             storage = Connection(self._provider, self._request)
-            self.made = create(storage, progress=self, workers=1, **options)
+            self.made = create(storage, progress=self, threads=1, **options)
         except BaseException as error:  # noqa: BLE001 - `resume` raises it
             self._error = error
         self.ended = True

@@ -16,9 +16,9 @@ import sys
 import time
 from pathlib import Path
 
-from quorumvault.backup.create import create
 from quorumvault.backup.format.keys import Keys
 from quorumvault.backup.storage import Storage
+from tests.support.backup.calls import create
 
 
 def back_up(order: dict[str, str]) -> None:

@@ -18,10 +18,10 @@ import pytest
 from chaos.conformance.vault import HonestVault
 from quorumvault._effects import Save, Send
 from quorumvault._password import other_form, password_bytes
-from quorumvault.backup import client_create, client_devices
 from quorumvault.backup.client import Backup
 from quorumvault.backup.key import copies, replaced_keys
 from quorumvault.backup.key.key_store import FileKeyStore
+from quorumvault.backup.operations import back_up, devices
 from quorumvault.backup.storage import Storage
 from quorumvault_engines import durable_file
 from tests.support.sdk.client import Client, Killed
@@ -59,8 +59,8 @@ class Reaper:
             durable_file, "remove_file", self.wrap("remove", durable_file.remove_file)
         )
         for module, name in (
-            (client_create, "create"),
-            (client_devices, "delete_key_folder"),
+            (back_up, "make_backup"),
+            (devices, "delete_key_folder"),
             (copies, "delete_key_folder"),
             (replaced_keys, "write_document"),
             (Storage, "erase"),

@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from quorumvault.backup.create import create
 from quorumvault.backup.format.keys import Keys
-from quorumvault.backup.restore import Restored, restore
+from quorumvault.backup.restore import Restored
 from quorumvault.backup.storage import Storage
+from tests.support.backup.calls import create, restore
 
 
 class Meddler:

@@ -9,7 +9,6 @@ import stat
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from quorumvault.backup.create import create
 from quorumvault.backup.format.documents import Manifest
 from quorumvault.backup.format.entries import Chunk, File, Folder
 from quorumvault.backup.format.keys import Keys
@@ -18,6 +17,7 @@ from quorumvault.backup.removal import named_for_removal
 from quorumvault.backup.results import Made
 from quorumvault.backup.storage import Storage
 from quorumvault.backup.stored import read_chunk, read_document
+from tests.support.backup.calls import create
 
 KEYS = Keys.of(bytes(range(32)))
 

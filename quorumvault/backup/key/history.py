@@ -1,0 +1,83 @@
+"""Keeps the profile and the storage in agreement about which key has replaced which."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from quorumvault.backup.catalog import list_folders
+from quorumvault.backup.format.keys import Keys
+from quorumvault.backup.key import replaced_keys
+from quorumvault.backup.key.changes import folders_of, is_replacing_key
+from quorumvault.backup.key.former_keys import follow
+
+if TYPE_CHECKING:
+    from quorumvault.backup.key.copies import Copies
+    from quorumvault.backup.key.device_profile import DeviceProfile, Profile
+    from quorumvault.backup.key.former_keys import Former
+    from quorumvault.backup.key.manager import KeyManager
+    from quorumvault.backup.key.profile_storage import ProfileStorage
+    from quorumvault.backup.storage import Erased, Storage
+
+
+@dataclass(frozen=True)
+class KeyHistory:
+    """The current key of a profile, its former keys, and the key that may have replaced it."""
+
+    device: DeviceProfile
+    storage: ProfileStorage
+    copies: Copies
+    manager: KeyManager
+
+    def former(self, profile: Profile) -> list[Former]:
+        """The keys that the current one has replaced."""
+        keys = self.copies.current_keys(profile)
+        return [] if keys is None else follow(profile.former, keys)
+
+    def keys_for_reading(self) -> tuple[Profile, Keys]:
+        """The profile, and the newest of its keys that has backups in the storage."""
+        profile = self.device.load()
+        if is_replacing_key(profile.change):
+            with self.device.locked():
+                profile = self.manager.finish_pending()
+        keys = Keys.of(self.manager.key(profile))
+        if former := self.former(profile):  # a second disk may not have the new key yet
+            stored = {folder.key_id for folder in list_folders(self.storage.open())}
+            if keys.key_id.hex() not in stored and not self.copies.has_backup(keys):
+                keys = next((one.keys for one in former if one.keys.key_id.hex() in stored), keys)
+        return profile, keys
+
+    def open_for_writing(self, profile: Profile) -> Storage:
+        """Open the storage, and check that it has the folder of this device's earlier backups."""
+        storage = self.storage.open()
+        if self.storage.known_generation(profile):
+            former = (each.keys.key_id.hex() for each in self.former(profile))
+            key_ids = (str(profile.key_id), *former)
+            storage.require_folder([name for key_id in key_ids for name in folders_of(key_id)])
+        return storage
+
+    def learn_links(self, keys: Keys) -> Profile:
+        """Save in the profile which former keys the storage records for these keys."""
+        profile = self.device.load()
+        links = replaced_keys.read_links(self.storage.open(), keys, profile.former)
+        if links != profile.former:
+            self.manager.update(former=links)
+        return self.device.load()
+
+    def learn_moved(self, keys: Keys) -> Profile:
+        """Save whether the current key was replaced. A key that has leaked stays marked so."""
+        profile = self.device.load()
+        note = replaced_keys.read_moved(self.storage.open(), keys)
+        moved = note and ("leaked" if note.leaked else "replaced")
+        if profile.moved not in {moved, "leaked"}:
+            self.manager.update(moved=moved)
+        return self.device.load()
+
+    def retire_former(self) -> Erased:
+        """Retire the former keys. The current key must already have a backup in the storage."""
+        profile = self.device.load()
+        erased = replaced_keys.retire(self.storage.open(), self.former(profile))
+        if profile.retiring or profile.old_folders:
+            self.copies.discard(profile.old_folders)
+            self.manager.update(old_folders=(), retiring=False)
+        return erased

@@ -1,0 +1,68 @@
+"""The storage of a profile: the one that the application names, or else the saved one."""
+
+from __future__ import annotations
+
+import threading
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from quorumvault.backup.storage import Storage
+from quorumvault.backup.storage.urls import absolute_url, same_storage
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from quorumvault.backup.key.device_profile import DeviceProfile, Profile
+
+
+class ProfileStorage:
+    """Opens the storage at its first use. A URL or options of None stand for the saved ones."""
+
+    def __init__(
+        self, device: DeviceProfile, url: str | None, options: Mapping[str, object] | None
+    ) -> None:
+        self._device = device
+        self._url = None if url is None else absolute_url(url)
+        self._options = None if options is None else dict(options)
+        msgspec.json.encode(self._options)  # fail now if the profile can't store them
+        self._storage: Storage | None = None
+        self._lock = threading.Lock()
+
+    def open(self) -> Storage:
+        """The storage; raises ValueError if neither the application nor the profile names one."""
+        with self._lock:
+            if self._storage is None:
+                url, options = self.location(self._device.load())
+                if url is None:
+                    raise ValueError("no storage: make the Backup with its URL")
+                self._storage = Storage(url, options)
+            return self._storage
+
+    def close(self) -> None:
+        """Close the storage, if it was opened."""
+        with self._lock:
+            if self._storage is not None:
+                self._storage.close()
+                self._storage = None
+
+    def location(self, profile: Profile) -> tuple[str | None, dict[str, object]]:
+        """The URL and the options of the storage."""
+        options = profile.storage_options if self._options is None else self._options
+        return self._url or profile.storage, options
+
+    def settings(self) -> dict[str, object]:
+        """The fields to save in the profile, so that it remembers this storage."""
+        settings = {"storage": self._url, "storage_options": self._options}
+        return {name: value for name, value in settings.items() if value is not None}
+
+    def is_saved(self, profile: Profile) -> bool:
+        """Whether this is the storage that the profile remembers."""
+        url, options = self.location(profile)
+        if url is None or profile.storage is None:
+            return url is None
+        return same_storage(url, profile.storage, options, profile.storage_options)
+
+    def known_generation(self, profile: Profile) -> int:
+        """The newest backup that this device knows of in this storage; 0 for a new storage."""
+        return profile.generation if self.is_saved(profile) else 0

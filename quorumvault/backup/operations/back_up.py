@@ -1,0 +1,203 @@
+"""Makes a backup under the current key or under a new one, and records it in the profile.
+
+The caller holds the lock of the profile.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import logging
+from typing import TYPE_CHECKING, Final
+
+from quorumvault.backup.create import DeviceState, make_backup
+from quorumvault.backup.errors import KeyReplaced, StorageError
+from quorumvault.backup.format.keys import Keys
+from quorumvault.backup.key import replaced_keys
+from quorumvault.backup.key.changes import NewKey, new_key_in_vault
+from quorumvault.backup.key.digits import check_digits
+from quorumvault.backup.key.former_keys import follow
+from quorumvault.backup.key.replaced_keys import TAKE_NEW_KEY
+from quorumvault.backup.messages import Message, Remedy
+from quorumvault.backup.operations.status import status
+from quorumvault.backup.results import Notice
+
+if TYPE_CHECKING:
+    from quorumvault.backup.key.device_profile import Profile
+    from quorumvault.backup.operations.parts import Parts
+    from quorumvault.backup.options import Controls, CreateOptions
+    from quorumvault.backup.results import Made
+
+
+log = logging.getLogger("quorumvault.backup")
+
+OLD_KEY_OPENS: Final = Notice(
+    "old-backups-stay",
+    Message(
+        "The backups under the old key stay until they expire, and that key still opens them. If"
+        " somebody may know it",
+        Remedy("replace-leaked-key", ", make another new key and report the leak"),
+        ".",
+    ),
+)
+SPARE_DIGITS_OUTDATED: Final = Notice(
+    "spare-digits-outdated",
+    Message(
+        "Your spare 64 digits are those of the old key, and open no new backup. ",
+        Remedy("show-digits", "Write down the digits of the new key."),
+    ),
+)
+KEY_REPLACED: Final = Notice(
+    "key-replaced",
+    Message(
+        "Another device has made a new key. This device still uses the old one; the new one opens"
+        " its backups too. ",
+        TAKE_NEW_KEY,
+        ".",
+    ),
+)
+PASSWORD_CHANGED: Final = Notice(
+    "password-changed",
+    "The password was changed on another device, or moved to a new vault. It opens the backups of"
+    " this device too.",
+)
+
+
+def under_current_key(parts: Parts, options: CreateOptions, controls: Controls) -> Made:
+    """Make a backup; see `Backup.create`."""
+    profile = parts.manager.finish_pending(strict=False)
+    keys = Keys.of(parts.manager.key(profile))
+    if not options.new_disk:
+        parts.history.open_for_writing(profile)
+    _check_not_leaked(parts, keys)
+    made = _under_key(parts, keys, options, controls)
+    if options.new_disk:
+        notices = (each for each in made.notices if each.code != "last-backup-missing")
+        made = dataclasses.replace(made, notices=tuple(notices))
+    # Check again: if the key was reported leaked meanwhile, this backup will be erased.
+    _check_not_leaked(parts, keys)
+    parts.manager.update(
+        generation=made.generation, last_created_s=made.created_s, **parts.storage.settings()
+    )
+    if (change := new_key_in_vault(profile.change)) is not None:
+        # The vault may hold either the current key or the new one, so both need a backup.
+        next_keys = Keys.of(parts.manager.next_key(change))
+        if not follow(profile.former, next_keys):  # a format 1 client began the change
+            parts.manager.link(next_keys, leaked=False)
+        second = _under_key(parts, next_keys, options, controls)
+        parts.manager.update_new_key(
+            change, generation=second.generation, created_s=second.created_s
+        )
+    return _conclude(parts, made)
+
+
+def under_new_key(
+    parts: Parts,
+    options: CreateOptions,
+    controls: Controls,
+    *,
+    secret: bytes | None,
+    digits: str | None,
+    leaked: bool,
+) -> Made:
+    """Make a backup under a new key, then lock that key by the password `secret` or by digits."""
+    profile = parts.manager.finish_pending()
+    if profile.mode != "off" and (profile.mode == "password") != (secret is not None):
+        raise ValueError(f"the key is locked by {profile.mode}, and so must be the new one")
+    if (secret is None) == (digits is None):
+        raise ValueError("give either a password or the digits")
+    old = parts.copies.current_keys(profile)
+    if old is not None and not leaked:
+        _check_not_replaced(parts, profile, old)
+    elif leaked:
+        # The old key is needed to write the note for the other devices.
+        parts.manager.key(profile)
+    change = parts.manager.begin_new_key(profile)
+    key = parts.manager.next_key(change)
+    if digits is not None:
+        check_digits(digits, key)
+        parts.manager.update_new_key(change, confirmed=True)
+    parts.history.open_for_writing(profile)
+    if old is not None:
+        parts.manager.link(Keys.of(key), leaked=leaked)
+    made = _under_key(parts, Keys.of(key), options, controls)
+    parts.manager.update(**parts.storage.settings())
+    doubts = parts.manager.lock_new_key(secret, made.generation, made.created_s)
+    notices = [*made.notices, *([] if leaked or old is None else [OLD_KEY_OPENS])]
+    if status(parts).spare_digits == "outdated":
+        notices.append(SPARE_DIGITS_OUTDATED)
+    return _conclude(parts, dataclasses.replace(made, doubts=doubts, notices=tuple(notices)))
+
+
+def _under_key(parts: Parts, keys: Keys, options: CreateOptions, controls: Controls) -> Made:
+    """Make one backup under the current key or the next one."""
+    profile = parts.history.learn_links(keys)
+    storage, former = parts.storage.open(), follow(profile.former, keys)
+    is_current = keys.key_id.hex() == profile.key_id
+    has_password = is_current and profile.mode == "password"
+    replaced_keys.store_links(storage, former)
+    state = DeviceState(
+        folder=parts.device.folder,
+        name=parts.device_name,
+        known_generation=parts.storage.known_generation(profile),
+        last_created_s=profile.last_created_s,
+        registration=bytes.fromhex(profile.registration or "") if has_password else b"",
+        former=[each.keys for each in former],
+        key_is_locked=is_current,
+    )
+    made = make_backup(storage, keys, options, state, controls)
+    if not is_current and isinstance(change := profile.change, NewKey) and change.generation:
+        # An unfinished backup of format 1 belongs to no series, so it would never expire.
+        catalog = parts.copies.catalog(keys)
+        attempts = (each for each in catalog.backups if each.is_v1 and each.keys == keys)
+        catalog.delete(
+            [each.name for each in attempts if each.manifest.created_s == change.created_s]
+        )
+    return made
+
+
+def _check_not_leaked(parts: Parts, keys: Keys) -> None:
+    if parts.history.learn_moved(keys).moved == "leaked":
+        why = (
+            "the key has leaked: another device has replaced it and erased all backups under it, so"
+            " this device has no backup now. "
+        )
+        raise KeyReplaced(Message(why, TAKE_NEW_KEY, ", then make one"))
+
+
+def _check_not_replaced(parts: Parts, profile: Profile, keys: Keys) -> None:
+    """Refuse to replace a key twice, because the devices would end up with different keys."""
+    moved = replaced_keys.read_moved(parts.storage.open(), keys)
+    own = profile.change.key_id if isinstance(profile.change, NewKey) else None
+    if profile.moved == "leaked" or (moved is not None and moved.key_id.hex() != own):
+        raise KeyReplaced(Message("another device has made a new key already. ", TAKE_NEW_KEY))
+
+
+def _conclude(parts: Parts, made: Made) -> Made:
+    """After a complete backup, retire former keys, check the lock, and collect the notices."""
+    before, notices = parts.device.load(), [*made.notices]
+    try:
+        erased = parts.history.retire_former()
+    except StorageError as error:
+        what = (
+            "the new backup is complete and its key is valid, but the folder of a former key could"
+            " not be updated or erased: "
+        )
+        raise type(error)(Message(what, error, ". The next backup does that")) from error
+    if erased.objects or (
+        before.retiring and any(each.leaked for each in parts.history.former(before)[:1])
+    ):
+        held = f" However, {erased.held}." if erased.held else ""
+        message = f"Objects erased under the leaked key: {erased.objects:,}.{held}"
+        notices.append(Notice("leaked-key-erased", message))
+    lock = parts.manager.check_lock()
+    if before.moved is not None:
+        notices.append(KEY_REPLACED)
+    if parts.device.load().registration != before.registration:
+        notices.append(PASSWORD_CHANGED)
+    # Do not log the paths, because logs often leave the device.
+    if made.partial:
+        log.warning("backup %d is partial: Made.kept says what was not read", made.generation)
+    for notice in {OLD_KEY_OPENS, KEY_REPLACED}.intersection(notices):
+        log.warning("%s", notice.message)
+    removed = made.removed_objects + erased.objects
+    return dataclasses.replace(made, lock=lock, notices=tuple(notices), removed_objects=removed)

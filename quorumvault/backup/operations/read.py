@@ -1,0 +1,79 @@
+"""Reads backups with the key of this device, and with what it knows about the newest one."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+from typing import TYPE_CHECKING
+
+from quorumvault.backup import show
+from quorumvault.backup.catalog import Known
+from quorumvault.backup.errors import DeviceStateError
+from quorumvault.backup.key.replaced_keys import TAKE_NEW_KEY, read_moved
+from quorumvault.backup.messages import Message
+from quorumvault.backup.restore import restore
+from quorumvault.backup.results import Notice
+from quorumvault.backup.series import Series
+from quorumvault.backup.verify import verify
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from quorumvault.backup.key.device_profile import Profile
+    from quorumvault.backup.operations.parts import Parts
+    from quorumvault.backup.options import Controls, RestoreOptions, Selector
+    from quorumvault.backup.restore import Restored
+    from quorumvault.backup.verify import Verified
+
+
+def list_backups(parts: Parts) -> list[show.Summary]:
+    """The backups of all devices, newest first."""
+    profile, keys = parts.history.keys_for_reading()
+    return show.summaries(parts.storage.open(), keys, _known(parts, profile))
+
+
+def list_files(parts: Parts, selector: Selector) -> Iterator[show.Item]:
+    """The files and folders in the selected backup."""
+    profile, keys = parts.history.keys_for_reading()
+    return show.contents(parts.storage.open(), keys, selector, _known(parts, profile))
+
+
+def verify_backup(parts: Parts, selector: Selector, controls: Controls) -> Verified:
+    """Check every byte of the selected backup."""
+    profile, keys = parts.history.keys_for_reading()
+    with parts.device.locked():
+        verified = verify(parts.storage.open(), keys, selector, _known(parts, profile), controls)
+        _remember(parts, profile, verified.generation)
+    return verified
+
+
+def restore_backup(parts: Parts, options: RestoreOptions, controls: Controls) -> Restored:
+    """Restore the selected backup, and tell the user if a newer key may have newer backups."""
+    profile, keys = parts.history.keys_for_reading()
+    with parts.device.locked():
+        moved = read_moved(parts.storage.open(), keys)
+        restored = restore(parts.storage.open(), keys, options, _known(parts, profile), controls)
+        _remember(parts, profile, restored.generation)
+    if moved is None:
+        return restored
+    why = "A newer key has replaced this one, and may have newer backups. "
+    notice = Notice("key-replaced", Message(why, TAKE_NEW_KEY, "."))
+    return dataclasses.replace(restored, notices=(*restored.notices, notice))
+
+
+def _known(parts: Parts, profile: Profile) -> Known:
+    series = Series(parts.device.folder)
+    return Known(series.state.id, parts.storage.known_generation(profile), series.expected)
+
+
+def _remember(parts: Parts, profile: Profile, generation: int) -> None:
+    """Save the generation of a backup that was read, so that an older one is refused later.
+
+    Skipped once this device has made a backup, because other devices may remove theirs at any
+    time.
+    """
+    if profile.last_created_s is not None or not parts.storage.is_saved(profile):
+        return
+    with contextlib.suppress(DeviceStateError):  # the call itself has succeeded
+        if generation > parts.device.load().generation:
+            parts.manager.update(generation=generation)

@@ -1,0 +1,169 @@
+"""Brings the key to a new device, or to one whose key was lost or replaced.
+
+The caller holds the lock of the profile.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from typing import TYPE_CHECKING
+
+from quorumvault.backup import catalog
+from quorumvault.backup.catalog import list_folders
+from quorumvault.backup.errors import (
+    AlreadyEnabled,
+    KeyReplaced,
+    NoBackup,
+    WrongKey,
+)
+from quorumvault.backup.format.keys import FORMAT_VERSION, Keys, key_id_of
+from quorumvault.backup.key import replaced_keys
+from quorumvault.backup.key.changes import NewKey
+from quorumvault.backup.key.digits import locate, read_digits
+from quorumvault.backup.key.former_keys import follow
+from quorumvault.backup.key.key_store import KEY_BYTES
+from quorumvault.backup.key.lock_state import ASK_TIMEOUT_S
+from quorumvault.backup.key.verifier import make_verifier
+from quorumvault.errors import VaultError
+
+if TYPE_CHECKING:
+    from quorumvault.backup.key.changes import Mode
+    from quorumvault.backup.key.device_profile import Profile
+    from quorumvault.backup.operations.parts import Parts
+    from quorumvault.backup.storage import Storage
+
+
+def with_password(parts: Parts, password: str | bytes, secret: bytes) -> None:
+    """Recover the key from the vault; `secret` is the encoded `password`."""
+    profile = parts.manager.finish_pending()
+    if profile.mode == "digits" and not _needs_key(parts, profile):
+        raise AlreadyEnabled("digits lock the key on this device: it has no password")
+    list_folders(parts.storage.open())  # use no guess if the storage is unreachable
+    vault = parts.vault.open()
+    record = vault.status()
+    key = vault.recover(password)
+    if record.move == "due":
+        with contextlib.suppress(VaultError):  # a failure here must not lose the key
+            moved = vault.status(timeout_s=ASK_TIMEOUT_S)
+            record = moved if moved.moved_from == record.registration_id else record
+    if len(key) != KEY_BYTES:
+        raise WrongKey("what the vault holds for this account is not a backup key")
+    registration = record.registration_id.hex() if record.registration_id else None
+    _adopt(parts, profile, key, "password", registration)
+    parts.manager.update(verifier=make_verifier(key, secret, registration))
+
+
+def with_digits(parts: Parts, text: str) -> None:
+    """Recover the key from its 64 digits."""
+    profile = parts.manager.finish_pending()
+    if profile.mode == "password" and not _needs_key(parts, profile):
+        raise AlreadyEnabled("a password locks the key on this device: switch instead")
+    key = _locate(parts.storage.open(), text)
+    if profile.mode == "password" and profile.key_id == key_id_of(key).hex():
+        # These are the spare digits, so the key stays locked by its password.
+        parts.key_store.save("current", key)
+    else:
+        _adopt(parts, profile, key, "digits", None)
+
+
+def _locate(storage: Storage, text: str) -> bytes:
+    """The key with these digits, if the storage has a backup of it."""
+    folders = list_folders(storage)
+    key_ids = {folder.key_id for folder in folders if folder.version <= FORMAT_VERSION}
+    if not key_ids:
+        catalog.check_versions(storage, folders)
+        raise NoBackup(f"{storage.safe_url} holds no backup: check the address of the storage")
+    result = locate(text, lambda key: key_id_of(key).hex() in key_ids)
+    if isinstance(result, bytes):
+        return result
+    if not result.positions:
+        read_digits(text)  # raises if these are not 64 digits
+        raise WrongKey(
+            f"no backup in {storage.safe_url} has these digits, or similar ones: check them,"
+            " and the address of the storage"
+        )
+    raise result
+
+
+def _needs_key(parts: Parts, profile: Profile) -> bool:
+    """Whether this device has lost its key, or has a replaced one."""
+    keys = parts.copies.current_keys(profile)
+    return keys is None or parts.history.learn_moved(keys).moved is not None
+
+
+def _adopt(
+    parts: Parts, profile: Profile, key: bytes, mode: Mode, registration: str | None
+) -> None:
+    """Find the backups of a recovered key, and make it the key of this device."""
+    keys, storage = Keys.of(key), parts.storage.open()
+    same = profile.key_id == keys.key_id.hex()
+    moved = replaced_keys.read_moved(storage, keys)
+    if (
+        (moved is not None and moved.leaked)
+        or (same and profile.moved == "leaked")
+        or any(each.leaked and each.keys == keys for each in parts.history.former(profile))
+    ):
+        raise KeyReplaced(
+            "this key has leaked, and a new one has replaced it: use the new password or digits"
+        )
+    found = parts.copies.catalog(keys)
+    with contextlib.suppress(NoBackup):  # a device may be lost before it makes its first backup
+        found.require_backups()
+    continues = same or _follows(parts, keys)
+    if not continues:
+        _check_other_key(parts, profile, keys)
+    generation = max((each.generation for each in found.backups), default=0)
+    known = parts.storage.known_generation(profile)
+    created_s = profile.last_created_s if continues and known else None
+    if same:
+        generation = max(generation, known) if created_s is None else known
+    elif created_s is not None:
+        generation = min(generation, known)  # the backups under a leaked key are gone
+    parts.manager.adopt(
+        key,
+        mode,
+        registration=registration,
+        generation=generation,
+        last_created_s=created_s,
+        moved=None if moved is None else "replaced",
+        **parts.storage.settings(),
+    )
+
+
+def _follows(parts: Parts, keys: Keys) -> bool:
+    """Whether these keys have replaced those of this device; if so, keep a link to them."""
+    profile = parts.history.learn_links(keys)
+    former = [each.keys for each in follow(profile.former, keys)]
+    if any(each.key_id.hex() == profile.key_id for each in former):
+        return True
+    current = parts.copies.current_keys(profile)
+    moved = None if current is None else replaced_keys.read_moved(parts.storage.open(), current)
+    if moved is None:
+        return False
+    # A leaked key has no link in the storage, so the keys in between may be unknown.
+    if moved.leaked or any(each.key_id == moved.key_id for each in (keys, *former)):
+        parts.manager.link(keys, leaked=moved.leaked)
+        return True
+    return False
+
+
+def _check_other_key(parts: Parts, profile: Profile, keys: Keys) -> None:
+    """Refuse to overwrite another key on this device if the storage has a backup of it.
+
+    This device may have the only copy of that key, if another device has replaced it in the
+    vault. A key that digits lock may be overwritten: the user has the digits.
+    """
+    if profile.mode == "digits":
+        return
+    current = parts.manager.stored_keys()
+    if current is None or current.key_id == keys.key_id:
+        return
+    if isinstance(profile.change, NewKey) and profile.change.key_id == keys.key_id.hex():
+        return  # the user has already decided to replace the current key with this one
+    found = parts.copies.catalog(current)
+    if found.backups or found.unreadable:
+        raise AlreadyEnabled(
+            f"this device has the key of another backup in the storage ({current.folder}),"
+            " perhaps the only copy: recover with another profile, or disable backups here"
+            " first if you don't need that backup"
+        )

@@ -1,0 +1,91 @@
+"""What a device knows of its backups and its key."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Literal
+
+from quorumvault.backup.format.keys import Keys
+from quorumvault.backup.key import replaced_keys
+from quorumvault.backup.key.changes import (
+    Disable,
+    Enable,
+    NewKey,
+    describe,
+    is_replacing_key,
+)
+from quorumvault.backup.series import KEEP_DAYS, Series
+from quorumvault.backup.storage.urls import parse_url
+
+if TYPE_CHECKING:
+    from quorumvault.backup.key.changes import Mode
+    from quorumvault.backup.key.lock_state import KeyLock
+    from quorumvault.backup.operations.parts import Parts
+
+
+@dataclass(frozen=True, slots=True)
+class Status:
+    """What this device knows of its backups.
+
+    Attributes:
+        mode: how the key is locked; off if there is no key.
+        generation: the number of this device's last backup. If it has made none, the number of the
+            newest backup that it has read, or 0.
+        last_created_s: when this device made that backup (Unix time); None if another one did.
+        key_present: the key store has the key; if not, recover it.
+        unfinished: a sentence about an interrupted change and its next step; None if there is none.
+        storage: the URL without credentials; None if unknown.
+        lock: whether the vault has the key under its password; None if no password locks it.
+        disabling: `disable` was interrupted: call it again, or `abandon` to keep backups on.
+        device: the name of this device in the storage; None before its first backup.
+        keep_days: how many days a backup is kept after a newer one has replaced it.
+        key_replaced: a newer key has replaced this one: recover it.
+        spare_digits: whether the digits that `show_digits` returned still belong to the key; None
+            if it was never called, or no password locks the key.
+
+    """
+
+    mode: Mode
+    generation: int
+    last_created_s: int | None
+    key_present: bool
+    unfinished: str | None
+    storage: str | None
+    lock: KeyLock | None = None
+    disabling: bool = False
+    device: str | None = None
+    keep_days: int = KEEP_DAYS
+    key_replaced: bool = False
+    spare_digits: Literal["valid", "outdated"] | None = None
+
+
+def status(parts: Parts, *, ask_vault: bool = False, ask_storage: bool = False) -> Status:
+    """Collect the status from the profile; see `Backup.status`."""
+    profile = parts.device.load()
+    change = profile.change
+    key = parts.key_store.load("current")
+    key_ids = {profile.key_id}
+    if isinstance(change, Enable | NewKey) and is_replacing_key(change):
+        key_ids.add(change.key_id)
+    url, options = parts.storage.location(profile)
+    series = Series(parts.device.folder).state
+    spare: Literal["valid", "outdated"] | None = None
+    if profile.mode == "password" and profile.spare_key_id is not None:
+        spare = "valid" if profile.spare_key_id == profile.key_id else "outdated"
+    replaced = profile.moved is not None
+    if ask_storage and key is not None and not replaced:
+        replaced = replaced_keys.read_moved(parts.storage.open(), Keys.of(key)) is not None
+    return Status(
+        mode=profile.mode,
+        generation=profile.generation,
+        last_created_s=profile.last_created_s,
+        key_present=key is not None and Keys.of(key).key_id.hex() in key_ids,
+        unfinished=describe(change),
+        storage=None if url is None else parse_url(url, options).safe_url,
+        lock=parts.manager.lock_state(profile, ask=ask_vault),
+        disabling=isinstance(change, Disable),
+        device=series.device or None,
+        keep_days=series.keep_days,
+        key_replaced=replaced,
+        spare_digits=spare,
+    )

@@ -1,0 +1,80 @@
+"""The arguments of `Backup`'s calls, as values that are passed down whole."""
+
+from __future__ import annotations
+
+import threading
+from dataclasses import dataclass, field
+from enum import StrEnum
+from typing import TYPE_CHECKING
+
+from msgspec import Struct
+
+from quorumvault.backup.progress import SILENT
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+    from os import PathLike
+    from pathlib import Path
+
+    from quorumvault.backup.progress import Progress
+
+
+class Check(StrEnum):
+    """Which chunks are read back before a backup counts as complete."""
+
+    NEW = "new"
+    """Read back chunks that are not yet in a complete backup; check only the size of the rest."""
+    ALL = "all"
+    """Read back every chunk of the new backup, and reread every file even if it is unchanged."""
+
+
+@dataclass(frozen=True)
+class CreateOptions:
+    """What to back up, and how. Each field is the argument of `Backup.create` with that name."""
+
+    paths: Sequence[str | PathLike[str]]
+    exclude: Sequence[str] = ()
+    skip_unreadable: bool = False
+    keep_days: int | None = None
+    drop: Sequence[str | PathLike[str]] = ()
+    new_disk: bool = False
+    check: Check = Check.NEW
+
+
+class Selector(Struct, frozen=True, forbid_unknown_fields=True):
+    """Which backup to read; by default the newest. A restore saves it in order to resume later.
+
+    Attributes:
+        generation: the backup with this number.
+        at_s: the last backup started at or before this Unix time.
+        device: the name of the device whose backup to use.
+
+    """
+
+    generation: int | None = None
+    at_s: float | None = None
+    device: str | None = None
+
+    @property
+    def is_newest(self) -> bool:
+        """Whether it asks for the newest backup, not for a number or a time."""
+        return self.generation is None and self.at_s is None
+
+
+@dataclass(frozen=True)
+class RestoreOptions:
+    """What to restore, and where to; see `Backup.restore`."""
+
+    target: Path
+    only: Sequence[str]
+    missing: bool
+    selector: Selector
+
+
+@dataclass(frozen=True)
+class Controls:
+    """How a long call runs: in how many threads, who gets its progress, and what cancels it."""
+
+    threads: int | None = None
+    progress: Progress = SILENT
+    stop: threading.Event = field(default_factory=threading.Event)
