@@ -99,12 +99,8 @@ class Known:
 class Catalog:
     """The backups of all devices, under one key and under the keys that it has replaced.
 
-    Args:
-        storage: holds the backups.
-        keys: derived from the backup key.
-        former: replaced keys to include even if the storage has no link to them.
-        expected: the newest manifests of this device, to ask for even if the listing lacks them.
-        threads: threads that read manifests.
+    The `former` keys are included even if the storage has no link to them. The `expected`
+    manifests are asked for by name, even if the listing lacks them.
 
     Attributes:
         all_keys: `keys`, then the former ones.

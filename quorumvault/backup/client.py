@@ -84,7 +84,7 @@ class Backup:
         place = ProfileStorage(profile, storage, storage_options)
         store = FileKeyStore(profile.folder) if key_store is None else key_store
         lazy_vault = LazyVault(vault, profile.vault_file)
-        copies = Copies(profile, store, place.open)
+        copies = Copies(profile, store, place)
         manager = KeyManager(profile, store, lazy_vault, copies)
         history = KeyHistory(profile, place, copies, manager)
         self._parts = Parts(profile, store, lazy_vault, place, copies, manager, history, name)

@@ -8,7 +8,7 @@ complete, and no file of the user's was overwritten.
 
 from __future__ import annotations
 
-from quorumvault.backup.messages import Remedy, remedies_of
+from quorumvault.backup import messages
 from quorumvault.errors import PicklableError
 
 
@@ -16,9 +16,9 @@ class BackupError(PicklableError):
     """Base class of all errors here."""
 
     @property
-    def remedies(self) -> tuple[Remedy, ...]:
+    def remedies(self) -> tuple[messages.Remedy, ...]:
         """The steps that the message advises, each with a code and fields."""
-        return remedies_of(self)
+        return messages.remedies_of(self)
 
 
 class Cancelled(BackupError):

@@ -238,9 +238,7 @@ class _Run:
                 tree.discard(compress(entries(), (not wanted for wanted in plan.wanted)))
             plan.check_space(descriptor, staging.tree_usage()[1] if staging.resumed else 0)
             self.controls.progress.phase("restore", totals.bytes)
-            fetcher = Fetcher(
-                catalog.storage, backup.keys, tree, self.controls.progress, self.controls.stop
-            )
+            fetcher = Fetcher(catalog.storage, backup.keys, tree, self.controls)
             fetcher.run(compress(entries(), plan.wanted), catalog.threads)
             tree.finish_folders(plan.merged)
         refused = differences.counts[Difference.SYMLINK_NOT_RESTORED]

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from quorumvault.backup.archiver.databases import is_database, may_be_database
+from quorumvault.backup.archiver.entry_builder import EntryBuilder
 from quorumvault.backup.archiver.schedule import is_bulk
 from quorumvault.backup.archiver.source_file import (
     ChangedError,
@@ -33,16 +34,15 @@ from quorumvault.backup.format.entries import CONTENT_BYTES, File
 from quorumvault.backup.threads import check_stop
 
 if TYPE_CHECKING:
-    import threading
-    from collections.abc import Callable, Iterator
+    from collections.abc import Iterator
 
     from quorumvault.backup.archiver.chunk_index import ChunkIndex
     from quorumvault.backup.archiver.databases import Databases
-    from quorumvault.backup.archiver.entry_builder import EntryBuilder
     from quorumvault.backup.archiver.schedule import Schedule
     from quorumvault.backup.archiver.upload import Uploads
     from quorumvault.backup.archiver.walk import Found, Walk
     from quorumvault.backup.format.entries import Chunk, Entry
+    from quorumvault.backup.options import Controls
 
 SMALL_BYTES: Final = 524_288
 """Largest file that is packed with others; a larger one has chunks of its own."""
@@ -66,17 +66,8 @@ RETRY_AFTER_S: Final = 0.1
 class Chunker:
     """Turns what a walk finds into entries, and uploads their chunks.
 
-    Args:
-        walk: the files and folders.
-        known: earlier entries under the same key; files that are unchanged since are not read.
-        index: finds stored chunks.
-        uploads: stores new ones.
-        builder: completes the entries.
-        databases: checks that databases are consistent with their logs.
-        schedule: decides what is left to a later pass.
-        stop: set it to cancel.
-        advance: called with the number of bytes done.
-
+    `known` has the entries of an earlier backup or pass under the same key. A file that has not
+    changed since then is not read again.
     """
 
     def __init__(
@@ -86,22 +77,20 @@ class Chunker:
         *,
         index: ChunkIndex,
         uploads: Uploads,
-        builder: EntryBuilder,
         databases: Databases,
         schedule: Schedule,
-        stop: threading.Event,
-        advance: Callable[[int], None],
+        controls: Controls,
     ) -> None:
         self._walk = walk
         self._found = _with_unchanged(walk, known)
         self._ahead: deque[tuple[Found, File | None]] = deque()
         self._index = index
         self._uploads = uploads
-        self._builder = builder
+        self._builder = EntryBuilder()
         self._databases = databases
         self._schedule = schedule
-        self._stop = stop
-        self._advance = advance
+        self._stop = controls.stop
+        self._advance = controls.progress.advance
         self._pack: bytearray | None = None
         self._pack_bytes = 0
         self._pack_entries = 0

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Final
 from quorumvault.backup.archiver.carry_over import Comparison
 from quorumvault.backup.archiver.chunker import Chunker
 from quorumvault.backup.archiver.databases import Databases
-from quorumvault.backup.archiver.entry_builder import EntryBuilder
 from quorumvault.backup.archiver.upload import Uploads
 from quorumvault.backup.errors import Damaged
 from quorumvault.backup.format.entries import Chunk
@@ -106,11 +105,9 @@ class Passes:
                 unchanged,
                 index=index,
                 uploads=uploads,
-                builder=EntryBuilder(),
                 databases=databases,
                 schedule=self._schedule,
-                stop=self._controls.stop,
-                advance=self._controls.progress.advance,
+                controls=self._controls,
             )
 
             def copy(file: File) -> File | None:

@@ -35,11 +35,8 @@ def store_gate(catalog: Catalog) -> None:
 class Publisher:
     """Changes the manifests of one device.
 
-    Args:
-        history: the device's earlier backups.
-        index: the chunks of the new backup.
-        key_is_locked: the owner can recover this key, so its backups replace those of former keys.
-        stop: set it to cancel.
+    A backup replaces those under former keys only if `key_is_locked`, which means that the owner
+    can recover its key.
 
     Attributes:
         sizes: the size of each manifest that was stored.
@@ -97,16 +94,10 @@ class Publisher:
         named = named_for_removal(storage, self._catalog.keys)
         self._index.unusable |= named
         safe = set() if standing is None else self._history.lists.chunks(standing)
-        missing = self._missing(chunks - safe)
+        missing = missing_chunks(self._catalog, chunks - safe, self._stop)
         if standing is not None and storage.size(standing.name) is None:
-            missing |= self._missing(chunks & safe)
+            missing |= missing_chunks(self._catalog, chunks & safe, self._stop)
         return missing | {chunk for chunk in chunks if (chunk.id, chunk.copy) in named}
-
-    def _missing(self, chunks: set[Chunk]) -> set[Chunk]:
-        catalog = self._catalog
-        return missing_chunks(
-            catalog.storage, catalog.keys, sorted(chunks), threads=catalog.threads, stop=self._stop
-        )
 
     # ------------------------------------------------------------ removing
 

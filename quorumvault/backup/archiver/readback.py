@@ -19,10 +19,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection
 
     from quorumvault.backup.archiver.chunk_index import ChunkIndex
+    from quorumvault.backup.catalog import Catalog
     from quorumvault.backup.format.entries import Chunk
-    from quorumvault.backup.format.keys import Keys
     from quorumvault.backup.options import Controls
-    from quorumvault.backup.storage import Storage
 
 BATCH_BYTES: Final = 50_331_648
 
@@ -54,29 +53,16 @@ def damaged_chunks(
     return damaged
 
 
-def missing_chunks(
-    storage: Storage,
-    keys: Keys,
-    chunks: Collection[Chunk],
-    *,
-    threads: int,
-    stop: threading.Event,
-) -> set[Chunk]:
-    """Ask for the size of each chunk; returns those that are missing or have another size.
-
-    Raises:
-        StorageError: the provider failed, so nothing is known.
-        Cancelled: `stop` is set.
-
-    """
+def missing_chunks(catalog: Catalog, chunks: set[Chunk], stop: threading.Event) -> set[Chunk]:
+    """Ask for the size of each chunk; returns those that are missing or have another size."""
     missing: set[Chunk] = set()
 
     def check(chunk: Chunk) -> None:
         check_stop(stop)
-        if not has_chunk(storage, keys, chunk):
+        if not has_chunk(catalog.storage, catalog.keys, chunk):
             missing.add(chunk)
 
-    run_all(chunks, check, min(threads, len(chunks)))
+    run_all(sorted(chunks), check, min(catalog.threads, len(chunks)))
     return missing
 
 
@@ -84,8 +70,7 @@ class BackgroundReadback:
     """Syncs uploaded chunks in a thread of its own, then has them read back.
 
     Args:
-        storage: where the chunks are.
-        keys: the keys to decrypt with.
+        index: has the storage and the keys.
         run: runs a task in some other thread, with a buffer of 4 MiB.
         fail: called with the error of a failed sync. The sync is not repeated, because a disk
             reports lost writes only once.
@@ -97,14 +82,13 @@ class BackgroundReadback:
 
     def __init__(
         self,
-        storage: Storage,
-        keys: Keys,
+        index: ChunkIndex,
         *,
         run: Callable[[Callable[[bytearray], None]], None],
         fail: Callable[[BaseException], None],
     ) -> None:
-        self._storage = storage
-        self._keys = keys
+        self._storage = index.storage
+        self._keys = index.keys
         self._run = run
         self._fail = fail
         self._changed = threading.Condition()

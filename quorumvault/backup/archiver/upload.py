@@ -34,15 +34,15 @@ class Uploads:
 
     def __init__(self, index: ChunkIndex, *, threads: int, stop: threading.Event) -> None:
         self._index = index
-        self._storage = storage = index.storage
-        self._keys = keys = index.keys
+        self._storage = index.storage
+        self._keys = index.keys
         self._stop = stop
         self._failure: BaseException | None = None
         self._pool = ThreadPoolExecutor(threads, "upload")
         self._contents: queue.SimpleQueue[bytearray] = queue.SimpleQueue()
         self._objects: queue.SimpleQueue[bytearray] = queue.SimpleQueue()
         self._unallocated = threads + SPARE_BUFFERS
-        self._readback = BackgroundReadback(storage, keys, run=self._run, fail=self._fail)
+        self._readback = BackgroundReadback(index, run=self._run, fail=self._fail)
 
     def __enter__(self) -> Self:
         self._readback.start()

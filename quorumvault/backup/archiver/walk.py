@@ -82,15 +82,11 @@ class _Level:
 class Walk:
     """One walk over all sources; a context manager.
 
-    Args:
-        sources: from `resolve_sources`.
-        exclude: patterns of files and folders to leave out.
-        forbidden: folders that must not be in the backup, as for `resolve_sources`.
-        problems: receives what can't be read.
-        stop: set it to cancel.
+    `sources` are the result of `resolve_sources`, and `forbidden` is as for that function. What
+    can't be read is reported to `problems`.
 
     Attributes:
-        mount_points: those that the walk has entered.
+        mount_points: the mount points that the walk has entered.
 
     """
 

@@ -18,12 +18,12 @@ from quorumvault.backup.series import Series
 from quorumvault.backup.stored import parse_manifest_name
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Iterator, Sequence
 
     from quorumvault.backup.key.changes import NewKey
     from quorumvault.backup.key.device_profile import DeviceProfile, Profile
     from quorumvault.backup.key.key_store import KeyStore
-    from quorumvault.backup.storage import Storage
+    from quorumvault.backup.key.profile_storage import ProfileStorage
 
 UNKNOWN_DEVICE: Final = "(a device whose backups this one can't open)"
 
@@ -37,11 +37,9 @@ class Owners:
 
 
 class Copies:
-    """The storage of one profile, opened when it is needed; methods may raise StorageError."""
+    """The backups in the storage of one profile; the methods may raise StorageError."""
 
-    def __init__(
-        self, device: DeviceProfile, store: KeyStore, storage: Callable[[], Storage]
-    ) -> None:
+    def __init__(self, device: DeviceProfile, store: KeyStore, storage: ProfileStorage) -> None:
         self._device = device
         self._store = store
         self._storage = storage
@@ -49,7 +47,7 @@ class Copies:
     def catalog(self, keys: Keys, former: Sequence[Keys] = ()) -> Catalog:
         """The backups that these keys open."""
         expected = Series(self._device.folder).expected
-        return Catalog(self._storage(), keys, former=former, expected=expected)
+        return Catalog(self._storage.open(), keys, former=former, expected=expected)
 
     def has_backup(self, keys: Keys) -> bool:
         """Whether there is a complete backup under this key, not counting its former keys."""
@@ -83,7 +81,7 @@ class Copies:
     # ------------------------------------------------------------ turning off
 
     def owners(self, profile: Profile, key_ids: Sequence[str], device: str | None) -> Owners:
-        """Who has backups under these keys of the profile, or under their former keys."""
+        """Find out which devices have backups under these keys of the profile, or under their former keys."""
         held, series = self.held_keys(), Series(self._device.folder)
         known = [held[key_id] for key_id in key_ids if key_id in held]
         own: list[str] = []
@@ -100,7 +98,7 @@ class Copies:
                 isinstance(each.error, FutureVersion) for each in catalog.unreadable
             ):
                 others.append(UNKNOWN_DEVICE)
-        for key_id in set(key_ids) - held.keys():  # without the key, judge by object names
+        for key_id in set(key_ids) - held.keys():  # without the key, only the names can be read
             for name, generation in self._manifests(*folders_of(key_id)):
                 is_v1 = not name.startswith(folder_of(key_id))
                 wrote_v1 = is_v1 and profile.last_created_s and generation <= profile.generation
@@ -124,7 +122,7 @@ class Copies:
         """
         folders = folders_of(change.key_id)
         old = self.current_keys(profile)
-        moved = None if old is None else read_moved(self._storage(), old)
+        moved = None if old is None else read_moved(self._storage.open(), old)
         if (moved is not None and moved.key_id.hex() == change.key_id) or (
             any(self._manifests(*folders))
             and (
@@ -142,7 +140,7 @@ class Copies:
             )
             raise DeviceStateError(message)
         for folder in folders:
-            delete_key_folder(self._storage(), folder)
+            delete_key_folder(self._storage.open(), folder)
 
     def discard(self, folders: Sequence[str]) -> int:
         """Delete the folders of keys that this device has given up, unless others write there."""
@@ -153,7 +151,7 @@ class Copies:
             else:
                 needed = self._has_foreign(folder.key_id)
             if not needed and folder.key_id not in held:
-                deleted += delete_key_folder(self._storage(), folder.name)
+                deleted += delete_key_folder(self._storage.open(), folder.name)
         return deleted
 
     def _has_foreign(self, key_id: str) -> bool:
@@ -162,7 +160,7 @@ class Copies:
 
     def _manifests(self, *folders: str) -> Iterator[tuple[str, int]]:
         for folder in folders:
-            for stored in self._storage().list(f"{folder}/manifests/"):
+            for stored in self._storage.open().list(f"{folder}/manifests/"):
                 parsed = parse_manifest_name(stored.name)
                 if parsed is not None and parsed[0] < IMPLAUSIBLE_GENERATION:
                     yield stored.name, parsed[0]

@@ -17,13 +17,7 @@ if TYPE_CHECKING:
 
 
 class LazyVault:
-    """Makes the vault's client at the first `open`, and closes it.
-
-    Args:
-        make: makes the client with the given path as its state file; None if there is no vault.
-        state_file: that path.
-
-    """
+    """Calls `make(state_file)` at the first `open`; `make` is None if there is no vault."""
 
     def __init__(self, make: VaultMaker | None, state_file: Path) -> None:
         self._make = make

@@ -142,13 +142,7 @@ def judge(
 
 
 def describe_lock(answer: LastAnswer | str | None, last: LastAnswer | None) -> KeyLock:
-    """The state of the lock, for the user.
-
-    Args:
-        answer: the result of `ask_vault`; None if the vault was not asked.
-        last: the answer before that.
-
-    """
+    """Describe the result of `ask_vault`; if the vault did not answer, use its `last` answer."""
     if isinstance(answer, LastAnswer):
         return KeyLock(answer.answer, answer.at_s, WARNINGS.get(answer.answer))
     if last is None:

@@ -349,10 +349,8 @@ class KeyManager(KeySteps):
     def lock_state(self, profile: Profile, *, ask: bool) -> KeyLock | None:
         """Whether the vault has the key under its password; None if no password locks the key.
 
-        Args:
-            profile: as saved; it need not be locked.
-            ask: ask the vault, for a few seconds at most; otherwise return what it last said.
-
+        With `ask` the vault is asked, for a few seconds at most; otherwise its last answer is used.
+        The profile need not be locked.
         """
         if profile.mode != "password":
             return None

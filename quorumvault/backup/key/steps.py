@@ -48,15 +48,7 @@ if TYPE_CHECKING:
 
 
 class KeySteps:
-    """The steps; `KeyManager` adds the calls that start changes.
-
-    Args:
-        device: the profile, locked by the caller during every call.
-        store: the key store.
-        vault: the vault, if there is one.
-        copies: the backups in the storage.
-
-    """
+    """The steps that `KeyManager` builds on. The caller locks the profile during every call."""
 
     def __init__(
         self, device: DeviceProfile, store: KeyStore, vault: LazyVault, copies: Copies
@@ -116,8 +108,7 @@ class KeySteps:
     def finish_pending(self, *, strict: bool = True) -> Profile:
         """Finish an unfinished change, unless it needs the user; returns the profile.
 
-        Args:
-            strict: raise the vault's errors; otherwise ignore them if the current key is usable.
+        Unless `strict` is set, errors of the vault are ignored while the current key is usable.
 
         Raises:
             VaultError: the vault refused or could not be reached.
@@ -176,12 +167,8 @@ class KeySteps:
     def active_registration(self, profile: Profile, *, replace_record: bool) -> str | None:
         """The vault's active registration, which a new one may replace.
 
-        Args:
-            profile: as saved.
-            replace_record: allow replacing the key of another device.
-
         Raises:
-            AlreadyEnabled: the vault holds a key that is not ours.
+            AlreadyEnabled: the vault holds another device's key, and `replace_record` is not set.
             VaultError: see quorumvault.errors.
 
         """
@@ -198,10 +185,7 @@ class KeySteps:
     ) -> tuple[str, ...]:
         """Lock the key of this change with a password, and finish it; returns `Secured.doubts`.
 
-        Args:
-            profile: as saved.
-            change: its `before` is the result of `active_registration`.
-            password: as the user typed it.
+        `change.before` must be the result of `active_registration`.
 
         Raises:
             VaultError: see quorumvault.errors.

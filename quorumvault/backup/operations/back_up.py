@@ -129,7 +129,7 @@ def under_new_key(
 
 
 def _under_key(parts: Parts, keys: Keys, options: CreateOptions, controls: Controls) -> Made:
-    """Make one backup under the current key or the next one."""
+    """Make one backup under these keys, which are the current or the new ones."""
     profile = parts.history.learn_links(keys)
     storage, former = parts.storage.open(), follow(profile.former, keys)
     is_current = keys.key_id.hex() == profile.key_id

@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
     from quorumvault.backup.format.entries import Chunk, Entry
     from quorumvault.backup.format.keys import Keys
-    from quorumvault.backup.progress import Progress
+    from quorumvault.backup.options import Controls
     from quorumvault.backup.restorer.tree import Tree
     from quorumvault.backup.storage import Storage
 
@@ -78,16 +78,14 @@ class _CachedChunk(ThreadBuffer):
 
 
 class Fetcher:
-    """Writes entries of one backup into a tree; `progress` receives the bytes of the files."""
+    """Writes entries of one backup into a tree, and reports their bytes as progress."""
 
-    def __init__(
-        self, storage: Storage, keys: Keys, tree: Tree, progress: Progress, stop: threading.Event
-    ) -> None:
+    def __init__(self, storage: Storage, keys: Keys, tree: Tree, controls: Controls) -> None:
         self._storage = storage
         self._keys = keys
         self._tree = tree
-        self._progress = progress
-        self._stop = stop
+        self._progress = controls.progress
+        self._stop = controls.stop
         self._cache = _CachedChunk()
         self._jobs: OrderedDict[Chunk, _Job] = OrderedDict()  # jobs still collecting parts
         self._latest: _Job | None = None

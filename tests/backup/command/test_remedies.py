@@ -85,4 +85,4 @@ def test_the_options_of_a_backup_are_the_arguments_of_create():
     """The command line passes them to `Backup.create` by name."""
     arguments = [*inspect.signature(Backup.create).parameters]
     names = [each.name for each in fields(CreateOptions)]
-    assert arguments == ["self", *names, "threads", "progress", "stop"]
+    assert arguments == ["self", *names, "workers", "progress", "stop"]

@@ -352,7 +352,7 @@ def test_a_database_in_use_is_reported_how_to_be_backed_up(storage, tmp_path, me
     database.execute("PRAGMA synchronous = OFF")
     database.execute("CREATE TABLE message (text TEXT)")
     meddle(lambda: database.execute("INSERT INTO message VALUES ('hello')"), 4)
-    with pytest.raises(SourceChanged, match=r"SQLite database in use.*\.backup COPY"):
+    with pytest.raises(SourceChanged, check=advises(r"SQLite database in use.*\.backup COPY")):
         back_up(storage, KEYS, [place])
     copy = tmp_path / "copy.db"
     snapshot = sqlite3.connect(copy)

@@ -9,6 +9,7 @@ import pytest
 from quorumvault.backup import errors
 from quorumvault.backup.format.keys import Keys
 from tests.support.backup import second_writer
+from tests.support.backup.calls import advises
 from tests.support.backup.phones import MESSAGES, PASSWORD, World, restored
 
 OLD, NEW = bytes(range(32)), bytes(range(1, 33))
@@ -48,7 +49,7 @@ def old_phone(world, *keys, **fields):
 
 
 def test_there_is_nothing_to_test_a_password_against(world):
-    with pytest.raises(errors.NoVerifier, match="backup recover"):
+    with pytest.raises(errors.NoVerifier, check=advises("backup recover")):
         old_phone(world, OLD, mode="password").check_password("any")
 
 

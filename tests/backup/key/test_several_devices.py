@@ -12,6 +12,7 @@ from quorumvault import errors as vault_errors
 from quorumvault.backup import errors
 from quorumvault.backup.format.keys import Keys
 from quorumvault.backup.operations import back_up
+from tests.support.backup.calls import advises
 from tests.support.backup.phones import MESSAGES, OTHER_PASSWORD, PASSWORD, World, restored, whole
 from tests.support.backup.storage_servers import s3_options
 
@@ -198,7 +199,7 @@ def test_other_devices_go_on_and_take_a_new_key_with_their_series(world, phone, 
         assert codes(phone.new_key([world.data], password=OTHER_PASSWORD)) == ["old-backups-stay"]
     assert codes(tablet.create([world.data])) == ["key-replaced"]
     assert joined(world, password=OTHER_PASSWORD).verify(device="tablet").files == 2
-    with pytest.raises(errors.KeyReplaced, match="backup recover"):
+    with pytest.raises(errors.KeyReplaced, check=advises("backup recover")):
         tablet.new_key([world.data], password=PASSWORD)
     assert not tablet.recover_with_password(OTHER_PASSWORD).key_replaced
     assert codes(tablet.create([world.data])) == []
@@ -229,7 +230,7 @@ def test_a_leaked_key_and_its_former_ones_open_nothing_and_stop_other_devices(wo
     with pytest.raises(errors.KeyReplaced):
         world.phone("third").recover_with_digits(first.hex())
     for device in (phone, tablet):
-        with pytest.raises(errors.KeyReplaced, match="backup recover"):
+        with pytest.raises(errors.KeyReplaced, check=advises("backup recover")):
             device.create([world.data])
         with pytest.raises(errors.KeyReplaced):
             device.change_password(PASSWORD)
