@@ -77,7 +77,7 @@ def verify(
     backup = catalog.select(selector, known)
     with temporary_lists(storage, catalog.threads) as lists:
         try:
-            chunks = _Run(storage, lists, backup, controls).run(catalog.threads)
+            chunks = _Run(catalog, lists, backup, controls).run()
         except Damaged as error:
             raise explain_damage(catalog, lists, backup, error) from error
         return Verified(
@@ -95,9 +95,9 @@ class _Run:
     """One call of `verify`."""
 
     def __init__(
-        self, storage: Storage, lists: FileLists, backup: StoredBackup, controls: Controls
+        self, catalog: Catalog, lists: FileLists, backup: StoredBackup, controls: Controls
     ) -> None:
-        self._storage = storage
+        self._catalog = catalog
         self._lists = lists
         self._backup = backup
         self._progress = controls.progress
@@ -106,10 +106,10 @@ class _Run:
         self._pages = set(backup.manifest.pages)
         self._damaged: dict[Chunk, str] = {}  # the error message for each damaged chunk
 
-    def run(self, threads: int) -> set[Chunk]:
+    def run(self) -> set[Chunk]:
         """Check the pages, then the chunks of the files; returns both."""
         self._progress.phase("read", _object_bytes(self._pages))
-        run_all(self._pages, self._check, threads)
+        run_all(self._pages, self._check, self._catalog.threads)
         try:
             chunks = {chunk for file in self._files() for chunk, _, _ in file.parts if chunk}
         except Damaged as error:
@@ -117,7 +117,7 @@ class _Run:
                 raise
             raise self._damage(len(self._pages), ()) from error
         self._progress.phase("check", _object_bytes(chunks))
-        run_all(chunks, self._check, threads)
+        run_all(chunks, self._check, self._catalog.threads)
         chunks |= self._pages
         if self._damaged:
             raise self._damage(len(chunks), self._files())
@@ -131,7 +131,9 @@ class _Run:
             raise Cancelled("cancelled; the objects that were not read yet may be damaged")
         keys = self._backup.keys
         try:
-            content = read_chunk(self._storage, keys, chunk, into=self._buffer.data, check_id=True)
+            content = read_chunk(
+                self._catalog.storage, keys, chunk, into=self._buffer.data, check_id=True
+            )
         except Damaged as error:
             self._damaged[chunk] = str(error)
         else:

@@ -81,7 +81,7 @@ class Copies:
     # ------------------------------------------------------------ turning off
 
     def owners(self, profile: Profile, key_ids: Sequence[str], device: str | None) -> Owners:
-        """Find out which devices have backups under these keys of the profile, or under their former keys."""
+        """Which devices have backups under these keys, or under the keys that they replaced."""
         held, series = self.held_keys(), Series(self._device.folder)
         known = [held[key_id] for key_id in key_ids if key_id in held]
         own: list[str] = []

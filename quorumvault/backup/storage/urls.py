@@ -8,7 +8,6 @@ secrets in a URL or an option out of every message (I11).
 from __future__ import annotations
 
 import contextlib
-import json
 import os
 import re
 from dataclasses import dataclass, field
@@ -22,7 +21,7 @@ from quorumvault_engines.inputs.values import parse_bool
 from quorumvault_engines.text import printable
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Mapping
 
 _NAME: Final = re.compile(
     r"[A-Za-z0-9_-][A-Za-z0-9._-]{0,199}(?:/[A-Za-z0-9_-][A-Za-z0-9._-]{0,199}){0,7}"
@@ -272,33 +271,6 @@ def absolute_url(url: str) -> str:
 def exact_url(url: str) -> str:
     """Append a slash if the URL ends in white space, so that `absolute_url` does not strip it."""
     return f"{url}/" if url[-1:].isspace() else url
-
-
-def parse_options(pairs: Iterable[str]) -> dict[str, object]:
-    """Parse options given as text: `KEY=TEXT`, or `KEY:=JSON` for numbers, booleans and objects.
-
-    Raises:
-        StorageError: neither form; the message leaves the value out, it may be a secret.
-
-    """
-    options: dict[str, object] = {}
-    for pair in pairs:
-        key, equals, value = pair.partition("=")
-        as_json = key.endswith(":")
-        key = key.removesuffix(":")
-        if not equals or not key.isidentifier():
-            raise StorageError("a storage option is KEY=TEXT or KEY:=JSON")
-        if as_json:
-            try:
-                options[key] = json.loads(value)
-            except ValueError as error:
-                raise StorageError(
-                    f"the value of the storage option {key} is not valid JSON; for a text write"
-                    f" {key}=…"
-                ) from error
-        else:
-            options[key] = value
-    return options
 
 
 def _folder(url: str, has_protocol: bool, options: dict[str, object]) -> StorageUrl:  # noqa: FBT001

@@ -23,14 +23,13 @@ from msgspec import Struct
 from quorumvault import _files
 from quorumvault.backup.errors import DeviceStateError, StorageError
 from quorumvault.backup.storage import urls
-from quorumvault.backup.storage.urls import parse_options
 from quorumvault.cli.backup.advice import with_advice
 from quorumvault_engines import durable_file
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.files import read_text
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Iterable, Iterator, Sequence
 
 FILE: Final = "app-settings.json"
 FORMAT: Final = 1
@@ -167,6 +166,33 @@ def option_values(options: Sequence[str]) -> dict[str, object]:
         return urls.with_booleans(parse_options(map(_from_file, options)), "--storage-option")
     except InputError as error:
         raise typer.BadParameter(str(error)) from error
+
+
+def parse_options(pairs: Iterable[str]) -> dict[str, object]:
+    """Parse options given as text: `KEY=TEXT`, or `KEY:=JSON` for numbers, booleans and objects.
+
+    Raises:
+        StorageError: an option has neither form. The message omits its value, which may be secret.
+
+    """
+    options: dict[str, object] = {}
+    for pair in pairs:
+        key, equals, value = pair.partition("=")
+        as_json = key.endswith(":")
+        key = key.removesuffix(":")
+        if not equals or not key.isidentifier():
+            raise StorageError("a storage option is KEY=TEXT or KEY:=JSON")
+        if as_json:
+            try:
+                options[key] = json.loads(value)
+            except ValueError as error:
+                raise StorageError(
+                    f"the value of the storage option {key} is not valid JSON; for a text write"
+                    f" {key}=…"
+                ) from error
+        else:
+            options[key] = value
+    return options
 
 
 def _from_file(option: str) -> str:

@@ -13,6 +13,7 @@ import trustme
 from quorumvault.backup.errors import StorageDenied, StorageError, StorageUnreachable
 from quorumvault.backup.storage.drive.settings import is_confidential
 from quorumvault.backup.storage.urls import parse_url, same_storage
+from tests.support.backup.calls import advises
 from tests.support.backup.drive_server import ACCOUNT, SIGN_IN, refusal, served_drive
 from tests.support.backup.storage_servers import answers, proxied, sends
 
@@ -26,7 +27,7 @@ def drive():
 @contextlib.contextmanager
 def fails(error: type[Exception], match: str):
     """Expects an error that has no secret, not even in its causes."""
-    with pytest.raises(error, match=match) as caught:
+    with pytest.raises(error, check=advises(match)) as caught:
         yield
     assert "SECRET" not in "".join(traceback.format_exception(caught.value, limit=0))
 

@@ -10,8 +10,8 @@ import typer
 
 from quorumvault.backup.errors import StorageError
 from quorumvault.backup.storage import Storage
-from quorumvault.backup.storage.urls import parse_options, parse_url
-from quorumvault.cli.backup.saved_settings import check_url
+from quorumvault.backup.storage.urls import parse_url
+from quorumvault.cli.backup.saved_settings import check_url, parse_options
 
 SECRETS = {
     "secret": "her-s3-secret",
