@@ -271,7 +271,7 @@ class Catalog:
         """The newest matching backup; finished backups take priority over unfinished ones.
 
         Raises:
-            NoBackup, WrongKey: there is none; the message says what there is.
+            NoBackup, WrongKey: no backup matches; the message says what the storage holds.
             RolledBack: the storage hides a newer one; only if the newest backup is selected.
             Damaged, FutureVersion: a manifest that may be the wanted one does not decrypt.
 
@@ -329,7 +329,7 @@ class Catalog:
             self._raise_hidden(backup, max(hidden))
 
     def _check_own(self, backup: StoredBackup, series: bytes | None, known_generation: int) -> None:
-        """Detect that this device's newest backup is missing, even if others have newer ones."""
+        """Raise if this device's newest backup is missing, even if other devices have newer ones."""
         is_own = self.series_of(backup) == series and backup.manifest.finished
         newest = backup.generation if is_own else 0
         there = {each.name for each in self.backups}

@@ -152,7 +152,7 @@ class _Run:
     def complete_earlier(
         self, keys: Sequence[Keys], backup: StoredBackup | None = None
     ) -> Restored | None:
-        """Finish the moves of killed calls; return a result if one of them matches this call.
+        """Finish restores that were killed while moving files; returns this call's, if any.
 
         Raises:
             TargetExists, TargetRefused: the moves are no longer possible. Files that were already

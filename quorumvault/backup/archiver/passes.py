@@ -83,7 +83,7 @@ class Passes:
         """Make a pass.
 
         Args:
-            known: the result of the pass or the backup before.
+            known: the result of the previous pass, or else the previous backup.
             lost: folders to carry over.
             add_moved: keep the entries of `known` that this pass does not find.
 

@@ -40,7 +40,7 @@ class Problems:
 
     Args:
         sources: the full path of each top entry, by its name.
-        first: the device has no backup yet.
+        first: whether this is the first backup of the device.
         skip: leave out what can't be read.
 
     Attributes:
@@ -72,7 +72,7 @@ class Problems:
         self.found[path] = self.lost(path, "missing")
 
     def lost(self, path: Path, reason: Reason) -> Problem:
-        """The problem of a folder whose files are not there."""
+        """Describe a folder whose files are missing, and are therefore carried over."""
         why, advice = {
             "missing": ("was not there", "connect it and run this again"),
             "empty": ("had no files", "connect or restore it and run this again"),

@@ -79,7 +79,7 @@ class Publisher:
 
     def _store(self, backup: StoredBackup) -> bytes:
         self._series.announce(backup.name)
-        self._catalog.storage.sync()  # also covers chunks of a killed run, which were read back
+        self._catalog.storage.sync()  # a killed run may have left chunks that are not synced
         obj = write_document(self._catalog.storage, backup.keys, backup.name, backup.manifest)
         self.sizes.append(len(obj))
         return obj

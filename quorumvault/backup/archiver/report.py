@@ -40,7 +40,7 @@ class Report:
         self._earlier_patterns = history.series.state.patterns
 
     def remember(self) -> None:
-        """Record what the next backup compares with; it is saved when old backups are removed."""
+        """Note the patterns and carried-over paths in the series, for the next backup's report."""
         state, carried = self._history.series.state, self._comparison.carried
         state.patterns = tuple(map(os.fsencode, self._scope.exclude.patterns))
         state.carried = tuple((each.path, carried[each.path]) for each in self.kept_paths())
@@ -132,7 +132,7 @@ class Report:
         yield from self._history.notices
 
     def _excluded_sources(self) -> Iterator[Notice]:
-        """Warn each time about an excluded source, because its last copy will expire."""
+        """Warn about an excluded source in every backup, because its last copy will expire."""
         for source in self._scope.sources:
             if not source.optional and self._scope.exclude.matches(
                 (source.name,),

@@ -221,7 +221,7 @@ class Run:
         return StoredBackup(self._index.keys, name, 0, manifest)
 
     def _checkpoint(self) -> None:
-        """Store the files so far as an unfinished backup, which also reserves all other chunks."""
+        """Store an unfinished backup that lists the files so far and reserves the other chunks."""
         files = {"pages": self._consistent.pages, "totals": self._consistent.totals}
         listed = self._history.lists.chunks(self._backup(**files))
         if not all(self._index.find(chunk) == chunk for chunk in listed):

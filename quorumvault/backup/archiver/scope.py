@@ -31,7 +31,7 @@ class Scope:
     Attributes:
         sources: the sources to walk.
         locations: the full path of each top entry, by its name; only the name if that is unknown.
-        not_named: earlier sources that are carried over.
+        not_named: sources of earlier backups that were not named this time, and are carried over.
         carried: how many files the last backup carried over, by path; 0 if that is unknown.
         unknown_drops: paths of `drop` that are in no source.
 
@@ -127,7 +127,7 @@ class Scope:
         return any(is_within(path, dropped) for dropped in self._dropped)
 
     def _takes_over(self, above: Source, earlier: bytes, history: History) -> bool:
-        """Whether a source covers all that was backed up of an earlier source inside it."""
+        """Whether the source `above` covers every file of an earlier source that lies inside it."""
         top = (above.name, *earlier[len(above.path) :].split(b"/")[1:])
         if any(
             self.exclude.matches(top[:end], above.parent, folder=True) for end in range(1, len(top))

@@ -1,4 +1,4 @@
-"""Finds out whose backups are in the storage and under which key, before the key changes."""
+"""Finds out which devices have backups under which key, before a key is changed or deleted."""
 
 from __future__ import annotations
 

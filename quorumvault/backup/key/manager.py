@@ -100,7 +100,7 @@ class KeyManager(KeySteps):
         pending = self._device.load().change
         profile = self.finish_pending()
         if profile.mode == "password" and isinstance(pending, Enable):
-            # An interrupted call succeeded, with the password typed then: replace it.
+            # An interrupted call has just been finished with its own password: set the new one.
             return self.change_password(password)
         if profile.mode != "off":
             raise AlreadyEnabled(
@@ -257,7 +257,7 @@ class KeyManager(KeySteps):
         return ()
 
     def abandon(self) -> Profile:
-        """Give up a change that needs the user, or that can't be finished; returns the profile.
+        """Give up a change that needs the user or can't be finished; returns the profile.
 
         Raises:
             VaultError: the vault could not be asked whether the change is complete already, or it
@@ -271,7 +271,7 @@ class KeyManager(KeySteps):
             if isinstance(change, NewKey) and change.how == "password":
                 active = self._vault.open().status().registration_id
                 if (active and active.hex()) != change.before:
-                    raise  # the vault no longer has the current key, which would have no lock
+                    raise  # the vault no longer has the current key, so the new key must stay
             if self._vault.has_pending_registration():
                 self._vault.open().abandon_registration()
             self._undo(self._device.load())
@@ -359,7 +359,7 @@ class KeyManager(KeySteps):
         return describe_lock(answer, profile.vault_answer)
 
     def check_lock(self) -> KeyLock | None:
-        """Ask the vault as `lock_state` does; save its answer, and a newer registration."""
+        """Ask the vault as `lock_state` does, and save its answer and its registration id."""
         profile = self._device.load()
         if profile.mode != "password":
             return None

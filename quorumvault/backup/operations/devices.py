@@ -63,7 +63,7 @@ class Disabled:
         kept: folders that remain in the storage. Without the vault's record, only the 64 digits
             open them.
         others: the other devices that have backups there.
-        notices: what stays, and why; show them to the user.
+        notices: explain what was not deleted, and why; show them to the user.
 
     """
 
@@ -182,7 +182,7 @@ def _stored_folders(parts: Parts, change: Disable) -> tuple[str, ...]:
     profile = parts.device.load()
     stored = {folder.name for folder in list_folders(parts.storage.open())}
     stored.update(
-        name.partition("/")[0]  # an outdated listing may lack it
+        name.partition("/")[0]  # an outdated listing may lack the newest backup's folder
         for name in Series(parts.device.folder).expected[-1:]
         if parts.storage.open().size(name) is not None
     )

@@ -1,4 +1,4 @@
-"""Reads backups with the key of this device, and with what it knows about the newest one."""
+"""Lists, verifies and restores backups with the key of this device."""
 
 from __future__ import annotations
 
@@ -69,8 +69,8 @@ def _known(parts: Parts, profile: Profile) -> Known:
 def _remember(parts: Parts, profile: Profile, generation: int) -> None:
     """Save the generation of a backup that was read, so that an older one is refused later.
 
-    Skipped once this device has made a backup, because other devices may remove theirs at any
-    time.
+    A device that has made a backup remembers only its own backups, because other devices may
+    remove theirs at any time.
     """
     if profile.last_created_s is not None or not parts.storage.is_saved(profile):
         return
