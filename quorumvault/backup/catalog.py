@@ -329,7 +329,7 @@ class Catalog:
             self._raise_hidden(backup, max(hidden))
 
     def _check_own(self, backup: StoredBackup, series: bytes | None, known_generation: int) -> None:
-        """Raise if this device's newest backup is missing, even if other devices have newer ones."""
+        """Raise if this device's newest backup is missing, even if others have newer backups."""
         is_own = self.series_of(backup) == series and backup.manifest.finished
         newest = backup.generation if is_own else 0
         there = {each.name for each in self.backups}
