@@ -66,7 +66,7 @@ class Trails:
         """Export the trails once they reach these log indices; return what is wrong. Blocks."""
         deadline = time.monotonic() + COMPLETE_S
         while True:
-            reader = Reader([], self._connection, None)
+            reader = Reader([], self._connection, None, report=lambda _: None)
             verifier = Verifier(reader.authorities([]))
             self.exported = [data for _, data in reader.rows()]
             for data in self.exported:

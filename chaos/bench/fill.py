@@ -39,7 +39,7 @@ from hsm.provisioning import with_token
 from node.config import node_toml
 from node.config.hsm_settings import hsm_settings
 from quorumvault import _sealing
-from quorumvault.cli.hsm import seat_of
+from quorumvault.admin.seats import seat_of
 from quorumvault_engines import _engines, identifiers
 from quorumvault_engines.encoding import enc, u32, u64
 

@@ -35,7 +35,7 @@ from chaos.process.workers import processes_of, with_workers
 from chaos.wan import DATA_CENTERS, Wan
 from cluster.membership.cluster_file import NodeEntry, split_address
 from cluster.types import NodeId, Seat
-from quorumvault.admin import create
+from quorumvault.admin import create as creation
 from quorumvault_engines.durable_file import replace_file
 
 if TYPE_CHECKING:
@@ -256,9 +256,9 @@ class ProcessCluster:
         *,
         name: str = "demo",
         wan: str = "europe",
-        shards: int = create.DEFAULT_SHARDS,
-        limit: int = create.DEFAULT_LIMIT,
-        grace_s: int = create.DEFAULT_GRACE_S,
+        shards: int = creation.DEFAULT_SHARDS,
+        limit: int = creation.DEFAULT_LIMIT,
+        grace_s: int = creation.DEFAULT_GRACE_S,
         witness: bool = False,
         settings: str = "",
         workers: Sequence[int] = (),
@@ -306,7 +306,7 @@ class ProcessCluster:
         names = DATA_CENTERS["europe" if wan == "none" else wan]
         entries = [self._entry(number, names[number - 1]) for number in range(1, SEATS + 1)]
         say("drawing the vault's keys: ten OPRF keys, one identity, one seal; SLIP-39 shares")
-        created = create.create_cluster(
+        created = creation.create_cluster(
             root / "cluster", name=name, nodes=entries, shards=shards, limit=limit, grace_s=grace_s
         )
         self.cluster_file = created.cluster
@@ -315,7 +315,7 @@ class ProcessCluster:
         self.cluster_id = str(created.cluster.cluster_id)
         tenant = Ed25519PrivateKey.generate()
         private = tenant.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
-        create.write_private(root / "tenant" / "private.pem", private)
+        creation.write_private(root / "tenant" / "private.pem", private)
         public = tenant.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
         (root / "tenant" / "public.pem").write_bytes(public)
         for entry in entries:
@@ -364,12 +364,12 @@ class ProcessCluster:
         """Initialise and provision one token with the operator commands."""
         node.token_dir.mkdir(mode=0o700)
         node.use_token_dir()
-        create.write_private(node.folder / "pin", secrets.token_hex(8).encode())
-        create.write_private(node.folder / "so-pin", secrets.token_hex(8).encode())
+        creation.write_private(node.folder / "pin", secrets.token_hex(8).encode())
+        creation.write_private(node.folder / "so-pin", secrets.token_hex(8).encode())
         custodians = []
         for custodian, mnemonic in enumerate(self.words[node.entry.seat][:3], start=1):
             path = node.folder / f"custodian-{custodian}.words"
-            create.write_private(path, mnemonic.encode() + b"\n")
+            creation.write_private(path, mnemonic.encode() + b"\n")
             custodians.append(path)
         cluster = self.root / "cluster"
         argv = [
@@ -436,7 +436,7 @@ class ProcessCluster:
         if self.cluster_file is None:
             raise ClusterError("the cluster is not created yet")
         folder = self.root / "cluster"
-        return create.connection(self.cluster_file) | {
+        return creation.connection(self.cluster_file) | {
             "ca_file": str(folder / "ca.pem"),
             "tenant": {
                 "iss": "demo",

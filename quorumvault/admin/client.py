@@ -43,7 +43,7 @@ READ_TIMEOUT_S: Final = 3.0
 CALL_TIMEOUT_S: Final = 10.0
 """A node answers a leadership transfer within 5 s, and a reload once it has read every file."""
 MAX_DETAIL: Final = 400
-"""Characters of a node's explanation that are shown."""
+"""A node's explanation of a refusal is cut to this many characters."""
 
 _ERRORS: Final[Mapping[int, type[AdminError]]] = {
     400: InvalidInputError,
@@ -83,18 +83,18 @@ class ClusterNode(NodeLocation):
 
     @property
     def name(self) -> str:
-        """`node 3 (paris)`."""
+        """The node's name in messages, such as `node 3 (paris)`."""
         return f"node {self.node} ({self.dc})"
 
 
 class CallRefused(Struct, frozen=True):
-    """A node refused a call: RFC 9457 problem details."""
+    """A node's refusal of a call, in the format of RFC 9457 (problem details)."""
 
     status: int = 0
     reason: str = field(default="", name="detail")
     code: str = ""
     leader: int = 0
-    """With code `not-leader`: the node that leads the shard; 0: unknown."""
+    """If the code is `not-leader`, the node that leads the shard, or 0 if that is unknown."""
 
 
 class _Endpoint(Struct):
@@ -159,7 +159,7 @@ def _read(path: Path) -> tuple[_ConnectionFile, list[ClusterNode]]:
 
 
 def operator_files(path: Path) -> tuple[UUID, Path, Path, Path]:
-    """The cluster id in a connection file, and its files: authorities, certificate and key."""
+    """Return a connection file's cluster id, and the paths of its CAs, certificate and key."""
     found, folder = _read(path)[0], folder_of(path)
     try:
         cluster_id = UUID(str(found.cluster_id))
@@ -220,7 +220,7 @@ class AdminClient:
         return cls(str(directory), nodes, context)
 
     def label(self, node: int) -> str:
-        """`node 3 (paris)`."""
+        """The node's name in messages, such as `node 3 (paris)`."""
         return self.nodes[node].name if node in self.nodes else f"node {node}"
 
     def require(self, node: int) -> None:
@@ -325,6 +325,11 @@ class AdminClient:
         return {
             node: status_of(node, answer) for node, answer in zip(self.nodes, answers, strict=True)
         }
+
+    def answering(self) -> dict[int, StatusReport]:
+        """Return the status of every node that answers."""
+        statuses = self.statuses().items()
+        return {node: status for node, status in statuses if not isinstance(status, Silent)}
 
     def overview(self) -> tuple[Overview, dict[int, StatusReport | Silent]]:
         """Judge the health of the cluster from the status of every node."""

@@ -1,4 +1,4 @@
-"""Creates a cluster, once, on an air-gapped machine (crypto.md, Ceremony). No node runs this code.
+"""Creates a cluster, once, on an air-gapped machine (crypto.md, Ceremony).
 
 It writes the files for the data centers and returns the SLIP-39 shares for the custodians, which
 it never writes::
@@ -14,7 +14,7 @@ it never writes::
 from __future__ import annotations
 
 import json
-import os
+import unicodedata
 import uuid
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
@@ -22,10 +22,24 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from cluster.levels import HIGHEST_LEVEL
-from cluster.membership.cluster_file import ClusterFile, NodeEntry, parse, save, split_address
+from cluster.membership.cluster_file import (
+    MAX_DC_CHARS,
+    NAME,
+    NAME_RULE,
+    ClusterFile,
+    NodeEntry,
+    parse,
+    save,
+    split_address,
+)
 from cluster.transport import certificates
+from cluster.types import NodeId, Seat
 from hsm import ceremony
+from quorumvault.admin.errors import ConflictError, InvalidInputError
+from quorumvault_engines.durable_file import write_new
 from quorumvault_engines.encoding import b64u_encode
+from quorumvault_engines.inputs import InputError
+from quorumvault_engines.inputs.values import join_address, parse_host
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -35,16 +49,22 @@ if TYPE_CHECKING:
 
 CERTIFICATE_DAYS: Final = 398
 STAGGER_DAYS: Final = 7
-"""Between the ends of two seats' certificates, so that a missed renewal stops one node at first.
-The shortest one still lasts more than a year."""
+"""The certificates of the seats expire this many days apart.
+
+So a forgotten renewal stops only one node at first. The shortest certificate still lasts more than
+a year.
+"""
 DEFAULT_SHARDS: Final = 16
 DEFAULT_LIMIT: Final = 10
 DEFAULT_GRACE_S: Final = 120
+PUBLIC_MODE: Final = 0o666
+"""The permissions of a file without secrets, before the umask is applied."""
 LOCAL_HOSTS: Final = ("127.0.0.1", "::1", "localhost")
-
-
-class CreationRefused(Exception):  # noqa: N818 - a refusal, not a fault
-    """The directory already holds a cluster; nothing was written."""
+PEER_PORT: Final = 7443
+CLIENT_PORT: Final = 8443
+ADMIN_PORT: Final = 9443
+OPS_PORT: Final = 9090
+SEATS: Final = 5
 
 
 @dataclass(frozen=True)
@@ -55,17 +75,69 @@ class Created:
     shares: Mapping[int, Sequence[str]]
 
 
+def parse_nodes(name: str, nodes: list[str]) -> list[NodeEntry]:
+    """Check the name of a new cluster and parse its nodes (`DC@HOST`); report all mistakes."""
+    mistakes = [] if NAME.fullmatch(name) else [f"--name {name!r}: use {NAME_RULE}"]
+    if len(nodes) != SEATS:
+        mistakes.append(
+            f"--node is given {len(nodes)} times: give it once for each of the five data centers"
+        )
+    entries: list[NodeEntry] = []
+    for number, text in enumerate(nodes, start=1):
+        try:
+            entry = _entry(number, text)
+        except InputError as error:
+            mistakes.append(str(error))
+            continue
+        if same := [each.id for each in entries if each.peer == entry.peer]:
+            mistakes.append(f"--node {text!r}: this host is already that of node {same[0]}")
+        entries.append(entry)
+    if mistakes:
+        raise InvalidInputError(f"no cluster was created: {'; '.join(mistakes)}")
+    return entries
+
+
+def _entry(number: int, text: str) -> NodeEntry:
+
+    what = f"--node {text!r}"
+    dc, _, host = (part.strip() for part in unicodedata.normalize("NFC", text).partition("@"))
+    if not (dc and host):
+        raise InputError(f"{what}: write it as DC@HOST")
+    if len(dc) > MAX_DC_CHARS or not dc.isprintable():
+        raise InputError(
+            f"{what}: a data center has up to {MAX_DC_CHARS} printable characters, in the"
+            " encoding of the locale"
+        )
+    host = parse_host(host, what)
+    if host in {"0.0.0.0", "::"}:  # noqa: S104 - it is refused, not bound
+        raise InputError(f"{what}: give the address at which the other nodes reach this one")
+    return NodeEntry(
+        id=NodeId(number),
+        seat=Seat(number),
+        dc=dc,
+        peer=join_address(host, PEER_PORT),
+        client=join_address(host, CLIENT_PORT),
+        admin=join_address(host, ADMIN_PORT),
+        ops=join_address(host, OPS_PORT),
+    )
+
+
 def write_private(path: Path, data: bytes) -> None:
     """Create a file that only its owner can read (0600); fails if it exists."""
     path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-    with os.fdopen(descriptor, "wb") as file:
-        file.write(data)
+    write_new(path, data)
 
 
 def words_file(folder: Path, seat: int, custodian: int) -> Path:
     """The file for one custodian's words."""
     return folder / f"seat-{seat}-custodian-{custodian}.words"
+
+
+def write_words(folder: Path, words: Mapping[int, Sequence[str]]) -> None:
+    """Write the mnemonics of each seat into one private file for each custodian."""
+    for seat, mnemonics in sorted(words.items()):
+        for custodian, mnemonic in enumerate(mnemonics, start=1):
+            write_private(words_file(folder, seat, custodian), mnemonic.encode() + b"\n")
 
 
 def hosts_of(entry: NodeEntry) -> list[str]:
@@ -87,7 +159,10 @@ def issue_for_node(
     *,
     also: Sequence[str] = (),
 ) -> Issued:
-    """A new pair for a node, with its seat, the mark of a restore, and `also` as further hosts."""
+    """Issue a certificate and a key for a node.
+
+    The certificate names the node's seat and the vault's restore epoch. `also` adds host names.
+    """
     issued = certificates.issue(
         authority,
         uri=certificates.node_uri(cluster.cluster_id, entry.id),
@@ -115,7 +190,7 @@ def issue_for_operator(
 def write_pair(folder: Path, issued: Issued) -> None:
     """Write cert.pem and key.pem."""
     write_private(folder / "key.pem", issued.key_pem)
-    (folder / "cert.pem").write_bytes(issued.cert_pem)
+    write_new(folder / "cert.pem", issued.cert_pem, PUBLIC_MODE)
 
 
 def create_cluster(
@@ -135,12 +210,12 @@ def create_cluster(
     them can never be provisioned. If it raises, nothing was created.
 
     Raises:
-        CreationRefused: `directory` already holds a cluster.json.
+        ConflictError: `directory` already holds a cluster.json.
         ClusterFileError: the nodes or numbers are not a valid cluster.
 
     """
     if (directory / "cluster.json").exists():
-        raise CreationRefused(
+        raise ConflictError(
             f"{directory} already holds a cluster.json: a cluster is created once; "
             "choose an empty directory for another one"
         )
@@ -172,7 +247,7 @@ def create_cluster(
     write_pair(directory / "operator", issue_for_operator(authority, cluster_id, "operator"))
     content = json.dumps(connection(cluster), indent=2) + "\n"
     (directory / "operator" / "connection.json").write_text(content)
-    save(directory / "cluster.json", cluster)  # last: it marks the directory as complete
+    save(directory / "cluster.json", cluster)  # This last file marks the directory as complete.
     return Created(cluster, ceremony_result.shares)
 
 

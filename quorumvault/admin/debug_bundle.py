@@ -1,4 +1,4 @@
-"""The contents of a debug bundle.
+"""Collects the diagnostic data of all nodes in one archive.
 
 Nodes send no secrets on any listener (I11). As a second safeguard, an answer with what looks like a
 private key or a token is left out completely, because bundles are shared with other people.
@@ -6,21 +6,34 @@ private key or a token is left out completely, because bundles are shared with o
 
 from __future__ import annotations
 
+import contextlib
+import datetime as dt
+import io
+import os
+import platform
 import re
-from typing import TYPE_CHECKING, Final
+import tarfile
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING, BinaryIO, Final
 
+import msgspec
 from msgspec import Struct
 
+from node.monitoring.judge import judge
 from node.monitoring.verdict import Silent
+from quorumvault._constants import VERSION
+from quorumvault.admin.client import AdminClient, ClusterNode, status_of
+from quorumvault.admin.errors import ConflictError, InvalidInputError
+from quorumvault.admin.https import HttpResponse, get_all
+from quorumvault_engines.version import commit, describe
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Mapping, Sequence
 
-    from quorumvault.admin.client import ClusterNode
-    from quorumvault.admin.https import HttpResponse
-
+MODE: Final = 0o600
 EVENTS: Final = 1000
-"""Events to read from each node: all that it keeps."""
+"""A node keeps this many events, and the bundle has all of them."""
 ADMIN_PATHS: Final = {
     "status.json": "/v1/status",
     "config.json": "/v1/config",
@@ -89,6 +102,34 @@ class Manifest(Struct, frozen=True):
     parts: list[BundleFile]
 
 
+def write_bundle(client: AdminClient, output: Path | None) -> tuple[Path, list[BundleFile]]:
+    """Write a bundle to `output`, or to a file that is named after the cluster and the time.
+
+    Return the file's path, and the manifest entry of every part.
+    """
+    now = dt.datetime.now(dt.UTC)
+    name = re.sub(r"[^A-Za-z0-9._-]", "_", client.name)
+    path = output or Path(f"quorumvault-{name}-{now:%Y%m%dT%H%M%SZ}.tar.gz")
+    with _new_file(path) as stream:
+        requests = [(node, *each) for node in client.nodes.values() for each in urls(node)]
+        responses = get_all(
+            client.context,
+            [url for _, _, url in requests],
+            nodes=[each.node for each, _, _ in requests],
+        )
+        answers = {
+            file: response for (_, file, _), response in zip(requests, responses, strict=True)
+        }
+        parts = [part(node.node, file, url, answers[file]) for node, file, url in requests]
+        files = _summary(client, now, parts, answers)
+        for each in parts:
+            answer = answers[each.file]
+            if isinstance(answer, HttpResponse) and not each.missing:
+                files[each.file] = answer.body
+        _write(stream, files)
+    return path, parts
+
+
 def urls(node: ClusterNode) -> Iterator[tuple[str, str]]:
     """The file name and the URL of every part of one node."""
     for base, paths in (
@@ -122,8 +163,61 @@ def part(node: int, file: str, url: str, answer: HttpResponse | Silent) -> Bundl
 
 
 def suspicion(body: bytes) -> str:
-    """Why this answer must not be shared; empty when it may be."""
+    """Return why this answer must not be shared, or an empty string if it is safe."""
     for pattern, what in _SECRETS:
         if pattern.search(body):
             return f"left out: it contains what looks like {what}"
     return ""
+
+
+@contextlib.contextmanager
+def _new_file(path: Path) -> Iterator[BinaryIO]:
+    """Create a file that only its owner can read, and delete it again after an error."""
+    try:
+        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, MODE)
+    except FileExistsError:
+        raise ConflictError(f"{path} exists: name another file with --output") from None
+    except OSError as error:
+        raise InvalidInputError(
+            f"{path} cannot be written ({error.strerror}): name another file with --output"
+        ) from error
+    try:
+        with os.fdopen(descriptor, "wb") as stream:
+            yield stream
+    except BaseException:
+        path.unlink(missing_ok=True)
+        raise
+
+
+def _summary(
+    client: AdminClient,
+    now: dt.datetime,
+    parts: Sequence[BundleFile],
+    answers: Mapping[str, HttpResponse | Silent],
+) -> dict[str, bytes]:
+    """Return the files that describe the bundle: README, manifest and the health overview."""
+    statuses = {
+        node: status_of(node, answers[f"nodes/{node}/status.json"]) for node in client.nodes
+    }
+    manifest = Manifest(
+        made=now.isoformat(timespec="seconds").replace("+00:00", "Z"),
+        cluster=client.name,
+        version=f"quorumvault {describe(VERSION, commit())}",
+        python=platform.python_version(),
+        machine=platform.platform(),
+        parts=list(parts),
+    )
+    overview = judge(list(client.nodes.values()), statuses).to_dict()
+    return {
+        "README.txt": README.encode(),
+        "manifest.json": msgspec.json.format(msgspec.json.encode(manifest)),
+        "overview.json": msgspec.json.format(msgspec.json.encode(overview)),
+    }
+
+
+def _write(stream: BinaryIO, files: Mapping[str, bytes]) -> None:
+    with tarfile.open(fileobj=stream, mode="w:gz") as archive:
+        for name, data in files.items():
+            entry = tarfile.TarInfo(f"quorumvault-debug/{name}")
+            entry.size, entry.mode, entry.mtime = len(data), MODE, int(time.time())
+            archive.addfile(entry, io.BytesIO(data))

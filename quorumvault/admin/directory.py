@@ -1,20 +1,26 @@
-"""The directory of `cluster create`, for commands that change its cluster file and send it out."""
-
-# ruff: noqa: PLC0415 - the command line imports this module at its start
+"""Locks the directory of `cluster create`, and reads, saves and distributes its cluster file."""
 
 from __future__ import annotations
 
 import contextlib
 import fcntl
+import json
 import os
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING
 
-from quorumvault.admin.errors import (
-    ConflictError,
-    DegradedError,
-    InvalidInputError,
+from cluster.membership import cluster_file
+from cluster.membership.cluster_file import (
+    ClusterFileError,
+    address_conflict,
+    encode,
+    extends,
+    parse,
 )
+from quorumvault.admin.client import CALL_TIMEOUT_S, AdminClient, CallRefused
+from quorumvault.admin.create import connection
+from quorumvault.admin.errors import ConflictError, DegradedError, InvalidInputError, translating
+from quorumvault_engines.durable_file import replace_file
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -22,7 +28,6 @@ if TYPE_CHECKING:
 
     from cluster.membership.cluster_file import ClusterFile
     from node.monitoring.status_report import StatusReport
-    from quorumvault.admin.client import AdminClient
 
 
 @contextlib.contextmanager
@@ -50,37 +55,40 @@ def exclusive(directory: Path) -> Iterator[None]:
 
 def load(directory: Path) -> ClusterFile:
     """Read the directory's cluster file."""
-    from cluster.membership import cluster_file
-
     if not (directory / "cluster.json").exists():
         raise InvalidInputError(
             f"{directory}/cluster.json does not exist: give the directory that "
             "'quorumvault cluster create' wrote (of a demo's --root ROOT: ROOT/cluster)"
         )
-    try:
+    with translating({ClusterFileError: InvalidInputError}):
         return cluster_file.load(directory / "cluster.json")
-    except cluster_file.ClusterFileError as error:
-        raise InvalidInputError(str(error)) from error
+
+
+def save_directory(directory: Path, cluster: ClusterFile) -> None:
+    """Save `cluster` in the operator's directory: first connection.json, then cluster.json.
+
+    Raises:
+        ClusterFileError, OSError: a file was not written. Its old content is intact.
+
+    """
+    content = json.dumps(connection(cluster), indent=2) + "\n"
+    replace_file(directory / "operator" / "connection.json", content.encode(), mode=None)
+    cluster_file.save(directory / "cluster.json", cluster)
 
 
 def check_files(cluster: ClusterFile, client: AdminClient, nodes: Iterable[int]) -> None:
     """Refuse when a node has a cluster file that is not an ancestor of the directory's."""
-    from cluster.membership.cluster_file import ClusterFileError, extends, parse
-
     for node in nodes:
         answer = client.call(node, "GET", "/v1/cluster")
         if not isinstance(answer, bytes):
             continue
-        try:
+        with translating({ClusterFileError: ConflictError}):
             theirs = parse(answer, f"of node {node}")
-        except ClusterFileError as error:
-            raise ConflictError(str(error)) from error
         if not extends(cluster, theirs):
             raise ConflictError(f"node {node} {_difference(cluster, theirs)}")
 
 
 def _difference(ours: ClusterFile, theirs: ClusterFile) -> str:
-    from cluster.membership.cluster_file import address_conflict
 
     if theirs.life_id != ours.life_id:
         return (
@@ -108,7 +116,10 @@ def _difference(ours: ClusterFile, theirs: ClusterFile) -> str:
 def check_level(
     directory: Path, cluster: ClusterFile, statuses: Mapping[int, StatusReport]
 ) -> None:
-    """Refuse to complete an interrupted `cluster finalize` after a node went back a release."""
+    """Refuse to send out a level that no node has yet, if a node's release does not know it.
+
+    This happens when `cluster finalize` was interrupted, and a node was downgraded afterwards.
+    """
     members = [statuses[each.id] for each in cluster.nodes if each.id in statuses]
     older = [each for each in members if cluster.level not in each.levels]
     if older and all(each.level < cluster.level for each in members):
@@ -130,9 +141,6 @@ def hand_out(
 
     `report` gets one line for each node. `news` names what is new in the file, such as "level 4".
     """
-    from cluster.membership.cluster_file import encode
-    from quorumvault.admin.client import CALL_TIMEOUT_S, CallRefused
-
     data = encode(cluster)
     failed: list[int] = []
     with ThreadPoolExecutor(len(cluster.nodes)) as pool:

@@ -1,4 +1,4 @@
-"""Reads the event buffer of one node without missing or repeating an event (pure).
+"""Reads the events of nodes, without missing or repeating one.
 
 Sequence numbers start at 1 each time a node starts. So the reader always asks for its last event
 again: if that event is different now, or newer than all others, the node has restarted.
@@ -6,15 +6,21 @@ again: if that event is different now, or newer than all others, the node has re
 
 from __future__ import annotations
 
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+from quorumvault.admin.answers import Event, Events
+from quorumvault.admin.errors import AdminError
 
-    from quorumvault.admin.answers import Event, Events
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Sequence
+
+    from quorumvault.admin.client import AdminClient
 
 PAGE: Final = 500
+MAX_PAGES: Final = 8
+"""The most pages that one poll reads from a node. A node keeps two pages of events."""
 LEVELS: Final = ("info", "warning", "error")
 
 
@@ -25,18 +31,18 @@ class NewEvents:
     events: list[Event] = field(default_factory=list)
     remark: str = ""
     more: bool = False
-    """There are more events to read now."""
+    """Whether the node has more events that can be read at once."""
 
 
 class Reader:
-    """Reads the events of one node."""
+    """Remembers how far the events of one node were read. It does no I/O."""
 
     def __init__(self) -> None:
         self._last: Event | None = None
 
     @property
     def path(self) -> str:
-        """The next request."""
+        """The path of the next request."""
         after = 0 if self._last is None else self._last.seq - 1
         return f"/v1/events?after={after}&limit={PAGE}"
 
@@ -70,7 +76,7 @@ class NodeEvent:
 
 
 def merge(events: Iterable[NodeEvent], level: str) -> list[NodeEvent]:
-    """Events of this level and above by time; those of one node stay in their order."""
+    """Select the events of this level and above, and sort them by time, node and number."""
     levels = LEVELS[LEVELS.index(level) :]
     return sorted(
         (each for each in events if each.event.level in levels),
@@ -78,11 +84,44 @@ def merge(events: Iterable[NodeEvent], level: str) -> list[NodeEvent]:
     )
 
 
-def render(one: NodeEvent, dc: str) -> str:
-    """One line of text."""
-    event = one.event
-    shard = "" if event.shard is None else f"shard {event.shard}: "
-    return (
-        f"{event.t}  node {one.node} {dc[:12]:12}  {event.level:7}  {event.kind:14}  {shard}"
-        f"{event.text}"
-    )
+class EventPoller:
+    """Polls several nodes. `report` gets a line when a node fails, recovers or loses events."""
+
+    def __init__(
+        self, client: AdminClient, nodes: Iterable[int], report: Callable[[str], None]
+    ) -> None:
+        self._client = client
+        self._report = report
+        self._readers = {node: Reader() for node in nodes}
+        self._errors: dict[int, AdminError] = {}
+
+    @property
+    def failures(self) -> list[AdminError]:
+        """The errors of the nodes that failed in the last poll."""
+        return [self._errors[node] for node in self._readers if node in self._errors]
+
+    def poll(self) -> list[NodeEvent]:
+        """Ask all nodes at the same time, and return the events that are new."""
+        with ThreadPoolExecutor(len(self._readers)) as pool:
+            return [event for page in pool.map(self._read, self._readers) for event in page]
+
+    def _read(self, node: int) -> list[NodeEvent]:
+        reader, name = self._readers[node], self._client.label(node)
+        found: list[NodeEvent] = []
+        for _ in range(MAX_PAGES):
+            try:
+                answer = self._client.ask(node, "GET", reader.path, Events)
+            except AdminError as error:
+                if node not in self._errors:  # Report the error once, not at every poll.
+                    self._report(str(error))
+                self._errors[node] = error
+                break
+            if self._errors.pop(node, None) is not None:
+                self._report(f"{name} answers again")
+            page = reader.read(answer)
+            if page.remark:
+                self._report(f"{name} {page.remark}")
+            found += [NodeEvent(node, event) for event in page.events]
+            if not page.more:
+                break
+        return found

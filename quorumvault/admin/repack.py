@@ -1,7 +1,7 @@
-"""The files that ``quorumvault hsm repack`` writes.
+"""Writes the new package of a seat and the words of its new custodians.
 
-The package appears last and at once, so there is never a package whose words are incomplete. No
-file is overwritten: existing words may be the only ones of another package.
+The package is written last and atomically, so there is never a package whose words are incomplete.
+No file is overwritten, because an existing file may be the only copy of another package's words.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from hsm.ceremony import CUSTODIANS
 from quorumvault.admin.create import words_file
-from quorumvault.cli.exits import Exit, Failure
+from quorumvault.admin.errors import ConflictError, InvalidInputError
 from quorumvault_engines.durable_file import replace_file, sync_directory, write_new
 
 if TYPE_CHECKING:
@@ -28,22 +28,22 @@ class RepackFiles:
         self._words = [words_file(shares_dir, seat, n) for n in range(1, CUSTODIANS + 1)]
 
     def check(self) -> None:
-        """End the command unless all files are new and have a place."""
+        """Check that none of the files exists, and that their folders can be used."""
         if self._out.exists():
-            raise Failure(f"--out {self._out} exists: choose a new file", Exit.CONFLICT)
+            raise ConflictError(f"--out {self._out} exists: choose a new file")
         for path in self._words:
             if path.exists():
-                raise Failure(f"{path} exists: choose a new --shares-dir", Exit.CONFLICT)
+                raise ConflictError(f"{path} exists: choose a new --shares-dir")
         if self._shares_dir.is_file() or self._out in {self._shares_dir, *self._words}:
-            raise Failure(f"--shares-dir {self._shares_dir}: give a folder of its own", Exit.USAGE)
+            raise InvalidInputError(f"--shares-dir {self._shares_dir}: give a folder of its own")
         if not (self._out.parent.is_dir() or self._out.parent == self._shares_dir):
-            raise Failure(
-                f"--out {self._out}: its folder does not exist; create it first", Exit.USAGE
+            raise InvalidInputError(
+                f"--out {self._out}: its folder does not exist; create it first"
             )
 
     def write(self, package: bytes, mnemonics: Sequence[str]) -> None:
         """Write all files durably; after an OSError none of them is left."""
-        self.check()  # again, because typing the words takes minutes
+        self.check()  # Minutes may have passed since the first check, while words were typed.
         self._shares_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         with ExitStack() as undo:
             for path, mnemonic in zip(self._words, mnemonics, strict=True):

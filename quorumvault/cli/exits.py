@@ -11,7 +11,7 @@ from quorumvault.admin import errors
 from quorumvault_engines.inputs import InputError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Collection, Iterator, Mapping
 
 
 class Exit(IntEnum):
@@ -75,6 +75,16 @@ def exit_code(error: Exception, codes: Mapping[type[Exception], Exit] = EXIT_COD
     """The code of the error's class, or of its nearest base class that has one."""
     classes = type(error).__mro__
     return next((codes[each] for each in classes if each in codes), Exit.UNEXPECTED)
+
+
+def exit_code_of_nodes(failures: Collection[Exception], asked: int) -> Exit:
+    """The exit code of a command that asked several nodes, and got these failures.
+
+    It is DEGRADED if only some nodes failed, and the code of the first failure if all did.
+    """
+    if not failures:
+        return Exit.OK
+    return Exit.DEGRADED if len(failures) < asked else exit_code(next(iter(failures)))
 
 
 @contextmanager

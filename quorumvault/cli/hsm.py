@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Final, Literal
 
 import typer
 
+from quorumvault.admin.errors import translating
 from quorumvault.cli.exits import Exit, Failure, failing
 from quorumvault.cli.options import Yes
 from quorumvault_engines.inputs import InputError
@@ -63,25 +64,6 @@ def _mechanism(text: str) -> int | None:
     return int(text, 16)
 
 
-def exit_codes() -> dict[type[Exception], Exit]:
-    """The exit code for each error of a token, a package or words."""
-    from hsm import errors
-
-    return {
-        errors.HsmError: Exit.UNEXPECTED,
-        errors.PinWrong: Exit.DENIED,
-        errors.PinLocked: Exit.DENIED,
-        errors.PinFinalTry: Exit.DENIED,
-        errors.WordsWrong: Exit.DENIED,
-        errors.ModuleMissing: Exit.USAGE,
-        errors.TokenMissing: Exit.USAGE,
-        errors.PackageBroken: Exit.USAGE,
-        errors.KeyMismatch: Exit.USAGE,
-        errors.AlreadyProvisioned: Exit.CONFLICT,
-        errors.TokenExists: Exit.CONFLICT,
-    }
-
-
 def _words(files: list[Path]) -> list[str]:
     """The words of three custodians, from files, stdin or the terminal."""
     from hsm.words import parse_share
@@ -105,7 +87,7 @@ def _words(files: list[Path]) -> list[str]:
 
 
 def _ask_words() -> list[str]:
-    """Check each list while its custodian is still at the keyboard."""
+    """Ask for each custodian's words, and check them while that person is still at the keyboard."""
     from hsm.errors import WordsWrong
     from hsm.words import parse_share
     from quorumvault.cli.terminal import ask_hidden, say
@@ -165,6 +147,7 @@ def provision(
     from cluster.membership.cluster_file import ClusterFileError, load
     from cluster.raft.hsm_stamp import enrolment
     from hsm import provisioning
+    from quorumvault.admin.seats import HSM_ERRORS, read_package, seat_of
     from quorumvault.cli.terminal import require_terminal
     from quorumvault.cli.vault_access import disable_core_dumps
 
@@ -174,7 +157,7 @@ def provision(
         entry = cluster.node(node)
     seat = seat_of(cluster, node)
     if check:
-        _check_words(cluster, seat, _package(package, cluster, seat), words_file or [])
+        _check_words(cluster, seat, read_package(package, cluster, seat), words_file or [])
         return
     if module is None or token_label is None or pin_file is None:
         raise Failure("give --module, --token-label and --pin-file, or --check", Exit.USAGE)
@@ -187,11 +170,12 @@ def provision(
     make_token = _token_maker(settings, so_pin_file) if init_token else None
     if cluster.epoch and not yes:
         require_terminal("the custodians' consent to a restore", "--check to see it, then --yes")
-    with failing(exit_codes()):
+    with translating(HSM_ERRORS):
         provisioning.provision(
             settings,
-            package=_package(package, cluster, seat),
-            words=_words(words_file or []),  # last: nobody types for a command that fails
+            package=read_package(package, cluster, seat),
+            # Ask for the words last, so that nobody types them for a command that then fails.
+            words=_words(words_file or []),
             cluster_id=cluster.cluster_id,
             seat=seat.seat,
             check_values=seat.check_values,
@@ -209,24 +193,6 @@ def provision(
         f"{step}",
         err=True,
     )
-
-
-def seat_of(cluster: ClusterFile, node: int) -> Seat:
-    """The keys that the token of a member must have."""
-    from hsm.probe import Seat
-
-    checks = {name: bytes.fromhex(value) for name, value in cluster.check_values.items()}
-    with failing({ValueError: Exit.USAGE}):
-        return Seat(cluster.node(node).seat, len(cluster.nodes), cluster.threshold, checks)
-
-
-def _package(path: Path, cluster: ClusterFile, seat: Seat) -> bytes:
-    from hsm.provisioning import check_package
-
-    package = read_bytes(path, "--package")
-    with failing(exit_codes()):
-        check_package(package, cluster.cluster_id, seat)
-    return package
 
 
 def _token_maker(settings: HsmSettings, so_pin_file: Path | None) -> Callable[[], None]:
@@ -248,8 +214,9 @@ def _check_words(cluster: ClusterFile, seat: Seat, package: bytes, files: list[P
     from hsm.key_names import IDENTITY
     from hsm.prf import backup_key
     from hsm.provisioning import open_seat
+    from quorumvault.admin.seats import HSM_ERRORS
 
-    with failing(exit_codes()):
+    with translating(HSM_ERRORS):
         keys = open_seat(package, _words(files), cluster.cluster_id, seat)
     _show_restore(cluster, backup_key(keys[IDENTITY]), ask=False)
     typer.echo(
@@ -260,26 +227,22 @@ def _check_words(cluster: ClusterFile, seat: Seat, package: bytes, files: list[P
 
 
 def _show_restore(cluster: ClusterFile, key: bytes, *, ask: bool) -> None:
-    """Show the custodians the sealed facts of the backup for which they enrol a token.
+    """If the vault was restored, show the custodians which backups it was restored from.
 
-    Also for a replacement: the members are not part of the life id, so an operator could turn it
-    into a founder afterwards.
+    They also see this when the token is for a node that joins later. A token is enrolled for a life
+    of the vault, whose id does not depend on the members. So an operator could afterwards edit the
+    cluster file, and use that token for one of the nodes that load the backup.
     """
     from msgspec import UNSET
 
     restore = cluster.restore
     if restore is UNSET:
         return
-    from cluster.vault_backup.document import BackupDamagedError
-    from quorumvault.admin.restore.restore_set import RestoreMismatchError, open_pinned
+    from quorumvault.admin.seats import restored_backups
     from quorumvault.cli.terminal import confirm_or_cancel
     from quorumvault.cli.vault_restore.report import describe
 
-    with failing({RestoreMismatchError: Exit.CONFLICT}):
-        try:
-            backups = open_pinned(key, cluster, restore)
-        except BackupDamagedError as error:
-            raise RestoreMismatchError(f"has a false backup ({error})") from error
+    backups = restored_backups(key, cluster, restore)
     typer.echo(
         f"The token is for restore {restore.epoch} of vault {cluster.name} (life "
         f"{cluster.life_id}), which begins with:\n\n"
@@ -309,14 +272,15 @@ def repack(
     from hsm import repacking
     from hsm.package import read_header
     from quorumvault.admin.repack import RepackFiles
+    from quorumvault.admin.seats import HSM_ERRORS
     from quorumvault.cli.vault_access import disable_core_dumps
 
     disable_core_dumps()
-    with failing(exit_codes()):
+    with translating(HSM_ERRORS):
         old = read_bytes(package, "--package")
         seat = read_header(old).seat
         files = RepackFiles(out, shares_dir, seat)
-        files.check()  # first: nobody types for a command that fails
+        files.check()  # Check before the custodians type their words.
         files.write(*repacking.repack(old, _words(words_file or [])))
     typer.echo(
         f"{out} has the keys of seat {seat}; its words are in {shares_dir}. Next steps:\n"
@@ -342,6 +306,7 @@ def change_pin(
     neither PIN.
     """
     from hsm import pin_change
+    from quorumvault.admin.seats import HSM_ERRORS
     from quorumvault.cli.vault_access import disable_core_dumps
 
     disable_core_dumps()
@@ -349,7 +314,7 @@ def change_pin(
     new = _pin(new_pin_file, "--new-pin-file")
     if new.fingerprint() == settings.pin.fingerprint():
         raise InputError("--pin-file and --new-pin-file have the same PIN: give a new one")
-    with failing(exit_codes()), ExitStack() as handlers:
+    with translating(HSM_ERRORS), ExitStack() as handlers:
         # SoftHSM rewrites the token's file in place, and must not be stopped in the middle.
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
             handlers.callback(signal.signal, number, signal.signal(number, signal.SIG_IGN))
@@ -371,6 +336,7 @@ def destroy(
 ) -> None:
     """Destroy all vault keys on a token, before its seat goes to another node."""
     from hsm import provisioning
+    from quorumvault.admin.seats import HSM_ERRORS
     from quorumvault.cli.terminal import confirm_or_cancel
 
     if not yes:
@@ -378,6 +344,6 @@ def destroy(
             f"Destroy all vault keys on token {token_label!r}? The node that uses it can never "
             "start again."
         )
-    with failing(exit_codes()):
+    with translating(HSM_ERRORS):
         count = provisioning.destroy(_settings(module, token_label, pin_file, init_args))
     typer.echo(f"{count} objects destroyed on token {token_label!r}", err=True)

@@ -3,23 +3,16 @@
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING, Annotated, Final
+from typing import Annotated
 
 import typer
 
 from quorumvault.cli import vault_restore
-from quorumvault.cli.exits import Exit, Failure, require_linux
+from quorumvault.cli.exits import require_linux
 from quorumvault.cli.options import AdminConnection, Format, NodeConfig, NodeId, Output
 from quorumvault.cli.output import print_json
 
-if TYPE_CHECKING:
-    from quorumvault.admin.answers import Reloaded
-    from quorumvault.admin.client import AdminClient
-
 app = typer.Typer(no_args_is_help=True)
-
-POLL_S: Final = 0.25
-EXPIRED_WAIT_S: Final = 10.0
 
 
 @app.command("run")
@@ -44,6 +37,7 @@ def drain(
 
     Exit code 124 when it still leads a shard after --wait.
     """
+    from quorumvault.admin import maintenance
     from quorumvault.admin.answers import Drained
     from quorumvault.admin.client import AdminClient
 
@@ -56,30 +50,13 @@ def drain(
         )
         return
     began = time.monotonic()
-    _wait_until_it_leads_nothing(client, node, began + wait)
+    maintenance.wait_until_it_leads_nothing(client, node, wait)
     seconds = time.monotonic() - began
     typer.echo(
         f"node {node}: drained, and leads nothing after {seconds:.1f} s; it may be stopped now "
         f"({back})",
         err=True,
     )
-
-
-def _wait_until_it_leads_nothing(client: AdminClient, node: int, deadline: float) -> None:
-    from node.monitoring.status_report import StatusReport
-
-    while True:
-        status = client.ask(node, "GET", "/v1/status", StatusReport)
-        leads = [str(group.shard) for group in status.groups if group.role == "leader"]
-        if not leads:
-            return
-        if time.monotonic() >= deadline:
-            raise Failure(
-                f"{client.label(node)} is drained and still leads shard {', '.join(leads)}: no "
-                "other node takes over; 'quorumvault cluster status' shows why",
-                Exit.TIMEOUT,
-            )
-        time.sleep(POLL_S)
 
 
 @app.command("undrain")
@@ -101,9 +78,10 @@ def reload(node: NodeId, connection: AdminConnection, output: Output = Format.TA
 
     Exit code 2 when they are invalid; the node then keeps the current ones.
     """
+    from quorumvault.admin import maintenance
     from quorumvault.admin.client import AdminClient
 
-    reloaded = _reload(AdminClient.from_connection(connection), node)
+    reloaded = maintenance.reload(AdminClient.from_connection(connection), node)
     if output is Format.JSON:
         print_json({
             "node": node, "changed": reloaded.changed, "needs_restart": reloaded.needs_restart,
@@ -112,21 +90,6 @@ def reload(node: NodeId, connection: AdminConnection, output: Output = Format.TA
     typer.echo(f"node {node}: changed: {', '.join(reloaded.changed) or 'nothing'}")
     if reloaded.needs_restart:
         typer.echo(f"node {node}: needs a restart: {', '.join(reloaded.needs_restart)}")
-
-
-def _reload(client: AdminClient, node: int) -> Reloaded:
-    """An expired certificate is never accepted: wait for the node to load the new one by itself."""
-    from quorumvault.admin.answers import Reloaded
-    from quorumvault.admin.client import CertificateExpiredError
-
-    deadline = time.monotonic() + EXPIRED_WAIT_S
-    while True:
-        try:
-            return client.ask(node, "POST", "/v1/reload", Reloaded)
-        except CertificateExpiredError:
-            if time.monotonic() >= deadline:
-                raise
-        time.sleep(POLL_S)
 
 
 app.command("restore")(vault_restore.node_restore)

@@ -12,6 +12,7 @@ from typer.testing import CliRunner
 from cluster.membership.cluster_file import ClusterFile, at_level, encode, load, replaced, save
 from node.config.cluster_updates import RunningClusterFile
 from quorumvault.admin import directory as cluster_directory
+from quorumvault.admin import finalize
 from quorumvault.cli import app
 from quorumvault.cli.exits import Exit, Failure
 from tests.support.admin.admin_servers import CLUSTER, AdminServers, problem
@@ -91,14 +92,14 @@ def test_a_dry_run_and_a_second_run_change_nothing(nodes):
 
 @pytest.mark.parametrize("reached", range(6))
 def test_a_run_that_ended_after_any_node_is_completed(nodes, monkeypatch, reached):
-    hand_out = cluster_directory.hand_out
+    hand_out = finalize.hand_out
 
     def dying(client, cluster, to, news, report):
         hand_out(client, cluster, to[:reached], news, report)
         raise SystemExit
 
     with monkeypatch.context() as patch:
-        patch.setattr(cluster_directory, "hand_out", dying)
+        patch.setattr(finalize, "hand_out", dying)
         nodes.run()
     told = json.loads(nodes.run("cluster finalize -o json"))
     assert told == {"level": 4, "dry_run": False, "changed": NODES[reached:], "away": []}

@@ -13,11 +13,12 @@ from typer.testing import CliRunner
 
 from chaos.conformance.wire import problem
 from quorumvault.admin.probe.exporter import ProbeMetrics
-from quorumvault.admin.probe.rounds import Probe, ProbeResult, ProbeStep, verdict
+from quorumvault.admin.probe.rounds import Probe, ProbeResult, ProbeStep, WrongAnswer
 from quorumvault.cli import app
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.probe import output
 from quorumvault.connection import load
+from quorumvault.errors import Denied, Unavailable
 from tests.support.sdk.served_vault import skip_pauses
 
 
@@ -183,7 +184,14 @@ def test_forever_ends_with_ctrl_c_and_a_summary_and_leaves_nothing(prober):
 
 
 def result(code: Exit) -> ProbeResult:
-    return ProbeResult(1, "dc", failed=None if code is Exit.OK else ProbeStep.LOOK, code=code)
+    error = {
+        Exit.UNEXPECTED: WrongAnswer("wrong"),
+        Exit.CONNECTION: Unavailable("down", reason="unreachable", charged="no"),
+        Exit.NO_QUORUM: Unavailable("down", reason="no-quorum", charged="no"),
+        Exit.TIMEOUT: Unavailable("down", reason="timeout", charged="no"),
+        Exit.DENIED: Denied("refused"),
+    }.get(code)
+    return ProbeResult(1, "dc", failed=None if error is None else ProbeStep.LOOK, error=error)
 
 
 @pytest.mark.parametrize(
@@ -201,7 +209,7 @@ def result(code: Exit) -> ProbeResult:
     ],
 )
 def test_the_exit_code_for_all_results(codes, ends):
-    assert verdict([Exit(code) for code in codes]) == ends
+    assert output.verdict([Exit(code) for code in codes]) == ends
     totals = output.ProbeTotals()
     for code in codes:
         totals.add([result(Exit(code))])

@@ -19,6 +19,7 @@ from hsm.package import open_package
 from node.config import tls_files
 from node.config.files import ConfigError
 from quorumvault.admin.certs import key_pair
+from quorumvault.admin.directory import save_directory
 from quorumvault.admin.members import new_node
 from quorumvault.admin.members.plan import change_of
 from quorumvault.cli.exits import Failure
@@ -48,7 +49,7 @@ def check_rotated(directory):
 def replace_node(directory, old, **options):
     change = change_of(cluster_file.load(directory / "cluster.json"), old, None, {}, **options)
     new_node.write_folder(directory, change.after, old, key_pair.authority(directory))
-    new_node.save_directory(directory, change.after)
+    save_directory(directory, change.after)
     return change.after
 
 

@@ -12,8 +12,9 @@ import pytest
 from typer.testing import CliRunner
 
 from quorumvault.admin.answers import Event, Events
-from quorumvault.admin.events import NodeEvent, Reader, merge, render
+from quorumvault.admin.events import NodeEvent, Reader, merge
 from quorumvault.cli import app
+from quorumvault.cli.events import render
 from quorumvault.cli.exits import Exit
 from tests.support.admin.admin_servers import AdminServers, problem
 

@@ -10,7 +10,7 @@ from typer.testing import CliRunner
 from hsm import Pin, errors, login
 from hsm.pin_change import change_pin
 from hsm.settings import PinSource
-from quorumvault.cli.hsm import app
+from quorumvault.cli import app
 from quorumvault_engines.durable_file import replace_file
 from tests.support.hsm.other_modules import BUSY, DEVICE_ERROR
 from tests.support.waiting import wait_until
@@ -82,7 +82,7 @@ def test_the_command_changes_the_pin_and_can_be_repeated(ground, blank, name):
         "--init-args", settings.init_args,
     ]  # fmt: skip
     for word in ("now", "already"):
-        result = CliRunner().invoke(app, arguments, catch_exceptions=False)
+        result = CliRunner().invoke(app, ["hsm", *arguments], catch_exceptions=False)
         assert f"{word} has the new PIN" in result.stderr
     ground.hsm(replace(settings, pin=Pin(NEW))).start()
 

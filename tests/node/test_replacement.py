@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 from typing import TYPE_CHECKING
 
@@ -16,6 +17,8 @@ from cluster.membership.cluster_file import ClusterFile, load, replaced
 from cluster.transport.certificates import Authority, CertificateError, NodeIdentity, peer_identity
 from node.config import node_toml
 from quorumvault.admin.create import create_cluster
+from quorumvault.admin.directory import save_directory
+from quorumvault.admin.errors import ConflictError
 from quorumvault.admin.members import new_node
 from quorumvault.cli import app
 from quorumvault.cli.exits import Failure
@@ -72,11 +75,26 @@ def test_nothing_else_changes_before_the_file_is_saved(office: Office) -> None:
     before = (office.directory / "cluster.json").read_bytes()
     after, _ = office.replace(4, 6)
     assert (office.directory / "cluster.json").read_bytes() == before
-    new_node.save_directory(office.directory, after)
+    save_directory(office.directory, after)
     assert load(office.directory / "cluster.json") == after
     connection = json.loads((office.directory / "operator" / "connection.json").read_text())
     assert [each["node"] for each in connection["endpoints"]] == [1, 2, 3, 6, 5]
     assert connection["admin"]["urls"][3] == f"https://{place(6, 4).admin}"
+
+
+def test_the_new_folder_and_the_connection_file_are_synced_to_disk(office, monkeypatch) -> None:
+    synced, fsync = set(), os.fsync
+
+    def recording(descriptor):
+        synced.add(os.fstat(descriptor).st_ino)
+        fsync(descriptor)
+
+    monkeypatch.setattr(os, "fsync", recording)
+    after, folder = office.replace(4, 6)
+    save_directory(office.directory, after)
+    connection = office.directory / "operator" / "connection.json"
+    written = [connection, connection.parent, folder.parent, folder, *folder.iterdir()]
+    assert [path.name for path in written if path.stat().st_ino not in synced] == []
 
 
 def test_a_second_run_keeps_the_folder_of_the_first_run(office: Office) -> None:
@@ -97,10 +115,10 @@ def test_an_unfinished_folder_is_written_again(office: Office) -> None:
 
 def test_the_folder_of_another_replacement_is_refused(office: Office) -> None:
     office.replace(4, 6)
-    with pytest.raises(new_node.FolderTaken, match="another replacement: move it away"):
+    with pytest.raises(ConflictError, match="another replacement: move it away"):
         office.replace(5, 6)
     (office.directory / "nodes" / "7").mkdir()
-    with pytest.raises(new_node.FolderTaken, match="does not hold node 7's certificate"):
+    with pytest.raises(ConflictError, match="does not hold node 7's certificate"):
         office.replace(4, 7)
 
 
@@ -151,7 +169,7 @@ def test_nothing_is_issued_or_provisioned_for_a_replaced_node(
     office: Office, tmp_path: Path
 ) -> None:
     after, _ = office.replace(4, 6)
-    new_node.save_directory(office.directory, after)
+    save_directory(office.directory, after)
     file = str(office.directory / "cluster.json")
     tries = [
         ["certs", "issue", str(office.directory), "--out", str(tmp_path / "4"), "--node", "4"],

@@ -1,6 +1,4 @@
-"""The audit trail of the cluster directory: the commands that change it or use the CA's key."""
-
-# ruff: noqa: PLC0415 - the command line imports this module at its start
+"""The cluster directory's audit trail, which records commands that change it or use the CA key."""
 
 from __future__ import annotations
 
@@ -12,9 +10,11 @@ import time
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from quorumvault.admin.errors import (
-    InvalidInputError,
-)
+from node.audit.lines import FIRST_PREV, Line, encode_line
+from quorumvault.admin.audit.sources import parsed
+from quorumvault.admin.errors import InvalidInputError
+from quorumvault_engines.durable_file import sync_directory
+from quorumvault_engines.text import timestamp
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -25,11 +25,6 @@ _FLAGS: Final = os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW
 
 def record_command(directory: Path, call: str, **details: str | int | list[int]) -> None:
     """Record a command durably. Call it after the checks, and before the first change."""
-    from node.audit.lines import FIRST_PREV, Line, encode_line
-    from quorumvault.admin.audit.sources import parsed
-    from quorumvault_engines.durable_file import sync_directory
-    from quorumvault_engines.text import timestamp
-
     path = directory / FILE_NAME
     try:
         with os.fdopen(os.open(path, _FLAGS, 0o644), "a+b") as file:

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from quorumvault.admin.client import AdminClient
 
 PAGE_LINES: Final = 400
-"""A page of the longest lines stays below the limit for an answer."""
+"""Even a page of the longest lines stays below the size limit of an HTTP answer."""
 MAX_LINE: Final = 1 << 16
 
 
@@ -31,7 +31,7 @@ class _Signed(Struct):
 
 
 def read_file(path: Path) -> Iterator[tuple[str, bytes]]:
-    """Each line with its place. Text before the JSON, such as a syslog header, is ignored."""
+    """Yield `FILE:NUMBER` and each line, without any text before the JSON (a syslog header)."""
     try:
         with path.open("rb") as file:
             wide = file.peek(2).startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
@@ -49,12 +49,12 @@ def read_file(path: Path) -> Iterator[tuple[str, bytes]]:
 
 
 def read_page(client: AdminClient, node: int, after: int) -> list[bytes]:
-    """The next lines of a node."""
+    """Fetch one page of the lines that follow line number `after` from a node."""
     return client.fetch(node, "GET", f"/v1/audit?after={after}&limit={PAGE_LINES}").splitlines()
 
 
 def parsed(rows: list[bytes]) -> list[Line]:
-    """The rows that are audit lines."""
+    """Parse the rows, and leave out those that are not audit lines."""
     return [line for line in map(parse_line, rows) if line is not None]
 
 

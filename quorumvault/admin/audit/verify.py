@@ -1,4 +1,4 @@
-"""Checks lines of audit trails: hashes, order, signatures, and what the trails lack (pure).
+"""Checks the hashes, order and signatures of audit lines, and finds missing lines. It does no I/O.
 
 Lines of several nodes may be mixed, and a sink may have received a line more than once.
 """
@@ -31,7 +31,7 @@ class Finding(NamedTuple):
 
 
 class _Digests:
-    """The hash of each line by number, packed: a trail has millions of lines."""
+    """The hash of each line by its number, in packed blocks because there may be millions."""
 
     def __init__(self) -> None:
         self._blocks: dict[int, bytearray] = defaultdict(
@@ -55,6 +55,7 @@ class Chain:
     signed: int = 0
     """The number of the last valid checkpoint."""
     pruned: int = 0
+    """The node has deleted its own lines up to this number."""
     incarnation: int = 0
     through: list[int] = field(default_factory=list)
     """For each shard, the log index of the last checkpoint."""
@@ -63,12 +64,12 @@ class Chain:
 
     @property
     def name(self) -> str:
-        """`node 3`."""
+        """The trail's name in findings, such as `node 3`."""
         node = self.first.node
         return "the cluster directory" if node == DIRECTORY_NODE else f"node {node}"
 
     def covered(self, shard: int) -> Iterator[tuple[int, int]]:
-        """The ranges (after, up to) of log indices whose events are all in this trail."""
+        """Yield the ranges of log indices whose events are all here, without their first index."""
         start, end = 0, self.through[shard] if 0 <= shard < len(self.through) else 0
         for after, index in sorted(self.gaps.get(shard, [])):
             yield start, min(after, end)
@@ -139,7 +140,7 @@ class Verifier:
                 chain.incarnation = incarnation
 
     def compare(self, chain: Chain, own: Sequence[Line]) -> None:
-        """Compare the end of a chain with the node's `own` lines from that number on."""
+        """Compare the last line of a chain with `own`, the node's lines from that number on."""
         last = chain.last
         if not own or (own[0].seq == last.seq and own[0].hash != last.hash):
             text = f"{chain.name}: the node's own trail does not have this line {last.seq}"
@@ -156,7 +157,7 @@ class Verifier:
             self._findings.append(Finding("incomplete", text))
 
     def finish(self) -> list[Finding]:
-        """All findings."""
+        """Check the start, the end and the gaps of each trail, and return all findings."""
         found = list(self._findings)
         for chain in self.chains.values():
             first, last = chain.first.seq, chain.last.seq

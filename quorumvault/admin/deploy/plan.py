@@ -18,7 +18,7 @@ from node.config import node_toml, preflight
 from node.config.files import ConfigError
 from quorumvault.admin.deploy.inventory import HOME
 from quorumvault.admin.errors import AdminError, ConflictError, InvalidInputError
-from quorumvault.cli.probe import ISSUER
+from quorumvault.admin.probe import ISSUER
 from quorumvault_engines.inputs.files import read_bytes
 from quorumvault_engines.inputs.keys import read_certificates, read_private_key
 

@@ -1,25 +1,29 @@
 """Writes the folder for a node that replaces another one.
 
-Like `creation`, this runs offline, where the key of the certificate authority is. The folder is to
-be taken to the new node's machine. It has no account data and no readable key of the vault: only
-three custodians can open the seat package (I6, I11).
+Like the creation of a cluster, this runs on the machine that has the key of the certificate
+authority. The operator then takes the folder to the new node's machine. It holds no account data
+and no readable key of the vault, because only three custodians can open the seat package (I6, I11).
 """
 
 from __future__ import annotations
 
 import json
-import os
 import shutil
 from typing import TYPE_CHECKING, Final
 
-from cluster.membership.cluster_file import encode, save
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding
+
+from cluster.membership.cluster_file import encode
 from cluster.transport.certificates import (
     CertificateError,
     NodeIdentity,
     is_issued_by,
     peer_identity,
 )
-from quorumvault.admin.create import connection, issue_for_node, write_pair, write_private
+from quorumvault.admin.create import PUBLIC_MODE, issue_for_node, write_pair, write_private
+from quorumvault.admin.errors import ConflictError
+from quorumvault_engines.durable_file import sync_directory, write_new
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -30,19 +34,15 @@ if TYPE_CHECKING:
 STEPS_FILE: Final = "STEPS.txt"
 
 
-class FolderTaken(Exception):  # noqa: N818 - a refusal, not a fault
-    """`nodes/<id>` has other files; one line with the next step."""
-
-
 def write_folder(directory: Path, cluster: ClusterFile, old_id: int, authority: Authority) -> Path:
     """Write `nodes/<id>` for the node that replaces `old_id`, completely or not at all.
 
     A folder that an earlier run wrote for the same node is kept.
 
     Raises:
-        FolderTaken: it does not have this node's certificate.
+        ConflictError: the folder exists, but does not have this node's certificate.
         CertificateError: the authority's files do not fit together.
-        OSError: it cannot be written.
+        OSError: the folder cannot be written.
 
     """
     entry = cluster.node(cluster.successor(old_id) or 0)
@@ -54,24 +54,27 @@ def write_folder(directory: Path, cluster: ClusterFile, old_id: int, authority: 
     shutil.rmtree(unfinished, ignore_errors=True)
     unfinished.mkdir(mode=0o700, parents=True)
     write_pair(unfinished, issue_for_node(authority, cluster, entry))
-    shutil.copyfile(directory / "ca.pem", unfinished / "ca.pem")
     package = directory / "seats" / f"seat-{entry.seat}.package"
     if package.exists():  # otherwise the operator keeps it elsewhere, and `steps` mentions it
         write_private(unfinished / package.name, package.read_bytes())
-    (unfinished / "cluster.json").write_bytes(encode(cluster))
-    (unfinished / "node.toml").write_text(node_toml(entry, old_id))
-    (unfinished / STEPS_FILE).write_text(
-        "".join(f"{number}. {step}\n" for number, step in enumerate(steps(entry, old_id), start=1))
-    )
+    numbered = (f"{n}. {step}\n" for n, step in enumerate(steps(entry, old_id), start=1))
+    files = {
+        "ca.pem": (directory / "ca.pem").read_bytes(),
+        "cluster.json": encode(cluster),
+        "node.toml": node_toml(entry, old_id).encode(),
+        STEPS_FILE: "".join(numbered).encode(),
+    }
+    for name, data in files.items():
+        write_new(unfinished / name, data, PUBLIC_MODE)
+    sync_directory(unfinished)
     unfinished.rename(folder)
+    sync_directory(folder.parent)
     return folder
 
 
 def _check_folder(
     folder: Path, cluster: ClusterFile, entry: NodeEntry, authority: Authority
 ) -> None:
-    from cryptography import x509  # noqa: PLC0415 - heavy
-    from cryptography.hazmat.primitives.serialization import Encoding  # noqa: PLC0415 - heavy
 
     try:
         found = x509.load_pem_x509_certificate((folder / "cert.pem").read_bytes())
@@ -79,29 +82,15 @@ def _check_folder(
         (folder / "key.pem").read_bytes()
         written = (folder / "cluster.json").read_bytes()
     except (OSError, ValueError, CertificateError) as error:
-        raise FolderTaken(
+        raise ConflictError(
             f"{folder} exists and does not hold node {entry.id}'s certificate and key ({error}): "
             "move it away and run this again"
         ) from error
     current = is_issued_by(found, x509.load_pem_x509_certificate(authority.cert_pem))
     if not current or identity != NodeIdentity(entry.id) or written != encode(cluster):
-        raise FolderTaken(
+        raise ConflictError(
             f"{folder} was written for another replacement: move it away and run this again"
         )
-
-
-def save_directory(directory: Path, cluster: ClusterFile) -> None:
-    """Save `cluster` in the operator's directory: first connection.json, then cluster.json.
-
-    Raises:
-        ClusterFileError, OSError: a file was not written; the old one is intact.
-
-    """
-    target = directory / "operator" / "connection.json"
-    temporary = target.with_name(".connection.json.new")
-    temporary.write_text(json.dumps(connection(cluster), indent=2) + "\n")
-    os.replace(temporary, target)  # noqa: PTH105 - the one call that replaces atomically
-    save(directory / "cluster.json", cluster)
 
 
 def node_toml(entry: NodeEntry, old_id: int) -> str:

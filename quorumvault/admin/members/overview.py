@@ -1,19 +1,20 @@
-"""Members of a cluster, from its cluster file and the status of its nodes (pure)."""
+"""Describes the members of a cluster, from its cluster file and the status of its nodes."""
 
 from __future__ import annotations
 
-from dataclasses import asdict, dataclass
-from typing import TYPE_CHECKING, Any
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
+from cluster.membership.cluster_file import ClusterFile, ClusterFileError, parse
 from node.monitoring.verdict import Silent
+from quorumvault.admin.errors import UnreachableError
 from quorumvault.admin.members.plan import shards_of
-from quorumvault.cli.output import table
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
 
-    from cluster.membership.cluster_file import ClusterFile
     from node.monitoring.status_report import StatusReport
+    from quorumvault.admin.client import AdminClient
 
 
 @dataclass(frozen=True)
@@ -29,9 +30,9 @@ class Member:
     """Shards in which it votes, according to their leaders."""
     learner: list[int]
     ledger: int | None
-    """Number of shards in which its ledger is complete; None: it does not answer."""
+    """The number of shards in which its ledger is complete, or None if it does not answer."""
     revision: int | None
-    """Its cluster file revision; None: it does not answer."""
+    """The revision of its cluster file, or None if it does not answer."""
 
 
 @dataclass(frozen=True)
@@ -59,17 +60,13 @@ class Members:
     members: list[Member]
     gone: list[RetiredNode]
     remarks: list[str]
-    """Texts with one problem each, and its next step."""
-
-    def to_dict(self) -> dict[str, Any]:
-        """For ``-o json``."""
-        return asdict(self)
+    """One sentence for each problem, with the next step."""
 
 
 def judge(
     cluster: ClusterFile, known: Collection[int], statuses: Mapping[int, StatusReport | Silent]
 ) -> Members:
-    """Compare the cluster file with the nodes' statuses; `known`: ids in the connection file."""
+    """Compare the cluster file with the statuses, and with the connection file's ids (`known`)."""
     answering = {node: each for node, each in statuses.items() if not isinstance(each, Silent)}
     shards = shards_of(answering)
     members = [
@@ -145,25 +142,19 @@ def _removed(cluster: ClusterFile, known: Collection[int]) -> list[str]:
     return [remark]
 
 
-def render(found: Members) -> list[str]:
-    """Lines of text."""
-    head = ("seat", "node", "DC", "votes in", "learns in", "ledgers", "revision")
-    rows = [
-        (m.seat, m.node, m.dc[:12], len(m.voter), len(m.learner), m.ledger, m.revision)
-        for m in found.members
-    ]
-    lines = [
-        f"{found.name} ({found.cluster_id}): revision {found.revision}",
-        f"{found.shards} shards, {found.limit} guesses, {found.grace_s} s of grace",
-        f"{found.threshold} seats are needed to evaluate a guess",
-        "",
-        *table(head, rows),
-    ]
-    lines += [
-        f"node {each.node} had seat {each.seat} until revision {each.revision}; "
-        f"{'no node' if each.successor is None else f'node {each.successor}'} has it now"
-        for each in found.gone
-    ]
-    if found.remarks:
-        lines += ["", *(f"  - {remark}" for remark in found.remarks)]
-    return lines
+def newest_file(client: AdminClient) -> ClusterFile:
+    """Ask every node for its cluster file, and return the newest one."""
+    files: list[ClusterFile] = []
+    problems: list[str] = []
+    for node in client.nodes:
+        answer = client.call(node, "GET", "/v1/cluster")
+        if not isinstance(answer, bytes):
+            problems.append(f"{client.label(node)}: {answer.reason}")
+            continue
+        try:
+            files.append(parse(answer, f"of node {node}"))
+        except ClusterFileError as error:
+            problems.append(str(error))
+    if not files:
+        raise UnreachableError(f"no node returns its cluster file ({'; '.join(problems)})")
+    return max(files, key=lambda each: (each.epoch, each.revision, each.level))

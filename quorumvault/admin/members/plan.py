@@ -5,20 +5,27 @@ In between there is one voter less. This module checks, before anything is writt
 still have a quorum then; every leader checks it again before it proposes the change.
 """
 
-# ruff: noqa: PLC0415 - the command line imports this module at its start
-
 from __future__ import annotations
 
-from dataclasses import asdict, dataclass
-from typing import TYPE_CHECKING, Any
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
-from quorumvault.cli.exits import Exit, Failure, failing
-from quorumvault_engines.inputs.values import join_address, parse_address
+import msgspec
+
+from cluster.levels import FIRST_LEVEL
+from cluster.membership.cluster_file import (
+    ClusterFile,
+    ClusterFileError,
+    NodeEntry,
+    next_id,
+    replaced,
+)
+from cluster.types import NodeId
+from quorumvault.admin.errors import ConflictError, InvalidInputError, NotFoundError, translating
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
 
-    from cluster.membership.cluster_file import ClusterFile, NodeEntry
     from node.monitoring.status_report import GroupLine, StatusReport
 
 
@@ -42,11 +49,7 @@ class Stage:
     quorum: int
     up: list[int]
     may_fail: int
-    """How many more voters may fail without losing the quorum; negative: it is lost."""
-
-    def to_dict(self) -> dict[str, Any]:
-        """For ``-o json``."""
-        return asdict(self)
+    """How many more voters may fail. The number is negative if the quorum is already lost."""
 
 
 @dataclass(frozen=True)
@@ -55,12 +58,15 @@ class ReplaceProgress:
 
     shards: int
     out: int
+    """Shards from which the old node was removed."""
     voter: int
+    """Shards in which the new node votes."""
     ledger: int
+    """Shards in which the ledger of the new node is complete."""
 
     @property
     def done(self) -> bool:
-        """In every shard the new node votes and has a complete ledger, and the old one is out."""
+        """Whether all three parts are done in every shard."""
         return self.shards > 0 and self.out == self.voter == self.ledger == self.shards
 
 
@@ -88,7 +94,7 @@ def shards_of(statuses: Mapping[int, StatusReport]) -> dict[int, Shard]:
 
 
 def up(statuses: Mapping[int, StatusReport]) -> frozenset[int]:
-    """Nodes that answer and whose HSM works: without it a node can neither vote nor persist."""
+    """The nodes that answer and whose HSM works. A node needs its HSM to vote and to write."""
     return frozenset(node for node, status in statuses.items() if status.hsm.healthy)
 
 
@@ -148,9 +154,9 @@ def leaderless(shards: Mapping[int, Shard]) -> list[int]:
 
 
 def unfinished(cluster: ClusterFile, shards: Mapping[int, Shard]) -> str | None:
-    """The description of an earlier replacement that is still in progress, or None.
+    """Describe an earlier replacement that is still in progress, or return None.
 
-    A node becomes a voter only with a complete ledger, so the voters are enough to decide this.
+    The ledgers need no check, because a node becomes a voter only once its ledger is complete.
     """
     members = {entry.id for entry in cluster.nodes}
     late = [number for number, shard in shards.items() if shard.voters != members or shard.learners]
@@ -188,22 +194,13 @@ class Change:
 
     @property
     def begun(self) -> bool:
-        """An earlier run has written the new file."""
+        """Whether an earlier run has already written the new cluster file."""
         return self.before.revision == self.after.revision
 
     @property
     def old_entry(self) -> NodeEntry | None:
         """The old node's entry, unless an earlier run has removed it."""
         return next((entry for entry in self.before.nodes if entry.id == self.old), None)
-
-
-def parse_addresses(**options: str | None) -> dict[str, str]:
-    """The given ones of --peer, --client, --admin and --ops, in their usual form."""
-    return {
-        name: join_address(*parse_address(value, f"--{name} {value!r}"))
-        for name, value in options.items()
-        if value is not None
-    }
 
 
 def change_of(
@@ -219,53 +216,42 @@ def change_of(
     Args:
         cluster: the current cluster file.
         old: the id of the lost node.
-        new_id: the id of the new node; None: the next free one.
+        new_id: the id of the new node, or None for the next free id.
         addresses: "host:port" by listener, where they differ from those of the old node.
-        keep_client_id: the new node shows clients the id that the old one showed.
+        keep_client_id: whether the new node identifies itself to clients with the old node's id.
     """
-    import msgspec
-
-    from cluster.levels import FIRST_LEVEL
-    from cluster.membership.cluster_file import ClusterFileError, next_id, replaced
-    from cluster.types import NodeId
-
     successor = cluster.successor(old)
     if successor is not None:
         if new_id not in (None, successor):
-            raise Failure(
+            raise ConflictError(
                 f"node {old} was replaced by node {successor} already, not by {new_id}; an id "
-                "cannot be used again",
-                Exit.CONFLICT,
+                "cannot be used again"
             )
         if cluster.retirement(successor) is not None:
-            raise Failure(
+            raise ConflictError(
                 f"node {successor}, which replaced node {old}, was itself replaced by node "
-                f"{cluster.successor(successor)}",
-                Exit.CONFLICT,
+                f"{cluster.successor(successor)}"
             )
         if keep_client_id and cluster.node(successor).public_id == successor:
-            raise Failure(
-                f"node {old} was replaced already, without --keep-client-id: leave it out",
-                Exit.CONFLICT,
+            raise ConflictError(
+                f"node {old} was replaced already, without --keep-client-id: leave it out"
             )
         return Change(cluster, cluster, old, successor)
-    with failing({ClusterFileError: Exit.NOT_FOUND}):
+    with translating({ClusterFileError: NotFoundError}):
         entry = cluster.node(old)
     new = NodeId(next_id(cluster) if new_id is None else new_id)
     if new < next_id(cluster):
-        raise Failure(
+        raise InvalidInputError(
             f"--id {new}: a new id must be greater than all earlier ones; leave --id out for "
-            f"{next_id(cluster)}",
-            Exit.USAGE,
+            f"{next_id(cluster)}"
         )
     if keep_client_id and cluster.level == FIRST_LEVEL:
-        raise Failure(
+        raise ConflictError(
             "--keep-client-id needs a finalized vault: leave it out, or run 'quorumvault cluster "
-            "finalize' first",
-            Exit.CONFLICT,
+            "finalize' first"
         )
     known_as = entry.public_id if keep_client_id else msgspec.UNSET
-    with failing({ClusterFileError: Exit.USAGE}):
+    with translating({ClusterFileError: InvalidInputError}):
         after = replaced(
             cluster, old, msgspec.structs.replace(entry, id=new, known_as=known_as, **addresses)
         )

@@ -1,1 +1,6 @@
 """The probe, which uses the vault as a client does and measures every step."""
+
+from typing import Final
+
+ISSUER: Final = "quorumvault-probe"
+"""The probe has a tenant of its own, so that its signing key cannot open any user's account."""

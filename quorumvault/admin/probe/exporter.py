@@ -1,14 +1,12 @@
-"""``quorumvault probe --listen``: recover a key through every node, and report it to Prometheus."""
+"""Recovers a key through every node again and again, and serves the results to Prometheus."""
 
 from __future__ import annotations
 
 import asyncio
-import datetime as dt
 import time
 from typing import TYPE_CHECKING, Final
 from urllib.parse import urlsplit
 
-import typer
 from aiohttp import web
 from prometheus_client import (
     CONTENT_TYPE_LATEST,
@@ -20,9 +18,8 @@ from prometheus_client import (
 )
 
 from cluster.transport.http_get import failure_reason
+from quorumvault.admin.errors import InvalidInputError
 from quorumvault.admin.probe.rounds import ProbeStep
-from quorumvault.cli.exits import Exit, Failure
-from quorumvault.cli.probe.output import round_line
 from quorumvault.errors import VaultError
 
 if TYPE_CHECKING:
@@ -102,9 +99,17 @@ def _target(endpoint: Endpoint) -> dict[str, object]:
 
 
 async def export(
-    probe: Probe, reread: Callable[[], ConnectionFile], address: tuple[str, int], every_s: float
+    probe: Probe,
+    reread: Callable[[], ConnectionFile],
+    address: tuple[str, int],
+    every_s: float,
+    report: Callable[[Sequence[ProbeResult] | VaultError], None],
 ) -> None:
-    """Serve the metrics and run rounds until cancelled; print a line when the outcome changes."""
+    """Serve the metrics and run rounds until cancelled.
+
+    `reread` loads the connection file before each round. `report` gets the results of each round,
+    or the error that prevented it.
+    """
     metrics = ProbeMetrics()
     metrics.endpoints = probe.connection.endpoints
     runner = web.ServerRunner(web.Server(metrics.serve, access_log=None))
@@ -115,24 +120,19 @@ async def export(
         except OSError as error:
             where = f"--listen {address[0]}:{address[1]}"
             text = f"{where}: {failure_reason(error)}; choose another address"
-            raise Failure(text, Exit.USAGE) from None
-        printed: object = None
+            raise InvalidInputError(text) from None
         while True:
             began = time.monotonic()
             try:
                 probe.connection = reread()
                 metrics.endpoints = probe.connection.endpoints
                 results = [each async for each in probe.round(keep_key=True)]
-            except VaultError as error:  # a file is being replaced; ProbeDown fires if it lasts
-                outcome: object = str(error)
-                line = f"no round: {error}"
+            except VaultError as error:
+                # Probably a file is being replaced. If the error lasts, the alert ProbeDown fires.
+                report(error)
             else:
                 metrics.add(results)
-                outcome = [(each.node, each.code) for each in results]
-                line = round_line(results, dt.datetime.now(dt.UTC))
-            if outcome != printed:
-                typer.echo(line)
-                printed = outcome
+                report(results)
             await asyncio.sleep(max(0.0, began + every_s - time.monotonic()))
     finally:
         await runner.cleanup()

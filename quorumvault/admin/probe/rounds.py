@@ -1,8 +1,9 @@
-"""One round of `quorumvault probe`: the whole life of a key through every node, timed and checked.
+"""One round of the probe: it registers, recovers and deletes a key through every node.
 
-Status, guesses and deletion go to one node alone; a registration needs three data centers, so it
-may also use any others that answer. A node's round has one wrong guess, and ends by deleting the
-record. So a probe cannot lock its account (I1), whatever fails.
+Each step is timed, and its answer is checked. The status request, the guesses and the deletion go
+only to the node that is probed. A registration needs three data centers, so it also uses other
+nodes. Each registration gets at most one wrong guess, so the probe cannot lock its account (I1),
+whatever fails.
 
 The exporter keeps its key and only recovers it, so that it does not fill the audit trail and the
 backups with deletions. It registers a new key after a failed recovery, which may have cost a guess.
@@ -18,21 +19,25 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import TYPE_CHECKING, Final
 
-from quorumvault.cli.exits import Exit
-from quorumvault.cli.vault_errors import exit_code
+from quorumvault.admin.errors import InvalidInputError
+from quorumvault.admin.probe import ISSUER
+from quorumvault.connection import ConnectionFile, ConnectionFileError, TenantSigner, load, load_as
 from quorumvault.errors import Unavailable, VaultError, WrongPassword
 from quorumvault.vault import AsyncVault
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Sequence
+    from collections.abc import AsyncIterator
+    from pathlib import Path
 
     from quorumvault._session import Endpoint
-    from quorumvault.connection import ConnectionFile
 
+PREFIX: Final = "probe-"
+"""The account's name must begin with this, because a probe must never delete a person's key."""
+MAX_ACCOUNT_BYTES: Final = 255
 SEATS: Final = 3
-"""Data centers that a registration needs."""
+"""A registration needs this many data centers."""
 CLEANUP_S: Final = 10.0
-"""Time limit for the last deletion, even after Ctrl-C."""
+"""The time limit for the final deletion, which also runs after Ctrl-C."""
 
 _SHORT: Final = {
     "unreachable": "does not answer",
@@ -68,36 +73,51 @@ class ProbeResult:
     times_ms: dict[ProbeStep, float] = field(default_factory=dict)
     """The times of the successful steps."""
     failed: ProbeStep | None = None
-    why: str = ""
-    detail: str = ""
-    code: Exit = Exit.OK
+    error: VaultError | WrongAnswer | None = None
+    """The error of the step that failed."""
 
     @property
     def well(self) -> bool:
-        """Every step succeeded."""
+        """Whether every step succeeded."""
         return self.failed is None
 
-    def fail(self, step: ProbeStep, error: VaultError | WrongAnswer) -> None:
-        """Record the error that ended this node's round."""
-        self.failed, self.detail = step, str(error)
-        if isinstance(error, WrongAnswer):
-            self.why, self.code = f"WRONG ANSWER: {error}", Exit.UNEXPECTED
-        else:
-            self.code = exit_code(error)
-            short = _SHORT.get(error.reason) if isinstance(error, Unavailable) else None
-            self.why = short or str(error)
+    @property
+    def why(self) -> str:
+        """A short description of the failure, or an empty string."""
+        if isinstance(self.error, WrongAnswer):
+            return f"WRONG ANSWER: {self.error}"
+        short = _SHORT.get(self.error.reason) if isinstance(self.error, Unavailable) else None
+        return short or self.detail
+
+    @property
+    def detail(self) -> str:
+        """The whole message of the error, or an empty string."""
+        return "" if self.error is None else str(self.error)
 
 
-def verdict(codes: Sequence[Exit]) -> Exit:
-    """The exit code for all results: 1 if any answer was wrong, 4 if only some nodes failed."""
-    bad = [code for code in codes if code is not Exit.OK]
-    if not bad:
-        return Exit.OK
-    if Exit.UNEXPECTED in bad:
-        return Exit.UNEXPECTED
-    if len(bad) < len(codes):
-        return Exit.DEGRADED
-    return Exit.NO_QUORUM if Exit.NO_QUORUM in bad else max(bad, key=bad.count)
+def account_name(account: str | None) -> str:
+    """Check the name of the probe's account, or choose a random one."""
+    name = account or PREFIX + secrets.token_hex(8)
+    if not name.startswith(PREFIX) or len(name.encode()) > MAX_ACCOUNT_BYTES:
+        raise InvalidInputError(
+            f"--account {name!r}: a probe deletes the account's key, so its name must begin with "
+            f"{PREFIX!r} and have at most {MAX_ACCOUNT_BYTES} bytes"
+        )
+    return name
+
+
+def load_connection(path: Path, key: Path | None, node: int | None) -> ConnectionFile:
+    """Read a connection file, which must have `node`. With `key`, sign as the probe's tenant."""
+    if key is None:
+        file = load(path)
+    else:
+        file = load_as(path, TenantSigner(ISSUER, "EdDSA", str(key.absolute())))
+    nodes = [each.node for each in file.endpoints]
+    if node is not None and node not in nodes:
+        raise ConnectionFileError(
+            f"--node {node}: {path} has the nodes {', '.join(map(str, nodes))}; name one of them"
+        )
+    return file
 
 
 class Probe:
@@ -124,11 +144,11 @@ class Probe:
             state_file=None,
             cluster_id=self.connection.cluster_id,
             timeout_s=timeout_s or self._timeout_s,
-            hazmat_identity_ksf=True,  # measures the vault, not Argon2id; the key is random
+            hazmat_identity_ksf=True,  # Skip Argon2id, so that only the vault is timed.
         )
 
     async def round(self, *, keep_key: bool = False) -> AsyncIterator[ProbeResult]:
-        """Probe one node after the other; with `keep_key`, by a recovery alone."""
+        """Probe one node after the other. With `keep_key`, only recover a key that is kept."""
         endpoints = self.connection.endpoints
         results = [ProbeResult(each.node or 0, each.dc or "") for each in endpoints]
         vaults = [self._vault(each) for each in endpoints]
@@ -154,7 +174,7 @@ class Probe:
         try:
             seen = await vault.status()
         except VaultError as error:
-            result.fail(ProbeStep.LOOK, error)
+            result.failed, result.error = ProbeStep.LOOK, error
             return 0
         result.times_ms[ProbeStep.LOOK] = _ms(began)
         return seen.limit
@@ -168,7 +188,7 @@ class Probe:
         *,
         keep_key: bool,
     ) -> None:
-        """The other steps through one node; the first failure ends them."""
+        """Run the steps after LOOK through one node, and stop at the first failure."""
         kept, self._kept = self._kept, None
         password, key = kept or (secrets.token_bytes(16), secrets.token_bytes(32))
         steps = [ProbeStep.REGISTER, ProbeStep.WRONG, ProbeStep.RIGHT, ProbeStep.DELETE]
@@ -189,7 +209,7 @@ class Probe:
                         await vault.delete()
                         self._may_exist = False
             except (VaultError, WrongAnswer) as error:
-                result.fail(step, error)
+                result.failed, result.error = step, error
                 return
             result.times_ms[step] = _ms(began)
         if keep_key:
@@ -209,14 +229,17 @@ class Probe:
             await phone.close()
 
     async def clean(self) -> str | None:
-        """Delete the record that a failed round may have left; returns the error, or None."""
+        """Delete the record that a failed round may have left. Return why that failed, or None."""
         if not self._may_exist:
             return None
         phone = self._vault(*self.connection.endpoints, timeout_s=CLEANUP_S)
         try:
-            await phone.delete()
+            async with asyncio.timeout(CLEANUP_S + 2):
+                await phone.delete()
         except VaultError as error:
             return str(error)
+        except TimeoutError:
+            return f"it took more than {CLEANUP_S:.0f} s"
         finally:
             with suppress(asyncio.CancelledError):
                 await phone.close()

@@ -49,10 +49,9 @@ from quorumvault.admin.restore.restore_set import (
     check_same_vault,
     open_pinned,
 )
+from quorumvault.admin.seats import HSM_ERRORS, seat_of
 from quorumvault.admin.vault_backup.repository import Repository
 from quorumvault.backup.progress import SILENT
-from quorumvault.cli.exits import failing
-from quorumvault.cli.hsm import exit_codes, seat_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -187,7 +186,7 @@ def rehearse(
 def _admin_errors(*, if_damaged: str) -> Iterator[None]:
     """Translate the errors of the token, the store and the backups; `if_damaged` is the advice."""
     try:
-        with failing(exit_codes()), translating(_ERRORS):
+        with translating(HSM_ERRORS), translating(_ERRORS):
             yield
     except (BackupDamagedError, SnapshotDamagedError) as error:
         raise DegradedError(f"{error}; nothing was loaded: {if_damaged}") from error

@@ -10,8 +10,8 @@ from cluster.transport.certificates import CertificateError
 from quorumvault.admin import directory as cluster_directory
 from quorumvault.admin.audit.commands import record_command
 from quorumvault.admin.certs import key_pair
+from quorumvault.admin.directory import save_directory
 from quorumvault.admin.errors import InvalidInputError, translating
-from quorumvault.admin.members.new_node import save_directory
 from quorumvault.admin.restore import next_life, old_life
 from quorumvault.admin.restore.choice import Choice, Trust, choose
 from quorumvault.admin.vault_backup.repository import Repository

@@ -11,12 +11,13 @@ import typer
 
 from quorumvault.cli.audit.output import render, show_verdict
 from quorumvault.cli.completion import node_ids
-from quorumvault.cli.exits import Exit, Failure, failing
+from quorumvault.cli.exits import Exit, Failure, exit_code_of_nodes, failing
 from quorumvault.cli.options import Format, Output, OutputLines
-from quorumvault.cli.output import print_json
+from quorumvault.cli.output import print_json, print_message
 
 if TYPE_CHECKING:
     from node.audit.lines import Line
+    from quorumvault.admin.audit.reader import Reader
 
 app = typer.Typer(no_args_is_help=True)
 
@@ -69,9 +70,9 @@ def export(
         return
     if connection is None:
         raise Failure("give --connection, or --data-dir for a stopped node", Exit.USAGE)
-    reader = Reader([], connection, node)
+    reader = Reader([], connection, node, print_message)
     sys.stdout.buffer.writelines(data + b"\n" for _, data in reader.rows(after))
-    reader.exit_if_unanswered()
+    _exit_if_unanswered(reader)
 
 
 @app.command()
@@ -109,14 +110,14 @@ def show(
             and (account is None or account.strip().lower() in (line.account, line.record))
         )
 
-    reader = Reader(files or [], connection, node)
+    reader = Reader(files or [], connection, node, print_message)
     dated = ((each.at or each.time, n, each) for n, each in enumerate(reader.distinct(wanted)))
     for _, _, line in sorted(heapq.nlargest(last, dated) if last else dated):
         if output is Format.JSON:
             print_json(msgspec.to_builtins(line))
         else:
             typer.echo(render(line))
-    reader.exit_if_unanswered()
+    _exit_if_unanswered(reader)
 
 
 @app.command()
@@ -136,18 +137,18 @@ def verify(
     a trail is broken, 9 when its start or end is missing or unsigned, or a node does not answer.
     """
     from quorumvault.admin.audit.reader import Reader
-    from quorumvault.admin.audit.verify import Finding, Verifier
 
-    reader = Reader(files or [], connection, node)
-    verifier = Verifier(reader.authorities(ca or []))
-    for place, data in reader.rows():
-        verifier.add(place, data)
-    if not verifier.chains:
-        reader.exit_if_unanswered()
+    reader = Reader(files or [], connection, node, print_message)
+    chains, findings = reader.verify(ca or [])
+    if not chains:
+        _exit_if_unanswered(reader)
         raise Failure("no audit line was found: give a file of 'audit export'", Exit.USAGE)
-    findings = [*reader.compare_ends(verifier), *verifier.finish()]
-    findings += [Finding("incomplete", f"node {each} was not read") for each in reader.unanswered]
     levels = {each.level for each in findings}
     verdict = next((level for level in _EXITS if level in levels), "intact")
-    show_verdict(verdict, verifier.chains.values(), findings, output)
+    show_verdict(verdict, chains, findings, output)
     raise typer.Exit(_EXITS.get(verdict, Exit.OK))
+
+
+def _exit_if_unanswered(reader: Reader) -> None:
+    if reader.unanswered:
+        raise typer.Exit(exit_code_of_nodes(reader.unanswered.values(), len(reader.nodes)))

@@ -2,83 +2,26 @@
 
 from __future__ import annotations
 
-import unicodedata
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Final
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from quorumvault.cli import deploy, vault_backup, vault_restore
 from quorumvault.cli.cluster import finalize, members, status, succession
-from quorumvault.cli.exits import Exit, Failure, failing
-from quorumvault_engines.inputs import InputError
-from quorumvault_engines.inputs.values import join_address, parse_host
+from quorumvault.cli.exits import Exit, Failure
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from cluster.membership.cluster_file import NodeEntry
-
 app = typer.Typer(no_args_is_help=True)
 
-PEER_PORT: Final = 7443
-CLIENT_PORT: Final = 8443
-ADMIN_PORT: Final = 9443
-OPS_PORT: Final = 9090
-SEATS: Final = 5
 
-
-def _entries(name: str, nodes: list[str]) -> list[NodeEntry]:
-    """The nodes of the options; tells all mistakes at once, before any key is generated."""
-    from cluster.membership.cluster_file import NAME, NAME_RULE
-
-    mistakes = [] if NAME.fullmatch(name) else [f"--name {name!r}: use {NAME_RULE}"]
-    if len(nodes) != SEATS:
-        mistakes.append(
-            f"--node is given {len(nodes)} times: give it once for each of the five data centers"
-        )
-    entries: list[NodeEntry] = []
-    for number, text in enumerate(nodes, start=1):
-        try:
-            entry = _entry(number, text)
-        except InputError as error:
-            mistakes.append(str(error))
-            continue
-        if same := [each.id for each in entries if each.peer == entry.peer]:
-            mistakes.append(f"--node {text!r}: this host is already that of node {same[0]}")
-        entries.append(entry)
-    if mistakes:
-        raise Failure(f"no cluster was created: {'; '.join(mistakes)}", Exit.USAGE)
-    if len({each.dc.casefold() for each in entries}) < SEATS:
-        typer.echo("Warning: --node names a data center twice; its nodes fail together.", err=True)
-    return entries
-
-
-def _entry(number: int, text: str) -> NodeEntry:
-    from cluster.membership.cluster_file import MAX_DC_CHARS, NodeEntry
-    from cluster.types import NodeId, Seat
-
-    what = f"--node {text!r}"
-    dc, _, host = (part.strip() for part in unicodedata.normalize("NFC", text).partition("@"))
-    if not (dc and host):
-        raise InputError(f"{what}: write it as DC@HOST")
-    if len(dc) > MAX_DC_CHARS or not dc.isprintable():
-        raise InputError(
-            f"{what}: a data center has up to {MAX_DC_CHARS} printable characters, in the"
-            " encoding of the locale"
-        )
-    host = parse_host(host, what)
-    if host in {"0.0.0.0", "::"}:  # noqa: S104 - refused
-        raise InputError(f"{what}: give the address at which the other nodes reach this one")
-    return NodeEntry(
-        id=NodeId(number),
-        seat=Seat(number),
-        dc=dc,
-        peer=join_address(host, PEER_PORT),
-        client=join_address(host, CLIENT_PORT),
-        admin=join_address(host, ADMIN_PORT),
-        ops=join_address(host, OPS_PORT),
-    )
+def _print_words(words: Mapping[int, Sequence[str]]) -> None:
+    for seat, mnemonics in sorted(words.items()):
+        for custodian, mnemonic in enumerate(mnemonics, start=1):
+            typer.echo(f"seat {seat}, custodian {custodian}: {mnemonic}")
 
 
 @app.command("create")
@@ -117,28 +60,21 @@ def create(
 ) -> None:
     """Create a cluster: keys, seat packages, certificates. Once, offline, before any node runs."""
     from cluster.membership.cluster_file import ClusterFileError
-    from quorumvault.admin.create import CreationRefused, create_cluster, words_file, write_private
+    from quorumvault.admin.create import create_cluster, parse_nodes, write_words
 
-    def hand_out(words: Mapping[int, Sequence[str]]) -> None:
-        for seat, mnemonics in sorted(words.items()):
-            for custodian, mnemonic in enumerate(mnemonics, start=1):
-                if shares_dir is None:
-                    typer.echo(f"seat {seat}, custodian {custodian}: {mnemonic}")
-                else:
-                    path = words_file(shares_dir, seat, custodian)
-                    write_private(path, mnemonic.encode() + b"\n")
-
+    nodes = parse_nodes(name, node)
+    if len({each.dc.casefold() for each in nodes}) < len(nodes):
+        typer.echo("Warning: --node names a data center twice; its nodes fail together.", err=True)
     try:
-        with failing({CreationRefused: Exit.CONFLICT}):
-            created = create_cluster(
-                directory,
-                name=name,
-                nodes=_entries(name, node),
-                shards=shards,
-                limit=limit,
-                grace_s=grace,
-                hand_out=hand_out,
-            )
+        created = create_cluster(
+            directory,
+            name=name,
+            nodes=nodes,
+            shards=shards,
+            limit=limit,
+            grace_s=grace,
+            hand_out=_print_words if shares_dir is None else partial(write_words, shares_dir),
+        )
     except ClusterFileError as error:
         raise Failure(f"no cluster was created: {error}", Exit.USAGE) from error
     except FileExistsError as error:

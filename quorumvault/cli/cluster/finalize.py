@@ -1,8 +1,4 @@
-"""``quorumvault cluster finalize``: raise the vault's level (versions.md, Finalizing).
-
-It asks every node, writes the directory's cluster file, and sends it to the nodes. It can be
-repeated after an interruption at any point, and then sends the same file.
-"""
+"""``quorumvault cluster finalize``: raise the vault's level."""
 
 from __future__ import annotations
 
@@ -10,18 +6,12 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorumvault.admin import directory as cluster_directory
-from quorumvault.admin.audit.commands import record_command
-from quorumvault.cli.exits import Exit, Failure, failing
+from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.options import ClusterDirectory, Format, Output
 from quorumvault.cli.output import print_json, print_message
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
-    from pathlib import Path
-
-    from cluster.membership.cluster_file import ClusterFile
-    from quorumvault.admin.client import AdminClient
 
 
 def finalize(
@@ -36,77 +26,21 @@ def finalize(
     Exit code 3 when no node answers, 4 when a node is away or runs an older release, 8 when the
     directory is older than the nodes' cluster file.
     """
-    from cluster.levels import HIGHEST_LEVEL
-    from cluster.membership.cluster_file import at_level
-    from quorumvault.admin.client import AdminClient
+    from quorumvault.admin.finalize import raise_level
 
-    with cluster_directory.exclusive(directory):
-        before = cluster_directory.load(directory)
-        after = at_level(before, HIGHEST_LEVEL)
-        client = AdminClient.from_directory(directory, before.nodes)
-        behind, away = _check(client, before, after.level)
-        changed = [node for node in behind if node not in away]
-        if not dry_run:
-            if after != before:
-                record_command(directory, "cluster finalize", level=after.level)
-                _save(directory, after)
-            away += cluster_directory.hand_out(
-                client, after, changed, f"level {after.level}", print_message
-            )
-            changed = [node for node in changed if node not in away]
+    done = raise_level(directory, dry_run=dry_run, report=print_message)
     if output is Format.JSON:
         print_json(
-            {"level": after.level, "dry_run": dry_run, "changed": changed, "away": sorted(away)}
+            {"level": done.level, "dry_run": dry_run, "changed": done.changed, "away": done.away}
         )
-    if away:
+    if done.away:
         raise Failure(
-            f"finalizing has begun, but level {after.level} is not confirmed by "
-            f"{_nodes(sorted(away))}: run this again when every node is up with this release",
+            f"finalizing has begun, but level {done.level} is not confirmed by "
+            f"{_nodes(done.away)}: run this again when every node is up with this release",
             Exit.DEGRADED,
         )
     if output is Format.TABLE:
-        typer.echo(_summary(after.level, changed, dry_run=dry_run))
-
-
-def _check(client: AdminClient, cluster: ClusterFile, level: int) -> tuple[list[int], list[int]]:
-    """Return the nodes that are below `level`, and those that cannot take it now.
-
-    While no node has it the way back is open, so one node that cannot take it refuses the whole.
-    """
-    from node.monitoring.verdict import Silent
-
-    levels: dict[int, int] = {}
-    obstacles: dict[int, str] = {}
-    for node, status in client.statuses().items():
-        if isinstance(status, Silent):
-            obstacles[node] = f"{client.label(node)} does not answer ({status.reason})"
-            continue
-        levels[node] = status.level
-        if level not in status.levels:
-            obstacles[node] = f"{client.label(node)} runs a release without level {level}"
-    if not levels:
-        raise Failure(
-            f"no node answers at its admin address; {next(iter(obstacles.values()))}: nothing was "
-            "changed; check that the nodes run and that this machine reaches them",
-            Exit.CONNECTION,
-        )
-    cluster_directory.check_files(cluster, client, levels)
-    # The directory counts too: a dishonest node must not end the way back by claiming the level.
-    begun = cluster.level == level and level in levels.values()
-    if obstacles and not begun:
-        raise Failure(
-            f"{'; '.join(obstacles.values())}: nothing was changed; run this again when every node "
-            "is up with this release",
-            Exit.DEGRADED,
-        )
-    return [node for node, has in levels.items() if has < level], list(obstacles)
-
-
-def _save(directory: Path, cluster: ClusterFile) -> None:
-    from cluster.membership.cluster_file import ClusterFileError, save
-
-    with failing({ClusterFileError: Exit.USAGE}):
-        save(directory / "cluster.json", cluster)
+        typer.echo(_summary(done.level, done.changed, dry_run=dry_run))
 
 
 def _nodes(nodes: Sequence[int]) -> str:

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
+from dataclasses import asdict
 from typing import TYPE_CHECKING
 
 import typer
 
-from quorumvault.cli.exits import Exit, Failure
+from quorumvault.cli.exits import Exit
 from quorumvault.cli.options import AdminConnection, Format, Output
-from quorumvault.cli.output import print_json
+from quorumvault.cli.output import print_json, table
 
 if TYPE_CHECKING:
-    from cluster.membership.cluster_file import ClusterFile
-    from quorumvault.admin.client import AdminClient
+    from quorumvault.admin.members.overview import Members
 
 
 def members(connection: AdminConnection, output: Output = Format.TABLE) -> None:
@@ -25,30 +25,34 @@ def members(connection: AdminConnection, output: Output = Format.TABLE) -> None:
     from quorumvault.admin.members import overview
 
     client = AdminClient.from_connection(connection)
-    cluster = _newest_file(client)
+    cluster = overview.newest_file(client)
     found = overview.judge(cluster, client.nodes, client.statuses())
     if output is Format.JSON:
-        print_json(found.to_dict(), indent=2)
+        print_json(asdict(found), indent=2)
     else:
-        typer.echo("\n".join(overview.render(found)))
+        typer.echo("\n".join(render(found)))
     raise typer.Exit(Exit.DEGRADED if found.remarks else Exit.OK)
 
 
-def _newest_file(client: AdminClient) -> ClusterFile:
-    """The newest cluster file that a node has."""
-    from cluster.membership.cluster_file import ClusterFileError, parse
-
-    files: list[ClusterFile] = []
-    problems: list[str] = []
-    for node in client.nodes:
-        answer = client.call(node, "GET", "/v1/cluster")
-        if not isinstance(answer, bytes):
-            problems.append(f"{client.label(node)}: {answer.reason}")
-            continue
-        try:
-            files.append(parse(answer, f"of node {node}"))
-        except ClusterFileError as error:
-            problems.append(str(error))
-    if not files:
-        raise Failure(f"no node returns its cluster file ({'; '.join(problems)})", Exit.CONNECTION)
-    return max(files, key=lambda each: (each.epoch, each.revision, each.level))
+def render(found: Members) -> list[str]:
+    """Return the lines of the table and the remarks."""
+    head = ("seat", "node", "DC", "votes in", "learns in", "ledgers", "revision")
+    rows = [
+        (m.seat, m.node, m.dc[:12], len(m.voter), len(m.learner), m.ledger, m.revision)
+        for m in found.members
+    ]
+    lines = [
+        f"{found.name} ({found.cluster_id}): revision {found.revision}",
+        f"{found.shards} shards, {found.limit} guesses, {found.grace_s} s of grace",
+        f"{found.threshold} seats are needed to evaluate a guess",
+        "",
+        *table(head, rows),
+    ]
+    lines += [
+        f"node {each.node} had seat {each.seat} until revision {each.revision}; "
+        f"{'no node' if each.successor is None else f'node {each.successor}'} has it now"
+        for each in found.gone
+    ]
+    if found.remarks:
+        lines += ["", *(f"  - {remark}" for remark in found.remarks)]
+    return lines

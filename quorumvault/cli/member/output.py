@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import time
-from typing import TYPE_CHECKING, Final
+from dataclasses import asdict
+from typing import TYPE_CHECKING
 
 import typer
 
-from quorumvault.admin.members import plan
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.options import Format
 from quorumvault.cli.output import print_json, table
@@ -17,19 +16,8 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from node.monitoring.status_report import StatusReport
-    from quorumvault.admin.client import AdminClient
     from quorumvault.admin.members.plan import Change
-
-POLL_S: Final = 1.0
-
-
-def answering(client: AdminClient) -> dict[int, StatusReport]:
-    """The status of every node that answers."""
-    from node.monitoring.verdict import Silent
-
-    return {
-        node: status for node, status in client.statuses().items() if not isinstance(status, Silent)
-    }
+    from quorumvault.admin.members.update import Update
 
 
 def check_distributed(failed: list[int]) -> None:
@@ -58,11 +46,13 @@ def show_next_steps(directory: Path, change: Change, folder: Path) -> None:
 
 def show_plan(change: Change, statuses: Mapping[int, StatusReport], output: Format) -> None:
     """Print the quorum at each step."""
+    from quorumvault.admin.members import plan
+
     shards = plan.shards_of(statuses)
     if not shards:
         raise Failure("no node answers at its admin address", Exit.CONNECTION)
     alive = plan.up(statuses)
-    # Shards differ only during another change; show the one with the smallest reserve.
+    # The shards have different voters only during another change. Show the weakest shard.
     voters = min(
         (shard.voters for shard in shards.values()),
         key=lambda each: len(each & alive) - plan.quorum_of(each),
@@ -71,7 +61,7 @@ def show_plan(change: Change, statuses: Mapping[int, StatusReport], output: Form
     if output is Format.JSON:
         facts = {
             "old": change.old, "new": change.new, "revision": change.after.revision,
-            "dry_run": True, "begun": change.begun, "steps": [step.to_dict() for step in steps],
+            "dry_run": True, "begun": change.begun, "steps": [asdict(step) for step in steps],
         }  # fmt: skip
         print_json(facts, indent=2)
         return
@@ -102,10 +92,8 @@ def wait(directory: Path, change: Change, timeout_s: float) -> None:
     from rich.console import Console
     from rich.progress import BarColumn, MofNCompleteColumn, Progress
 
-    from quorumvault.admin.client import AdminClient
+    from quorumvault.admin.members.replace import follow
 
-    client = AdminClient.from_directory(directory, change.after.nodes)
-    deadline = time.monotonic() + timeout_s
     parts = {
         "out": f"node {change.old} is removed",
         "voter": f"node {change.new} is a voter",
@@ -115,25 +103,40 @@ def wait(directory: Path, change: Change, timeout_s: float) -> None:
     with Progress(*columns, console=Console(stderr=True)) as shown:
         total = change.after.shards
         tasks = {name: shown.add_task(text, total=total) for name, text in parts.items()}
-        while True:
-            shards = plan.shards_of(answering(client))
-            seen = plan.progress(change.after, shards, change.old, change.new)
+        for seen in follow(directory, change, timeout_s):
             if seen.shards:
                 for name, task in tasks.items():
                     shown.update(task, completed=getattr(seen, name))
-            if seen.done:
-                break
-            if time.monotonic() >= deadline:
-                raise Failure(
-                    f"after {timeout_s:.0f} s, of {total} shards node {change.old} is removed from "
-                    f"{seen.out}, and node {change.new} is a voter in {seen.voter} and has a "
-                    f"complete ledger in {seen.ledger}: see the steps above, and 'quorumvault "
-                    "cluster status'",
-                    Exit.TIMEOUT,
-                )
-            time.sleep(POLL_S)
     typer.echo(
         f"Node {change.new} has replaced node {change.old} in every shard; two nodes may fail"
         f" again. Give the new {directory}/operator/connection.json to all operators.",
         err=True,
     )
+
+
+def show_addresses(done: Update, output: Format, *, dry_run: bool) -> None:
+    """Print the addresses of a node before and after an update."""
+    old, new = done.old.addresses, done.new.addresses
+    if output is Format.JSON:
+        print_json({"node": done.new.id, **new, "dry_run": dry_run, "away": done.away})
+    else:
+        rows = [(name, old[name], each) for name, each in new.items()]
+        typer.echo("\n".join(table(("listener", "before", "after"), rows)))
+
+
+def show_update_steps(directory: Path, node: int, *, informed: bool, certificate: bool) -> None:
+    """Print what the operator has to do after an update, on stderr."""
+    get_pair = (
+        f"copy cert.pem and key.pem of {directory}/nodes/{node} to it"
+        if certificate
+        else "run 'quorumvault certs renew --config node.toml --sign-command COMMAND' there"
+    )
+    steps = [
+        *([] if informed else [f"Copy {directory}/cluster.json to node {node}."]),
+        f"If node {node} has a new host, {get_pair}.",
+        "Correct [listen] in its node.toml, and restart it.",
+        f"Give {directory}/operator/connection.json to operators, and a new client URL to apps.",
+    ]
+    typer.echo("Next steps:", err=True)
+    for number, step in enumerate(steps, start=1):
+        typer.echo(f"  {number}. {step}", err=True)

@@ -6,13 +6,13 @@ counted, a right one, and a deletion. It uses an account of its own, which it de
 
 from __future__ import annotations
 
-import secrets
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Final
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorumvault.cli.exits import Exit, Failure, failing
+from quorumvault.admin.probe import ISSUER
+from quorumvault.cli.exits import Exit, failing
 from quorumvault.cli.options import Format, OutputLines, TenantConnection
 from quorumvault.cli.output import print_json
 
@@ -21,15 +21,6 @@ if TYPE_CHECKING:
 
     from quorumvault.admin.probe.rounds import Probe
     from quorumvault.cli.probe.output import ProbeTotals
-    from quorumvault.connection import ConnectionFile
-
-PREFIX: Final = "probe-"
-"""Prefix that the account's name must have: a probe deletes keys, and must never delete a
-person's.
-"""
-MAX_ACCOUNT_BYTES: Final = 255
-ISSUER: Final = "quorumvault-probe"
-"""A tenant of its own, so that the probe's key opens no user's account."""
 
 
 def probe(
@@ -75,48 +66,28 @@ def probe(
     """
     import asyncio
 
-    from quorumvault.admin.probe.rounds import Probe
+    from quorumvault.admin.probe.rounds import Probe, account_name, load_connection
     from quorumvault.errors import VaultError
     from quorumvault_engines.inputs.keys import read_private_key
     from quorumvault_engines.inputs.values import parse_address
 
-    name = account or PREFIX + secrets.token_hex(8)
-    if not name.startswith(PREFIX) or len(name.encode()) > MAX_ACCOUNT_BYTES:
-        raise Failure(
-            f"--account {name!r}: a probe deletes the account's key, so its name must begin with "
-            f"{PREFIX!r} and have at most {MAX_ACCOUNT_BYTES} bytes",
-            Exit.USAGE,
-        )
+    name = account_name(account)
     if key is not None:
         read_private_key(key, "--key")  # so that an error names the option
     address = None if listen is None else parse_address(listen, "--listen")
     with failing({VaultError: Exit.USAGE}):
-        one = Probe(_load(connection, key, node), name, timeout, node)
+        one = Probe(load_connection(connection, key, node), name, timeout, node)
     if address is None:
         raise typer.Exit(_print_rounds(one, every if forever else None, output))
     from node.log_writer import unblocked_output
     from quorumvault.admin.probe.exporter import export
+    from quorumvault.cli.probe.output import ChangePrinter
 
-    work = export(one, lambda: _load(connection, key, node), address, every)
+    work = export(
+        one, lambda: load_connection(connection, key, node), address, every, ChangePrinter()
+    )
     with unblocked_output():
         asyncio.run(_until_signal(one, work))
-
-
-def _load(path: Path, key: Path | None, node: int | None) -> ConnectionFile:
-    from quorumvault import connection
-
-    if key is None:
-        file = connection.load(path)
-    else:
-        file = connection.load_as(
-            path, connection.TenantSigner(ISSUER, "EdDSA", str(key.absolute()))
-        )
-    nodes = [each.node for each in file.endpoints]
-    if node is not None and node not in nodes:
-        raise connection.ConnectionFileError(
-            f"--node {node}: {path} has the nodes {', '.join(map(str, nodes))}; name one of them"
-        )
-    return file
 
 
 def _print_rounds(one: Probe, every: float | None, output: Format) -> int:
@@ -189,15 +160,7 @@ async def _rounds(one: Probe, every: float | None, output: Format, totals: Probe
 
 async def _clean(one: Probe) -> None:
     """Delete the account's key if a failed round has left one."""
-    import asyncio
-
-    from quorumvault.admin.probe.rounds import CLEANUP_S
-
-    try:
-        async with asyncio.timeout(CLEANUP_S + 2):
-            problem = await one.clean()
-    except TimeoutError:
-        problem = f"it took more than {CLEANUP_S:.0f} s"
+    problem = await one.clean()
     if problem is not None:
         typer.echo(
             f"The probe's key could not be deleted ({problem}). It protects nothing; to delete it: "

@@ -8,19 +8,60 @@ from collections import Counter, deque
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
-from quorumvault.admin.probe.rounds import ProbeResult, ProbeStep, verdict
+import typer
+
+from quorumvault.admin.probe.rounds import ProbeResult, ProbeStep
+from quorumvault.cli.exits import Exit
 from quorumvault.cli.output import table
+from quorumvault.cli.vault_errors import exit_code
+from quorumvault.errors import VaultError
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from quorumvault.cli.exits import Exit
-
 MAX_TIMES: Final = 50_000
-"""Times per step for the percentiles: one day with five nodes and a round every ten seconds."""
+"""How many times are kept for each step: a day of rounds every ten seconds with five nodes."""
 QUANTILES: Final = {"p50": 0.5, "p90": 0.9, "p99": 0.99, "max": 1.0}
 WIDTH: Final = 10
-"""Characters of a column of times."""
+"""The width of a column of times, in characters."""
+
+
+def result_code(result: ProbeResult) -> Exit:
+    """The exit code for the result of one node."""
+    if isinstance(result.error, VaultError):
+        return exit_code(result.error)
+    return Exit.OK if result.error is None else Exit.UNEXPECTED
+
+
+def verdict(codes: Sequence[Exit]) -> Exit:
+    """The exit code for all results: 1 if any answer was wrong, 4 if only some nodes failed."""
+    bad = [code for code in codes if code is not Exit.OK]
+    if not bad:
+        return Exit.OK
+    if Exit.UNEXPECTED in bad:
+        return Exit.UNEXPECTED
+    if len(bad) < len(codes):
+        return Exit.DEGRADED
+    return Exit.NO_QUORUM if Exit.NO_QUORUM in bad else max(bad, key=bad.count)
+
+
+class ChangePrinter:
+    """Prints a line for a round of the exporter, if its outcome differs from the last one."""
+
+    def __init__(self) -> None:
+        self._printed: object = None
+
+    def __call__(self, results: Sequence[ProbeResult] | VaultError) -> None:
+        """Take the results of a round, or the error that prevented it."""
+        outcome: object
+        if isinstance(results, VaultError):
+            outcome = line = f"no round: {results}"
+        else:
+            outcome = [(each.node, result_code(each)) for each in results]
+            line = round_line(results, dt.datetime.now(dt.UTC))
+        if outcome != self._printed:
+            typer.echo(line)
+            self._printed = outcome
 
 
 @dataclass
@@ -42,7 +83,7 @@ class ProbeTotals:
         self.rounds += 1
         self.clean += all(each.well for each in results)
         for each in results:
-            self.codes[each.code] += 1
+            self.codes[result_code(each)] += 1
             for step, ms in each.times_ms.items():
                 self.times_ms[step].append(ms)
             if each.failed is not None:

@@ -27,7 +27,7 @@ from node.config.hsm_settings import hsm_settings
 from node.start import OpenedNode, claim_node, open_worker, prepare_node
 from quorumvault.admin.doctor import gather, hsm, judge
 from quorumvault.admin.doctor.facts import Finding
-from quorumvault.cli.hsm import seat_of
+from quorumvault.admin.seats import seat_of
 from quorumvault_engines.identifiers import shard_of
 from tests.support.cluster.link_mesh import free_ports
 from tests.support.system.released_vault import _renew, _unpack

@@ -13,11 +13,11 @@ import sys
 from pathlib import Path
 
 from cluster.storage.disk_thread import DiskThread
-from quorumvault.admin import directory as cluster_directory
+from quorumvault.admin import finalize
 from quorumvault.cli import main
 
 STEP = sys.argv.pop(1)
-replace, submit, hand_out = Path.replace, DiskThread.submit, cluster_directory.hand_out
+replace, submit, hand_out = Path.replace, DiskThread.submit, finalize.hand_out
 
 
 def reached(step: str, really: bool = True) -> None:
@@ -44,5 +44,5 @@ def handing_out(client, cluster, nodes, news, report):
     reached("sent")
 
 
-Path.replace, DiskThread.submit, cluster_directory.hand_out = replacing, submitting, handing_out
+Path.replace, DiskThread.submit, finalize.hand_out = replacing, submitting, handing_out
 main()

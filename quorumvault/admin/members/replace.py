@@ -1,0 +1,187 @@
+"""Replaces a node that is lost permanently.
+
+`replace` writes the next revision of the cluster file and sends it to the nodes. The leaders of the
+shards then change the members one at a time. An interrupted replacement can be repeated. It resets
+no attempt counter and shows no secret: the seat's keys in the new node's folder are encrypted with
+the words of three custodians (I6, I11).
+"""
+
+from __future__ import annotations
+
+import time
+from contextlib import nullcontext
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+from cluster.membership.cluster_file import ClusterFile, ClusterFileError, NodeEntry, encode
+from cluster.transport.certificates import CertificateError
+from quorumvault.admin.audit.commands import record_command
+from quorumvault.admin.certs import key_pair
+from quorumvault.admin.client import AdminClient
+from quorumvault.admin.directory import (
+    check_files,
+    check_level,
+    exclusive,
+    hand_out,
+    load,
+    save_directory,
+)
+from quorumvault.admin.errors import (
+    ConflictError,
+    InvalidInputError,
+    NoQuorumError,
+    TimedOutError,
+    UnreachableError,
+    translating,
+)
+from quorumvault.admin.members import new_node, plan
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Container, Iterator, Mapping
+    from pathlib import Path
+
+    from node.monitoring.status_report import StatusReport
+    from quorumvault.admin.members.plan import Change
+
+POLL_S: Final = 1.0
+ELECTION_S: Final = 10.0
+"""How long to wait for a shard to elect a leader, because the lost node may have led it."""
+
+
+@dataclass(frozen=True)
+class Replacement:
+    """The result of `replace`."""
+
+    change: Change
+    statuses: Mapping[int, StatusReport]
+    """The status of each node that answered before the change."""
+    folder: Path
+    """The folder with the files for the new node."""
+    away: list[int]
+    """The members that did not receive the new cluster file."""
+
+
+def replace(
+    directory: Path,
+    old: int,
+    *,
+    new_id: int | None,
+    addresses: Mapping[str, str],
+    keep_client_id: bool,
+    authority_key: Path | None,
+    dry_run: bool,
+    report: Callable[[str], None],
+) -> Replacement:
+    """Begin to replace node `old`, or repeat an interrupted replacement.
+
+    `plan.change_of` describes the arguments for the new node. A dry run makes only the checks.
+    """
+    with nullcontext() if dry_run else exclusive(directory):
+        cluster = load(directory)
+        change = plan.change_of(cluster, old, new_id, addresses, keep_client_id=keep_client_id)
+        statuses = _checked_statuses(directory, change)
+        folder = directory / "nodes" / str(change.new)
+        if dry_run:
+            return Replacement(change, statuses, folder, [])
+        if not (change.begun and folder.exists()):
+            _write(directory, change, authority_key)
+        away = _distribute(directory, change.after, statuses, change.old_entry, report)
+    return Replacement(change, statuses, folder, away)
+
+
+def sync(directory: Path, report: Callable[[str], None]) -> list[int]:
+    """Send the directory's cluster file to the members; return those that did not receive it."""
+    cluster = load(directory)
+    statuses = AdminClient.from_directory(directory, cluster.nodes).answering()
+    check_level(directory, cluster, statuses)
+    return _distribute(directory, cluster, statuses, None, report)
+
+
+def follow(directory: Path, change: Change, timeout_s: float) -> Iterator[plan.ReplaceProgress]:
+    """Yield the progress of a replacement every second, until it is complete."""
+    client = AdminClient.from_directory(directory, change.after.nodes)
+    deadline = time.monotonic() + timeout_s
+    while True:
+        shards = plan.shards_of(client.answering())
+        seen = plan.progress(change.after, shards, change.old, change.new)
+        yield seen
+        if seen.done:
+            return
+        if time.monotonic() >= deadline:
+            raise TimedOutError(
+                f"after {timeout_s:.0f} s, of {change.after.shards} shards node {change.old} is "
+                f"removed from {seen.out}, and node {change.new} is a voter in {seen.voter} and "
+                f"has a complete ledger in {seen.ledger}: see the steps above, and 'quorumvault "
+                "cluster status'"
+            )
+        time.sleep(POLL_S)
+
+
+def _checked_statuses(directory: Path, change: Change) -> dict[int, StatusReport]:
+    """Refuse a change that must not begin now, and return the status of each answering node."""
+    client = AdminClient.from_directory(directory, change.before.nodes)
+    deadline = time.monotonic() + ELECTION_S
+    statuses = client.answering()
+    while plan.leaderless(plan.shards_of(statuses)) and time.monotonic() < deadline:
+        time.sleep(POLL_S)
+        statuses = client.answering()
+    if not change.begun:
+        if not statuses:
+            raise UnreachableError(
+                "no node answers at its admin address, so the quorum is unknown; nothing was "
+                "changed"
+            )
+        _check(directory, change, client, statuses)
+    check_level(directory, change.after, statuses)
+    return statuses
+
+
+def _check(
+    directory: Path, change: Change, client: AdminClient, statuses: Mapping[int, StatusReport]
+) -> None:
+    shards = plan.shards_of(statuses)
+    why = plan.obstacle(change.before, shards, change.old, plan.up(statuses))
+    if why is not None:
+        raise NoQuorumError(f"node {change.old} cannot be replaced now: {why}")
+    check_files(change.before, client, statuses)
+    why = plan.unfinished(change.before, shards)
+    if why is not None and all(change.old in shard.voters for shard in shards.values()):
+        # Only the replacement of a full voter has to wait. A new node that does not vote yet may
+        # be replaced at once, because it may be what blocks the earlier change.
+        last = change.before.retired[-1].id
+        raise ConflictError(
+            f"node {change.old} cannot be replaced now: {why}; complete it first with "
+            f"'quorumvault member replace {last} --cluster {directory} --wait'"
+        )
+
+
+def _write(directory: Path, change: Change, authority_key: Path | None) -> None:
+
+    authority = key_pair.authority(directory, authority_key)
+    record_command(directory, "member replace", old=change.old, new=change.new)
+    with translating({CertificateError: InvalidInputError, ClusterFileError: InvalidInputError}):
+        new_node.write_folder(directory, change.after, change.old, authority)
+        save_directory(directory, change.after)
+
+
+def _distribute(
+    directory: Path,
+    cluster: ClusterFile,
+    answering: Container[int],
+    old: NodeEntry | None,
+    report: Callable[[str], None],
+) -> list[int]:
+    """Send the cluster file to the members, then to the old node; return members that lack it."""
+    # Skip the newest member if it is silent: it may not have started, and its folder has the file.
+    members = [
+        each.id
+        for each in cluster.nodes
+        if each.id in answering or not each.joined == cluster.revision > cluster.founding_revision
+    ]
+    client = AdminClient.from_directory(directory, cluster.nodes)
+    failed = hand_out(client, cluster, members, f"revision {cluster.revision}", report)
+    if old is not None:  # if it still runs, it stops when it reads the file
+        last = AdminClient.from_directory(directory, [old])
+        if isinstance(last.call(old.id, "PUT", "/v1/cluster", encode(cluster)), bytes):
+            report(f"node {old.id} was informed that it is replaced, and stops")
+    return failed

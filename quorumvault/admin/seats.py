@@ -1,0 +1,66 @@
+"""The keys of a seat: its package, what its HSM token must hold, and the errors of both."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from cluster.vault_backup.document import BackupDamagedError
+from hsm import errors
+from hsm.probe import Seat
+from hsm.provisioning import check_package
+from quorumvault.admin.errors import (
+    AdminError,
+    ConflictError,
+    DeniedError,
+    InvalidInputError,
+    translating,
+)
+from quorumvault.admin.restore.restore_set import RestoreMismatchError, open_pinned
+from quorumvault_engines.inputs.files import read_bytes
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+    from pathlib import Path
+
+    from cluster.membership.cluster_file import ClusterFile
+    from cluster.membership.restore_point import Restore
+    from quorumvault.admin.restore.restore_set import RestoreSet
+
+HSM_ERRORS: Final[Mapping[type[Exception], type[AdminError]]] = {
+    errors.HsmError: AdminError,
+    errors.PinWrong: DeniedError,
+    errors.PinLocked: DeniedError,
+    errors.PinFinalTry: DeniedError,
+    errors.WordsWrong: DeniedError,
+    errors.ModuleMissing: InvalidInputError,
+    errors.TokenMissing: InvalidInputError,
+    errors.PackageBroken: InvalidInputError,
+    errors.KeyMismatch: InvalidInputError,
+    errors.AlreadyProvisioned: ConflictError,
+    errors.TokenExists: ConflictError,
+}
+"""Pass this to `translating` around code that uses a token, a package or custodians' words."""
+
+
+def seat_of(cluster: ClusterFile, node: int) -> Seat:
+    """Describe the keys that the token of this node must have."""
+    checks = {name: bytes.fromhex(value) for name, value in cluster.check_values.items()}
+    with translating({ValueError: InvalidInputError}):
+        return Seat(cluster.node(node).seat, len(cluster.nodes), cluster.threshold, checks)
+
+
+def read_package(path: Path, cluster: ClusterFile, seat: Seat) -> bytes:
+    """Read a seat package, and check that it belongs to this cluster and seat."""
+    package = read_bytes(path, "--package")
+    with translating(HSM_ERRORS):
+        check_package(package, cluster.cluster_id, seat)
+    return package
+
+
+def restored_backups(key: bytes, cluster: ClusterFile, restore: Restore) -> RestoreSet:
+    """Open the descriptions of the backups from which, by its cluster file, a vault is restored."""
+    with translating({RestoreMismatchError: ConflictError}):
+        try:
+            return open_pinned(key, cluster, restore)
+        except BackupDamagedError as error:
+            raise RestoreMismatchError(f"has a false backup ({error})") from error

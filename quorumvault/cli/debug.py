@@ -1,0 +1,48 @@
+"""``quorumvault debug``: collect diagnostic data."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from quorumvault.cli.options import AdminConnection
+
+app = typer.Typer(no_args_is_help=True)
+
+
+@app.callback()
+def _debug() -> None:
+    """Keep `bundle` a subcommand although it is the only one."""
+
+
+@app.command("bundle")
+def bundle(
+    connection: AdminConnection,
+    output: Annotated[
+        Path | None,
+        typer.Option(help="A new .tar.gz file.", show_default="named by cluster and time"),
+    ] = None,
+) -> None:
+    """Collect diagnostic data of every node in one file that is safe to share.
+
+    Status, checks, metrics, events, configuration and cluster file; no secrets, and no data of any
+    account. The manifest lists nodes that do not answer. Exit code 0 when the file is written.
+    """
+    from quorumvault.admin.client import AdminClient
+    from quorumvault.admin.debug_bundle import write_bundle
+
+    client = AdminClient.from_connection(connection)
+    path, parts = write_bundle(client, output)
+    for part in parts:
+        if part.missing:
+            typer.echo(f"{part.file}: {part.missing}", err=True)
+    complete = sum(not part.missing for part in parts)
+    typer.echo(
+        f"{complete} of {len(parts)} parts. Included: status, checks, metrics, events, "
+        "configuration and cluster file of every node, with the names of hosts, paths, tenants and "
+        "operators. Not included: PINs, keys, tokens, passwords, accounts, records, logs.",
+        err=True,
+    )
+    typer.echo(str(path))
