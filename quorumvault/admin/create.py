@@ -98,7 +98,6 @@ def parse_nodes(name: str, nodes: list[str]) -> list[NodeEntry]:
 
 
 def _entry(number: int, text: str) -> NodeEntry:
-
     what = f"--node {text!r}"
     dc, _, host = (part.strip() for part in unicodedata.normalize("NFC", text).partition("@"))
     if not (dc and host):

@@ -89,7 +89,6 @@ def check_files(cluster: ClusterFile, client: AdminClient, nodes: Iterable[int])
 
 
 def _difference(ours: ClusterFile, theirs: ClusterFile) -> str:
-
     if theirs.life_id != ours.life_id:
         return (
             f"belongs to another life of the vault (restore epoch {theirs.epoch}) than the "

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from cluster.vault_backup.document import BackupDamagedError
 from hsm import errors
 from hsm.probe import Seat
 from hsm.provisioning import check_package
@@ -15,7 +14,6 @@ from quorumvault.admin.errors import (
     InvalidInputError,
     translating,
 )
-from quorumvault.admin.restore.restore_set import RestoreMismatchError, open_pinned
 from quorumvault_engines.inputs.files import read_bytes
 
 if TYPE_CHECKING:
@@ -23,8 +21,6 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from cluster.membership.cluster_file import ClusterFile
-    from cluster.membership.restore_point import Restore
-    from quorumvault.admin.restore.restore_set import RestoreSet
 
 HSM_ERRORS: Final[Mapping[type[Exception], type[AdminError]]] = {
     errors.HsmError: AdminError,
@@ -55,12 +51,3 @@ def read_package(path: Path, cluster: ClusterFile, seat: Seat) -> bytes:
     with translating(HSM_ERRORS):
         check_package(package, cluster.cluster_id, seat)
     return package
-
-
-def restored_backups(key: bytes, cluster: ClusterFile, restore: Restore) -> RestoreSet:
-    """Open the descriptions of the backups from which, by its cluster file, a vault is restored."""
-    with translating({RestoreMismatchError: ConflictError}):
-        try:
-            return open_pinned(key, cluster, restore)
-        except BackupDamagedError as error:
-            raise RestoreMismatchError(f"has a false backup ({error})") from error

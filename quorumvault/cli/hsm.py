@@ -238,7 +238,7 @@ def _show_restore(cluster: ClusterFile, key: bytes, *, ask: bool) -> None:
     restore = cluster.restore
     if restore is UNSET:
         return
-    from quorumvault.admin.seats import restored_backups
+    from quorumvault.admin.restore.restore_set import restored_backups
     from quorumvault.cli.terminal import confirm_or_cancel
     from quorumvault.cli.vault_restore.report import describe
 

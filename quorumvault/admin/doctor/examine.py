@@ -88,7 +88,6 @@ def _examine_member(config: NodeConfig, cluster: ClusterFile) -> list[Finding]:
 
 
 def _examine_disk(config: NodeConfig, shards: int) -> list[Finding]:
-
     try:
         disk = gather.disk(config.data_dir, config.map_bytes)
         move = gather.move(config, shards)

@@ -205,7 +205,6 @@ def _compare(facts: HsmFacts, stamped: list[Stamp], stores: _Stores, state_key: 
 
 
 def _uuid(data: bytes) -> UUID | str:
-
     return UUID(bytes=data) if len(data) == 16 else data.hex()
 
 

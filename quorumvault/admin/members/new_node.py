@@ -75,7 +75,6 @@ def write_folder(directory: Path, cluster: ClusterFile, old_id: int, authority: 
 def _check_folder(
     folder: Path, cluster: ClusterFile, entry: NodeEntry, authority: Authority
 ) -> None:
-
     try:
         found = x509.load_pem_x509_certificate((folder / "cert.pem").read_bytes())
         identity = peer_identity(found.public_bytes(Encoding.DER), cluster.cluster_id)

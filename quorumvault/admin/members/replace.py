@@ -156,7 +156,6 @@ def _check(
 
 
 def _write(directory: Path, change: Change, authority_key: Path | None) -> None:
-
     authority = key_pair.authority(directory, authority_key)
     record_command(directory, "member replace", old=change.old, new=change.new)
     with translating({CertificateError: InvalidInputError, ClusterFileError: InvalidInputError}):
@@ -180,7 +179,7 @@ def _distribute(
     ]
     client = AdminClient.from_directory(directory, cluster.nodes)
     failed = hand_out(client, cluster, members, f"revision {cluster.revision}", report)
-    if old is not None:  # if it still runs, it stops when it reads the file
+    if old is not None:  # If the old node still runs, it stops when it reads the file.
         last = AdminClient.from_directory(directory, [old])
         if isinstance(last.call(old.id, "PUT", "/v1/cluster", encode(cluster)), bytes):
             report(f"node {old.id} was informed that it is replaced, and stops")

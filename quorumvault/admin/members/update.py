@@ -93,7 +93,6 @@ def update(
 def _moved(
     cluster: ClusterFile, node: int, host: str | None, given: Mapping[str, str]
 ) -> ClusterFile:
-
     if host is None and not given:
         raise InvalidInputError("give --host, or one of --peer, --client, --admin and --ops")
     with translating({ClusterFileError: NotFoundError}):
@@ -114,7 +113,6 @@ def _moved(
 
 
 def _check_hosts(old: NodeEntry, new: NodeEntry, *, force: bool) -> None:
-
     changed = set(new.addresses.values()) - set(old.addresses.values())
     for host in sorted({split_address(each)[0] for each in changed}):
         if host in {"0.0.0.0", "::"}:  # noqa: S104 - it is refused, not bound
@@ -147,7 +145,6 @@ def _check_others(directory: Path, cluster: ClusterFile, node: int, *, force: bo
 def _write(
     directory: Path, cluster: ClusterFile, old: NodeEntry, authority: Authority | None
 ) -> None:
-
     with translating({ClusterFileError: InvalidInputError, CertificateError: InvalidInputError}):
         if authority is not None:
             # The certificate keeps the old host names, so that it works before the node moves.

@@ -17,6 +17,7 @@ from cluster.membership.cluster_file import same_cluster
 from cluster.membership.restore_point import PinnedFile, Restore
 from cluster.state_machine.restore import guesses_after_restore
 from cluster.types import MAX_EPOCH
+from cluster.vault_backup.document import BackupDamagedError
 from cluster.vault_backup.ended_list import complete_until
 from cluster.vault_backup.manifest import open_manifest, read_manifest
 from quorumvault.admin.errors import ConflictError
@@ -158,3 +159,11 @@ def check_same_vault(key: bytes, cluster: ClusterFile, manifest: Manifest) -> No
     members = {(each.id, each.seat, each.joined) for each in cluster.all_nodes()}
     if any((each.id, each.seat, each.joined) not in members for each in sealed.all_nodes()):
         raise RestoreMismatchError(f"has other members than {name}")
+
+
+def restored_backups(key: bytes, cluster: ClusterFile, restore: Restore) -> RestoreSet:
+    """Like `open_pinned`, but a damaged backup is also reported as a mismatch."""
+    try:
+        return open_pinned(key, cluster, restore)
+    except BackupDamagedError as error:
+        raise RestoreMismatchError(f"has a false backup ({error})") from error

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from node.monitoring.untrusted import cut
 from node.monitoring.verdict import NodeLine, Silent
 from quorumvault.cli import output
+from quorumvault.cli.output import duration
 from quorumvault_engines.text import size
 from quorumvault_engines.version import describe
 
@@ -79,18 +80,6 @@ def _row(line: NodeLine, status: StatusReport | Silent | None) -> Row:
         levels=status.levels,
         restore_epoch=status.restore_epoch,
     )
-
-
-def duration(ms: float | None) -> str:
-    """A duration with two digits: 20ms, 1.5s, 3m, 2h, 5d."""
-    if ms is None:
-        return "-"
-    for limit, unit_ms, unit in ((1e3, 1, "ms"), (12e4, 1e3, "s"), (72e5, 6e4, "m"),
-                                 (1728e5, 36e5, "h")):  # fmt: skip
-        if ms < limit:
-            value = ms / unit_ms
-            return f"{value:.1f}{unit}" if unit == "s" and value < 10 else f"{value:.0f}{unit}"
-    return f"{ms / 864e5:.0f}d"
 
 
 def _rtt(row: Row) -> str:

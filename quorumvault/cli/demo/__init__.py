@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorumvault.admin.directory import exclusive
 from quorumvault.cli.exits import Exit, Failure, require_linux
 from quorumvault_engines.durable_file import replace_file
 
@@ -83,6 +82,7 @@ def demo(
     its vault.
     """
     require_linux()
+    from quorumvault.admin.directory import exclusive
     from quorumvault.cli.demo.folder import Wishes
 
     if stay and command is not None:

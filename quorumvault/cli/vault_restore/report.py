@@ -9,9 +9,8 @@ from typing import TYPE_CHECKING, Any
 import typer
 
 from cluster.state_machine.restore import guesses_after_restore
-from quorumvault.cli.cluster.status_table import duration
 from quorumvault.cli.options import Format
-from quorumvault.cli.output import one_line, print_json, table
+from quorumvault.cli.output import duration, one_line, print_json, table
 from quorumvault_engines.api import RecordState
 from quorumvault_engines.text import size
 
