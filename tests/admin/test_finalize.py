@@ -91,7 +91,7 @@ def test_a_dry_run_and_a_second_run_change_nothing(nodes):
 
 
 @pytest.mark.parametrize("reached", range(6))
-def test_a_run_that_ended_after_any_node_is_completed(nodes, monkeypatch, reached):
+def test_an_interrupted_run_is_completed_by_the_next_run(nodes, monkeypatch, reached):
     hand_out = finalize.hand_out
 
     def dying(client, cluster, to, news, report):
@@ -117,18 +117,18 @@ def test_nodes_that_are_away_or_too_old_are_named(nodes, interrupted):
     nodes.refuses(Exit.DEGRADED, r"node 4 \(dc4\) runs a release without level 4")
 
 
-def test_no_answer_at_all(nodes):
+def test_finalize_fails_if_no_node_answers(nodes):
     nodes.close()
     nodes.refuses(Exit.CONNECTION, "no node answers")
 
 
-def test_a_node_that_only_claims_the_level_does_not_end_the_way_back(nodes):
+def test_a_node_that_falsely_claims_the_level_does_not_force_the_finalize(nodes):
     nodes.reports[1] = changed(nodes.reports[1], level=4)
     nodes.downgrade(4)
     nodes.refuses(Exit.DEGRADED, "nothing was changed")
 
 
-def test_once_a_node_has_the_level_all_that_can_take_it_get_it(nodes):
+def test_once_one_node_has_the_new_level_all_capable_nodes_get_it(nodes):
     save(nodes.folder / "cluster.json", nodes.final)
     nodes.give(nodes.final, 1)
     nodes.stop(5)
@@ -148,13 +148,13 @@ def test_an_outdated_directory_is_refused(nodes):
         nodes.refuses(Exit.CONFLICT, line)
 
 
-def test_it_does_not_run_beside_a_replacement(nodes):
+def test_finalize_does_not_run_during_a_replacement(nodes):
     with cluster_directory.exclusive(nodes.folder):
         nodes.refuses(Exit.CONFLICT, "another quorumvault command")
 
 
 @pytest.mark.parametrize("words", ["member sync", "member replace 5"])
-def test_member_commands_do_not_finalize_over_a_node_that_went_back(nodes, words):
+def test_member_commands_do_not_send_a_finalized_file_while_a_node_is_downgraded(nodes, words):
     save(nodes.folder / "cluster.json", nodes.final)
     nodes.downgrade(4)
     nodes.refuses(Exit.DEGRADED, "the release of node 4 does not know", words)

@@ -139,7 +139,7 @@ def test_when_no_node_answers_the_exit_code_is_3(prober):
 
 
 @pytest.mark.parametrize("name", ["alice", "Probe-1", "probe-" + "x" * 250])
-def test_it_refuses_accounts_without_its_prefix(prober, name):
+def test_the_probe_refuses_accounts_without_its_prefix(prober, name):
     done = prober.run("--account", name)
     assert isinstance(done.exception, Failure)
     assert done.exception.exit_code == Exit.USAGE
@@ -158,7 +158,7 @@ def test_a_connection_file_without_the_tenants_key_is_refused(prober, tmp_path):
 
 
 @pytest.mark.slow
-def test_forever_ends_with_ctrl_c_and_a_summary_and_leaves_nothing(prober):
+def test_forever_ends_on_ctrl_c_with_a_summary_and_leaves_no_record(prober):
     with subprocess.Popen(
         [sys.executable, "-m", "quorumvault.cli", "probe", "--forever", "--every", "1"],
         stdout=subprocess.PIPE,
@@ -208,7 +208,7 @@ def result(code: Exit) -> ProbeResult:
         ([], 0),
     ],
 )
-def test_the_exit_code_for_all_results(codes, ends):
+def test_the_exit_code_summarises_all_results(codes, ends):
     assert output.verdict([Exit(code) for code in codes]) == ends
     totals = output.ProbeTotals()
     for code in codes:
@@ -227,7 +227,7 @@ def test_the_exit_code_for_all_results(codes, ends):
         ([float(n) for n in range(1, 101)], 1.0, 100.0),
     ],
 )
-def test_quantiles_are_values_that_were_seen(values, q, is_):
+def test_quantiles_are_measured_values(values, q, is_):
     assert output.quantile(values, q) == is_
 
 

@@ -135,7 +135,7 @@ def test_the_record_commands_keep_their_state_file_through_two_rotations(directo
     assert len(read_certificates(directory / "former-ca.pem", "former")) == 2
 
 
-def test_every_certificate_of_a_restored_vault_has_the_mark_and_no_other_passes(directory):
+def test_every_certificate_of_a_restored_vault_must_name_the_restore(directory):
     before = cluster_file.load(directory / "cluster.json")
     point = Restore(epoch=7, revision=0, guesses=3, nonce="0" * 32, files=(), backups=(), ended=())
     restored = msgspec.structs.replace(before, restore=point)
@@ -153,7 +153,7 @@ def test_every_certificate_of_a_restored_vault_has_the_mark_and_no_other_passes(
         tls_files.check_identity(read_tls_files(directory, "nodes/1"), before, before.node(1))
 
 
-def test_the_id_for_clients_is_kept_only_on_request_and_needs_its_certificate(directory):
+def test_the_client_facing_node_id_is_kept_only_on_request_and_needs_its_certificate(directory):
     replace_node(directory, 3, keep_client_id=True)
     cluster = replace_node(directory, 6, keep_client_id=True)
     assert cluster.node(7).public_id == 3
@@ -166,7 +166,7 @@ def test_the_id_for_clients_is_kept_only_on_request_and_needs_its_certificate(di
     assert replace_node(directory, 7).node(8).public_id == 8
 
 
-def test_the_id_for_clients_is_of_the_same_seat_and_needs_a_finalized_vault(created):
+def test_the_client_facing_node_id_must_be_of_the_same_seat_and_needs_a_finalized_vault(created):
     cluster = created[1].cluster
     with pytest.raises(Failure, match="finalize"):
         change_of(cluster_file.at_level(cluster, 1), 3, None, {}, keep_client_id=True)

@@ -113,7 +113,7 @@ def objects(world: World) -> dict[str, tuple[int, int]]:
 # ---------------------------------------------------------------- a life by password
 
 
-def test_backups_are_off_until_turned_on_and_nobody_is_asked(world):
+def test_backups_are_off_until_enabled_and_no_server_is_contacted(world):
     phone = world.phone(vault=unwanted)
     status = phone.status()
     assert (status.mode, status.generation, status.key_present) == ("off", 0, False)
@@ -151,7 +151,7 @@ def test_a_lost_phone_comes_back_with_the_password_alone(world):
     assert new.create([world.data]).generation == 2
 
 
-def test_one_file_comes_back_alone(world):
+def test_a_single_file_can_be_restored(world):
     phone = enabled(world)
     phone.restore(target := world.fresh("back"), only=["data/photos/one.jpg"])
     found = [path.name for path in target.rglob("*") if path.is_file()]
@@ -167,7 +167,7 @@ def test_what_the_profile_remembers_need_not_be_given_again(world):
         Backup(None, world.root / "elsewhere", vault=unwanted).recover_with_digits("0" * 64)
 
 
-def test_a_weak_password_is_refused_before_anybody_is_asked(world):
+def test_a_weak_password_is_refused_before_any_server_is_contacted(world):
     phone = world.phone(vault=unwanted)
     for call in (phone.enable_with_password, phone.change_password, phone.switch_to_password):
         with pytest.raises(errors.WeakPassword):
@@ -179,7 +179,7 @@ def test_a_weak_password_is_refused_before_anybody_is_asked(world):
     assert not (world.root / "phone").exists()
 
 
-def test_the_minimum_can_be_left_to_whoever_checked_the_password_before(world):
+def test_the_strength_check_can_be_switched_off(world):
     assert world.phone().enable_with_password("1234", check_strength=False).mode == "password"
 
 
@@ -210,7 +210,7 @@ def test_backups_are_not_turned_on_twice(world):
     assert world.key() == key
 
 
-def test_a_key_that_the_vault_keeps_already_is_not_destroyed_unasked(world):
+def test_a_key_that_is_already_in_the_vault_is_not_replaced_without_consent(world):
     enabled(world)
     new = world.phone("new")
     with pytest.raises(errors.AlreadyEnabled, match="recover it with its password"):
@@ -315,7 +315,7 @@ def test_a_phone_lost_before_its_first_backup_can_be_recovered_and_resume(world)
 # ---------------------------------------------------------------- the vault is away
 
 
-def test_a_vault_that_is_away_is_reported_and_nothing_is_begun(world):
+def test_an_unreachable_vault_is_reported_and_nothing_is_started(world):
     world.vault.down = {1, 2, 3, 4, 5}
     phone = world.phone()
     with pytest.raises(vault_errors.Unavailable):
@@ -324,7 +324,7 @@ def test_a_vault_that_is_away_is_reported_and_nothing_is_begun(world):
     assert world.next_key() is None
 
 
-def test_a_vault_that_goes_away_in_the_middle_leaves_what_the_next_call_finishes(world):
+def test_a_call_interrupted_by_a_vault_outage_is_finished_by_the_next_call(world):
     down = {"at": "activation"}
 
     def fail(call, answer):
@@ -358,7 +358,7 @@ def test_a_refused_token_leaves_the_old_password_and_no_unfinished_work(world):
     assert world.phone("new").recover_with_password(PASSWORD).generation == 1
 
 
-def test_a_lying_vault_can_be_given_up(world):
+def test_an_operation_with_a_lying_vault_can_be_abandoned(world):
     phone = enabled(world)
 
     def lie(call, answer):
@@ -378,7 +378,7 @@ def test_a_lying_vault_can_be_given_up(world):
     assert world.phone("new").recover_with_password(PASSWORD).generation == 1
 
 
-def test_a_new_key_that_the_vault_has_already_is_not_given_up(world):
+def test_a_new_key_that_the_vault_already_has_cannot_be_abandoned(world):
     phone = enabled(world)
 
     def lie(call, answer):
@@ -405,7 +405,7 @@ def test_a_new_key_that_the_vault_has_already_is_not_given_up(world):
 
 
 @pytest.mark.slow
-def test_with_digits_the_vault_is_never_opened_in_a_complete_life(world, monkeypatch):
+def test_with_digits_no_call_ever_contacts_the_vault(world, monkeypatch):
     phone = world.phone(vault=unwanted)
     shown = phone.make_digits()
     assert phone.status().mode == "off"
@@ -449,7 +449,7 @@ def test_with_digits_the_vault_is_never_opened_in_a_complete_life(world, monkeyp
     assert world.requests() == []
 
 
-def test_digits_that_nobody_asked_for_are_not_taken(world):
+def test_digits_are_refused_unless_they_were_shown_first_or_match_a_backup(world):
     phone = world.phone(vault=unwanted)
     with pytest.raises(errors.NotEnabled, match="make and show them first"):
         phone.enable_with_digits("0" * 64)
@@ -459,13 +459,13 @@ def test_digits_that_nobody_asked_for_are_not_taken(world):
         phone.recover_with_digits("0" * 64)
 
 
-def test_digits_where_all_is_of_a_later_format_ask_for_an_update(world):
+def test_digits_for_a_backup_of_a_later_format_ask_for_an_update(world):
     (world.storage / f"qv3-{'a' * 32}" / "manifests").mkdir(parents=True)
     with pytest.raises(errors.FutureVersion, match="update quorumvault"):
         world.phone().recover_with_digits("0" * 64)
 
 
-def test_digits_that_were_shown_can_be_given_up(world):
+def test_digits_that_were_shown_can_be_abandoned(world):
     phone = world.phone(vault=unwanted)
     shown = phone.make_digits()
     assert "typed back" in phone.status().unfinished
@@ -477,7 +477,7 @@ def test_digits_that_were_shown_can_be_given_up(world):
 # ---------------------------------------------------------------- another lock
 
 
-def test_a_changed_password_uploads_nothing_and_the_old_one_is_dead(world):
+def test_a_password_change_uploads_nothing_and_invalidates_the_old_password(world):
     phone = enabled(world)
     key, before = world.key(), objects(world)
     phone.change_password(OTHER_PASSWORD)
@@ -561,7 +561,7 @@ def test_a_new_key_that_fails_leaves_the_old_one_and_resumes_later(world):
 
 
 @pytest.mark.parametrize("given", [{}, {"digits": "0" * 64}, {"password": PASSWORD, "digits": ""}])
-def test_a_new_key_asks_for_the_kind_of_lock_that_there_is(world, given):
+def test_a_new_key_must_be_protected_in_the_same_way_as_the_old_one(world, given):
     phone = enabled(world)
     with pytest.raises(ValueError, match="password"):
         phone.new_key([world.data], **given)
@@ -571,7 +571,7 @@ def test_a_new_key_asks_for_the_kind_of_lock_that_there_is(world, given):
 # ---------------------------------------------------------------- other devices, other storage
 
 
-def test_another_device_of_the_account_is_not_run_over(world):
+def test_the_password_of_another_device_is_not_overwritten(world):
     phone = enabled(world)
     tablet = world.phone("tablet")
     tablet.recover_with_password(PASSWORD)
@@ -610,7 +610,7 @@ def test_a_storage_that_was_rolled_back_is_reported(world):
     assert world.phone("new").recover_with_password(PASSWORD).generation == 1
 
 
-def test_a_storage_folder_that_is_gone_is_not_made_anew_on_the_disk_below_its_mount_point(world):
+def test_a_missing_storage_folder_is_not_created_again_under_an_empty_mount_point(world):
     phone = enabled(world)
     away = world.storage.rename(world.fresh("unplugged"))
     with pytest.raises(errors.StorageUnreachable, match="connected"):
@@ -684,7 +684,7 @@ def test_an_app_plugs_in_its_own_key_store(world):
     assert store.load("current") is None
 
 
-def test_two_calls_at_once_on_one_profile_are_not_let_in(world):
+def test_concurrent_calls_on_one_profile_are_refused(world):
     phone, other = enabled(world), Backup(str(world.storage), world.root / "phone")
     with other._parts.device.locked():
         for call in (lambda: phone.create([world.data]), phone.finish, phone.verify):
@@ -726,7 +726,7 @@ def with_new_key_unheard(world):
     return phone
 
 
-def test_what_a_lost_state_file_hides_never_costs_the_backup_that_counts(world):
+def test_a_lost_state_file_during_a_key_change_never_loses_the_valid_backup(world):
     phone = with_new_key_unheard(world)
     (world.root / "phone" / "vault.json").unlink()
     phone = world.phone()
@@ -741,7 +741,7 @@ def test_what_a_lost_state_file_hides_never_costs_the_backup_that_counts(world):
     assert restored(world.phone(), world.fresh("back")) == MESSAGES
 
 
-def test_what_is_backed_up_while_a_new_key_may_count_already_is_got_back_by_it(world):
+def test_a_backup_made_during_an_unconfirmed_key_change_can_be_restored_with_the_new_key(world):
     phone = with_new_key_unheard(world)
     world.vault.down = {1, 2, 3, 4, 5}
     (world.data / "messages.db").write_bytes(b"a new message")
@@ -757,7 +757,7 @@ def test_what_is_backed_up_while_a_new_key_may_count_already_is_got_back_by_it(w
     assert restored(phone, world.fresh("back")) == now
 
 
-def test_copies_under_an_old_key_that_is_taken_back_are_not_removed(world, monkeypatch):
+def test_copies_under_an_old_key_are_kept_if_that_key_is_recovered_again(world, monkeypatch):
     phone = with_digits(world)
     old = world.key()
 
@@ -775,7 +775,7 @@ def test_copies_under_an_old_key_that_is_taken_back_are_not_removed(world, monke
     assert Keys.of(old).folder in world.key_folders()
 
 
-def test_copies_under_an_old_key_go_later_if_they_could_not_go_at_once(world, monkeypatch):
+def test_copies_under_an_old_key_are_deleted_later_if_the_first_try_fails(world, monkeypatch):
     phone = enabled(world)
 
     def fail(*_):
@@ -792,7 +792,7 @@ def test_copies_under_an_old_key_go_later_if_they_could_not_go_at_once(world, mo
 
 
 @pytest.mark.slow
-def test_a_new_key_that_the_key_store_lost_on_its_way_is_made_anew(world):
+def test_a_new_key_that_the_key_store_lost_is_generated_again(world):
     phone = with_digits(world)
     shown = phone.make_digits()
     (world.root / "phone" / "key.next").unlink()
@@ -824,7 +824,7 @@ def test_digits_that_were_shown_stay_while_a_password_could_not_be_set(world):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["s3", "webdav"])
-def test_a_complete_life_in_a_real_storage_leaves_nothing_there(request, world, kind):
+def test_a_full_lifecycle_in_a_real_storage_leaves_nothing_there(request, world, kind):
     server = request.getfixturevalue(f"{kind}_server")
     name = uuid4().hex
     if kind == "s3":
@@ -878,7 +878,7 @@ def test_both_clients_have_the_same_calls_with_the_same_arguments():
         assert ours.parameters == twin.parameters, name
 
 
-def test_everything_public_is_there():
+def test_every_public_name_exists():
     assert all(hasattr(quorumvault.backup, name) for name in quorumvault.backup.__all__)
     every_error = {name for name, one in vars(errors).items() if isinstance(one, type)}
     assert every_error - {"PicklableError"} <= set(quorumvault.backup.__all__)

@@ -55,7 +55,7 @@ def test_backups_are_found_newest_first_by_their_names(storage: Storage) -> None
         f"0000000000000001-{'a' * 32}.part",
     ],
 )
-def test_what_is_not_named_like_a_backup_is_none(storage: Storage, name: str) -> None:
+def test_objects_with_other_names_are_not_backups(storage: Storage, name: str) -> None:
     storage.put(f"{KEYS.folder}/manifests/{name}", b"x")
     with pytest.raises(NoBackup):
         calls.select(Catalog(storage, KEYS))
@@ -67,7 +67,7 @@ def test_an_empty_storage_holds_no_backup_and_the_message_says_where(storage: St
     assert storage.safe_url in str(caught.value)
 
 
-def test_a_backup_of_another_key_is_reported_from_none(storage: Storage) -> None:
+def test_a_backup_of_another_key_is_distinguished_from_no_backup(storage: Storage) -> None:
     put_backup(storage, OTHER, TREE)
     with pytest.raises(WrongKey, match="of another key"):
         calls.select(Catalog(storage, KEYS))
@@ -95,7 +95,7 @@ def test_a_backup_is_not_taken_for_the_newest_beside_one_in_a_later_format(
         calls.select(Catalog(storage, KEYS))
 
 
-def test_files_of_strangers_are_no_backup(storage: Storage) -> None:
+def test_unrelated_files_are_not_a_backup(storage: Storage) -> None:
     storage.put("holiday/photo.jpg", b"x")
     storage.put("qv1-notes/manifests/x", b"x")
     storage.put("qvx", b"x")
@@ -103,7 +103,7 @@ def test_files_of_strangers_are_no_backup(storage: Storage) -> None:
         calls.select(Catalog(storage, KEYS))
 
 
-def test_a_storage_that_was_rolled_back_is_detected_by_who_knows_better(
+def test_a_rolled_back_storage_is_detected_by_a_device_that_knows_a_newer_backup(
     storage: Storage,
 ) -> None:
     put_backup(storage, KEYS, TREE, generation=6)
@@ -113,7 +113,7 @@ def test_a_storage_that_was_rolled_back_is_detected_by_who_knows_better(
     assert calls.select(Catalog(storage, KEYS), generation=6, known_generation=7).generation == 6
 
 
-def test_a_generation_that_is_not_there_points_to_those_that_are(storage: Storage) -> None:
+def test_the_error_for_a_missing_generation_lists_the_existing_ones(storage: Storage) -> None:
     for generation in (3, 4):
         put_backup(storage, KEYS, TREE, generation=generation)
     with pytest.raises(NoBackup, check=advises("no backup 5; `quorumvault backup list`")):
@@ -167,7 +167,7 @@ def test_a_damaged_manifest_is_reported_if_it_may_be_the_wanted_one(storage: Sto
         calls.select(Catalog(storage, KEYS), generation=2)
 
 
-def test_a_checkpoint_does_not_hide_that_the_backup_it_led_to_is_damaged(storage: Storage) -> None:
+def test_a_checkpoint_does_not_hide_a_damaged_backup_that_may_be_newer(storage: Storage) -> None:
     put_backup(storage, KEYS, TREE, finished=False)
     storage.put(KEYS.manifest_name(1, bytes(16)), b"junk")
     with pytest.raises(Damaged, match="may be the newest"):

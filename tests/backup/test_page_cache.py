@@ -53,7 +53,7 @@ def most(tmp_path) -> float:
     return FEW if cached(path) <= FEW else math.inf
 
 
-def test_a_large_part_is_written_out_and_let_go(tmp_path, most):
+def test_a_large_write_is_flushed_and_dropped_from_the_cache(tmp_path, most):
     path = tmp_path / "file"
     with path.open("wb", buffering=0) as file:
         file.write(os.urandom(8 << 20))
@@ -62,7 +62,7 @@ def test_a_large_part_is_written_out_and_let_go(tmp_path, most):
         assert cached(path) <= most
 
 
-def test_what_is_small_is_left_to_the_cache(tmp_path):
+def test_small_writes_stay_in_the_cache(tmp_path):
     path = tmp_path / "file"
     with path.open("wb", buffering=0) as file:
         file.write(bytes(LARGE_BYTES - 1))
@@ -70,7 +70,7 @@ def test_what_is_small_is_left_to_the_cache(tmp_path):
         assert cached(path) == LARGE_BYTES // os.sysconf("SC_PAGESIZE")
 
 
-def test_a_disk_that_fails_is_heard_and_one_that_cannot_do_it_is_not(tmp_path):
+def test_a_write_error_is_raised_and_missing_support_is_ignored(tmp_path):
     with (tmp_path / "file").open("wb") as file:
         closed = file.fileno()
     with pytest.raises(OSError, match=os.strerror(errno.EBADF)):

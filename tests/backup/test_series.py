@@ -46,7 +46,7 @@ def test_a_backup_stays_for_its_days_after_it_was_replaced(home):
 
 
 @pytest.mark.parametrize("years", [(9,), (-9,), (9, 0, 9, 0), (-50, 0, -50, 0, -50, 0)])
-def test_a_clock_that_jumps_neither_hastens_expiry_by_three_days_nor_ends_it(home, years):
+def test_a_clock_jump_neither_expires_a_backup_early_nor_stops_expiry(home, years):
     home.phone.back_up("old")
     for each in (0, *years):
         home.clock.error_s = each * YEAR_S
@@ -56,7 +56,7 @@ def test_a_clock_that_jumps_neither_hastens_expiry_by_three_days_nor_ends_it(hom
     assert "old" not in home.contents("phone")
 
 
-def test_a_profile_that_was_put_back_starts_a_new_series(home):
+def test_a_profile_restored_from_a_copy_starts_a_new_series(home):
     home.phone.back_up("one", stick="song")
     shutil.copytree(home.phone.profile, home.root / "copy")
     home.phone.back_up("two")
@@ -90,7 +90,7 @@ def test_a_device_that_is_renamed_or_gets_a_new_disk_continues_its_series(home):
     assert home.contents("mobile") == ["three"]
 
 
-def test_two_disks_in_turn_each_keep_a_backup_with_the_source_that_is_away(home):
+def test_two_alternating_disks_each_keep_a_backup_of_the_disconnected_source(home):
     disks = [home.provider, Provider(home.clock)]
     for night in range(12):
         home.provider = disks[night % 2]
@@ -144,7 +144,9 @@ def test_a_key_that_is_not_locked_yet_replaces_no_backup_of_the_former_one(home)
 
 
 @pytest.mark.parametrize("keep_days", [0, 30])
-def test_a_device_misses_its_newest_backup_although_another_has_a_higher_number(home, keep_days):
+def test_a_device_notices_that_its_newest_backup_is_missing_despite_higher_generations(
+    home, keep_days
+):
     home.phone.back_up("one")
     home.phone.back_up("two", keep_days=keep_days)
     home.provider.delete(home.provider.names("manifests")[-1])
@@ -153,14 +155,14 @@ def test_a_device_misses_its_newest_backup_although_another_has_a_higher_number(
         newest(home.phone, known_generation=2)
 
 
-def test_a_manifest_that_was_never_stored_is_not_missed(home):
+def test_a_manifest_that_was_never_stored_is_not_reported_as_missing(home):
     home.phone.back_up("one")
     home.phone.start("two").pause_before("put", "manifests").kill()
     home.laptop.nights(3, "letter")
     assert newest(home.phone, known_generation=4).generation == 1
 
 
-def test_a_new_device_misses_a_backup_that_another_one_has_seen(home):
+def test_a_new_device_notices_a_missing_backup_that_another_device_has_seen(home):
     home.phone.nights(2, "photo", keep_days=30)
     home.laptop.back_up("letter")
     first, second, _ = home.provider.names("manifests")
@@ -191,7 +193,7 @@ def test_a_profile_that_is_older_than_all_backups_carries_over_from_the_newest(h
     assert home.contents("phone-2") == ["photo two"]
 
 
-def test_the_days_of_a_backup_start_again_if_those_that_replaced_it_are_lost(home):
+def test_the_retention_of_a_backup_restarts_if_its_successors_are_lost(home):
     home.phone.nights(4, "photo", keep_days=3)
     for name in home.provider.names("manifests")[1:]:
         home.provider.delete(name)

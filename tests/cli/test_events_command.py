@@ -32,7 +32,7 @@ def page(events: list[Event], newest: int | None = None, oldest: int = 1) -> Eve
 # ---------------------------------------------------------------- one ring
 
 
-def test_the_first_page_is_new_and_the_reader_asks_for_the_rest():
+def test_the_reader_returns_the_first_page_and_then_asks_for_the_rest():
     reader = Reader()
     assert "after=0&" in reader.path
     taken = reader.read(page([event(1), event(2)], newest=3))

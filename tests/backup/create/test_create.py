@@ -109,7 +109,7 @@ def test_empty_folders_and_empty_files_alone_are_a_backup(storage, tmp_path):
     assert read_backup(storage).files == {"p/a/nothing": b""}
 
 
-def test_names_with_newlines_and_bytes_that_are_no_text_are_kept(storage, tmp_path):
+def test_names_with_newlines_or_undecodable_bytes_are_kept(storage, tmp_path):
     (tmp_path / "p").mkdir()
     for number, name in enumerate([b"new\nline", b"\xff\xfe", b"\x1b[2J", "grün".encode(), b"\\"]):
         (tmp_path / "p" / os.fsdecode(name)).write_bytes(bytes([number]))
@@ -120,7 +120,7 @@ def test_names_with_newlines_and_bytes_that_are_no_text_are_kept(storage, tmp_pa
 @pytest.mark.parametrize(
     "size", [524_288, 524_289, 4_194_299, 4_194_300, 4_194_301, 8_388_600, 8_388_601]
 )
-def test_files_of_every_size_around_the_cuts_are_complete(storage, tmp_path, size):
+def test_files_of_every_size_near_a_chunk_boundary_are_complete(storage, tmp_path, size):
     (tmp_path / "file").write_bytes(random.Random(size).randbytes(size))
     made = back_up(storage, KEYS, [tmp_path / "file"])
     assert made.chunks == -(-size // 4_194_300)
@@ -161,7 +161,7 @@ def test_nothing_readable_of_the_source_is_in_the_storage(storage, source, tmp_p
             assert b"voice" not in data
 
 
-def test_progress_tells_phases_and_reaches_their_totals(storage, source):
+def test_progress_reports_each_phase_and_reaches_its_total(storage, source):
     watch = Watch()
     back_up(storage, KEYS, [source], progress=watch)
     assert [name for name, _ in watch.phases] == ["look", "upload", "check", "clean"]
@@ -203,7 +203,7 @@ def test_a_page_changed_in_a_database_sends_one_chunk(storage, tmp_path):
 
 
 @pytest.mark.slow
-def test_one_small_file_that_comes_or_goes_shifts_only_its_neighbours(storage, tmp_path):
+def test_adding_or_removing_a_small_file_changes_only_neighbouring_chunks(storage, tmp_path):
     draw = random.Random(5)
     root = tmp_path / "notes"
     root.mkdir()
@@ -250,7 +250,7 @@ def test_a_backup_of_another_key_in_the_same_storage_is_never_touched(storage, s
     assert read_backup(storage, other).files == on_disk(source)
 
 
-def test_a_key_that_is_forgotten_leaves_nothing_and_no_other_key_loses_anything(storage, source):
+def test_deleting_the_folder_of_a_key_leaves_nothing_of_it_and_spares_other_keys(storage, source):
     other = Keys.of(bytes(32))
     back_up(storage, other, [source], profile=source.parent / "other")
     back_up(storage, KEYS, [source])
@@ -265,7 +265,7 @@ def test_a_key_that_is_forgotten_leaves_nothing_and_no_other_key_loses_anything(
     "folder",
     ["", "qv1-", "photos", f"qv1-{'0' * 32}/chunks", "../x", f"qv01-{'0' * 32}"],
 )
-def test_only_a_keys_folder_can_be_forgotten(storage, folder):
+def test_only_the_folder_of_a_backup_key_can_be_deleted(storage, folder):
     with pytest.raises(ValueError, match="not the folder of a backup key"):
         delete_key_folder(storage, folder)
 
@@ -331,7 +331,9 @@ def test_a_file_that_changes_while_it_is_read_is_read_again(
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("how", "size"), list(zip(HOW, SIZES * 2, strict=True)))
-def test_a_file_that_never_rests_is_named_and_stays_as_it_was(storage, tmp_path, meddle, size, how):
+def test_a_file_that_keeps_changing_is_reported_and_keeps_its_previous_version(
+    storage, tmp_path, meddle, size, how
+):
     place = tmp_path / "p/busy.log"
     place.parent.mkdir()
     place.write_bytes(random.Random(1).randbytes(size))
@@ -346,7 +348,7 @@ def test_a_file_that_never_rests_is_named_and_stays_as_it_was(storage, tmp_path,
     assert read_backup(storage).files == before
 
 
-def test_a_database_in_use_is_reported_how_to_be_backed_up(storage, tmp_path, meddle):
+def test_a_database_in_use_is_reported_with_advice(storage, tmp_path, meddle):
     place = tmp_path / "messages.db"
     database = sqlite3.connect(place, isolation_level=None)
     database.execute("PRAGMA synchronous = OFF")
@@ -363,7 +365,7 @@ def test_a_database_in_use_is_reported_how_to_be_backed_up(storage, tmp_path, me
     assert read_backup(storage).files["copy.db"] == copy.read_bytes()
 
 
-def test_a_file_renamed_behind_the_walks_back_is_found_by_another_walk(storage, tmp_path):
+def test_a_file_renamed_during_the_walk_is_found_by_a_second_walk(storage, tmp_path):
     (tmp_path / "p").mkdir()
     for name in ("m.jpg", "n.jpg.part", "z"):
         (tmp_path / "p" / name).write_bytes(name.encode())
@@ -402,12 +404,12 @@ def test_a_backup_that_would_hold_its_own_storage_is_refused(tmp_path, source):
             back_up(storage, KEYS, [source / "copies"], profile=profile)
 
 
-def test_a_device_profile_is_kept_out(storage, source):
+def test_the_device_profile_is_excluded(storage, source):
     with pytest.raises(SourceRefused, match="voice"):
         back_up(storage, KEYS, [source], profile=source / "voice")
 
 
-def test_a_file_without_permission_makes_no_first_backup_unless_it_may_be_skipped(storage, source):
+def test_an_unreadable_file_fails_a_first_backup_unless_it_may_be_skipped(storage, source):
     closed = source / "voice/b.opus"
     closed.chmod(0)
     with permissions_enforced():
@@ -418,14 +420,14 @@ def test_a_file_without_permission_makes_no_first_backup_unless_it_may_be_skippe
     assert read_backup(storage).files == on_disk(source)
 
 
-def test_a_source_that_is_gone_makes_no_backup_even_if_others_may_be_skipped(storage, source):
+def test_a_missing_source_fails_the_backup_even_if_files_may_be_skipped(storage, source):
     back_up(storage, KEYS, [source])
     with pytest.raises(SourceUnreadable, match="does not exist"):
         back_up(storage, KEYS, [source, source.parent / "card"], skip_unreadable=True)
     assert read_backup(storage).generation == 1
 
 
-def test_no_room_in_the_profile_is_reported(storage, source, tmp_path):
+def test_a_full_profile_disk_is_reported(storage, source, tmp_path):
     with mounted(tmp_path / "full", "16k") as full, pytest.raises(NoSpace, match=str(full)):
         back_up(storage, KEYS, [source], profile=full)
     assert not [name for name in names(storage) if "/manifests/" in name]
@@ -434,7 +436,7 @@ def test_no_room_in_the_profile_is_reported(storage, source, tmp_path):
 # ---------------------------------------------------------------- generations and versions
 
 
-def test_generations_resume_from_what_is_known_here_and_there(storage, source):
+def test_the_generation_follows_the_highest_one_known_locally_or_in_the_storage(storage, source):
     assert back_up(storage, KEYS, [source / "voice"], known_generation=41).generation == 42
     assert back_up(storage, KEYS, [source / "voice"]).generation == 43
 
@@ -451,7 +453,7 @@ def test_a_storage_that_was_rolled_back_is_reported_and_gets_a_complete_backup(s
 
 
 @pytest.mark.parametrize("version", [3, 10])
-def test_a_folder_of_a_newer_format_is_not_written_beside(storage, source, version):
+def test_nothing_is_written_beside_a_folder_of_a_newer_format(storage, source, version):
     storage.put(f"qv{version}-{KEYS.key_id.hex()}/manifests/x", b"?")
     storage.put(f"qv3-{'0' * 32}/manifests/x", b"?")  # an object of another key has no effect
     with pytest.raises(FutureVersion, match="update quorumvault"):
@@ -494,7 +496,7 @@ def test_a_damaged_manifest_and_stray_objects_do_not_prevent_a_complete_backup(s
 
 @pytest.mark.slow
 @pytest.mark.parametrize("moment", ["look", "upload", "upload advances", "check"])
-def test_a_stop_is_heard_and_the_next_call_resumes_from_there(storage, source, moment):
+def test_a_stopped_backup_is_resumed_by_the_next_call(storage, source, moment):
     stop = threading.Event()
     with pytest.raises(Cancelled):
         back_up(storage, KEYS, [source], stop=stop, progress=Watch(moment, stop.set))
@@ -506,7 +508,7 @@ def test_a_stop_is_heard_and_the_next_call_resumes_from_there(storage, source, m
     assert read_backup(storage).files == on_disk(source)
 
 
-def test_all_is_read_back_when_asked_for(storage, source):
+def test_everything_is_read_back_on_request(storage, source):
     back_up(storage, KEYS, [source])
     place = max(storage.folder.rglob("chunks/*/*"), key=os.path.getsize)
     data = bytearray(place.read_bytes())

@@ -60,7 +60,9 @@ def exchange(folder: Path) -> Path:
 @pytest.mark.parametrize(
     "reason", ["missing", "empty", "other-disk", "not-named", "unreadable", "unsupported"]
 )
-def test_a_lost_source_stays_over_nights_and_keys_until_it_is_dropped(owner, before, reason):
+def test_a_lost_source_is_carried_over_across_backups_and_keys_until_it_is_dropped(
+    owner, before, reason
+):
     card, sources = owner.root / "card", ("home",) if reason == "not-named" else BOTH
     exchange(card)
     if reason in {"missing", "unsupported"}:
@@ -95,7 +97,7 @@ def test_a_source_that_returns_is_backed_up_as_it_is_then(owner, before):
     assert before.keys() - owner.files().keys() == {"card/000"}
 
 
-def test_files_on_the_wrong_disk_never_outweigh_those_that_are_carried_over(owner, before):
+def test_a_wrong_disk_with_more_files_does_not_displace_carried_over_files(owner, before):
     exchange(owner.root / "card")
     card = owner.add("card", 100, "other {}")
     for _ in range(3):
@@ -125,7 +127,7 @@ def test_a_disk_inside_a_source_is_carried_over_however_few_files_it_has(owner, 
 
 
 @pytest.mark.parametrize("count", [9, 10])
-def test_an_emptied_folder_is_carried_over_until_it_is_used_again_unless_it_was_small(owner, count):
+def test_an_emptied_folder_is_carried_over_until_it_is_reused_unless_it_was_small(owner, count):
     owner.add("home", 60)
     outbox = owner.add("home/outbox", count)
     owner.night("home")
@@ -139,7 +141,7 @@ def test_an_emptied_folder_is_carried_over_until_it_is_used_again_unless_it_was_
 
 @pytest.mark.parametrize("skip", [False, True])
 @pytest.mark.parametrize(("path", "mode"), [("photos", 0), ("photos", 0o400), ("000", 0)])
-def test_what_can_no_longer_be_read_stays_as_it_was(owner, before, path, mode, skip):
+def test_a_file_that_became_unreadable_keeps_its_previous_version(owner, before, path, mode, skip):
     (owner.root / "card" / path).chmod(mode)
     with permissions_enforced():
         # The pattern is for folders, so it does not excuse the file.
@@ -205,7 +207,7 @@ def test_a_source_moves_into_the_folder_above_it_only_if_its_files_do(owner, mis
 
 
 @pytest.mark.usefixtures("before")
-def test_a_drop_takes_only_what_it_names(owner, monkeypatch):
+def test_a_drop_removes_only_what_it_names(owner, monkeypatch):
     made = owner.night("home", drop=[Path("card/photos"), owner.root / "typo"])
     assert (kept(made), codes(made)) == ([("card", "not-named", 2)], ["nothing-dropped"])
     monkeypatch.chdir(owner.add("home/card", 0).parent)
@@ -217,7 +219,9 @@ def test_a_drop_takes_only_what_it_names(owner, monkeypatch):
 
 @pytest.mark.usefixtures("before")
 @pytest.mark.parametrize(("count", "told"), [(2, False), (3, True)])
-def test_deleted_files_go_and_a_fifth_of_a_source_is_told(owner, count, told):
+def test_deleted_files_leave_the_backup_and_losing_a_fifth_of_a_source_is_reported(
+    owner, count, told
+):
     for number in range(count):
         (owner.root / f"card/photos/00{number}").unlink()
     made = owner.night(*BOTH, keep_days=7)
@@ -234,7 +238,7 @@ def test_one_file_with_a_new_name_is_no_loss(owner):
 
 
 @pytest.mark.usefixtures("before")
-def test_a_new_pattern_is_told_once_if_it_takes_files_away_or_matches_nothing(owner):
+def test_a_new_pattern_is_reported_once_if_it_excludes_files_or_matches_nothing(owner):
     patterns = ["photos", "card/photos", "*.tmp,*.jpg"]
     made = owner.night(*BOTH, exclude=patterns)
     assert codes(made) == ["files-excluded", "pattern-unmatched"]
@@ -291,7 +295,7 @@ def test_a_file_moved_to_a_folder_that_was_read_already_is_found(owner):
     assert owner.files() == on_disk(home) | on_disk(card)
 
 
-def test_folders_that_never_rest_lose_no_file_and_the_backup_ends(owner):
+def test_folders_that_keep_changing_lose_no_file_and_the_backup_finishes(owner):
     home, card = owner.root / "home", owner.root / "card"
     contents = {*on_disk(home).values(), *on_disk(card).values()}
     owner.add("card", 1, "!first", size=600_000)  # the walk is in this folder when it is done

@@ -102,12 +102,12 @@ def count_of(ground: Ground) -> list[tuple[str, str]]:
     return storage.operations
 
 
-def test_the_faults_meet_every_operation(ground):
+def test_the_injected_faults_cover_every_operation(ground):
     assert {operation for operation, _ in count_of(ground)} == set(OPERATIONS)
 
 
 @pytest.mark.parametrize("what", ["before", "after", "half"])
-def test_any_operation_may_fail_and_a_complete_backup_is_there(ground, what):
+def test_a_complete_backup_remains_if_any_operation_fails(ground, what):
     operations = count_of(ground)
     failed = 0
     for at, (operation, _) in enumerate(operations, 1):
@@ -142,7 +142,7 @@ def test_a_storage_that_goes_away_at_any_operation_leaves_a_complete_backup(grou
             ground.again()
 
 
-def test_any_operation_may_fail_while_objects_are_settled_and_proven_already(ground, monkeypatch):
+def test_a_complete_backup_remains_if_an_operation_fails_during_the_read_back(ground, monkeypatch):
     monkeypatch.setattr("quorumvault.backup.archiver.readback.BATCH_BYTES", 1)
     first_put = [operation for operation, _ in count_of(ground)].index("put")
     for at in range(first_put + 1, first_put + 21):
@@ -156,9 +156,7 @@ def test_any_operation_may_fail_while_objects_are_settled_and_proven_already(gro
         ground.again()
 
 
-def test_a_disk_that_loses_something_on_the_way_is_believed_though_it_tells_only_once(
-    ground, monkeypatch
-):
+def test_a_sync_failure_that_is_reported_only_once_still_fails_the_backup(ground, monkeypatch):
     monkeypatch.setattr("quorumvault.backup.archiver.readback.BATCH_BYTES", 1)
     told = []
 
@@ -185,7 +183,7 @@ def test_a_failure_after_the_new_backup_is_complete_says_so(ground):
 
 
 @pytest.mark.parametrize("moment", ["upload", "sync", "manifest", "old manifests", "removal list"])
-def test_a_kill_at_a_telling_moment_leaves_a_complete_backup(ground, moment):
+def test_a_kill_at_a_critical_moment_leaves_a_complete_backup(ground, moment):
     said = kill_at(ground, moment)
     assert said == "here\n"
     ground.whole()
@@ -228,7 +226,7 @@ def kill_at(ground: Ground, moment: str) -> str:
 
 @pytest.mark.parametrize("what", ["dropped", "changed", "cut"])
 @pytest.mark.parametrize("kind", ["/chunks/", "/manifests/"])
-def test_an_object_that_does_not_come_back_is_stored_once_more(ground, kind, what):
+def test_an_object_that_cannot_be_read_back_is_stored_again(ground, kind, what):
     spoiled = set()
 
     def once(_, operation, name):
@@ -246,7 +244,9 @@ def test_an_object_that_does_not_come_back_is_stored_once_more(ground, kind, wha
 
 @pytest.mark.parametrize("what", ["dropped", "changed", "cut"])
 @pytest.mark.parametrize("kind", ["/chunks/", "/manifests/"])
-def test_an_object_that_never_comes_back_is_named_and_nothing_older_goes(ground, kind, what):
+def test_an_object_that_can_never_be_read_back_is_reported_and_nothing_older_is_deleted(
+    ground, kind, what
+):
     spoiled = []
 
     def always(_, operation, name):
@@ -281,7 +281,7 @@ class Late(Faulty):
         return [one for one in self._old if one.name.startswith(prefix) and self._shows(one.name)]
 
 
-def test_a_listing_that_lacks_what_is_new_and_shows_what_is_gone_does_no_harm(ground):
+def test_an_outdated_listing_does_no_harm(ground):
     with Late(ground.url) as late:
         back_up(late, KEYS, [ground.source])
         assert ground.whole().generation == 2
@@ -292,7 +292,7 @@ def test_a_listing_that_lacks_what_is_new_and_shows_what_is_gone_does_no_harm(gr
     ground.goes_on()
 
 
-def test_a_listing_that_shows_chunks_that_are_gone_does_not_lead_to_a_backup_without_them(ground):
+def test_a_listing_of_deleted_chunks_does_not_lead_to_a_backup_that_lacks_them(ground):
     with Storage(ground.url) as storage:
         chunks = [name for name in names(storage) if "/chunks/" in name]
     with Late(ground.url) as late:

@@ -57,7 +57,7 @@ def dying() -> Iterator[Callable[..., dict]]:
         server.stdin.close()
 
 
-def test_the_first_backup_is_complete_wherever_the_second_dies(
+def test_the_first_backup_stays_complete_whenever_the_second_is_killed(
     dying: Callable[..., dict], tmp_path: Path
 ):
     seed = int(os.environ.get("QUORUMVAULT_TEST_SEED") or random.getrandbits(32))

@@ -221,7 +221,7 @@ def test_a_first_backup_goes_on_night_after_night_and_reads_each_file_once(owner
 
 
 @pytest.mark.usefixtures("short_stages")
-def test_another_device_spares_the_chunks_of_a_file_that_takes_many_nights(owner):
+def test_removal_by_another_device_spares_the_chunks_of_an_unfinished_large_file(owner):
     owner.add("p", 1, size=60_000)
     assert not until_checkpoint(owner).files
     chunks = {name for name in names(owner.storage) if "/chunks/" in name}
@@ -239,7 +239,7 @@ def test_a_checkpoint_in_a_new_storage_names_nothing_of_the_former_one(owner, re
 
 
 @pytest.mark.usefixtures("small_chunks")
-def test_a_file_that_changes_in_every_stage_does_not_use_the_stages_up(owner, monkeypatch):
+def test_a_file_that_keeps_changing_does_not_cause_endless_stages(owner, monkeypatch):
     folder = owner.add("p", 10, size=LARGE)
     monkeypatch.setattr(schedule, "STAGE_BYTES", 15 * chunk_object_bytes(3_000))
     monkeypatch.setattr(schedule, "STAGE_MIN_S", 0)

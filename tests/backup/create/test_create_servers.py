@@ -101,7 +101,7 @@ FAULTS = {
 
 
 @pytest.mark.parametrize("fault", FAULTS)
-def test_a_second_backup_that_fails_leaves_the_first_complete_and_the_next_call_ends_it(
+def test_a_failed_second_backup_leaves_the_first_complete_and_the_next_call_finishes_it(
     near: tuple[Storage, Proxy, Storage], source: Path, fault: str
 ) -> None:
     storage, proxy, direct = near
@@ -125,7 +125,7 @@ def test_a_second_backup_that_fails_leaves_the_first_complete_and_the_next_call_
     assert remaining(direct) == now.names
 
 
-def test_a_network_that_fails_now_and_then_is_not_noticed(
+def test_intermittent_network_failures_do_not_affect_the_backup(
     near: tuple[Storage, Proxy, Storage], source: Path
 ) -> None:
     storage, proxy, direct = near
@@ -141,7 +141,7 @@ def test_a_network_that_fails_now_and_then_is_not_noticed(
     assert read_backup(direct).files == on_disk(source)
 
 
-def test_listings_that_lag_behind_cost_no_byte(
+def test_outdated_listings_lose_no_data(
     near: tuple[Storage, Proxy, Storage], kind: str, source: Path
 ) -> None:
     """Each listing is from before the first backup, so the storage always seems empty."""
@@ -171,7 +171,7 @@ def test_listings_that_lag_behind_cost_no_byte(
     assert remaining(direct) == read_backup(direct).names
 
 
-def test_a_server_that_keeps_half_of_what_it_took_gets_no_manifest(
+def test_a_server_that_stores_only_half_of_each_object_gets_no_manifest(
     webdav_server: str, source: Path
 ) -> None:
     """The size in its answers is right, but bytes are missing: only reading back detects it."""

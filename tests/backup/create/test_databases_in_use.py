@@ -81,7 +81,7 @@ def restored(storage: Storage, target: Path) -> tuple[str, int]:
     return sound, count
 
 
-def test_a_database_whose_log_holds_something_is_kept_with_it(
+def test_a_database_is_backed_up_together_with_its_non_empty_log(
     ground: Path, phone: Path, database: sqlite3.Connection
 ) -> None:
     with Storage(str(ground / "storage")) as storage:
@@ -91,7 +91,7 @@ def test_a_database_whose_log_holds_something_is_kept_with_it(
 
 
 @pytest.mark.parametrize("ends", ["checkpoint", "closed"])
-def test_a_log_that_went_into_the_database_between_the_two_is_read_again(
+def test_a_database_is_read_again_if_its_log_was_checkpointed_meanwhile(
     ground: Path,
     phone: Path,
     database: sqlite3.Connection,
@@ -108,7 +108,7 @@ def test_a_log_that_went_into_the_database_between_the_two_is_read_again(
 
 
 @pytest.mark.parametrize("skip", [False, True])
-def test_one_that_never_holds_still_stays_as_it_was_or_fails_a_first_backup(
+def test_a_database_that_keeps_changing_keeps_its_old_version_or_fails_a_first_backup(
     ground: Path,
     phone: Path,
     database: sqlite3.Connection,
@@ -126,7 +126,7 @@ def test_one_that_never_holds_still_stays_as_it_was_or_fails_a_first_backup(
     database.close()
 
 
-def test_other_files_of_such_names_may_change(
+def test_files_that_are_only_named_like_database_logs_may_change(
     ground: Path, phone: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (phone / "messages.db-wal").write_bytes(b"of no database")
@@ -162,7 +162,7 @@ def test_a_change_that_began_after_the_folder_was_listed_is_undone_by_its_journa
 
 
 @pytest.mark.parametrize("skip", [False, True])
-def test_a_database_is_never_kept_without_a_log_that_is_never_quiet(
+def test_a_database_is_never_stored_without_its_constantly_changing_log(
     ground: Path,
     phone: Path,
     database: sqlite3.Connection,
@@ -186,7 +186,7 @@ def test_a_database_is_never_kept_without_a_log_that_is_never_quiet(
     database.close()
 
 
-def test_a_named_database_comes_and_goes_with_its_log(
+def test_a_database_is_added_and_dropped_together_with_its_log(
     ground: Path, phone: Path, database: sqlite3.Connection
 ) -> None:
     both, media = {"messages.db", "messages.db-wal"}, phone / "messages.db-media"

@@ -54,7 +54,7 @@ def walk(*sources: Path, **options) -> list[str]:
 # ---------------------------------------------------------------- sources
 
 
-def test_a_walk_meets_everything_in_the_order_of_names_each_folder_before_what_is_in_it(tmp_path):
+def test_a_walk_visits_entries_in_name_order_and_folders_before_their_contents(tmp_path):
     make(tmp_path / "phone", "b/2", "b/1", "a-b", "a/z", "c", "empty/")
     assert walk(tmp_path / "phone") == [
         "phone",
@@ -69,7 +69,7 @@ def test_a_walk_meets_everything_in_the_order_of_names_each_folder_before_what_i
     ]
 
 
-def test_the_order_is_that_of_path_tuples_and_of_no_importance_is_how_sources_are_given(tmp_path):
+def test_the_walk_is_in_path_order_whatever_the_order_of_the_sources(tmp_path):
     make(tmp_path, "a/1", "a.txt", "a b/1", "B/1")
     names = [tmp_path / name for name in ("a", "a.txt", "a b", "B")]
     met = [tuple(path.split("/")) for path in walk(*names)]
@@ -96,12 +96,12 @@ def test_dots_after_a_symlink_go_up_from_where_it_leads(tmp_path):
     assert found.path == os.fsencode(tmp_path / "real/x")
 
 
-def test_a_source_given_twice_is_one(tmp_path):
+def test_a_source_given_twice_is_walked_once(tmp_path):
     make(tmp_path / "phone", "1")
     assert walk(tmp_path / "phone", tmp_path / "phone/../phone/") == ["phone", "phone/1"]
 
 
-def test_no_source_is_refused():
+def test_an_empty_list_of_sources_is_refused():
     with pytest.raises(SourceRefused, match="at least one"):
         resolve_sources([], exclude=Exclude())
 
@@ -111,7 +111,7 @@ def test_the_root_folder_is_refused():
         resolve_sources([Path("/")], exclude=Exclude())
 
 
-def test_sources_of_one_name_are_refused_by_both_paths(tmp_path):
+def test_two_sources_with_the_same_name_are_refused_with_both_paths(tmp_path):
     make(tmp_path, "a/x", "b/x")
     with pytest.raises(SourceRefused, match=r"/a/x and .*/b/x have the same name"):
         resolve_sources([tmp_path / "a/x", tmp_path / "b/x"], exclude=Exclude())
@@ -144,7 +144,7 @@ def test_a_source_that_is_a_symlink_is_refused_but_one_behind_a_symlink_is_not(t
 
 @pytest.mark.parametrize("there", [True, False], ids=["there", "not there yet"])
 @pytest.mark.parametrize("source", ["home", "home/storage", "home/storage/x"])
-def test_a_source_that_holds_or_lies_in_a_place_to_keep_out_is_refused(tmp_path, source, there):
+def test_a_source_that_overlaps_a_forbidden_folder_is_refused(tmp_path, source, there):
     make(tmp_path, "home/storage/x/1" if there or source != "home" else "home/1")
     with pytest.raises(SourceRefused, match="can't be backed up"):
         resolve_sources(
@@ -152,7 +152,7 @@ def test_a_source_that_holds_or_lies_in_a_place_to_keep_out_is_refused(tmp_path,
         )
 
 
-def test_a_place_to_keep_out_does_no_harm_once_it_is_excluded(tmp_path):
+def test_an_excluded_forbidden_folder_is_accepted(tmp_path):
     make(tmp_path, "home/a/storage/1", "home/a/b", "home/c")
     forbidden = [tmp_path / "home/a/storage"]
     for pattern in ("storage", str(forbidden[0]), "home/a/storage", "storage/"):
@@ -165,7 +165,7 @@ def test_a_place_to_keep_out_does_no_harm_once_it_is_excluded(tmp_path):
     assert walk(tmp_path / "home", exclude=("a",), forbidden=forbidden) == ["home", "home/c"]
 
 
-def test_a_place_to_keep_out_is_known_by_more_than_its_path(tmp_path):
+def test_a_forbidden_folder_is_recognised_after_it_was_moved(tmp_path):
     make(tmp_path, "home/1", "storage/2")
     met = new_walk(tmp_path / "home", forbidden=[tmp_path / "storage"])
     (tmp_path / "storage").rename(tmp_path / "home/storage")
@@ -201,7 +201,9 @@ def test_a_pattern_leaves_out_what_it_names(tmp_path, pattern, left):
 
 @pytest.mark.parametrize("pattern", ["caf\u00e9", "cafe\u0301", "p/caf?", "~/p/caf\u00e9/"])
 @pytest.mark.parametrize("name", ["caf\u00e9", "cafe\u0301"])
-def test_accents_match_in_either_form_and_a_tilde_is_the_home(tmp_path, monkeypatch, pattern, name):
+def test_accents_match_in_either_unicode_form_and_a_tilde_means_the_home_folder(
+    tmp_path, monkeypatch, pattern, name
+):
     make(tmp_path / "ada[1]/p", f"{name}/1", "cafes")
     (tmp_path / "home").symlink_to("ada[1]")
     monkeypatch.setenv("HOME", str(tmp_path / "home"))
@@ -252,7 +254,7 @@ def test_a_folder_without_permission_is_named_or_skipped(tmp_path):
             walk(tmp_path / "p")
 
 
-def test_names_that_are_no_text_are_met_as_they_are(tmp_path):
+def test_undecodable_names_are_walked_unchanged(tmp_path):
     names = [b"new\nline", b"\xff\xfe", b"esc\x1b[2J", "grün".encode(), b" ", b"*", b"-rf"]
     (tmp_path / "p").mkdir()
     for name in names:
@@ -262,7 +264,7 @@ def test_names_that_are_no_text_are_met_as_they_are(tmp_path):
     assert met == [b"p", *sorted(names)]
 
 
-def test_a_name_that_is_no_text_is_shown_without_harm(tmp_path):
+def test_an_undecodable_name_is_shown_safely(tmp_path):
     make(tmp_path, "p/1")
     place = tmp_path / os.fsdecode(b"p/\xff\x1b[2J\n")
     os.mkfifo(place)
@@ -310,7 +312,7 @@ def test_a_tree_too_deep_to_be_kept_is_refused(tmp_path):
 # ---------------------------------------------------------------- races
 
 
-def test_a_folder_swapped_for_a_symlink_leads_nowhere(tmp_path):
+def test_a_folder_swapped_for_a_symlink_is_not_followed(tmp_path):
     make(tmp_path, "p/a/1", "p/b/2", "secret/3")
     with new_walk(tmp_path / "p") as met:
         going = iter(met)
@@ -331,7 +333,7 @@ def test_a_file_swapped_for_a_symlink_is_not_opened(tmp_path):
 
 
 @pytest.mark.parametrize("name", ["p/0", "p/4", "outside"])
-def test_a_file_that_is_renamed_meanwhile_asks_for_another_walk(tmp_path, name):
+def test_a_file_renamed_during_the_walk_triggers_another_walk(tmp_path, name):
     make(tmp_path, "p/1", "p/2", "p/3")
     with new_walk(tmp_path / "p") as met:
         going = iter(met)
@@ -342,7 +344,7 @@ def test_a_file_that_is_renamed_meanwhile_asks_for_another_walk(tmp_path, name):
         assert met.folders_changed()
 
 
-def test_a_folder_moved_away_while_the_walk_is_deep_in_it_asks_for_another_walk(tmp_path):
+def test_a_folder_moved_while_the_walk_is_inside_it_triggers_another_walk(tmp_path):
     deep(tmp_path / "p", 100)
     with new_walk(tmp_path / "p") as met:
         for found in met:

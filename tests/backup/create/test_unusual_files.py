@@ -20,7 +20,7 @@ KEYS = Keys.of(bytes(range(32)))
 
 @pytest.mark.parametrize("seconds", [1e10, -1.2e10])  # the years 2286 and 1589; NTFS begins in 1601
 @pytest.mark.parametrize("folder", [True, False])
-def test_times_beyond_those_of_the_format_become_its_first_and_last(
+def test_times_outside_the_range_of_the_format_are_clamped(
     ground: Path, seconds: float, folder: bool
 ) -> None:
     source = ground / "phone"
@@ -33,14 +33,16 @@ def test_times_beyond_those_of_the_format_become_its_first_and_last(
     assert (ground / "target" / "phone" / "note").read_bytes() == b"text"
 
 
-def test_a_clock_before_1970_makes_a_backup(ground: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_backup_works_with_a_clock_before_1970(
+    ground: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     (ground / "note").write_bytes(b"text")
     monkeypatch.setattr(time, "time", lambda: -86_400.0)
     with Storage(str(ground / "storage")) as storage:
         assert create(storage, KEYS, [ground / "note"], profile=ground / "profile").created_s == 0
 
 
-def test_a_file_that_calls_itself_empty_and_is_not_is_never_kept_as_empty(ground: Path) -> None:
+def test_a_file_that_falsely_reports_size_zero_is_never_stored_as_empty(ground: Path) -> None:
     proc = Path("/proc/version")
     assert proc.stat().st_size == 0
     assert proc.read_bytes()
@@ -58,7 +60,7 @@ NAMES = ["it's", "'; touch owned; '", "[x]*?", "back\\slash", "new\nline", "caf\
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_what_a_message_says_to_type_leaves_out_that_file_and_is_one_word_of_a_shell(
+def test_the_suggested_exclude_pattern_matches_the_file_and_is_quoted_for_the_shell(
     ground: Path, name: str
 ) -> None:
     source = ground / "phone"

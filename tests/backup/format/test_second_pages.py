@@ -158,7 +158,7 @@ REFUSED = {
 
 
 @pytest.mark.parametrize("case", ALLOWED)
-def test_both_readers_take_what_the_page_allows(case, tmp_path):
+def test_both_readers_accept_what_the_specification_allows(case, tmp_path):
     ALLOWED[case](tmp_path)
     files = [data for _, data in second.contents(tmp_path, KEY)]
     with Storage(str(tmp_path)) as storage:
@@ -167,7 +167,7 @@ def test_both_readers_take_what_the_page_allows(case, tmp_path):
 
 
 @pytest.mark.parametrize("case", REFUSED)
-def test_both_readers_refuse_what_the_page_refuses(case, tmp_path):
+def test_both_readers_refuse_what_the_specification_forbids(case, tmp_path):
     REFUSED[case](tmp_path)
     with pytest.raises(second.Refused) as caught:
         list(second.contents(tmp_path, KEY))

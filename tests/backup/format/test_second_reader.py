@@ -32,7 +32,7 @@ def content(length: int) -> bytes:
     return bytes((at * 7 + at // 256) % 256 for at in range(length))
 
 
-def test_keys_and_names_are_those_of_the_page() -> None:
+def test_keys_and_names_match_the_specification() -> None:
     keys = second.Keys(bytes.fromhex(VECTORS["backup_key"]))
     assert keys.id.hex() == VECTORS["key_id"]
     assert keys.name.hex() == VECTORS["name_key"]
@@ -43,7 +43,7 @@ def test_keys_and_names_are_those_of_the_page() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("vector", VECTORS["chunks"], ids=lambda one: str(one["content_bytes"]))
-def test_the_second_reader_names_and_measures_the_chunks_of_the_page(
+def test_the_second_reader_computes_the_chunk_names_and_sizes_of_the_specification(
     vector: dict[str, Any],
 ) -> None:
     keys, data = second.Keys(KEY), content(vector["content_bytes"])
@@ -57,7 +57,7 @@ def test_the_second_reader_names_and_measures_the_chunks_of_the_page(
         assert second.open_chunk(keys, chunk_id, len(data), sealed) == data
 
 
-def test_the_second_reader_reads_the_manifest_of_the_page() -> None:
+def test_the_second_reader_reads_the_manifest_of_the_specification() -> None:
     vector = VECTORS["manifest"]
     backup_id = bytes.fromhex(vector["backup_id"])
     sealed = bytes.fromhex(vector["object"])
@@ -72,13 +72,13 @@ def test_the_second_reader_reads_the_manifest_of_the_page() -> None:
     assert [length for _, length in listing.chunks] == [CONTENT_BYTES, 1000]
 
 
-def test_the_second_writer_packs_the_frames_of_the_page_into_the_same_bytes() -> None:
+def test_the_second_writer_packs_the_frames_of_the_specification_into_the_same_bytes() -> None:
     packed = [bytes.fromhex(frame) for frame in VECTORS["manifest"]["frames"]]
     assert [pack(Unpacker(frame).value()) for frame in packed] == packed
 
 
 @pytest.mark.parametrize(("length", "padded"), VECTORS["padme"])
-def test_the_second_reader_pads_as_the_page_does(length: int, padded: int) -> None:
+def test_the_second_reader_pads_as_the_specification_says(length: int, padded: int) -> None:
     assert objects.padded(length) == max(4096, padded)
 
 
@@ -197,7 +197,7 @@ BOTH_FORMATS = pytest.mark.parametrize("write", [writer.write, series.write], id
 @BOTH_FORMATS
 @pytest.mark.slow
 @pytest.mark.parametrize("piece", [CONTENT_BYTES, 5_000])
-def test_verify_and_restore_take_what_the_second_writer_wrote(
+def test_verify_and_restore_accept_what_the_second_writer_wrote(
     write: Any, piece: int, phone: Path, tmp_path: Path
 ) -> None:
     """Chunks contain parts of several files.

@@ -375,7 +375,7 @@ def named(cases: dict[str, Case]) -> Any:
 
 
 @named(ALLOWED)
-def test_both_readers_take_what_the_page_allows(case: Case, tmp_path: Path) -> None:
+def test_both_readers_accept_what_the_specification_allows(case: Case, tmp_path: Path) -> None:
     case.store(tmp_path / "storage")
     found = list(second.contents(tmp_path / "storage", KEY))
     with Storage(str(tmp_path / "storage")) as storage:
@@ -385,7 +385,7 @@ def test_both_readers_take_what_the_page_allows(case: Case, tmp_path: Path) -> N
 
 
 @named(REFUSED)
-def test_both_readers_refuse_what_the_page_refuses(case: Case, tmp_path: Path) -> None:
+def test_both_readers_refuse_what_the_specification_forbids(case: Case, tmp_path: Path) -> None:
     case.store(tmp_path / "storage")
     with pytest.raises(second.Refused) as caught:
         list(second.contents(tmp_path / "storage", KEY))
@@ -406,7 +406,7 @@ def test_both_readers_leave_nothing_of_a_backup_that_they_refuse(
     assert [entry.name for entry in tmp_path.iterdir()] == ["storage"]
 
 
-def test_a_manifest_of_a_later_version_is_reported_from_damage(tmp_path: Path) -> None:
+def test_a_manifest_of_a_later_version_is_distinguished_from_damage(tmp_path: Path) -> None:
     Case(manifest=lambda data: data[:3] + b"\3" + data[4:]).store(tmp_path)
     with pytest.raises(second.Later):
         list(second.contents(tmp_path, KEY))

@@ -131,7 +131,7 @@ def registrations(world: World) -> int:
 # ---------------------------------------------------------------- enabling
 
 
-def test_enabling_by_password_is_finished_or_was_never_begun(lives):
+def test_an_interrupted_enabling_by_password_is_complete_or_has_no_effect(lives):
     ends = set()
     for world, step in lives.each(nothing, lambda phone: phone.enable_with_password(PASSWORD)):
         told = world.phone().status()
@@ -158,7 +158,7 @@ def test_after_an_interrupted_enabling_the_password_typed_last_counts(lives):
         assert opens(world, PASSWORD, OTHER_PASSWORD) == [OTHER_PASSWORD], step
 
 
-def test_a_backup_after_an_interrupted_enabling_finishes_it_first_if_it_came_through(lives):
+def test_a_backup_first_finishes_an_interrupted_enabling_that_reached_the_vault(lives):
     for world, step in lives.each(nothing, lambda phone: phone.enable_with_password(PASSWORD)):
         with contextlib.suppress(NotEnabled):
             world.phone().create([world.data])
@@ -215,7 +215,7 @@ def test_a_nightly_backup_needs_no_vault_though_a_change_of_password_is_unfinish
         assert world.phone().create([world.data]).generation == 3, step
 
 
-def test_switching_to_digits_leaves_password_or_digits_but_never_a_forgotten_record(lives):
+def test_switching_to_digits_leaves_password_or_digits_and_no_orphaned_vault_record(lives):
     def switch(phone: Backup) -> None:
         phone.confirm_digits(phone.switch_to_digits())
 
@@ -255,7 +255,7 @@ def test_switching_to_a_password_leaves_digits_or_a_password(lives):
 
 
 @pytest.mark.parametrize("leaked", [False, True])
-def test_a_new_key_by_password_never_leaves_a_backup_without_a_way_in(lives, leaked):
+def test_a_new_key_by_password_never_leaves_a_backup_inaccessible(lives, leaked):
     keys, ends = set(), set()
     for world, step in lives.each(
         by_password,
@@ -288,7 +288,7 @@ def phone_data(phone: Backup) -> Path:
     return phone._parts.device.folder.parent / "data"
 
 
-def test_a_new_key_can_be_given_up_while_it_is_not_locked(lives):
+def test_a_new_key_can_be_abandoned_until_it_is_locked(lives):
     for world, step in lives.each(
         by_password, lambda phone: phone.new_key([phone_data(phone)], password=OTHER_PASSWORD)
     ):
@@ -301,7 +301,7 @@ def test_a_new_key_can_be_given_up_while_it_is_not_locked(lives):
 
 
 @pytest.mark.parametrize("lock", ["password", "digits"])
-def test_an_older_copy_of_the_profile_does_not_give_up_the_key_that_counts(ground, lock):
+def test_an_older_copy_of_the_profile_does_not_abandon_the_valid_key(ground, lock):
     world = World(ground)
     phone, copy = world.phone(), ground / "copy"
     if lock == "password":
@@ -333,7 +333,7 @@ def test_an_older_copy_of_the_profile_does_not_give_up_the_key_that_counts(groun
     assert world.phone().status().unfinished is None
 
 
-def test_a_new_key_is_given_up_before_there_is_any_backup(ground):
+def test_a_new_key_can_be_abandoned_before_there_is_any_backup(ground):
     world = World(ground)
     phone = world.phone()
     phone.enable_with_digits(phone.make_digits())
@@ -341,7 +341,7 @@ def test_a_new_key_is_given_up_before_there_is_any_backup(ground):
     assert phone.abandon().unfinished is None
 
 
-def test_a_new_key_by_digits_never_leaves_a_backup_without_a_way_in(lives):
+def test_a_new_key_by_digits_never_leaves_a_backup_inaccessible(lives):
     def work(phone: Backup) -> None:
         phone.new_key([phone_data(phone)], digits=phone.make_digits())
 
@@ -362,7 +362,7 @@ def test_a_new_key_by_digits_never_leaves_a_backup_without_a_way_in(lives):
 
 
 @pytest.mark.parametrize("delete_copies", [True, False])
-def test_turning_off_is_finished_only_by_turning_off_again(lives, delete_copies):
+def test_an_interrupted_disable_is_finished_only_by_another_disable(lives, delete_copies):
     ends = set()
     for world, step in lives.each(
         by_password, lambda phone: phone.disable(delete_copies=delete_copies)
@@ -379,7 +379,7 @@ def test_turning_off_is_finished_only_by_turning_off_again(lives, delete_copies)
 
 
 @pytest.mark.parametrize("delete_copies", [True, False])
-def test_backups_go_on_after_an_interrupted_turning_off_and_can_be_kept(lives, delete_copies):
+def test_backups_continue_after_an_interrupted_disable_which_can_be_abandoned(lives, delete_copies):
     kept = 0
     for world, step in lives.each(
         by_password, lambda phone: phone.disable(delete_copies=delete_copies)
@@ -404,7 +404,7 @@ def with_a_tablet(world: World) -> Backup:
     return tablet
 
 
-def test_turning_off_never_costs_another_device_its_backup_or_its_password(lives):
+def test_disable_never_costs_another_device_its_backup_or_its_password(lives):
     for world, step in lives.each(
         with_a_tablet, lambda phone: phone.disable(delete_copies=True), least=5
     ):
@@ -413,7 +413,7 @@ def test_turning_off_never_costs_another_device_its_backup_or_its_password(lives
         assert (world.key(), opens(world, PASSWORD)) == (None, [PASSWORD]), step
 
 
-def test_a_new_key_is_unfinished_again_once_backups_are_kept(ground):
+def test_abandoning_a_disable_brings_back_the_unfinished_new_key(ground):
     world = World(ground)
     by_password(world)
     world.vault.down = {1, 2, 3, 4, 5}
@@ -438,7 +438,7 @@ def test_a_new_key_is_unfinished_again_once_backups_are_kept(ground):
     assert opens(world, OTHER_PASSWORD) == [OTHER_PASSWORD]
 
 
-def test_an_interrupted_enabling_can_be_turned_off_and_leaves_nothing(lives):
+def test_an_interrupted_enabling_can_be_disabled_and_leaves_nothing(lives):
     for world, step in lives.each(nothing, lambda phone: phone.enable_with_password(PASSWORD)):
         status = world.phone().status()
         if status.mode == "off" and status.unfinished is None:

@@ -48,7 +48,7 @@ def old_phone(world, *keys, **fields):
     return world.phone()
 
 
-def test_there_is_nothing_to_test_a_password_against(world):
+def test_a_password_cannot_be_checked_against_an_old_profile(world):
     with pytest.raises(errors.NoVerifier, check=advises("backup recover")):
         old_phone(world, OLD, mode="password").check_password("any")
 
@@ -63,7 +63,7 @@ def test_an_unfinished_new_key_is_resumed(world, leaked):
     assert [each.name for each in phone.devices()] == ["phone"]
 
 
-def test_an_unfinished_new_key_is_given_up(world):
+def test_an_unfinished_new_key_can_be_abandoned(world):
     assert old_phone(world, OLD, NEW, work=NEW_KEY).abandon().unfinished is None
     assert world.key_folders() == [Keys.of(OLD).folder_v1]
 
@@ -77,7 +77,7 @@ def test_a_new_key_that_was_locked_deletes_the_old_backup_as_its_owner_was_told(
 
 
 @pytest.mark.parametrize("deleted", [False, True])
-def test_an_interrupted_turning_off_is_finished(world, deleted):
+def test_an_interrupted_disable_is_finished(world, deleted):
     folder = Keys.of(OLD).folder_v1
     work = {"type": "disabling", "delete_copies": True, "vault": False, "registration": None}
     phone = old_phone(world, OLD, work=work | {"folders": [folder]})

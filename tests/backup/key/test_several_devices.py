@@ -75,9 +75,7 @@ def test_a_forgotten_device_loses_its_backups_and_can_back_up_again(world, phone
 
 
 @pytest.mark.parametrize("delete", [False, True])
-def test_turning_off_leaves_other_devices_their_backups_and_the_password(
-    world, phone, tablet, delete
-):
+def test_disable_leaves_other_devices_their_backups_and_the_password(world, phone, tablet, delete):
     ended = tablet.disable(delete_copies=delete)
     assert (ended.record_deleted, ended.others, world.key("tablet")) == (False, ("phone",), None)
     assert set(counts(phone)) == ({"phone"} if delete else {"phone", "tablet"})
@@ -86,7 +84,7 @@ def test_turning_off_leaves_other_devices_their_backups_and_the_password(
     assert (world.key_folders() == []) is delete
 
 
-def test_turning_off_without_the_key_still_notices_other_devices(world, phone, tablet):
+def test_disable_without_the_key_still_notices_other_devices(world, phone, tablet):
     (world.root / "phone" / "key.current").unlink()
     assert not phone.disable(delete_copies=True).record_deleted
     assert (counts(tablet), whole(tablet)) == ({"tablet": 1}, True)
@@ -112,7 +110,7 @@ def test_the_record_stays_if_the_storage_cannot_be_asked(world, phone, how, capl
     assert (world.key(), world.vault.record.active is None) == (None, False)
 
 
-def test_no_copy_is_deleted_while_the_vault_is_away(world, phone):
+def test_no_copy_is_deleted_while_the_vault_is_unreachable(world, phone):
     world.vault.down = {1, 2, 3, 4, 5}
     with pytest.raises(vault_errors.Unavailable):
         phone.disable(delete_copies=True)
@@ -125,7 +123,7 @@ class Meanwhile(threading.Event):
         self.wait = lambda _: happen()
 
 
-def test_a_folder_is_not_waited_for(phone):
+def test_disable_does_not_wait_for_late_listings_of_a_local_folder(phone):
     assert phone.disable(delete_copies=True, stop=Meanwhile(pytest.fail)).record_deleted
 
 
@@ -194,7 +192,9 @@ def test_spare_digits_open_the_backup_until_there_is_a_new_key(world, phone):
 # ---------------------------------------------------------------- a new key
 
 
-def test_other_devices_go_on_and_take_a_new_key_with_their_series(world, phone, tablet):
+def test_other_devices_continue_and_keep_their_series_when_they_adopt_a_new_key(
+    world, phone, tablet
+):
     for _ in range(2):
         assert codes(phone.new_key([world.data], password=OTHER_PASSWORD)) == ["old-backups-stay"]
     assert codes(tablet.create([world.data])) == ["key-replaced"]
@@ -221,7 +221,9 @@ def test_the_backups_under_an_old_key_expire(world, phone, monkeypatch):
     assert world.folders_in_use() == [Keys.of(world.key()).folder]
 
 
-def test_a_leaked_key_and_its_former_ones_open_nothing_and_stop_other_devices(world, phone, tablet):
+def test_a_leaked_key_and_earlier_keys_open_nothing_and_other_devices_must_recover(
+    world, phone, tablet
+):
     first = world.key()
     phone.new_key([world.data], password=PASSWORD)
     new = joined(world)  # it knows the first key only from the storage
@@ -263,7 +265,7 @@ def test_what_is_stored_under_a_leaked_key_later_is_erased_too(world, phone, tab
 
 
 @pytest.mark.parametrize("leaked", [False, True])
-def test_a_new_key_reaches_the_second_stick(world, phone, leaked):
+def test_a_new_key_also_reaches_the_second_usb_stick(world, phone, leaked):
     swap_sticks(world)
     phone.create([world.data], new_disk=True)
     phone.new_key([world.data], password=OTHER_PASSWORD, leaked=leaked)

@@ -103,7 +103,7 @@ def test_a_leaked_key_that_a_restore_brought_back_can_be_replaced(world):
     assert whole(world.phone("new"))
 
 
-def test_a_registration_that_a_restore_brought_back_is_not_taken_for_the_interrupted_one(world):
+def test_a_registration_that_a_restore_brought_back_is_not_mistaken_for_the_interrupted_one(world):
     def die_at_put(call, answer):
         if call.step == "put":
             raise Killed
@@ -120,7 +120,7 @@ def test_a_registration_that_a_restore_brought_back_is_not_taken_for_the_interru
     assert Client(world.vault, None).recover(PASSWORD.encode()) == world.key()
 
 
-def test_a_phone_that_has_moved_another_key_does_not_take_it_for_its_own(world):
+def test_a_phone_that_has_moved_another_key_does_not_treat_it_as_its_own(world):
     Client(world.vault, None).register(OTHER_PASSWORD.encode())
     add_new_vault(world)
     with pytest.raises(errors.WrongKey):

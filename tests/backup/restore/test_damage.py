@@ -159,7 +159,7 @@ def test_an_object_of_another_key_is_found(storage: Storage, ground: Path) -> No
         path.write_bytes(whole)
 
 
-def test_a_chunk_of_a_later_version_is_damage_and_a_manifest_of_one_asks_for_an_update(
+def test_a_later_version_is_damage_in_a_chunk_and_asks_for_an_update_in_a_manifest(
     storage: Storage, ground: Path
 ) -> None:
     put_backup(storage, KEYS, TREE)
@@ -196,7 +196,7 @@ def test_an_older_backup_that_is_there_is_offered_but_only_restored_when_asked(
     assert verify(storage, KEYS, generation=7).files == 1
 
 
-def test_a_backup_replaced_while_it_is_read_asks_to_call_again(ground: Path) -> None:
+def test_a_backup_that_is_replaced_while_it_is_read_asks_for_a_retry(ground: Path) -> None:
     class Replacing(Storage):
         def get(self, name: str, limit: int) -> bytes:
             if not self.replaced and name.endswith(COPY.hex()):
@@ -253,7 +253,7 @@ def test_verify_can_be_stopped(storage: Storage) -> None:
 # ---------------------------------------------------------------- looking at it
 
 
-def test_contents_are_shown_as_restore_takes_them(storage: Storage, ground: Path) -> None:
+def test_the_listed_contents_match_what_restore_uses(storage: Storage, ground: Path) -> None:
     tree = Tree({"caf\udce9": b"1", "new\nline": b"22", "a\\b": b"", "Ordner/ü": b"333"})
     put_backup(storage, KEYS, tree)
     items = list(contents(storage, KEYS))
@@ -279,7 +279,7 @@ def test_a_summary_adds_up_what_is_stored(storage: Storage) -> None:
     assert summary.created_s == 1_700_000_000
 
 
-def test_nothing_to_show_is_an_error_that_says_so(storage: Storage) -> None:
+def test_an_empty_result_is_reported_as_an_error(storage: Storage) -> None:
     for work in (
         lambda: summaries(storage, KEYS),
         lambda: list(contents(storage, KEYS)),
@@ -289,7 +289,9 @@ def test_nothing_to_show_is_an_error_that_says_so(storage: Storage) -> None:
             work()
 
 
-def test_a_cut_list_of_files_is_damage_to_whoever_reads_to_its_end(storage: Storage) -> None:
+def test_a_truncated_file_list_is_reported_as_damage_when_it_is_read_to_the_end(
+    storage: Storage,
+) -> None:
     put_backup(storage, KEYS, Tree({f"{number:05}": b"" for number in range(3_000)}))
     page = select(Catalog(storage, KEYS)).manifest.pages[-1]
     path = objects(storage)[KEYS.chunk_name(page.id, page.copy)]

@@ -50,7 +50,9 @@ def diary(target: Path) -> bytes:
 
 
 @pytest.mark.parametrize("damaged", [True, False])
-def test_a_folder_that_took_the_stagings_name_is_not_removed(ground: Path, damaged: bool) -> None:
+def test_a_folder_that_took_the_name_of_the_staging_folder_is_not_removed(
+    ground: Path, damaged: bool
+) -> None:
     target = ground / "target"
     (target / "Diary").mkdir(parents=True)
     (target / "Diary" / "today").write_bytes(b"precious")

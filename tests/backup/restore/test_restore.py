@@ -106,7 +106,7 @@ def test_any_number_of_threads_gives_the_same_files(
     assert content_of(target) == expected(TREE)
 
 
-def test_a_backup_of_nothing_is_restored_to_nothing(storage: Storage, target: Path) -> None:
+def test_an_empty_backup_restores_no_files(storage: Storage, target: Path) -> None:
     put_backup(storage, KEYS, Tree())
     assert restore(storage, KEYS, target) == Restored(1, 0, 0, 0, target, "phone", CREATED_S)
     assert list(target.iterdir()) == []
@@ -119,7 +119,9 @@ def test_set_user_id_bits_do_not_come_back_without_an_owner(storage: Storage, ta
     assert (target / "f").stat().st_mode & 0o7777 == 0o755
 
 
-def test_a_tree_deeper_than_any_path_may_be_long_comes_back(storage: Storage, target: Path) -> None:
+def test_a_tree_deeper_than_the_path_length_limit_is_restored(
+    storage: Storage, target: Path
+) -> None:
     deep = "/".join(["d" * 100] * 200)
     put_backup(storage, KEYS, Tree({f"{deep}/file": b"bottom", "file": b"top"}))
     restore(storage, KEYS, target)
@@ -133,7 +135,7 @@ def test_a_tree_deeper_than_any_path_may_be_long_comes_back(storage: Storage, ta
     os.close(descriptor)
 
 
-def test_the_newest_backup_is_restored_and_an_older_one_where_asked(
+def test_the_newest_backup_is_restored_by_default_and_an_older_one_on_request(
     storage: Storage, tmp_path: Path
 ) -> None:
     for generation in (1, 2, 3):
@@ -172,7 +174,7 @@ class Counting(Storage):
         (["Photos/zeros.raw"], {"Photos/zeros.raw"}, 2),
     ],
 )
-def test_a_part_is_restored_with_the_folders_above_and_fetches_no_more(
+def test_a_partial_restore_creates_the_parent_folders_and_fetches_nothing_else(
     tmp_path: Path, target: Path, only: list[str], files: set[str], objects: int
 ) -> None:
     with Counting(str(tmp_path / "storage")) as storage:
@@ -183,7 +185,7 @@ def test_a_part_is_restored_with_the_folders_above_and_fetches_no_more(
     assert found == {path: TREE.files[path] for path in files}
 
 
-def test_a_part_that_the_backup_lacks_names_near_ones_and_restores_nothing(
+def test_an_unknown_path_suggests_similar_ones_and_restores_nothing(
     storage: Storage, target: Path
 ) -> None:
     put_backup(storage, KEYS, TREE)
@@ -199,7 +201,7 @@ def test_a_part_that_the_backup_lacks_names_near_ones_and_restores_nothing(
         restore(storage, KEYS, target, only=["/"])
 
 
-def test_chunks_whose_files_come_mixed_are_fetched_once(tmp_path: Path, target: Path) -> None:
+def test_chunks_with_interleaved_files_are_fetched_once(tmp_path: Path, target: Path) -> None:
     """Another program may pack files in another order, for example by type."""
     packs = [os.urandom(4_000) for _ in range(3)]
     with Counting(str(tmp_path / "storage")) as storage:
@@ -233,7 +235,7 @@ def test_folders_are_merged_and_what_was_there_stays(storage: Storage, target: P
 
 
 @pytest.mark.parametrize("kind", ["file", "folder", "symlink", "folder for a file"])
-def test_what_is_there_already_is_named_before_anything_is_fetched(
+def test_existing_files_are_reported_before_anything_is_fetched(
     tmp_path: Path, target: Path, kind: str
 ) -> None:
     victim = tmp_path / "victim"
@@ -259,7 +261,7 @@ def test_what_is_there_already_is_named_before_anything_is_fetched(
     assert victim.read_bytes() == b"victim"
 
 
-def test_many_files_in_the_way_are_counted(storage: Storage, target: Path) -> None:
+def test_many_conflicting_files_are_counted(storage: Storage, target: Path) -> None:
     names = [f"{number:02}" for number in range(12)]
     put_backup(storage, KEYS, Tree(dict.fromkeys(names, b"new")))
     target.mkdir()
@@ -269,7 +271,7 @@ def test_many_files_in_the_way_are_counted(storage: Storage, target: Path) -> No
         restore(storage, KEYS, target)
 
 
-def test_a_file_that_comes_in_the_way_meanwhile_is_kept_and_all_is_moved_back(
+def test_a_conflicting_file_that_appears_meanwhile_is_kept_and_the_restore_is_undone(
     storage: Storage, target: Path
 ) -> None:
     put_backup(storage, KEYS, TREE)
@@ -283,7 +285,7 @@ def test_a_file_that_comes_in_the_way_meanwhile_is_kept_and_all_is_moved_back(
     assert content_of(target) == {"Photos": None, "Photos/zeros.raw": b"precious"}
 
 
-def test_an_existing_target_stays_and_one_that_was_made_goes_when_it_fails(
+def test_a_failed_restore_keeps_an_existing_target_and_removes_one_that_it_created(
     storage: Storage, target: Path
 ) -> None:
     put_backup(storage, KEYS, TREE, generation=2)
@@ -298,9 +300,7 @@ def test_an_existing_target_stays_and_one_that_was_made_goes_when_it_fails(
 
 
 @pytest.mark.parametrize("inside", [".", "new/deeper", "link/deeper"])
-def test_nothing_is_restored_into_the_storage_where_all_could_be_read(
-    tmp_path: Path, inside: str
-) -> None:
+def test_a_target_inside_the_storage_is_refused(tmp_path: Path, inside: str) -> None:
     with Storage(str(tmp_path / "storage")) as storage:
         put_backup(storage, KEYS, TREE)
         (tmp_path / "storage" / "link").symlink_to(tmp_path / "storage")
@@ -324,7 +324,7 @@ def test_a_symlink_for_a_folder_in_the_target_is_refused(storage: Storage, targe
     assert list(target.iterdir()) == [target / "Photos"]
 
 
-def test_a_folder_swapped_for_a_symlink_meanwhile_leads_nowhere(
+def test_a_folder_swapped_for_a_symlink_meanwhile_is_not_followed(
     storage: Storage, target: Path
 ) -> None:
     put_backup(storage, KEYS, TREE)
@@ -343,7 +343,7 @@ def test_a_folder_swapped_for_a_symlink_meanwhile_leads_nowhere(
     assert sorted(path.name for path in target.iterdir()) == ["Photos", "aside"]
 
 
-def test_a_target_swapped_for_a_symlink_meanwhile_leads_nowhere(
+def test_a_target_swapped_for_a_symlink_meanwhile_is_not_followed(
     storage: Storage, target: Path
 ) -> None:
     put_backup(storage, KEYS, TREE)
@@ -360,7 +360,9 @@ def test_a_target_swapped_for_a_symlink_meanwhile_leads_nowhere(
     assert content_of(aside) == expected(TREE)
 
 
-def test_a_staging_folder_that_others_laid_out_is_not_used(storage: Storage, target: Path) -> None:
+def test_a_staging_folder_that_another_user_prepared_is_not_used(
+    storage: Storage, target: Path
+) -> None:
     backup_id = put_backup(storage, KEYS, TREE)
     name = f"{staging.PREFIX}1-{backup_id.hex()[:16]}"
     (target / name).mkdir(parents=True)
@@ -373,7 +375,7 @@ def test_a_staging_folder_that_others_laid_out_is_not_used(storage: Storage, tar
         restore(storage, KEYS, target)
 
 
-def test_two_restores_to_one_folder_do_not_meet(storage: Storage, target: Path) -> None:
+def test_two_restores_cannot_use_one_folder_at_once(storage: Storage, target: Path) -> None:
     put_backup(storage, KEYS, TREE)
 
     def meddle() -> None:
@@ -387,7 +389,7 @@ def test_two_restores_to_one_folder_do_not_meet(storage: Storage, target: Path) 
 # ---------------------------------------------------------------- names and room
 
 
-def test_a_name_that_this_system_can_not_have_is_reported_before_anything_is_fetched(
+def test_a_name_that_this_system_does_not_allow_is_reported_before_anything_is_fetched(
     tmp_path: Path, target: Path
 ) -> None:
     with Counting(str(tmp_path / "storage")) as storage:

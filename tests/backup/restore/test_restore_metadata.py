@@ -131,7 +131,7 @@ def test_a_sparse_file_is_resumed_unless_its_holes_were_written_to(
     assert describe(phone.restored) == describe(phone.source)
 
 
-def test_without_acls_nobody_gains_access(phone: Phone) -> None:
+def test_without_acl_support_nobody_gains_access(phone: Phone) -> None:
     source = phone.write("not-for-the-group", "not-for-one-user", "locked/tagged")
     os.setxattr(source / "not-for-the-group", ACCESS, acl())
     os.setxattr(source / "not-for-one-user", ACCESS, acl(user_1234=0, group=4, other=4))
@@ -145,7 +145,7 @@ def test_without_acls_nobody_gains_access(phone: Phone) -> None:
     assert "phone/locked/tagged" in told["attributes-not-restored"]
 
 
-def test_a_user_gets_no_setuid_program_of_another(ground: Path) -> None:
+def test_a_user_gets_no_setuid_program_of_another_user(ground: Path) -> None:
     phone = Phone(ground)
     source = phone.write("mine", "theirs")
     os.chown(source / "mine", NOBODY, 2000)

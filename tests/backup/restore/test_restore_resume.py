@@ -150,7 +150,9 @@ def dies_at(moment: int, work: Callable[[], object]) -> bool:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("merged", [False, True])
-def test_whenever_it_is_killed_the_same_call_completes_it(ground: Path, merged: bool) -> None:
+def test_the_same_call_completes_a_restore_that_was_killed_at_any_moment(
+    ground: Path, merged: bool
+) -> None:
     with Storage(str(ground / "storage")) as storage:
         put_backup(storage, KEYS, SMALL)
         moment = -1 if merged else 0  # the two variants test alternate moments
@@ -182,7 +184,7 @@ def test_whenever_it_is_killed_the_same_call_completes_it(ground: Path, merged: 
 
 
 @pytest.mark.slow
-def test_killed_while_it_gives_up_it_leaves_nothing_strange(ground: Path) -> None:
+def test_a_restore_killed_during_its_cleanup_leaves_no_stray_files(ground: Path) -> None:
     with Storage(str(ground / "storage")) as storage:
         put_backup(storage, KEYS, SMALL)
         name = chunk_name(KEYS, SMALL.files["Messages/db"])
@@ -207,7 +209,7 @@ def fails(storage: Storage, target: Path) -> None:
 
 
 @pytest.mark.slow
-def test_killed_again_and_again_it_still_ends(ground: Path) -> None:
+def test_a_restore_that_is_killed_repeatedly_still_finishes(ground: Path) -> None:
     with Storage(str(ground / "storage")) as storage:
         put_backup(storage, KEYS, BIG)
         target = ground / "target"
@@ -239,7 +241,7 @@ def moves_cut_off(storage: Storage, target: Path, renames: int) -> None:
     assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == -signal.SIGKILL
 
 
-def test_moves_that_were_cut_off_are_completed_even_without_the_storage(ground: Path) -> None:
+def test_interrupted_moves_are_completed_even_without_the_storage(ground: Path) -> None:
     with Storage(str(ground / "storage")) as storage:
         put_backup(storage, KEYS, SMALL, generation=4)
         moves_cut_off(storage, ground / "target", 2)
@@ -254,7 +256,7 @@ def test_moves_that_were_cut_off_are_completed_even_without_the_storage(ground: 
     assert content_of(ground / "target") == expected(SMALL)
 
 
-def test_moves_that_were_cut_off_never_take_back_what_the_owner_has_worked_with(
+def test_interrupted_moves_never_take_back_files_that_the_owner_has_used(
     ground: Path,
 ) -> None:
     with Storage(str(ground / "storage")) as storage:
@@ -279,7 +281,7 @@ def test_moves_that_were_cut_off_never_take_back_what_the_owner_has_worked_with(
 
 
 @pytest.mark.parametrize("used", [False, True])
-def test_a_log_follows_its_database_only_if_that_is_unchanged(ground: Path, used: bool) -> None:
+def test_a_log_is_restored_only_if_its_database_is_unchanged(ground: Path, used: bool) -> None:
     tree = Tree({"db": bytes(512), "db-wal": b"log", "other": b"other"})
     with Storage(str(ground / "storage")) as storage:
         put_backup(storage, KEYS, tree)
@@ -294,7 +296,7 @@ def test_a_log_follows_its_database_only_if_that_is_unchanged(ground: Path, used
     assert content_of(target) == expected(tree)
 
 
-def test_moves_of_another_selection_are_completed_before_the_own_work(ground: Path) -> None:
+def test_interrupted_moves_of_another_selection_are_completed_first(ground: Path) -> None:
     with Storage(str(ground / "storage")) as storage:
         put_backup(storage, KEYS, SMALL)
         target = ground / "target"
@@ -320,7 +322,7 @@ def test_what_was_fetched_is_not_fetched_again(ground: Path) -> None:
     assert content_of(ground / "target") == expected(BIG)
 
 
-def test_a_storage_that_went_away_leaves_what_was_fetched(ground: Path) -> None:
+def test_fetched_data_is_kept_if_the_storage_becomes_unreachable(ground: Path) -> None:
     with Watched(str(ground / "storage")) as storage:
         put_backup(storage, KEYS, BIG)
         storage.reachable_for = 3
@@ -332,7 +334,7 @@ def test_a_storage_that_went_away_leaves_what_was_fetched(ground: Path) -> None:
     assert content_of(ground / "target") == expected(BIG)
 
 
-def test_what_others_put_into_what_was_left_is_never_restored(ground: Path) -> None:
+def test_files_that_others_added_to_the_staging_folder_are_never_restored(ground: Path) -> None:
     with Watched(str(ground / "storage")) as storage:
         put_backup(storage, KEYS, BIG)
         target = ground / "target"
@@ -343,7 +345,7 @@ def test_what_others_put_into_what_was_left_is_never_restored(ground: Path) -> N
         assert not target.exists()
 
 
-def test_a_folder_that_is_only_named_like_ours_is_left_alone(ground: Path) -> None:
+def test_a_folder_that_is_only_named_like_a_staging_folder_is_left_alone(ground: Path) -> None:
     with Storage(str(ground / "storage")) as storage:
         put_backup(storage, KEYS, SMALL)
         target = ground / "target"
@@ -355,7 +357,7 @@ def test_a_folder_that_is_only_named_like_ours_is_left_alone(ground: Path) -> No
 
 
 @pytest.mark.parametrize("harm", ["flip", "cut", "longer", "zeros", "exchange", "empty"])
-def test_wrong_bytes_in_what_was_left_are_never_restored(ground: Path, harm: str) -> None:
+def test_wrong_bytes_in_the_staging_folder_are_never_restored(ground: Path, harm: str) -> None:
     with Watched(str(ground / "storage")) as storage:
         put_backup(storage, KEYS, BIG)
         target = ground / "target"
@@ -416,7 +418,7 @@ def test_leftovers_of_another_key_are_left_alone(ground: Path) -> None:
     assert content_of(target) == expected(SMALL) | expected(BIG)
 
 
-def test_damage_removes_what_was_fetched_and_the_target_that_was_made(ground: Path) -> None:
+def test_damage_removes_the_fetched_data_and_a_newly_created_target(ground: Path) -> None:
     with Watched(str(ground / "storage")) as storage:
         put_backup(storage, KEYS, BIG)
         target = ground / "new" / "target"
@@ -428,7 +430,7 @@ def test_damage_removes_what_was_fetched_and_the_target_that_was_made(ground: Pa
     assert [path.name for path in ground.iterdir()] == ["storage"]
 
 
-def test_files_whose_modes_keep_their_owner_out_are_reused_too(ground: Path) -> None:
+def test_staged_files_that_their_owner_cannot_read_are_reused_too(ground: Path) -> None:
     tree = Tree(dict(BIG.files), {}, dict.fromkeys(BIG.files, 0o000) | {"a": 0o400})
     with Watched(str(ground / "storage")) as storage:
         put_backup(storage, KEYS, tree)
@@ -450,7 +452,7 @@ def test_files_whose_modes_keep_their_owner_out_are_reused_too(ground: Path) -> 
     assert content_of(home / "target") == expected(tree)
 
 
-def test_killed_after_folders_were_closed_to_their_owner_it_still_ends(ground: Path) -> None:
+def test_a_restore_resumes_after_it_made_folders_inaccessible_to_their_owner(ground: Path) -> None:
     tree = Tree(dict(SMALL.files), {"Photos": 0o000, "Photos/2024": 0o000})
     with Storage(str(ground / "storage")) as storage:
         put_backup(storage, KEYS, tree)

@@ -152,7 +152,7 @@ def test_an_unfinished_backup_and_carried_over_files_are_named(phone: Phone) -> 
     ] == [("phone", False, True, ()), ("laptop", True, False, ("file",))]
 
 
-def test_another_copy_serves_restore_but_not_verify(phone: Phone) -> None:
+def test_a_second_copy_of_a_lost_chunk_satisfies_restore_but_not_verify(phone: Phone) -> None:
     put(phone, 1)
     storage = phone.storage
     (page,) = select(Catalog(storage, KEYS)).manifest.pages
@@ -167,7 +167,7 @@ def test_another_copy_serves_restore_but_not_verify(phone: Phone) -> None:
     assert set(caught.value.objects) == set(lost)
 
 
-def test_the_older_backup_offered_is_of_the_device_and_lacks_the_damage(phone: Phone) -> None:
+def test_the_offered_older_backup_is_undamaged_and_of_the_same_device(phone: Phone) -> None:
     put(phone, 1)
     put(phone, 2, **LAPTOP)
     put(phone, 3, b"shared")
@@ -177,7 +177,7 @@ def test_the_older_backup_offered_is_of_the_device_and_lacks_the_damage(phone: P
         phone.restore()
 
 
-def test_summaries_need_no_page_that_the_cache_has(phone: Phone, ground: Path) -> None:
+def test_summaries_fetch_no_page_that_is_cached(phone: Phone, ground: Path) -> None:
     put(phone, 1)
     before = summaries(phone.storage, KEYS, cache=ground / "cache")
     phone.storage.delete([each.name for each in phone.storage.list(f"{KEYS.folder}/chunks/")])

@@ -81,7 +81,7 @@ def test_a_connection_that_breaks_now_and_then_changes_no_byte(
     [("s3", 403, StorageDenied), ("webdav", 503, StorageUnreachable)],
     indirect=["far"],
 )
-def test_a_server_that_is_away_for_a_while_costs_only_what_was_missing(
+def test_after_a_server_outage_only_the_missing_data_is_fetched(
     far: tuple[Storage, Proxy], ground: Path, status: int, error: type[Exception]
 ) -> None:
     storage, proxy = far
@@ -111,7 +111,7 @@ def test_a_server_that_is_away_for_a_while_costs_only_what_was_missing(
 
 
 @pytest.mark.slow
-def test_half_an_object_under_its_name_is_damage(webdav_storage: Storage, ground: Path) -> None:
+def test_a_truncated_object_is_reported_as_damage(webdav_storage: Storage, ground: Path) -> None:
     storage = webdav_storage
     put_backup(storage, KEYS, TREE)
     name = chunk_name(KEYS, b"smallother")
@@ -125,7 +125,7 @@ def test_half_an_object_under_its_name_is_damage(webdav_storage: Storage, ground
 
 
 @pytest.mark.slow
-def test_a_listing_that_lags_is_reported_to_who_knows_better_and_restores_nothing_old(
+def test_an_outdated_listing_is_reported_and_no_old_backup_is_restored(
     far: tuple[Storage, Proxy], ground: Path
 ) -> None:
     storage, proxy = far

@@ -54,7 +54,7 @@ class Endless:
 
 @pytest.mark.parametrize("kind", ["s3", "webdav"])
 @pytest.mark.parametrize("read", ["whole", "stream"])
-def test_of_an_endless_answer_no_more_is_taken_than_was_asked_for(
+def test_an_endless_response_is_read_only_up_to_the_requested_size(
     request: pytest.FixtureRequest, kind: str, read: str
 ) -> None:
     make: Callable[..., Storage] = s3_storage_at if kind == "s3" else webdav_storage_at
@@ -95,7 +95,7 @@ class Counting:
 
 
 @pytest.mark.parametrize("start", ["none", "of a real one"])
-def test_a_made_up_list_of_files_is_not_kept_however_long_it_is(ground: Path, start: str) -> None:
+def test_an_endless_fake_listing_is_not_kept_in_memory(ground: Path, start: str) -> None:
     with Storage(str(ground / "storage")) as storage:
         backup_id = put_backup(storage, KEYS, Tree({"a": b"small"}))
         real = ground / "storage" / KEYS.manifest_name(1, backup_id)
@@ -115,7 +115,7 @@ def test_a_made_up_list_of_files_is_not_kept_however_long_it_is(ground: Path, st
     assert not (ground / "target").exists()
 
 
-def test_folders_in_folders_without_end_are_not_followed(
+def test_endlessly_nested_folders_are_not_followed(
     webdav_server: str,
 ) -> None:
     def one_more(exchange: Exchange) -> None:
@@ -142,7 +142,9 @@ def test_folders_in_folders_without_end_are_not_followed(
         assert proxy.asked("PROPFIND") < 20
 
 
-def test_in_a_folder_neither(ground: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_endlessly_nested_local_folders_are_not_followed(
+    ground: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     deep = os.open(ground, os.O_RDONLY)
     for name in ("storage", "qv1-00ff", *["aa"] * 300):
         os.mkdir(name, dir_fd=deep)

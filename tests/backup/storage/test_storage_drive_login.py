@@ -115,7 +115,7 @@ def test_a_url_has_only_folders(path):
 
 
 @pytest.mark.parametrize("url", ["http://a.example", "http://127.a.example", "https://a:b", ""])
-def test_an_address_that_is_unfit_for_secrets(url):
+def test_an_insecure_address_is_not_trusted_with_secrets(url):
     assert not is_confidential(url)
 
 

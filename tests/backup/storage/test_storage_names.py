@@ -36,7 +36,7 @@ def test_the_shown_url_has_no_credentials(url: str, shown: str) -> None:
     assert "her-" not in repr(parse_url(url))
 
 
-def test_no_option_that_may_be_a_secret_is_shown_or_passed_on_in_words_of_the_provider() -> None:
+def test_no_possibly_secret_option_is_shown_even_in_an_error_of_the_provider() -> None:
     where = parse_url("s3://bucket/phone?x=her-query-secret", SECRETS)
     assert "her-" not in repr(where)
     said = (
@@ -70,7 +70,7 @@ def test_no_option_that_may_be_a_secret_is_shown_or_passed_on_in_words_of_the_pr
         ("nosuch://bucket/phone", "unknown protocol nosuch://"),
     ],
 )
-def test_a_url_that_can_be_no_storage_says_what_to_write_instead(url: str, match: str) -> None:
+def test_an_invalid_storage_url_says_what_to_write_instead(url: str, match: str) -> None:
     with pytest.raises(StorageError, match=match):
         Storage(url)
 
@@ -91,7 +91,7 @@ SECRET = ("zebra", "123456", "password@")
         "nosuch://anna:zebra/password@host/a",
     ],
 )
-def test_a_password_that_cuts_its_url_in_two_is_shown_in_no_part(url: str) -> None:
+def test_no_part_of_a_password_with_url_delimiters_is_shown(url: str) -> None:
     with pytest.raises(StorageError) as caught:
         Storage(url)
     with pytest.raises(typer.BadParameter) as refused:
@@ -108,7 +108,7 @@ def test_a_password_that_cuts_its_url_in_two_is_shown_in_no_part(url: str) -> No
         "s3://arn:aws:s3:eu-central-1:123456789012:accesspoint/mine/phone",
     ],
 )
-def test_a_port_or_an_access_point_is_no_password(url: str) -> None:
+def test_a_port_or_an_access_point_is_not_mistaken_for_a_password(url: str) -> None:
     check_url(url)
     assert parse_url(url).safe_url == url
 
@@ -155,7 +155,7 @@ def test_options_that_a_package_refuses_are_reported(options: dict[str, object])
         ("paramiko", "sftp://host/backups", "pip install 'paramiko'"),
     ],
 )
-def test_a_missing_package_is_named_as_pip_wants_it(missing: str, url: str, hint: str) -> None:
+def test_a_missing_package_is_reported_with_its_pip_name(missing: str, url: str, hint: str) -> None:
     code = (
         f"import sys; sys.modules[{missing!r}] = None\n"
         "from quorumvault.backup.errors import StorageError\n"
@@ -184,7 +184,7 @@ def test_options_of_the_command_line_are_texts_or_json() -> None:
 
 
 @pytest.mark.parametrize("pair", ["key", "=her-secret", "a b=her-secret", "key:=her-secret"])
-def test_an_option_that_is_none_is_refused_without_its_value(pair: str) -> None:
+def test_a_malformed_option_is_refused_without_showing_its_value(pair: str) -> None:
     with pytest.raises(StorageError) as caught:
         parse_options([pair])
     assert "her-secret" not in str(caught.value)
