@@ -15,6 +15,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from msgspec import structs
 from typer.testing import CliRunner
 
+from chaos.conformance.wire import problem
 from cluster.transport import certificates
 from quorumvault.admin.client import AdminClient
 from quorumvault.admin.create import issue_for_node
@@ -31,6 +32,7 @@ from quorumvault.cli import app
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.keys import private_pem
 from tests.support import ROOT
+from tests.support.sdk.served_vault import skip_pauses
 
 PAGE = (ROOT / "docs/install.md").read_text().replace("172.27.", "127.0.")
 SEATS = range(1, 6)
@@ -231,3 +233,47 @@ def test_not_even_force_restarts_a_node_whose_files_are_gone(monkeypatch):
         Rollout(inventory.load(INVENTORY), 0, force=True, report=print).run(
             planned(running_machines(running="1"))
         )
+
+
+@pytest.mark.parametrize("dry_run", [True, False])
+def test_the_command_prints_the_plan_and_changes_only_the_chosen_seats(monkeypatch, dry_run):
+    facts, activated = new_machines(), []
+    monkeypatch.setattr(ssh, "_inspect", lambda machine: facts[machine.entry.seat - 1])
+    monkeypatch.setattr(ssh, "prepare", lambda _: None)
+    monkeypatch.setattr(ssh, "activate", lambda change: activated.append(change.machine.entry.id))
+    monkeypatch.setattr(AdminClient, "overview", lambda _: (SimpleNamespace(nodes=[]), {}))
+    options = ["--seat=2", "--seat=4", *["--dry-run"] * dry_run]
+    done = CliRunner().invoke(app, ["cluster", "deploy", str(INVENTORY), *options])
+    assert done.exit_code == 0, done.exception
+    assert re.findall(r"(?m)^seat (\d) .*: install 2; copy ", done.stdout) == ["2", "4"]
+    assert activated == ([] if dry_run else [2, 4])
+    assert done.stderr.count("quorumvault-local provision") == len(activated)
+
+
+@pytest.fixture
+def rollout(served, monkeypatch):
+    """A rollout whose probe reaches the served vault."""
+    skip_pauses(monkeypatch)
+    shutil.copy(served.connection_file(), "vault/operator/connection.json")
+    return Rollout(inventory.load(INVENTORY), 0, force=False, report=print)
+
+
+def test_a_rollout_probes_only_the_changed_node_and_leaves_no_record(rollout, served):
+    assert rollout._probe(3) == ""
+    guesses = [call for call in served.vault.calls if call.path == "/v1/attempts"]
+    assert {call.node for call in guesses} == {3}
+    assert len({attempt for attempt, _, _ in served.vault.evaluated}) == 2
+    assert served.vault.record.active is None
+
+
+def test_a_rollout_names_the_failed_step_of_the_probe_and_leaves_no_record(rollout, served):
+    served.vault.interfere = lambda call, answer: (
+        problem(503, "no-quorum") if call.path.endswith("/proof") else answer()
+    )
+    assert rollout._probe(3) == "the probe failed (step 'right guess': has no quorum)"
+    assert served.vault.record.active is None
+
+
+def test_a_rollout_reports_an_unusable_connection_file_as_a_failed_probe(rollout):
+    Path("vault/operator/connection.json").unlink()
+    assert re.match(r"the probe failed .*vault/operator/connection\.json", rollout._probe(3))

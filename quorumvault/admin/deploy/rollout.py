@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
+import asyncio
 import time
 from typing import TYPE_CHECKING, Final
 
@@ -12,6 +11,8 @@ from quorumvault.admin.client import AdminClient
 from quorumvault.admin.deploy import inventory, plan, ssh
 from quorumvault.admin.directory import exclusive
 from quorumvault.admin.errors import DegradedError
+from quorumvault.admin.probe.rounds import Probe, account_name, load_connection
+from quorumvault.errors import VaultError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
@@ -19,8 +20,11 @@ if TYPE_CHECKING:
 
     from quorumvault.admin.deploy.inventory import Inventory, Machine
     from quorumvault.admin.deploy.plan import Change
+    from quorumvault.admin.probe.rounds import ProbeResult
 
 POLL_S: Final = 2.0
+PROBE_STEP_S: Final = 10.0
+"""The time limit for each step of the probe."""
 SETTLE_S: Final = 30
 """How long to wait for the other nodes to become ready again after the previous restart."""
 
@@ -155,12 +159,22 @@ class Rollout:
         )
 
     def _probe(self, node: int) -> str:
-        command = [sys.executable, "-P", "-m", "quorumvault.cli", "probe", f"--node={node}"]
-        command.append(f"--connection={self._inventory.directory}/operator/connection.json")
-        command.append(f"--key={self._inventory.probe_key}")
-        done = subprocess.run(command, capture_output=True, text=True, check=False)
-        last_line = (done.stdout or done.stderr).strip().rpartition("\n")[2]
-        return f"the probe failed ({' '.join(last_line.split())})" if done.returncode else ""
+        """Use the vault as a client through this node. Return the problem, or an empty string."""
+        path = self._inventory.directory / "operator" / "connection.json"
+        try:
+            connection = load_connection(path, self._inventory.probe_key, node)
+            probe = Probe(connection, account_name(None), PROBE_STEP_S, node)
+            (result,) = asyncio.run(_one_round(probe))
+        except VaultError as error:
+            return f"the probe failed ({error})"
+        return "" if result.well else f"the probe failed (step '{result.failed}': {result.why})"
+
+
+async def _one_round(probe: Probe) -> list[ProbeResult]:
+    try:
+        return [result async for result in probe.round()]
+    finally:
+        await probe.clean()  # if this fails, the key that is left behind protects nothing
 
 
 def _wait(check: Callable[[], str], seconds: float) -> str:
