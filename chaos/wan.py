@@ -69,6 +69,8 @@ class _Flow(asyncio.Protocol):
     held_bytes: int = 0
     timer: asyncio.TimerHandle | None = None
     ended: bool = False
+    handshake_ends: float = 0.0
+    """No byte leaves earlier. Python 3.11.2 ignores the pause in `connection_made` (gh-103607)."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         if not isinstance(transport, asyncio.Transport):
@@ -77,12 +79,14 @@ class _Flow(asyncio.Protocol):
         self.proxy.flows.add(self)
         if self.twin is None:  # The accepted side: read only when the other side is connected.
             transport.pause_reading()
+            self.handshake_ends = self.proxy.loop.time() + 2 * self.proxy.delay_s
             self.proxy.dial(self)
         else:
             self.twin.release()
 
     def data_received(self, data: bytes) -> None:
-        self.held.append((self.proxy.loop.time() + self.proxy.delay_s, data))
+        leaves = max(self.proxy.loop.time(), self.handshake_ends)
+        self.held.append((leaves + self.proxy.delay_s, data))
         self.held_bytes += len(data)
         if self.held_bytes > MAX_HELD_BYTES and self.transport is not None:
             self.transport.pause_reading()
