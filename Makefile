@@ -80,10 +80,14 @@ bug-bank: setup-test
 	$(BIN)/python -m chaos.bugbank $(ARGS)
 
 # Measures logins against their goals, on a quiet machine (docs/performance.md). ARGS="--help".
-.PHONY: bench bench-peers bench-baselines
+.PHONY: bench bench-peers bench-latency bench-baselines
 bench bench-peers: setup
 	@deploy/system-packages.sh --bench
 	@$(BIN)/python -m chaos.bench $(if $(filter bench-peers,$@),etcd) $(ARGS)
+
+# Measures how long a phone waits for its key (docs/performance.md). ARGS="--other COMMIT".
+bench-latency: setup
+	@$(BIN)/python -m chaos.bench.latency $(ARGS)
 
 # Rewrites the instruction counts that the tests compare with.
 bench-baselines: setup

@@ -13,6 +13,7 @@ import msgspec
 import typer
 
 from chaos.bench import etcd
+from chaos.bench.builds import Build
 from chaos.bench.etcd_client import MAX_CLIENTS
 from chaos.bench.goals import table
 from chaos.bench.load import Accounts, BenchError, Load
@@ -55,7 +56,7 @@ def main(
     load, accounts = Load(clients, seconds), max(accounts, clients)
     variants = {name: variant for name, variant in VARIANTS.items() if name in chosen}
     if other is not None:
-        variants["other"] = Variant(python=other.absolute())
+        variants["other"] = Variant(build=Build(other.absolute()))
     folder.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=folder.resolve()) as temporary:
         root = Path(temporary)

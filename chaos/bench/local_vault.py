@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import contextlib
-import os
-import subprocess
-import sys
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
+from chaos.bench.builds import Build
 from chaos.bench.load import BenchError
 from chaos.bench.measure import measure_idle, measure_logins, measure_registrations
 from chaos.bench.nodes import Nodes
@@ -18,7 +15,6 @@ from chaos.process.cluster import SEATS
 from cluster.limits import ERASE_AFTER_START_NS, SECOND
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
     from pathlib import Path
 
     from chaos.bench.load import Accounts, Load
@@ -34,8 +30,7 @@ class Variant:
 
     shards: int = 16
     workers: int = 1
-    python: Path | None = None
-    """The interpreter in the environment of another build."""
+    build: Build = field(default_factory=Build)
 
 
 class LocalVault:
@@ -49,14 +44,16 @@ class LocalVault:
 
     def measure(self, load: Load) -> Run:
         """Start the vault, make one run, and stop it; raises BenchError or VaultError."""
-        with self._running() as file:
+        variant = self._variant
+        options = ("--wan", "none", "--shards", str(variant.shards))
+        with variant.build.demo(self._root, *options, workers=variant.workers) as file:
             time.sleep(min(SETTLE_S, load.seconds))
             idle_percent = measure_idle(file, load)
             if self._registrations is None:
                 self._registrations = measure_registrations(file, self._accounts)
                 self._pgo = Nodes(file).pgo()
             run = measure_logins(file, load, self._accounts, idle_percent)
-        if run.node_processes != (expected := SEATS * self._variant.workers):
+        if run.node_processes != (expected := SEATS * variant.workers):
             raise BenchError(f"the nodes had {run.node_processes} processes, not {expected}")
         self.runs.append(run)
         return run
@@ -64,31 +61,3 @@ class LocalVault:
     def report(self) -> BenchReport:
         """The runs so far, as `quorumvault bench` reports them."""
         return report_of(self.runs, self._accounts.count, self._registrations, pgo=self._pgo)
-
-    @contextlib.contextmanager
-    def _running(self) -> Iterator[Path]:
-        variant, log = self._variant, self._root.with_suffix(".log")
-        environment = {k: v for k, v in os.environ.items() if not k.startswith("QUORUMVAULT_")}
-        if variant.workers > 1:
-            environment["QUORUMVAULT_WORKERS"] = str(variant.workers)
-        if variant.python is not None:
-            environment.pop("PYTHONPATH", None)
-        argv = [
-            str(variant.python or sys.executable), "-m", "quorumvault.cli", "demo",
-            "--root", str(self._root), "--wan", "none", "--shards", str(variant.shards),
-            "--exec", "echo ready && cat",  # ends with its input, even if this process is killed
-        ]  # fmt: skip
-        with (
-            log.open("wb") as errors,
-            subprocess.Popen(
-                argv,
-                cwd=self._root.parent,  # in a checkout, every build would import that checkout
-                env=environment,
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-                stderr=errors,
-            ) as demo,
-        ):
-            if b"ready\n" not in (demo.stdout or ()):
-                raise BenchError(f"the vault did not start:\n{log.read_text(errors='replace')}")
-            yield self._root / "connection.json"

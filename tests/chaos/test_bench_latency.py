@@ -1,0 +1,52 @@
+"""The benchmark of a phone's wait: its limit, its table, and the distances that it simulates."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import time
+from urllib.parse import urlsplit
+
+import pytest
+
+from chaos.bench.builds import Build
+from chaos.bench.latency import SEATS, Wait, limit_s, seen_from, table
+from chaos.bench.load import BenchError
+
+
+def test_the_limit_is_the_round_trip_to_the_second_nearest_other_data_center_and_argon2():
+    limits = [limit_s(seat, argon2_s=0.15) for seat in SEATS]
+    assert limits == pytest.approx([0.25, 0.29, 0.29, 0.31, 0.29])
+
+
+def test_each_call_is_compared_with_the_limit_of_its_own_seat():
+    waits = [Wait(seat, recover_s=0.7, register_s=seat) for seat in SEATS]
+    last = table("a build", waits, argon2_s=0).splitlines()[-1]
+    assert (
+        " ".join(last.split()) == "all 0.14 s 0.70 s 5.0 x 0.70 s 7.0 x 3.00 s 21.4 x 5.00 s 35.7 x"
+    )
+
+
+async def test_the_first_answer_on_a_new_connection_takes_a_round_trip_more_for_tcp(tmp_path):
+    async def echo(reader, writer):
+        writer.write(await reader.readexactly(1))
+        writer.close()
+
+    async with await asyncio.start_server(echo, "127.0.0.1") as node:
+        oregon = {"seat": 2, "url": f"https://127.0.0.1:{node.sockets[0].getsockname()[1]}"}
+        file = tmp_path / "connection.json"
+        file.write_text(json.dumps({"endpoints": [oregon]}))
+        async with seen_from(1, file) as delayed:
+            url = urlsplit(json.loads(delayed.read_text())["endpoints"][0]["url"])
+            began = time.monotonic()
+            reader, writer = await asyncio.open_connection(url.hostname, url.port)
+            writer.write(b"x")
+            assert await reader.read() == b"x"
+            took_s = time.monotonic() - began
+            writer.close()
+    assert took_s >= 2 * 0.100
+
+
+def test_a_name_that_is_no_commit_and_no_checkout_is_refused(tmp_path):
+    with pytest.raises(BenchError, match="no-such-build is neither a commit nor a checkout"):
+        Build.of("no-such-build", tmp_path / "source")
