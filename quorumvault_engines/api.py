@@ -209,6 +209,7 @@ class RegistrationAnswer(Struct, frozen=True):
     state: Literal["pending", "active"]
     registration_id: Bytes32
     receipt: Receipt
+    content: Bytes32 | UnsetType = UNSET
 
 
 class ActivationAnswer(Struct, frozen=True):
@@ -217,6 +218,7 @@ class ActivationAnswer(Struct, frozen=True):
     state: Literal["active"]
     registration_id: Bytes32
     receipt: Receipt
+    content: Bytes32 | UnsetType = UNSET
 
 
 class AttemptAnswer(Struct, frozen=True):
@@ -270,6 +272,13 @@ class RecordAnswer(Struct, frozen=True):
     registration_id: Bytes32 | UnsetType = UNSET
     content: Bytes32 | UnsetType = UNSET
     guesses_remaining: Counter | UnsetType = UNSET
+
+
+class EraAnswer(Struct, frozen=True):
+    """GET /v1/era."""
+
+    era: Counter
+    registration_id: Bytes32 | UnsetType = UNSET
 
 
 class DeletionAnswer(Struct, frozen=True):

@@ -53,6 +53,8 @@ class HonestVault:
         key_seed: of the OPAQUE key pair.
         replaced: by seat, the id that its node shows in `GET /v1/vault` instead.
         down, hsm_away, bad_shares: nodes with that fault.
+        old_nodes: nodes of a release without `GET /v1/era`, and without `content` in the answers
+            to a PUT and an activation.
         interfere: gets each valid call and a function that performs it; returns the reply, or None
             to close the connection.
         evaluated: attempt id, era and evaluation of each answered attempt.
@@ -71,6 +73,7 @@ class HonestVault:
     calls: list[Call] = field(default_factory=list)
     evaluated: list[tuple[bytes, int, bytes]] = field(default_factory=list)
     cluster_id: UUID = CLUSTER
+    old_nodes: set[int] = field(default_factory=set)
 
     def __post_init__(self) -> None:
         self.rules = Rules(self.cluster_id, self.limit)
@@ -123,7 +126,7 @@ class HonestVault:
         return identifiers.attempt_id(self.record_id, call.binary("ke1"))
 
     def _answer(self, call: Call) -> Reply:
-        if len(SEATS) - len(self.down) < THRESHOLD and call.step != "vault":
+        if len(SEATS) - len(self.down) < THRESHOLD and call.step not in {"vault", "era"}:
             return problem(503, "no-quorum")
         handlers = {
             "vault": self._hello,
@@ -133,6 +136,7 @@ class HonestVault:
             "attempt": self._attempt,
             "proof": self._proof,
             "record": self._look,
+            "era": self._era,
             "delete": self._delete,
         }
         return handlers[call.step](call)
@@ -249,11 +253,7 @@ class HonestVault:
         )
         if outcome.status not in {OutcomeStatus.DONE, OutcomeStatus.SAME}:
             return problem(409, outcome.status.value)
-        return ok(
-            state=outcome.state,
-            registration_id=outcome.registration_id,
-            receipt=self._receipt(),
-        )
+        return self._stored(call, outcome.state)
 
     def _activate(self, call: Call) -> Reply:
         rid = call.path_id
@@ -263,7 +263,15 @@ class HonestVault:
             return problem(403, "proof-rejected")
         if outcome.status is OutcomeStatus.CONFLICT:
             return problem(409, "conflict")
-        return ok(state="active", registration_id=rid, receipt=self._receipt())
+        return self._stored(call, "active")
+
+    def _stored(self, call: Call, state: str) -> Reply:
+        """The answer to a PUT or an activation that has succeeded."""
+        kept = getattr(self.record, state)
+        described = self._described(call.node, kept)
+        if call.node in self.old_nodes:
+            described.pop("content", None)
+        return ok(state=state, **described, receipt=self._receipt())
 
     def _attempt(self, call: Call) -> Reply:
         if len(self._givers(call.node, 3)) < THRESHOLD:
@@ -339,6 +347,15 @@ class HonestVault:
         if self.record and self.record.pending:
             fields["pending"] = self._described(call.node, self.record.pending)
         return ok(**fields, receipt=self._receipt())
+
+    def _era(self, call: Call) -> Reply:
+        if call.node in self.old_nodes:
+            return problem(404, "not-found")
+        if call.node in self.hsm_away:
+            return problem(503, "hsm-unavailable")
+        if self.active is None:
+            return ok(era=self.era)
+        return ok(era=self.era, registration_id=self.active.registration_id)
 
     def _described(self, node: int, registration: Registration) -> dict[str, str]:
         rid = registration.registration_id

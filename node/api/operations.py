@@ -119,6 +119,15 @@ OPERATIONS: Final = (
         scopes=_RESTORE | _MANAGE,
     ),
     ApiOperation(
+        "getEra",
+        "GET",
+        "/v1/era",
+        "Read the era and the registration that this node has applied; they may be out of date.",
+        api.EraAnswer,
+        (Code.HSM_UNAVAILABLE,),
+        _RESTORE | _MANAGE,
+    ),
+    ApiOperation(
         "deleteRecord",
         "DELETE",
         "/v1/record",

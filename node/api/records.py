@@ -1,6 +1,7 @@
-"""Handles `GET` and `DELETE /v1/record`. Both go through the log, so they are linearizable (I7).
+"""Handles `GET` and `DELETE /v1/record`, and `GET /v1/era`.
 
-The answer has the state and hashes of what is sealed, never sealed bytes or keys (I11). Nothing is
+The first two go through the log, so they are linearizable. The third is the one exception to I7.
+An answer has the state and hashes of what is sealed, never sealed bytes or keys (I11). Nothing is
 charged.
 """
 
@@ -19,6 +20,7 @@ from quorumvault_engines import identifiers
 from quorumvault_engines.api import (
     Bytes32,
     DeletionAnswer,
+    EraAnswer,
     PendingAnswer,
     RecordAnswer,
 )
@@ -52,6 +54,33 @@ async def look(context: CallContext, caller: Caller) -> RecordAnswer:
         content=UNSET if active is None else await _content(context, record_id, active),
         guesses_remaining=UNSET if remaining is None else remaining,
     )
+
+
+async def applied_era(context: CallContext, caller: Caller) -> EraAnswer:
+    """Answer `GET /v1/era` without a Barrier: the era may be a past one, but never a future one.
+
+    A node that would not give a share from its state does not vouch for that state either (I9).
+    """
+    servers = context.replica.share_servers(caller.record_id)
+    if all(each.node_id != context.node_id for each in servers):
+        raise Problem(
+            Code.HSM_UNAVAILABLE,
+            "this node gives no shares now, so it does not confirm an era; ask another node",
+        )
+    record, _ = context.replica.view(caller.record_id)
+    active = record.active
+    return EraAnswer(record.era, UNSET if active is None else Bytes32(active.registration_id))
+
+
+async def stored_content(
+    context: CallContext, record_id: bytes, registration_id: bytes
+) -> Bytes32 | UnsetType:
+    """The `content` of a registration, for the answer to a command that this node has applied."""
+    record, _ = context.replica.view(record_id)
+    for each in (record.active, record.pending):
+        if each is not None and each.registration_id == registration_id:
+            return await _content(context, record_id, each)
+    return UNSET
 
 
 async def _content(

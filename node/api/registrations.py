@@ -19,9 +19,8 @@ from cluster.state_machine.commands import (
 from cluster.state_machine.signatures import verified
 from hsm.errors import HsmError
 from hsm.sealing import SealedContents
-from node.api import sign_in
+from node.api import records, sign_in
 from node.evaluation.combine import (
-    Settled,
     ShareCollection,
     SupersededError,
     TooFewError,
@@ -51,11 +50,11 @@ async def start(
     """Answer `POST /v1/registrations`."""
     sign_in.require_recent(context, caller)
     record_id = caller.record_id
-    context.share_servers(record_id)
-    record, _ = await context.replica.linearizable(record_id)
-    era = record.era
+    era, shares = await _shares_in_current_era(context, record_id, body)
     registration_id = identifiers.registration_id(record_id, era, body.request, body.proof_key)
-    settled = await _evaluate(context, record_id, era, registration_id, body)
+    settled = context.combine(
+        shares, thorough=True, record_id=record_id, registration_id=registration_id, era=era
+    )
     response = opaque_registration_response(settled.evaluation, context.ake.public)
     return RegistrationStartAnswer(
         record_id=Bytes32(record_id),
@@ -66,15 +65,32 @@ async def start(
     )
 
 
-async def _evaluate(
-    context: CallContext,
-    record_id: bytes,
-    era: int,
-    registration_id: bytes,
-    body: RegistrationStartBody,
-) -> Settled:
-    """Combine the verified shares of all reachable nodes."""
+async def _shares_in_current_era(
+    context: CallContext, record_id: bytes, body: RegistrationStartBody
+) -> tuple[int, dict[int, bytes]]:
+    """Ask for shares in the applied era during the Barrier, and again if that shows a later era."""
+    applied, _ = context.replica.view(record_id)
+    collection = _ask_shares(context, record_id, applied.era, body)
+    try:
+        record, _ = await context.replica.linearizable(record_id)
+        if record.era != applied.era:
+            collection.close()
+            collection = _ask_shares(context, record_id, record.era, body)
+        return record.era, await collection.shares()
+    except TooFewError as error:
+        raise too_few(error, charged=Charged.NO) from None
+    except SupersededError:
+        raise _stale() from None
+    finally:
+        collection.close()
+
+
+def _ask_shares(
+    context: CallContext, record_id: bytes, era: int, body: RegistrationStartBody
+) -> ShareCollection:
+    """Begin to collect the verified shares of all reachable nodes."""
     cluster = context.cluster
+    registration_id = identifiers.registration_id(record_id, era, body.request, body.proof_key)
 
     def counts(seat: int, share: Share) -> bool:
         if not isinstance(share, RegistrationShare) or share.registration_id != registration_id:
@@ -104,19 +120,9 @@ async def _evaluate(
         hedge=context.hedge,
         metrics=context.metrics,
     )
-    try:
-        collection.begin()
-        collection.expect(era, counts)
-        shares = await collection.shares()
-    except TooFewError as error:
-        raise too_few(error, charged=Charged.NO) from None
-    except SupersededError:
-        raise _stale() from None
-    finally:
-        collection.close()
-    return context.combine(
-        shares, thorough=True, record_id=record_id, registration_id=registration_id, era=era
-    )
+    collection.begin()
+    collection.expect(era, counts)
+    return collection
 
 
 async def put(
@@ -148,6 +154,7 @@ async def put(
                 state="active" if outcome.state == "active" else "pending",
                 registration_id=Bytes32(outcome.registration_id),
                 receipt=context.replica.receipt(applied.shard, applied.index, outcome.version),
+                content=await records.stored_content(context, record_id, registration_id),
             )
         case OutcomeStatus.STALE:
             raise _stale()
@@ -185,6 +192,7 @@ async def activate(
                 state="active",
                 registration_id=Bytes32(registration_id),
                 receipt=context.replica.receipt(applied.shard, applied.index, outcome.version),
+                content=await records.stored_content(context, caller.record_id, registration_id),
             )
         case OutcomeStatus.CONFLICT:
             raise Problem(

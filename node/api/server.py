@@ -69,6 +69,7 @@ _HANDLERS: Final[dict[str, Callable[..., Awaitable[Struct]]]] = {
     "attempt": lambda context, caller, body: Attempt(context, caller, body).answer(),
     "prove": proofs.prove,
     "getRecord": records.look,
+    "getEra": records.applied_era,
     "deleteRecord": records.delete,
 }
 """Arguments: context, caller, and the path id, body and query if the operation has them."""

@@ -280,7 +280,12 @@ async def test_a_weak_proof_key_is_refused(edge, shape):
 
 # ---------------------------------------------------------------- tokens
 
-EVERY_CALL = [*CALLS.values(), ("GET", "/v1/record"), ("DELETE", "/v1/record?era=0")]
+EVERY_CALL = [
+    *CALLS.values(),
+    ("GET", "/v1/record"),
+    ("GET", "/v1/era"),
+    ("DELETE", "/v1/record?era=0"),
+]
 
 
 async def test_a_bad_token_is_refused_on_every_call(edge):
@@ -345,7 +350,10 @@ async def test_the_algorithm_comes_from_the_key_and_never_from_the_token_header(
 @pytest.mark.parametrize(
     ("scope", "allowed"),
     [
-        ("vault:restore", {"/v1/attempts", f"/v1/attempts/{ZERO_ID}/proof", "/v1/record"}),
+        (
+            "vault:restore",
+            {"/v1/attempts", f"/v1/attempts/{ZERO_ID}/proof", "/v1/record", "/v1/era"},
+        ),
         (
             "vault:manage",
             {
@@ -354,6 +362,7 @@ async def test_the_algorithm_comes_from_the_key_and_never_from_the_token_header(
                 f"/v1/registrations/{ZERO_ID}/activation",
                 "/v1/record",
                 "/v1/record?era=0",
+                "/v1/era",
             },
         ),
     ],
@@ -378,7 +387,7 @@ async def test_the_public_documents_need_no_token(edge):
     assert headers["X-Vault-Node"] == "1"
     status, document, _ = await edge.ask("GET", "/openapi.json", token=None)
     assert (status, document["openapi"]) == (200, "3.1.0")
-    assert len(document["paths"]) == 9
+    assert len(document["paths"]) == 10
 
 
 async def test_the_vault_document_mentions_a_restore_only_after_one(edge):

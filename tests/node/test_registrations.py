@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 
 import pytest
+from msgspec import UNSET
 
 from cluster.state_machine.commands import Charge
 from node.api import registrations
@@ -14,6 +16,7 @@ from quorumvault_engines import _engines, identifiers
 from quorumvault_engines.api import ActivationBody, RegistrationStartBody
 from tests.support.node.node_world import LIMIT
 from tests.support.node.phone import KEY, Phone, refused
+from tests.support.waiting import until
 
 
 async def test_a_start_at_every_node_gives_the_same_answer_and_stores_nothing(phone):
@@ -70,6 +73,37 @@ async def test_a_repeated_put_returns_the_state_of_the_registration(phone):
     await phone.activate(made)
     assert (await phone.put(made, 3)).state == "active"
     assert (await phone.activate(made, 4)).state == "active"
+
+
+async def test_a_start_asks_for_shares_while_it_waits_for_its_barrier(phone, world):
+    world.nodes[1].host.held = True
+    start = asyncio.create_task(phone.start(1, b"pw", os.urandom(32)))
+    await until(lambda: len(world.all_witnessed()) == 5)
+    assert not start.done()
+    world.nodes[1].host.held = False
+    world.nodes[1].host.catch_up()
+    assert (await start)[2].verified
+
+
+async def test_a_start_at_a_node_that_was_behind_is_evaluated_for_the_current_era(phone, world):
+    world.nodes[1].host.held = True
+    await phone.register(2)
+    start = asyncio.create_task(phone.start(1, b"pw", os.urandom(32)))
+    await until(lambda: world.nodes[1].host.proposed)
+    world.nodes[1].host.held = False
+    world.nodes[1].host.catch_up()
+    _, body, answer = await start
+    assert answer == await registrations.start(phone.parts(2), phone.caller, body)
+
+
+async def test_a_put_and_an_activation_show_the_content_that_the_node_keeps(phone, world):
+    made = await phone.prepare()
+    body = made.body
+    sent = identifiers.content(made.registration_id, body.record, body.proof_box, body.wrapped_key)
+    assert (await phone.put(made, 1)).content == sent
+    assert (await phone.activate(made, 2)).content == sent
+    world.nodes[3].device.healthy = False
+    assert (await phone.activate(made, 3)).content is UNSET
 
 
 async def test_the_old_key_is_usable_until_activation_and_gone_after(phone):

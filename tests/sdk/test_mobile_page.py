@@ -109,6 +109,7 @@ def test_the_node_accepts_every_request_on_the_page():
         ("Stored", api.RegistrationAnswer),
         ("Activated", api.ActivationAnswer),
         ("RecordSeen", api.RecordAnswer),
+        ("EraSeen", api.EraAnswer),
         ("Attempted", api.AttemptAnswer),
         ("Proven", api.ProofAnswer),
         ("Deleted", api.DeletionAnswer),

@@ -37,6 +37,7 @@ CALLS = {
     "attempt": ("/v1/attempts", "POST"),
     "prove": ("/v1/attempts/{attempt_id}/proof", "POST"),
     "getRecord": ("/v1/record", "GET"),
+    "getEra": ("/v1/era", "GET"),
     "deleteRecord": ("/v1/record", "DELETE"),
 }
 

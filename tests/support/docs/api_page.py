@@ -23,7 +23,7 @@ clients and for reading traces. `GET /openapi.json` on a running node returns it
   unknown field is refused.
 - `Authorization: Bearer <JWT>`, signed by the tenant; [tokens.md](tokens.md) has the claims. The
   tenant's name (by default its `iss`) is part of the account for ever. Attempts and proofs need the
-  scope `vault:restore`, registrations and deletion `vault:manage`, and reading the record either.
+  scope `vault:restore`, registrations and deletion `vault:manage`, and the two reads either.
   The 401 for a refused token has `error="invalid_token"` in `WWW-Authenticate`, and that for
   `sign-in-required` has `error="insufficient_user_authentication"` (RFC 9470).
 - A node logs the `X-Request-Id` of the request (1 to 64 of `A-Za-z0-9._-`) and returns it. It need
@@ -42,7 +42,7 @@ _ORDER: Final = """
 | to | call |
 |---|---|
 | store a key | start the registration at three nodes, compare the answers, put it, activate it |
-| recover it | make an attempt, open the answer with the password, send the proof |
+| recover it | make an attempt, get the era at another node, open the answer, send the proof |
 | read the state | get the record; this costs no guess |
 | erase it | get the record, delete it with its era |
 """

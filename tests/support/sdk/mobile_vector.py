@@ -351,12 +351,22 @@ def exchanges() -> dict[str, Exchange]:
         "Stored": Exchange(
             f"PUT /v1/registrations/{registration}",
             {**start, "era": BIRTH_ERA, **boxes},
-            {"state": "pending", "registration_id": registration, "receipt": _receipt(310, 8)},
+            {
+                "state": "pending",
+                "registration_id": registration,
+                "receipt": _receipt(310, 8),
+                "content": text["content"],
+            },
         ),
         "Activated": Exchange(
             f"POST /v1/registrations/{registration}/activation",
             {"signature": text["activation_signature"]},
-            {"state": "active", "registration_id": registration, "receipt": _receipt(314, 9)},
+            {
+                "state": "active",
+                "registration_id": registration,
+                "receipt": _receipt(314, 9),
+                "content": text["content"],
+            },
         ),
         "RecordSeen": Exchange(
             "GET /v1/record",
@@ -368,6 +378,9 @@ def exchanges() -> dict[str, Exchange]:
                 "content": text["content"],
                 "guesses_remaining": 10,
             },
+        ),
+        "EraSeen": Exchange(
+            "GET /v1/era", None, {"era": standing["era"], "registration_id": registration}
         ),
         "Attempted": Exchange(
             "POST /v1/attempts",
