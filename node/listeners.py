@@ -28,6 +28,7 @@ from cluster.transport.abort import abort_transport
 from node.hardening import CONNECTION_LIMITS, client_limit
 from node.monitoring.worker_report import CloseReason, ListenerReport
 from node.workers.dealer import Dealer
+from quorumvault_engines.api import LARGEST_TOKEN_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -55,6 +56,9 @@ SHORT_PAUSE_S: Final = 0.01
 """How long accepting stops when the listener has just closed a connection to free a descriptor."""
 CLOSE_S: Final = 1.0
 """How long a connection may stay open after its last request when the node stops."""
+CLIENT_HEADERS: Final = {"max_field_size": LARGEST_TOKEN_BYTES + 256, "max_headers": 64}
+"""Room for the largest token. With half as many headers, a request's head takes no more memory
+than with aiohttp's defaults."""
 _OUT_OF_FILES: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM})
 _Request = TypeVar("_Request", bound=web.BaseRequest)
 Handler: TypeAlias = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]
@@ -363,6 +367,7 @@ class Listeners:
             "auto_decompress": False,
             "keepalive_timeout": KEEPALIVE_S,
             "handler_cancellation": True,
+            **(CLIENT_HEADERS if name == "client" else {}),
         }
         server = web.Server(partial(track_request, handler=handler), **options)
         runner = web.ServerRunner(server, shutdown_timeout=CLOSE_S)

@@ -11,8 +11,11 @@ from typing import Final
 
 SIGN_IN_REASONS: Final = {
     "missing": "the token does not say when the user signed in",
-    "age": "the sign-in is too old for this call",
-    "guesses": "a further guess needs a later sign-in than the guesses before it",
+    "age": "the sign-in is too old for this call (max_auth_age_s is {limits.max_auth_age_s})",
+    "guesses": (
+        "a further guess needs a later sign-in than the guesses before it "
+        "(guesses_per_sign_in is {limits.guesses_per_sign_in})"
+    ),
 }
 """Why a user must sign in again. The key labels the metric, and the client gets the text."""
 

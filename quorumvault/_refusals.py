@@ -77,7 +77,7 @@ def error_of(problem: ProblemAnswer, answer: Answer, who: str, charged: Charged)
     """The error for a final refusal by the node named `who`."""
     kind = _ERRORS.get(problem.code, Denied if answer.status in {401, 403} else Refused)
     detail = excerpt(problem.detail) or f"HTTP {answer.status}"
-    step = _NEXT_STEPS[kind]
+    step = "send a smaller request" if problem.code == Code.TOO_LARGE else _NEXT_STEPS[kind]
     # Do not repeat the advice if the node's message already has it.
     next_step = "" if step in detail else f". Next: {step}"
     code = excerpt(problem.code) or answer.status

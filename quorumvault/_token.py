@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Final, TypeAlias
 
 from quorumvault.errors import Denied
+from quorumvault_engines.api import LARGEST_TOKEN_BYTES
 
 Token: TypeAlias = str | Callable[[], str] | Callable[[], Awaitable[str]]
 
@@ -36,6 +37,11 @@ async def get_token(source: Token) -> str:
         raise Denied(
             "the token is empty, or has spaces, line breaks or characters other than ASCII in it:"
             " check where it comes from"
+        )
+    if len(match[1]) > LARGEST_TOKEN_BYTES:
+        raise Denied(
+            f"the token has {len(match[1])} bytes, and no vault takes over {LARGEST_TOKEN_BYTES}"
+            " (max_token_bytes): have its issuer leave out claims, such as groups"
         )
     return match[1]
 

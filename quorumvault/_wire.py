@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import re
 from typing import Final, TypeVar
 
 from msgspec import Struct
 
 from quorumvault.errors import Charged, Tampered
-from quorumvault_engines.api import decode
+from quorumvault_engines.api import Code, decode
 
 MAX_ANSWER_BYTES: Final = 65_536
 """The largest honest answer (a wrapped key, or the table of nodes) stays below 8 KiB."""
+
+_LINE_TOO_LONG: Final = re.compile(rb"Got more than (\d{1,9}) bytes")
+"""How a node's HTTP parser refuses a request. The rest of its text quotes the token."""
 
 T = TypeVar("T")
 
@@ -41,4 +45,7 @@ def decode_problem(text: bytes) -> ProblemAnswer:
     try:
         return decode(ProblemAnswer, text)
     except ValueError:
+        if found := _LINE_TOO_LONG.match(text):
+            detail = f"the token or the URL is over the {int(found[1])} bytes of an HTTP line"
+            return ProblemAnswer(Code.TOO_LARGE, detail, "no")
         return ProblemAnswer()

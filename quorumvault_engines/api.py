@@ -20,6 +20,8 @@ from quorumvault_engines.encoding import b64u_decode, b64u_encode
 SUITE: Final = "OPAQUE-3DH-ristretto255-SHA512"
 KSF: Final = "argon2id-v19-t3-m65536-p4"
 
+LARGEST_TOKEN_BYTES: Final = 16_384
+"""The most that a tenant can allow. A token of Entra ID with its 200 groups has about 12,000."""
 MAX_COUNTER: Final = 2**53
 """Counters are smaller, so that every JSON decoder reads them exactly."""
 Counter = Annotated[int, Meta(ge=0, lt=MAX_COUNTER)]

@@ -97,7 +97,7 @@ class _SavedSet:
             mac, data = file.read(_MAC_BYTES), file.read(_TIME.size + MAX_SET_BYTES)
         if not hmac.compare_digest(mac, hmac.digest(self._key, data, "sha256")):
             raise ValueError("damaged, or of another version")
-        return _TIME.unpack_from(data)[0], parse_key_set(data[_TIME.size :])
+        return _TIME.unpack_from(data)[0], parse_key_set(data[_TIME.size :]).keys
 
 
 class Fetched(NamedTuple):
@@ -177,6 +177,7 @@ class _Fetcher:
         self._clock = clock
         self.fetched = Fetched()
         self._tried_at = -math.inf
+        self._dropped: tuple[str, ...] = ()
         self.task: asyncio.Task[None] | None = None
         """The running or last fetch."""
 
@@ -193,13 +194,16 @@ class _Fetcher:
             await self._load()
         try:
             document = await download(self._source)
-            keys = await asyncio.to_thread(parse_key_set, document)
+            keys, dropped = await asyncio.to_thread(parse_key_set, document)
         except ValueError as error:
             self._update(self.fetched._replace(error=str(error)))
             return
         finally:
             self._tried_at = self._clock()
         self._update(Fetched(keys, self._tried_at, "" if keys else NO_USABLE_KEY))
+        if dropped and dropped != self._dropped:
+            self._warn(f"keys at {self._source.url} are not used: {'; '.join(dropped)}")
+        self._dropped = dropped
         try:
             await asyncio.to_thread(self._saved.write, self.fetched.at, document)
         except OSError as error:

@@ -46,7 +46,7 @@ def refusal(
     context.metrics.tenant_sign_in_refusals.labels(caller.tenant, reason).inc()
     return Problem(
         Code.SIGN_IN_REQUIRED,
-        f"auth_time: {SIGN_IN_REASONS[reason]}; "
+        f"auth_time: {SIGN_IN_REASONS[reason].format(limits=caller.limits)}; "
         "sign in again and repeat the call with the new token",
         charged=charged,
         guesses_remaining=guesses_remaining,

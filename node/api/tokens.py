@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 import jwt
 
-from node.config.tenants import KeySetUrl, SignInLimits
+from node.config.tenants import MAX_TOKEN_BYTES, KeySetUrl, SignInLimits
 from node.problems import Code, Problem
 from quorumvault_engines._engines import enc_sha256
 
@@ -26,14 +26,12 @@ if TYPE_CHECKING:
     from node.config.public_keys import TokenKey
     from node.config.tenants import ClaimPath, ClaimRules, Tenant
 
-MAX_TOKEN_BYTES: Final = 4096
-MAX_LIFETIME_S: Final = 86_400
 IAT_LEEWAY_S: Final = 60
 """Tolerance for an issuer's clock that is ahead. Expiry has none: issuers can make tokens valid for
 longer.
 """
 AUTH_TIME_LEEWAY_S: Final = 5
-"""How far `auth_time` may be after `iat`, since an issuer may have several servers."""
+"""How far `auth_time` may be after both the clock and `iat`; an issuer has several servers."""
 MAX_SUB_BYTES: Final = 255
 MAX_CACHED: Final = 8192
 """Verified tokens, about 1 KiB each; a recovery sends its token twice."""
@@ -95,15 +93,16 @@ class Tokens:
         key_sets: Mapping[KeySetUrl, KeySet] | None = None,
     ) -> None:
         self._key_sets = {} if key_sets is None else key_sets
-        self._tenants = _by_issuer(tenants)
         self._audience = audience
         self._record_id = record_id
         self._clock = clock
         self._cache: OrderedDict[bytes, tuple[Caller, Tenant, TokenKey]] = OrderedDict()
+        self.adopt(tenants)
 
     def adopt(self, tenants: Sequence[Tenant]) -> None:
         """Trust only these keys from now on."""
         self._tenants = _by_issuer(tenants)
+        self._max_bytes = max((t.claims.max_token_bytes for t in tenants), default=MAX_TOKEN_BYTES)
         self._cache.clear()
 
     def caller(self, authorization: str | None, allowed: frozenset[Scope]) -> Caller:
@@ -125,6 +124,7 @@ class Tokens:
         return caller
 
     def _identified(self, token: str) -> tuple[Caller, Tenant]:
+        _check_size(token, self._max_bytes)
         digest = enc_sha256("token", (token.encode("utf-8", "surrogateescape"),))
         if digest in self._cache:
             caller, tenant, key = self._cache[digest]
@@ -143,9 +143,9 @@ class Tokens:
 
     def _caller(self, claims: Mapping[str, object], tenant: Tenant) -> Caller:
         rules = tenant.claims
-        sub = _account(".".join(rules.account), _claim(claims, rules.account))
-        self._check_audience(claims.get("aud"), rules)
-        expires = self._check_times(claims)
+        sub = _account(claims, rules)
+        self._check_audience(_claim(claims, rules.audience), rules)
+        expires = self._check_times(claims, rules.max_lifetime_s)
         if rules.device and _claim(claims, rules.device) != PRIMARY_DEVICE:
             raise Problem(
                 Code.FORBIDDEN,
@@ -155,7 +155,7 @@ class Tokens:
             tenant=tenant.name,
             sub=sub,
             limits=tenant.limits,
-            auth_time=_auth_time(claims) if tenant.limits.enabled else None,
+            auth_time=_auth_time(claims, self._clock()) if tenant.limits.enabled else None,
             scopes=_scopes(claims, rules),
             expires=expires,
             record_id=self._record_id(tenant.name, sub),
@@ -175,31 +175,35 @@ class Tokens:
         tenants = self._tenants.get(iss, []) if isinstance(iss, str) else []
         if not tenants:
             raise _refused("iss", "is not a tenant of this vault")
+        _check_size(token, tenants[0].claims.max_token_bytes)  # equal in all tables of an issuer
         keys = [
             (tenant, key)
             for tenant in tenants
             for key in self._keys(tenant)
             if kid is None or key.kid in (None, kid)
         ]
-        fitting = [(tenant, key) for tenant, key in keys if key.alg == header.get("alg")]
+        fitting = [(tenant, key) for tenant, key in keys if key.is_for(header.get("alg"))]
         signed = token.rpartition(".")[0].encode()
         for tenant, key in fitting:
             if key.verifies(signed, parsed["signature"]):
                 return claims, tenant, key
-        if kid is None or all(key.kid != kid for _, key in keys):
-            self._look_for_new_keys(tenants)
+        knows_kid = kid is not None and any(key.kid == kid for _, key in keys)
+        self._look_for_new_keys(tenants, knows_kid=knows_kid)
         if not keys:
             raise _refused("kid", "is not a key of this tenant")
         if not fitting:
             raise _refused("alg", "is not the algorithm of this tenant's key")
         raise _refused("signature", "does not verify under this tenant's key")
 
-    def _look_for_new_keys(self, tenants: Sequence[Tenant]) -> None:
-        """Raise 503 if the issuer may have a new key: at a 401 an app may sign its user out."""
+    def _look_for_new_keys(self, tenants: Sequence[Tenant], *, knows_kid: bool) -> None:
+        """Raise 503 if the issuer may have a new key: at a 401 an app may sign its user out.
+
+        Few issuers use a `kid` again, so a known one gets its 401 while the URL is failing.
+        """
         sets = [self._key_sets[each.keys] for each in tenants if isinstance(each.keys, KeySetUrl)]
         for each in sets:
             each.refresh()
-        if not all(each.is_fresh for each in sets):
+        if not all(each.is_fresh or (knows_kid and each.fetched.error) for each in sets):
             raise Problem(
                 Code.ISSUER_UNAVAILABLE,
                 "kid: this node does not have that key and is asking the token's issuer; "
@@ -211,19 +215,21 @@ class Tokens:
         is_named = any(each in names for each in rules.audiences or (self._audience,))
         if not is_named or not all(isinstance(name, str) for name in names):
             wanted = "an audience of this tenant" if rules.audiences else "the name of this cluster"
-            raise _refused("aud", f"must be {wanted}")
+            raise _refused(".".join(rules.audience), f"must be {wanted}")
 
-    def _check_times(self, claims: Mapping[str, object]) -> float:
+    def _check_times(self, claims: Mapping[str, object], max_lifetime_s: int) -> float:
         now = self._clock()
         issued, expires = _time("iat", claims.get("iat")), _time("exp", claims.get("exp"))
         if expires <= now:
             raise _refused("exp", "the token has expired")
         if issued > now + IAT_LEEWAY_S:
-            raise _refused("iat", "is in the future")
-        if not 0 < expires - issued <= MAX_LIFETIME_S:
-            raise _refused("exp", f"must be after iat and at most {MAX_LIFETIME_S} s later")
-        if "nbf" in claims and _time("nbf", claims["nbf"]) > now + IAT_LEEWAY_S:
-            raise _refused("nbf", "the token is not valid yet")
+            raise _refused("iat", f"is over {IAT_LEEWAY_S} s ahead of this node's clock")
+        if not 0 < expires - issued <= max_lifetime_s:
+            raise _refused(
+                "exp", f"must be after iat and at most {max_lifetime_s} s later (max_lifetime_s)"
+            )
+        if claims.get("nbf") is not None and _time("nbf", claims["nbf"]) > now + IAT_LEEWAY_S:
+            raise _refused("nbf", f"is over {IAT_LEEWAY_S} s ahead of this node's clock")
         return expires
 
 
@@ -235,9 +241,14 @@ def _bearer(authorization: str | None) -> str:
         raise _refused("Authorization", "must be 'Bearer <token>'", error=None)
     if not token or " " in token:
         raise _refused("Authorization", "must be 'Bearer <token>'")
-    if len(token) > MAX_TOKEN_BYTES:
-        raise _refused("token", f"is over {MAX_TOKEN_BYTES} bytes")
     return token
+
+
+def _check_size(token: str, limit: int) -> None:
+    if len(token) > limit:
+        raise _refused(
+            "token", f"is over {limit} bytes (max_token_bytes), so it needs fewer claims"
+        )
 
 
 def _claim(value: object, path: ClaimPath) -> object:
@@ -265,7 +276,12 @@ def _scopes(claims: Mapping[str, object], rules: ClaimRules) -> frozenset[str]:
     return rules.grant | {scope for scope, name in _scope_names(rules).items() if name in held}
 
 
-def _account(claim: str, sub: object) -> str:
+def _account(claims: Mapping[str, object], rules: ClaimRules) -> str:
+    claim, sub = ".".join(rules.account), _claim(claims, rules.account)
+    if type(sub) is int:
+        if not rules.integer_account:
+            raise _refused(claim, "must be a string, unless the tenant has integer_account")
+        sub = str(sub)
     if not isinstance(sub, str):
         raise _refused(claim, "must be a string")
     try:
@@ -277,16 +293,18 @@ def _account(claim: str, sub: object) -> str:
     return sub
 
 
-def _auth_time(claims: Mapping[str, object]) -> int | None:
+def _auth_time(claims: Mapping[str, object], now: float) -> int | None:
     """In whole seconds. A future time is refused: no sign-in of the owner would be later.
 
-    Using `iat` in its place would make each refreshed token a new sign-in.
+    Using `iat` in its place would make each refreshed token a new sign-in. Nor is `iat` its upper
+    bound, because some issuers set that back by minutes.
     """
     if claims.get("auth_time") is None:
         return None
     signed_in = _time("auth_time", claims["auth_time"])
-    if signed_in > _time("iat", claims["iat"]) + AUTH_TIME_LEEWAY_S:
-        raise _refused("auth_time", "must be a time in seconds that is not after iat")
+    if signed_in > max(now, _time("iat", claims["iat"])) + AUTH_TIME_LEEWAY_S:
+        limit = f"at most {AUTH_TIME_LEEWAY_S} s ahead of this node's clock"
+        raise _refused("auth_time", f"must be a time in seconds, {limit}")
     return int(signed_in)
 
 

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, Literal
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 import jwt
 import msgspec
@@ -12,12 +11,14 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric.ec import SECP256R1, EllipticCurvePublicKey
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey
+from jwt.utils import base64url_decode, base64url_encode
 from msgspec import Struct
 
 from node.config.files import ConfigError, read_file
 from quorumvault_engines._engines import ed25519_verify
 from quorumvault_engines.inputs.files import read_text
 from quorumvault_engines.inputs.keys import read_public_key
+from quorumvault_engines.text import printable
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -33,6 +34,14 @@ Algorithm = Literal["EdDSA", "ES256", "RS256"]
 PublicKey = Ed25519PublicKey | EllipticCurvePublicKey | RSAPublicKey
 
 _ALGORITHMS: Final[dict[str, Algorithm]] = {"OKP": "EdDSA", "EC": "ES256", "RSA": "RS256"}
+_CURVES: Final = {"OKP": "Ed25519", "EC": "P-256"}
+_COORDINATE_BYTES: Final = 32
+_MAX_QUOTED_CHARS: Final = 64
+
+
+def _is_name_of(alg: Algorithm, name: object) -> bool:
+    """RFC 9864 has added the name Ed25519 for EdDSA on that curve."""
+    return name == alg or (alg, name) == ("EdDSA", "Ed25519")
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,11 +52,22 @@ class TokenKey:
     alg: Algorithm
     key: PublicKey
 
+    def is_for(self, alg: object) -> bool:
+        """Whether the `alg` of a token's header names the algorithm of this key."""
+        return _is_name_of(self.alg, alg)
+
     def verifies(self, signed: bytes, signature: bytes) -> bool:
         """Whether this is a valid JWS signature of the key."""
         if isinstance(self.key, Ed25519PublicKey):  # the crate needs a third of OpenSSL's time
             return ed25519_verify(self.key.public_bytes_raw(), signed, signature)
         return jwt.get_algorithm_by_name(self.alg).verify(signed, self.key, signature)
+
+
+class ParsedKeys(NamedTuple):
+    """The usable keys of a set, and a sentence about each signing key that is not usable."""
+
+    keys: tuple[TokenKey, ...]
+    dropped: tuple[str, ...] = ()
 
 
 class _KeySet(Struct):
@@ -83,25 +103,25 @@ def load_public_key(path: Path, alg: Algorithm) -> PublicKey:
         raise ConfigError(f"tenant key {path} {error}") from None
 
 
-def load_key_set(path: Path) -> tuple[TokenKey, ...]:
-    """The usable keys in a file with a JWK Set.
+def load_key_set(path: Path) -> ParsedKeys:
+    """The keys in a file with a JWK Set.
 
     Raises:
-        ConfigError: it is missing, malformed, or has none.
+        ConfigError: it is missing, malformed, or has no usable key.
 
     """
     step = "save the document at the issuer's jwks_uri there"
     try:
-        keys = parse_key_set(read_file(read_text, path, "jwks_file").encode())
+        parsed = parse_key_set(read_file(read_text, path, "jwks_file").encode())
     except ValueError as error:
         raise ConfigError(f"jwks_file {path} {error}; {step}") from None
-    if not keys:
-        raise ConfigError(f"jwks_file {path} {NO_USABLE_KEY}; {step}")
-    return keys
+    if not parsed.keys:
+        raise ConfigError("; ".join((f"jwks_file {path} {NO_USABLE_KEY}", *parsed.dropped, step)))
+    return parsed
 
 
-def parse_key_set(data: bytes) -> tuple[TokenKey, ...]:
-    """The usable keys of a JWK Set; others are ignored, as RFC 7517, section 5, says.
+def parse_key_set(data: bytes) -> ParsedKeys:
+    """The keys of a JWK Set; an unusable one does not spoil the set (RFC 7517, section 5).
 
     Raises:
         ValueError: it is no JWK Set or too large; the message quotes none of it.
@@ -115,16 +135,52 @@ def parse_key_set(data: bytes) -> tuple[TokenKey, ...]:
         raise ValueError('is not a JWK Set (JSON with a list "keys")') from None
     if len(entries) > MAX_SET_KEYS:
         raise ValueError(f"has over {MAX_SET_KEYS} keys")
-    keys = []
-    for entry in entries:
-        with suppress(msgspec.MsgspecError, jwt.PyJWTError, ValueError, UnsupportedAlgorithm):
-            jwk = msgspec.convert(entry, _Jwk)
-            alg = _ALGORITHMS.get(jwk.kty)
-            verifies = jwk.use == "sig" and "verify" in jwk.key_ops and not jwk.d
-            if verifies and alg is not None and jwk.alg in (None, alg):
-                key = jwt.PyJWK(msgspec.to_builtins(jwk), alg).key
-                keys.append(TokenKey(jwk.kid, alg, _checked(key, alg)))
-    return tuple(keys)
+    keys, dropped = [], []
+    for number, entry in enumerate(entries, start=1):
+        members = entry if isinstance(entry, dict) else {}
+        kid = members.get("kid")
+        name = f"key {number} ({_quoted(kid)})" if isinstance(kid, str) else f"key {number}"
+        try:
+            jwk = msgspec.convert({k: v for k, v in members.items() if v is not None}, _Jwk)
+            if jwk.use != "enc":
+                keys.append(_signing_key(jwk))
+        except msgspec.ValidationError as error:
+            dropped.append(f"{name} is malformed ({error})")
+        except ValueError as error:
+            dropped.append(f"{name} {error}")
+    return ParsedKeys(tuple(keys), tuple(dropped))
+
+
+def _signing_key(jwk: _Jwk) -> TokenKey:
+    """Raises ValueError with the rest of a sentence about the key."""
+    alg = _ALGORITHMS.get(jwk.kty)
+    if alg is None:
+        raise ValueError(f"has kty {_quoted(jwk.kty)}, not OKP, EC or RSA")
+    if jwk.d:
+        raise ValueError("has its private part, so every reader of the set can sign with it")
+    if jwk.use != "sig" or "verify" not in jwk.key_ops:
+        raise ValueError("is not for verifying signatures, by its use or key_ops")
+    if jwk.crv != _CURVES.get(jwk.kty, jwk.crv):
+        raise ValueError(f"has crv {_quoted(jwk.crv)}, not {_CURVES[jwk.kty]}")
+    if jwk.alg is not None and not _is_name_of(alg, jwk.alg):
+        raise ValueError(f"has alg {_quoted(jwk.alg)}, not {alg}")
+    try:
+        if jwk.kty == "EC":
+            jwk.x, jwk.y = _full_length(jwk.x), _full_length(jwk.y)
+        key = jwt.PyJWK(msgspec.to_builtins(jwk), alg).key
+    except (jwt.PyJWTError, ValueError, OverflowError, UnsupportedAlgorithm):
+        raise ValueError(f"is not a valid {jwk.kty} key") from None
+    return TokenKey(jwk.kid, alg, _checked(key, alg))
+
+
+def _full_length(coordinate: str) -> str:
+    """Some issuers drop the leading zeros of a coordinate, and others add one as a sign."""
+    number = int.from_bytes(base64url_decode(coordinate), "big")
+    return base64url_encode(number.to_bytes(_COORDINATE_BYTES, "big")).decode()
+
+
+def _quoted(text: str) -> str:
+    return repr(printable(text[:_MAX_QUOTED_CHARS]))
 
 
 def _checked(key: object, alg: Algorithm) -> PublicKey:

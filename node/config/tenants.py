@@ -7,7 +7,7 @@ mapping of claims, whichever of its keys signed the token: otherwise a user had 
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Annotated, Literal
+from typing import TYPE_CHECKING, Annotated, Final, Literal
 from urllib.parse import urlsplit
 
 from msgspec import Meta, Struct
@@ -16,12 +16,17 @@ from cluster.levels import ATTRIBUTION_LEVEL
 from cluster.membership import cluster_file
 from cluster.state_machine.record import MAX_LIMIT
 from node.config.files import ConfigError, absolute, read_file
-from node.config.public_keys import Algorithm, TokenKey, load_key_set, load_public_key
+from node.config.public_keys import Algorithm, ParsedKeys, TokenKey, load_key_set, load_public_key
+from quorumvault_engines.api import LARGEST_TOKEN_BYTES
 from quorumvault_engines.inputs.keys import read_certificates_pem
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
     from pathlib import Path
+
+MAX_TOKEN_BYTES: Final = 4096
+MAX_LIFETIME_S: Final = 86_400
+"""Both hold for a tenant that sets no other limit."""
 
 _Text = Annotated[str, Meta(min_length=1, max_length=255)]
 _Texts = _Text | Annotated[tuple[_Text, ...], Meta(min_length=1, max_length=16)]
@@ -42,13 +47,17 @@ class TenantTable(Struct, frozen=True, forbid_unknown_fields=True):
     jwks_url: Annotated[str, Meta(max_length=2048)] | None = None
     jwks_ca_file: str | None = None
     audience: _Texts | None = None
+    audience_claim: _Texts | None = None
     account_claim: _Texts = "sub"
+    integer_account: bool = False
     scope_claim: _Texts | None = None
     restore_scope: _Text | None = None
     manage_scope: _Text | None = None
     grant: _Scopes | None = None
     device_claim: _Texts | None = None
     any_device: bool = False
+    max_token_bytes: Annotated[int, Meta(ge=1024, le=LARGEST_TOKEN_BYTES)] = MAX_TOKEN_BYTES
+    max_lifetime_s: Annotated[int, Meta(ge=60, le=30 * 86_400)] = MAX_LIFETIME_S
     max_auth_age_s: Annotated[int, Meta(ge=60, le=365 * 86_400)] | None = None
     guesses_per_sign_in: Annotated[int, Meta(ge=2, le=MAX_LIMIT)] | None = None
 
@@ -68,6 +77,11 @@ class ClaimRules:
     """Scopes that every valid token has."""
     device: ClaimPath = ("device",)
     """Empty: any device."""
+    audience: ClaimPath = ("aud",)
+    integer_account: bool = False
+    """An integer names the same account as the string of its decimal digits."""
+    max_token_bytes: int = MAX_TOKEN_BYTES
+    max_lifetime_s: int = MAX_LIFETIME_S
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,6 +115,8 @@ class Tenant:
     keys: tuple[TokenKey, ...] | KeySetUrl
     claims: ClaimRules = ClaimRules()
     limits: SignInLimits = SignInLimits()
+    dropped_keys: tuple[str, ...] = ()
+    """Why signing keys of its `jwks_file` are not used."""
 
 
 def resolve_tenants(path: Path, tables: Sequence[TenantTable]) -> tuple[Tenant, ...]:
@@ -114,9 +130,9 @@ def resolve_tenants(path: Path, tables: Sequence[TenantTable]) -> tuple[Tenant, 
     for number, table in enumerate(tables):
         try:
             limits = SignInLimits(table.max_auth_age_s, table.guesses_per_sign_in)
-            tenant = Tenant(
-                _name(table), _tuple(table.iss), _keys(path, table), _rules(table), limits
-            )
+            name, source = _name(table), _keys(path, table)
+            keys, dropped = (source, ()) if isinstance(source, KeySetUrl) else source
+            tenant = Tenant(name, _tuple(table.iss), keys, _rules(table), limits, dropped)
             for earlier in zip(tables, tenants, strict=False):
                 _check_together(table, tenant, *earlier)
         except ValueError as error:
@@ -162,7 +178,7 @@ def _name(table: TenantTable) -> str:
     )
 
 
-def _keys(path: Path, table: TenantTable) -> tuple[TokenKey, ...] | KeySetUrl:
+def _keys(path: Path, table: TenantTable) -> ParsedKeys | KeySetUrl:
     if table.jwks_ca_file is not None and table.jwks_url is None:
         raise ValueError("has jwks_ca_file without jwks_url; remove it")
     if table.public_key_file is None and (table.alg or table.kid):
@@ -172,7 +188,7 @@ def _keys(path: Path, table: TenantTable) -> tuple[TokenKey, ...] | KeySetUrl:
             if table.alg is None:
                 raise ValueError("has public_key_file without alg; add EdDSA, ES256 or RS256")
             key = load_public_key(absolute(path, file), table.alg)
-            return (TokenKey(table.kid, table.alg, key),)
+            return ParsedKeys((TokenKey(table.kid, table.alg, key),))
         case None, str(file), None:
             return load_key_set(absolute(path, file))
         case None, None, str(url):
@@ -198,6 +214,8 @@ def _is_https(url: str) -> bool:
 def _rules(table: TenantTable) -> ClaimRules:
     if table.any_device and table.device_claim:
         raise ValueError("has both any_device and device_claim; remove one")
+    if table.audience_claim and not table.audience:
+        raise ValueError("has audience_claim without audience; add the values to accept")
     return ClaimRules(
         audiences=_tuple(table.audience),
         account=_tuple(table.account_claim),
@@ -206,6 +224,10 @@ def _rules(table: TenantTable) -> ClaimRules:
         manage_scope=table.manage_scope,
         grant=table.grant or frozenset(),
         device=() if table.any_device else _tuple(table.device_claim or "device"),
+        audience=_tuple(table.audience_claim or "aud"),
+        integer_account=table.integer_account,
+        max_token_bytes=table.max_token_bytes,
+        max_lifetime_s=table.max_lifetime_s,
     )
 
 
@@ -220,6 +242,9 @@ def _check_together(
     if set(tenant.issuers).isdisjoint(other.issuers):
         return
     if (tenant.name, tenant.claims) != (other.name, other.claims):
-        raise ValueError("shares an iss with an earlier table; give both the same name and claims")
+        raise ValueError(
+            "shares an iss with an earlier table; give both the same name and claims, and the same "
+            "max_token_bytes and max_lifetime_s"
+        )
     if table.public_key_file and other_table.public_key_file and table.kid == other_table.kid:
         raise ValueError(f"appears twice with kid {table.kid!r}; give each of its keys another kid")

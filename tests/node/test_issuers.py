@@ -3,18 +3,25 @@
 from __future__ import annotations
 
 import asyncio
+import base64
+import datetime as dt
+import json
 import re
 from pathlib import Path
 
 import jwt
+import nacl.signing
 import pytest
 import structlog
+import tink
+import tink.jwt
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from node.api import key_sets
 from node.api.key_sets import MAX_AGE_S, PAUSE_S, REFRESH_S, KeySetCopies, KeySets
 from node.api.tokens import Scope, Tokens
+from node.config import shared_settings
 from node.config.node_toml import ConfigError, load
 from node.config.public_keys import MAX_SET_BYTES
 from node.monitoring.events import EventLog, Query
@@ -145,6 +152,177 @@ async def test_the_token_of_a_provider_is_valid_only_for_its_own_app(
     assert {documented.account(token, scope) for scope in Scope} == {(name, claims["sub"])}
     for other in ({"aud": "another-app"}, {"iss": claims["iss"] + "5"}):
         assert documented.account(documented.sign("rsa", claims | other)) == 401
+
+
+class Tink:
+    """Makes keys and tokens with a library that has no code in common with the node's."""
+
+    def __init__(self, template) -> None:
+        tink.jwt.register_jwt_signature()
+        self._keys = tink.new_keyset_handle(template)
+        key_set = tink.jwt.jwk_set_from_public_keyset_handle(self._keys.public_keyset_handle())
+        (self.jwk,) = json.loads(key_set)["keys"]
+
+    def sign(self, claims: dict, issued: int, expires: int) -> str:
+        custom = dict(claims)
+        raw = tink.jwt.new_raw_jwt(
+            issuer=custom.pop("iss"),
+            subject=custom.pop("sub"),
+            audience=custom.pop("aud", None),
+            issued_at=dt.datetime.fromtimestamp(issued, dt.UTC),
+            expiration=dt.datetime.fromtimestamp(expires, dt.UTC),
+            custom_claims=custom,
+        )
+        return self._keys.primitive(tink.jwt.JwtPublicKeySign).sign_and_encode(raw)
+
+
+GUID = "11112222-bbbb-3333-cccc-4444dddd5555"
+COGNITO = {
+    "iss": "https://cognito-idp.eu-west-1.amazonaws.com/eu-west-1_AbCdEf123", "sub": GUID,
+    "client_id": "1example23456789", "token_use": "access", "username": "al", "version": 2,
+    "scope": "openid vault/restore vault/manage", "cognito:groups": ["staff"],
+}  # fmt: skip
+ENTRA = {
+    "iss": "https://login.microsoftonline.com/aaaabbbb-0000-cccc-1111-dddd2222eeee/v2.0",
+    "aud": "00001111-aaaa-2222-bbbb-3333cccc4444", "sub": "pairwise", "oid": GUID, "ver": "2.0",
+    "scp": "vault.restore vault.manage", "groups": [GUID] * 200, "aio": "A" * 400,
+}  # fmt: skip
+OKTA = {
+    "iss": "https://example.okta.com/oauth2/default", "aud": "api://default", "ver": 1,
+    "sub": "al@example.com", "uid": GUID, "cid": "0oa1", "scp": ["vault:restore", "vault:manage"],
+}  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("name", "claims", "other_app"),
+    [
+        ("games", COGNITO, {"client_id": "other", "aud": COGNITO["client_id"]}),
+        ("office", ENTRA, {"aud": GUID}),
+        ("partners", OKTA, {"aud": "api://other"}),
+    ],
+)
+async def test_the_recipes_accept_access_tokens_of_another_library(
+    documented, name, claims, other_app
+):
+    issuer, now = Tink(tink.jwt.jwt_rs256_2048_f4_template()), documented.now + REFRESH_S
+    documented.issuer.publish(issuer.jwk)
+    await documented.after(REFRESH_S)
+    token = issuer.sign(claims, now - 300, now + 3600)
+    assert {documented.account(token, scope) for scope in Scope} == {(name, GUID)}
+    assert documented.account(issuer.sign(claims | other_app, now, now + 60)) == 401
+
+
+@pytest.mark.parametrize(
+    ("setting", "claims", "lifetime", "refusal"),
+    [
+        ('audience_claim = "cid"\naudience = "vault"', {"aud": "", "cid": "vault"}, 60, "aud: "),
+        ("integer_account = true", {"sub": 2**63 + 1}, 60, "sub: .*integer_account"),
+        ("max_token_bytes = 8192", {"groups": [GUID] * 100}, 60, "4096 bytes.*max_token_bytes"),
+        ("max_lifetime_s = 2592000", {}, 2_592_000, "86400 s.*max_lifetime_s"),
+    ],
+)
+async def test_a_setting_changes_the_check_of_its_own_tenant_only(
+    node, setting, claims, lifetime, refusal
+):
+    table = f'[[tenants]]\niss = "app"\n{node.issuer.settings}'
+    await node.start(table + setting)
+    claims = PLAIN | claims
+    assert node.account(node.sign("old", claims, lifetime)) == ("app", str(claims["sub"]))
+    with pytest.raises(Problem, match=refusal):
+        node.tokens.caller(f"Bearer {node.sign('old', claims | {'iss': 'demo'}, lifetime)}", {})
+    with_setting = shared_settings.digests(node.config)
+    node.configure(table)
+    assert shared_settings.digests(node.config) != with_setting
+
+
+@pytest.mark.parametrize("sub", [True, 7.0, None, [7]])
+async def test_only_an_integer_is_an_integer_account(node, sub):
+    await node.start(f'[[tenants]]\niss = "app"\ninteger_account = true\n{node.issuer.settings}')
+    assert node.account(node.sign("old", PLAIN | {"sub": sub})) == 401
+
+
+async def test_a_sign_in_may_be_after_a_backdated_iat_but_not_in_the_future(node):
+    await node.start(f'[[tenants]]\niss = "app"\nmax_auth_age_s = 600\n{node.issuer.settings}')
+    tokens = [
+        node.sign("old", PLAIN | {"auth_time": node.now + s, "nbf": None}) for s in (300, 306)
+    ]
+    node.now += 300
+    assert [node.account(each) for each in tokens] == [AL, 401]
+
+
+def b64(data: bytes) -> str:
+    return base64.urlsafe_b64encode(data).rstrip(b"=").decode()
+
+
+@pytest.mark.parametrize("in_key", ["Ed25519", "EdDSA", None])
+async def test_ed25519_has_two_names_and_null_members_are_absent(node, in_key):
+    key = nacl.signing.SigningKey.generate()
+    nulls = dict.fromkeys(("use", "key_ops", "d", "n", "e", "y", "x5c"))
+    public = {"kty": "OKP", "crv": "Ed25519", "x": b64(bytes(key.verify_key)), "alg": in_key}
+    node.issuer.publish(nulls | public)
+    await node.start()
+    for alg, result in (("Ed25519", AL), ("EdDSA", AL), ("Ed448", 401), (["EdDSA"], 401)):
+        parts = {"alg": alg}, PLAIN | {"iat": node.now, "exp": node.now + 60}
+        signed = ".".join(b64(json.dumps(each).encode()) for each in parts)
+        assert node.account(f"{signed}.{b64(key.sign(signed.encode()).signature)}") == result
+
+
+@pytest.mark.parametrize("length", [31, 32, 33])
+async def test_a_coordinate_may_lack_or_have_a_leading_zero(node, length):
+    key = ec.derive_private_key(379, ec.SECP256R1())  # its x begins with a zero byte
+    x = key.public_key().public_numbers().x
+    node.issuer.publish(jwk(key, "ES256", "k", x=b64(x.to_bytes(length, "big"))))
+    await node.start()
+    claims = PLAIN | {"iat": node.now, "exp": node.now + 60}
+    assert node.account(jwt.encode(claims, key, "ES256")) == AL
+
+
+@pytest.mark.parametrize(
+    ("entry", "said"),
+    [
+        (JWK["rsa"] | {"alg": "PS256"}, "key 2 ('rsa') has alg 'PS256'"),
+        (JWK["rsa"] | {"d": "c2VjcmV0"}, "('rsa') has its private part"),
+        (JWK["new"] | {"crv": "P-384"}, "('new') has crv 'P-384'"),
+        (JWK["new"] | {"x": "AQ"}, "('new') is not a valid EC key"),
+        (JWK["new"] | {"x": "_" * 60}, "('new') is not a valid EC key"),
+        (jwk(rsa.generate_private_key(65537, 1024), "RS256", "k"), "has 1024 bits"),  # noqa: S505
+        ({"kty": "oct", "k": "c2VjcmV0"}, "key 2 has kty 'oct'"),
+        (JWK["rsa"] | {"e": 3}, "is malformed"),
+    ],
+)
+async def test_a_dropped_signing_key_is_named_with_the_reason(node, entry, said):
+    node.issuer.publish(JWK["old"], entry, JWK["rsa"] | {"use": "enc", "alg": "RSA-OAEP"})
+    await node.start()
+    await node.after(REFRESH_S)
+    (event,) = node.events.page(Query()).events
+    texts = [event.text]
+    (node.folder / "keys.json").write_bytes(node.issuer.body)
+    for source in (node.issuer.settings, 'jwks_file = "keys.json"'):
+        node.configure(f'[[tenants]]\niss = "app"\n{source}')
+        (finding,) = await asyncio.to_thread(clients.key_sets, node.config)
+        assert finding.level == "warn"
+        texts.append(finding.found)
+    assert all(said in text and "c2VjcmV0" not in text and "key 3" not in text for text in texts)
+
+
+@pytest.mark.parametrize("replaced", ["new", "rsa"])
+async def test_a_key_that_is_replaced_under_the_same_kid_is_fetched_once(node, replaced):
+    issuer = Tink(tink.jwt.jwt_es256_template())
+    node.issuer.publish(JWK[replaced] | {"kid": issuer.jwk["kid"]})
+    await node.start()
+    times = {"iat": node.now, "exp": node.now + 60}
+    old = jwt.encode(PLAIN | times, *KEYS[replaced], headers={"kid": issuer.jwk["kid"]})
+    new = issuer.sign(PLAIN, *times.values())
+    node.issuer.publish(issuer.jwk)
+    await node.after(PAUSE_S)
+    assert [node.account(each) for each in (old, new, new)] == [AL, 503, 503]
+    await node.after(0)
+    assert [node.account(each) for each in (new, old, old)] == [AL, 401, 401]
+    await node.after(0)
+    assert node.issuer.fetches == 2
+    node.issuer.status = 500
+    await node.after(REFRESH_S)
+    assert node.account(old) == 401
 
 
 async def test_a_mapped_claim_replaces_the_default_one(documented):
@@ -279,6 +457,9 @@ URL = 'jwks_url = "https://127.0.0.1/keys"'
         (f'iss = "a"; {URL}; grant = ["all"]', "grant"),
         (f'iss = "a"; {URL}; any_device = true; device_claim = "d"', "remove one"),
         (f'iss = "a"; {URL}; jwks_ca_file = "tenant.pem"', "jwks_ca_file"),
+        (f'iss = "a"; {URL}; audience_claim = "client_id"', "without audience"),
+        (f'iss = "a"; {URL}; max_token_bytes = 16385', "<= 16384"),
+        (f'iss = "demo"; integer_account = true; {URL}', "same name and claims"),
         ('iss = "a"; jwks_url = "http://127.0.0.1/keys"', "https://host/path"),
         ('iss = "a"; jwks_url = "https://me:hunter2@127.0.0.1/"', "without a user"),
         ('iss = "a"; jwks_file = "tenant.pem"', "not a JWK Set"),

@@ -45,6 +45,7 @@ async def test_a_stolen_token_gets_three_guesses_and_a_new_sign_in_can_continue(
         await thief.attempt(thief.guess(b"wrong")[1], node)
     problem = await refused(thief.recover(4))
     assert (problem.status, problem.guesses_remaining) == (401, LIMIT - 3)
+    assert "guesses_per_sign_in is 3" in problem.detail
     assert problem.headers()["WWW-Authenticate"] == (
         'Bearer realm="quorumvault", error="insufficient_user_authentication", max_age="0"'
     )

@@ -8,9 +8,9 @@ import jwt
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
-from node.api.tokens import MAX_TOKEN_BYTES, Scope, Tokens
+from node.api.tokens import Scope, Tokens
 from node.config.public_keys import TokenKey
-from node.config.tenants import Tenant
+from node.config.tenants import MAX_TOKEN_BYTES, Tenant
 from node.problems import Code, Problem
 
 NOW = 1_800_000_000.0

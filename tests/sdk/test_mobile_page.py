@@ -16,6 +16,7 @@ import pytest
 
 from node import listeners, problems
 from node.api import fields, tokens
+from node.config import tenants
 from node.config.node_toml import Limits
 from quorumvault import (
     _attempt,
@@ -329,8 +330,8 @@ def test_other_figures_in_the_text_of_the_page_match_the_code():
         f"after {', '.join(f'{each:g}' for each in _recovery.GRACE_WAITS_S)} s;",
         f"up to {_recovery.MAX_BACKOFF_S:g} s, and repeat at most {_recovery.MAX_RETRIES} times",
         f"1 to {MAX_PASSWORD_BYTES:,} of them",
-        f"at most {tokens.MAX_TOKEN_BYTES:,} characters",
-        f"at most {tokens.MAX_LIFETIME_S:,} later",
+        f"at most {tenants.MAX_TOKEN_BYTES:,} characters",
+        f"at most {tenants.MAX_LIFETIME_S:,} later",
         f"1-{tokens.MAX_SUB_BYTES} bytes of UTF-8",
         f"`{tokens.PRIMARY_DEVICE}`; companion",
         f"body at most {Limits().body_bytes:,} bytes",

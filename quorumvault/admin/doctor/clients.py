@@ -58,26 +58,36 @@ def readiness(config: NodeConfig) -> Finding:
 
 
 def key_sets(config: NodeConfig) -> list[Finding]:
-    """Download each tenant's keys from its `jwks_url`, as the node does.
+    """Download each tenant's keys from its `jwks_url` as the node does, and name unusable keys.
 
     A failure is only a warning, because the node can start without these keys.
     """
-    return [
-        _key_set(each.name, each.keys)
-        for each in config.tenants
-        if isinstance(each.keys, KeySetUrl)
-    ]
+    found = []
+    for tenant in config.tenants:
+        check = f"keys of tenant {tenant.name}"
+        if isinstance(tenant.keys, KeySetUrl):
+            found.append(_key_set(check, tenant.keys))
+        elif tenant.dropped_keys:
+            found.append(_dropped(check, f"{len(tenant.keys)} in jwks_file", tenant.dropped_keys))
+    return found
 
 
-def _key_set(name: str, source: KeySetUrl) -> Finding:
-    check, step = f"keys of tenant {name}", "check jwks_url, jwks_ca_file, DNS and the firewall"
+def _key_set(check: str, source: KeySetUrl) -> Finding:
+    step = "check jwks_url, jwks_ca_file, DNS and the firewall"
     try:
-        keys = parse_key_set(asyncio.run(download(source)))
+        keys, dropped = parse_key_set(asyncio.run(download(source)))
     except ValueError as error:
         return warn(check, f"{source.url} {error}", step)
     if not keys:
-        return warn(check, f"{source.url} {NO_USABLE_KEY}", "add such a key at the issuer")
-    return ok(check, f"{len(keys)} at {source.url}")
+        found = "; ".join((f"{source.url} {NO_USABLE_KEY}", *dropped))
+        return warn(check, found, "add such a key at the issuer")
+    found = f"{len(keys)} at {source.url}"
+    return _dropped(check, found, dropped) if dropped else ok(check, found)
+
+
+def _dropped(check: str, usable: str, reasons: tuple[str, ...]) -> Finding:
+    step = "make sure that the issuer signs the vault's tokens with none of these keys"
+    return warn(check, f"{usable}; not used: {'; '.join(reasons)}", step)
 
 
 def certificate(config: NodeConfig, own: x509.Certificate, now: dt.datetime) -> list[Finding]:

@@ -1,0 +1,51 @@
+"""Whichever layer of a node refuses a large request, the SDK's error names the limit."""
+
+from __future__ import annotations
+
+import socket
+from contextlib import AsyncExitStack
+from uuid import UUID
+
+import aiohttp
+import pytest
+
+from node.listeners import Listeners
+from quorumvault import Denied
+from quorumvault._effects import Answer, Request
+from quorumvault._session import Endpoint, Session
+from quorumvault._state import State
+from quorumvault._token import get_token
+
+
+@pytest.mark.parametrize(
+    ("listener", "token_bytes", "body_bytes", "said"),
+    [
+        ("client", 4097, 0, "over 4096 bytes (max_token_bytes)"),
+        ("client", 16_384, 0, "over 4096 bytes (max_token_bytes)"),
+        ("client", 17_000, 0, "over the 16640 bytes"),
+        ("ops", 9000, 0, "over the 8190 bytes"),  # like the client listener of release 0.2.0
+        ("client", 100, 9000, "at most 8192 bytes"),
+    ],
+)
+async def test_the_error_names_the_limit_and_not_the_token(
+    world, listener, token_bytes, body_bytes, said
+):
+    bound = socket.create_server(("127.0.0.1", 0))
+    url = f"http://127.0.0.1:{bound.getsockname()[1]}/v1/attempts"
+    headers = {"Authorization": f"Bearer {'T' * token_bytes}"}
+    async with AsyncExitStack() as closing, aiohttp.ClientSession() as http:
+        await Listeners({listener: bound}, 8).listen(
+            closing, listener, world.nodes[1].api.serve, None
+        )
+        async with http.post(url, headers=headers, data=bytes(body_bytes)) as got:
+            answer = Answer(0, 1, UUID(int=7), got.status, await got.read(), None, 0.0)
+    session = Session((Endpoint("https://node-1"),), State())
+    error = session.record_reply(answer, Request("POST", "/v1/attempts", charges=True)).error
+    assert said in str(error)
+    assert ("TTT" in str(error), error.charged) == (False, "no")
+
+
+async def test_a_token_that_no_vault_takes_is_not_sent():
+    assert len(await get_token("T" * 16_384)) == 16_384
+    with pytest.raises(Denied, match="16385 bytes, and no vault takes over 16384"):
+        await get_token("T" * 16_385)
