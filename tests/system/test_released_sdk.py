@@ -1,0 +1,84 @@
+"""The SDK of release 0.2.0 and this one, against the nodes of both (docs/spec/versions.md).
+
+In each test one SDK begins, and the other one continues with the same state file.
+"""
+
+from __future__ import annotations
+
+import json
+import secrets
+import subprocess
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from chaos.bench.builds import CHECKOUT, Build
+
+pytestmark = [pytest.mark.release, pytest.mark.timeout(300)]
+
+RELEASED = "1d5489c"
+CALL = CHECKOUT / "tests/support/system/sdk_call.py"
+
+
+@pytest.fixture(scope="module")
+def builds(tmp_path_factory):
+    released = Build.of(RELEASED, tmp_path_factory.mktemp("released") / "source")
+    return {"old": released, "new": Build(source=CHECKOUT)}
+
+
+@pytest.fixture(scope="module", params=["old", "new"], ids="{} nodes".format)
+def connection_file(request, builds, tmp_path_factory):
+    root = tmp_path_factory.mktemp("nodes") / "vault"
+    with builds[request.param].demo(root, "--wan", "none", "--shards", "2") as file:
+        yield file
+
+
+@pytest.fixture(params=[("old", "new"), ("new", "old")], ids=lambda each: f"{each[0]} SDK first")
+def sdks(request, builds, connection_file, tmp_path):
+    """Two functions that make a call for the same new account, one with each SDK."""
+    account = secrets.token_hex(8)
+
+    def call(build, *words, device="phone", dies_after=""):
+        argv = [build.python, CALL, connection_file, account, tmp_path / device, dies_after, *words]
+        answer = json.loads(subprocess.check_output(argv, env=build.environment()))
+        assert Path(answer["sdk"]).parents[1] == build.source
+        return answer["outcome"]
+
+    return [partial(call, builds[name]) for name in request.param]
+
+
+def test_a_key_is_registered_recovered_given_a_new_password_and_deleted(sdks):
+    one, other = sdks
+    key = one("register", "first")
+    assert len(bytes.fromhex(key)) == 32
+    assert other("status") == ["active", 10, True]
+    assert other("recover", "first", device="new phone") == key
+    assert one("recover", "wrong", device="new phone") == ["WrongPassword", 9]
+    assert other("status") == ["active", 9, True]
+    assert other("change_password", "first", "second") == key
+    assert one("recover", "first") == ["WrongPassword", 9]
+    assert one("recover", "second") == key
+    assert one("status") == ["active", 10, True]
+    assert other("delete") is None
+    assert one("recover", "second") == "NotRegistered"
+
+
+def test_an_interrupted_guess_is_continued_and_counted_once(sdks):
+    one, other = sdks
+    key = one("register", "right")
+    assert one("recover", "wrong", dies_after=r"POST \S+/v1/attempts: 20") == "died"
+    assert other("status", device="new phone") == ["active", 9, False]
+    assert other("recover", "wrong") == ["WrongPassword", 9]
+    assert one("recover", "right", dies_after=r"POST \S+/proof: 20") == "died"
+    assert other("recover", "right") == key
+    assert other("status") == ["active", 10, True]
+
+
+@pytest.mark.parametrize("step", [r"PUT \S+: 20", r"POST \S+/activation: 20"], ids=["PUT", "POST"])
+def test_an_interrupted_registration_is_finished(sdks, step):
+    one, other = sdks
+    assert one("register", "right", dies_after=step) == "died"
+    assert other("resume_registration") == "registered"
+    assert one("status") == ["active", 10, True]
+    assert len(bytes.fromhex(other("recover", "right", device="new phone"))) == 32
