@@ -38,6 +38,7 @@ if TYPE_CHECKING:
         WrongPassword,
     )
     from quorumvault.previous import PreviousVault, RetiredVault
+    from quorumvault.state_store import StateStore
     from quorumvault.vault import AsyncVault, Vault
 
 __all__ = [
@@ -60,6 +61,7 @@ __all__ = [
     "RollbackDetected",
     "SignInRequired",
     "StateFileError",
+    "StateStore",
     "Superseded",
     "Tampered",
     "Unavailable",
@@ -75,6 +77,7 @@ _HOMES: Final = {
     "quorumvault._registration": ("Registered",),
     "quorumvault.connection": ("ConnectionFileError",),
     "quorumvault.previous": ("PreviousVault", "RetiredVault"),
+    "quorumvault.state_store": ("StateStore",),
     "quorumvault.vault": ("AsyncVault", "Vault"),
 }
 """The module of each public name; all others are in `errors`."""

@@ -7,17 +7,18 @@ import contextlib
 import os
 import time
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeVar
 
 import msgspec
 
 from quorumvault import _open_attempts
+from quorumvault._background import in_thread
 from quorumvault._call import run_call
 from quorumvault._runner import FlowRunner
 from quorumvault._session import Session, log
 from quorumvault._state import State, StateFile
 from quorumvault.errors import StateFileError, Tampered, Unavailable, VaultError
+from quorumvault.state_store import open_state
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterator
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
     from quorumvault._session import Endpoint
     from quorumvault._token import Token
     from quorumvault._transport import Transport
+    from quorumvault.state_store import StateStore
     from quorumvault_engines.api import Bytes32
 
 LOCK_POLL_S: Final = 0.02
@@ -46,6 +48,7 @@ class Pool:
     opaque_public_key: Bytes32 | None
     timeout_s: float
     hazmat_identity_ksf: bool
+    nfd_guess: bool = True
     order: list[int] = field(default_factory=list)
     infos: dict[int, Answer] = field(default_factory=dict)
     previous: Pool | None = None
@@ -60,11 +63,11 @@ class Account:
         self,
         pool: Pool,
         token: Token,
-        state_file: str | os.PathLike[str] | None,
+        state_file: str | os.PathLike[str] | StateStore | None,
         previous_token: Token | None = None,
     ) -> None:
         self.pool = pool
-        self._store = StateFile(None if state_file is None else Path(state_file))
+        self._store = open_state(state_file)
         self._previous: _Access | None = None
         if pool.previous is not None:
             if previous_token is None:
@@ -83,7 +86,7 @@ class Account:
         """Run a flow; one that is `read_only` also works where the state file can't be written."""
         deadline = time.monotonic() + (self.pool.timeout_s if timeout_s is None else timeout_s)
         async with self._turn(deadline, read_only=read_only) as store:
-            state = store.load().for_vaults(
+            state = (await self._run(store.load)).for_vaults(
                 self.pool.cluster_id, self.pool.previous_id, retired=self._previous is None
             )
             session, previous = self._current.session, None
@@ -128,16 +131,24 @@ class Account:
                 reason="timeout",
                 charged="no",
             ) from None
-        with contextlib.ExitStack() as held:
-            held.callback(lock.release)
+        held = contextlib.ExitStack()
+        try:
             yield await self._lock_file(held, deadline, read_only=read_only)
+        finally:
+            try:
+                await self._run(held.close)
+            finally:
+                lock.release()
+
+    async def _run(self, work: Callable[[], T]) -> T:
+        return await in_thread(work) if self._store.may_block else work()
 
     async def _lock_file(
         self, held: contextlib.ExitStack, deadline: float, *, read_only: bool
     ) -> StateFile:
         while True:
             try:
-                held.enter_context(self._store.locked())
+                await self._run(lambda: held.enter_context(self._store.locked()))
             except StateFileError as error:
                 in_use = isinstance(error.__cause__, BlockingIOError)
                 if in_use and time.monotonic() + LOCK_POLL_S < deadline:
@@ -146,7 +157,7 @@ class Account:
                 if in_use or not read_only:
                     raise
                 copy = StateFile(None)
-                copy.save(self._store.load())
+                copy.save(await self._run(self._store.load))
                 return copy
             return self._store
 
@@ -161,7 +172,8 @@ class _Access:
         self.session: Session = Session(
             pool.endpoints,
             State(),
-            durable=store.path is not None,
+            durable=store.durable,
+            nfd_guess=pool.nfd_guess,
             hazmat_identity_ksf=pool.hazmat_identity_ksf,
             previous=None if previous is None else previous.session,
         )
@@ -203,7 +215,7 @@ class _Access:
         ):
             if given is not None and stored is not None and given != stored:
                 raise StateFileError(
-                    f"the state file {self._store.path} belongs to another {name} than the given"
+                    f"{self._store.name} belongs to another {name} than the given"
                     " one; use one state file for each account of each vault, or name that vault"
                     " as the previous one (docs/succession.md)"
                 )

@@ -71,6 +71,7 @@ class Guess:
     password: bytes = field(repr=False)
     other_form: bytes | None = field(default=None, repr=False)
     hasty: bool = False
+    other_is_nfd_guess: bool = False
 
 
 def recover(session: Session, guess: Guess) -> Flow[bytes]:
@@ -79,6 +80,8 @@ def recover(session: Session, guess: Guess) -> Flow[bytes]:
     An interrupted attempt is finished if it was made with this password. One of another password is
     not sent again: it might be charged now, for a password that the user no longer means.
     """
+    if guess.other_is_nfd_guess and not session.nfd_guess:
+        guess = Guess(guess.password, None, guess.hasty)
     yield from discover(session, 1)
     form = yield from _resume_or_begin(session, guess)
     try:

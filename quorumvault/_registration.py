@@ -113,9 +113,16 @@ def prepare(session: Session) -> Flow[None]:
 
 
 def check_replaceable(
-    session: Session, active: _record.RecordStatus, key: bytes | None, *, only_own: bool
+    session: Session,
+    active: _record.RecordStatus,
+    key: bytes | None,
+    *,
+    only_own: bool,
+    if_absent: bool,
 ) -> None:
-    """Refuse to destroy the key of another device."""
+    """Refuse to destroy the key of another device; with `if_absent`, any key."""
+    if if_absent and active.registration_id is not None:
+        raise AlreadyRegistered(active.registration_id, if_absent=True)
     if active.registration_id is None or active.mine:
         return
     if key and key_digest(active.registration_id, key) == session.state.recovered:
@@ -135,6 +142,7 @@ def seal(
     *,
     replace: bool = False,
     only_own: bool = False,
+    if_absent: bool = False,
     first: bool = False,
 ) -> Flow[tuple[OpenRegistration, bytes]]:
     """The requests of a registration, and its key; the caller saves them before `finish`.
@@ -145,6 +153,7 @@ def seal(
         backup_key: None for a new one.
         replace: even if another device made the active registration.
         only_own: never in that case, not even without a state file.
+        if_absent: only if the account has no key now.
         first: only if the account never had a key in this vault.
 
     Raises:
@@ -162,7 +171,7 @@ def seal(
         raise Conflict("another device has just registered in the new vault; start the call again")
     if not replace:
         active = yield from _record.status(session)
-        check_replaceable(session, active, backup_key, only_own=only_own)
+        check_replaceable(session, active, backup_key, only_own=only_own, if_absent=if_absent)
     backup_key = backup_key or random_key()
 
     def derive() -> tuple[bytes, bytes, bytes]:

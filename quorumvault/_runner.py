@@ -12,6 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Final, TypeVar, assert_never
 from uuid import uuid4
 
+from quorumvault._background import in_thread
 from quorumvault._effects import (
     Answer,
     AtPrevious,
@@ -122,7 +123,7 @@ class FlowRunner:
 
     async def _save(self, save: Save) -> None:
         """A cancelled write is undone: the caller gets no result, so its attempt stays open."""
-        if self._store.path is None:
+        if not self._store.durable:
             self._store.save(save.state)
             return
         try:
@@ -133,14 +134,7 @@ class FlowRunner:
             raise
 
     async def _write(self, state: State) -> None:
-        """Even a cancelled call waits for the write, so that it ends before the next call."""
-        saving = asyncio.get_running_loop().run_in_executor(None, self._store.save, state)
-        try:
-            await asyncio.shield(saving)
-        finally:
-            while not saving.done():
-                with contextlib.suppress(asyncio.CancelledError):  # cancelled again
-                    await asyncio.wait([saving])
+        await in_thread(lambda: self._store.save(state))
 
     async def _headers(self, request: Request) -> dict[str, str] | None:
         """None if the token function has used up the time."""

@@ -108,7 +108,8 @@ class Session:
     """The state of one client; `begin` starts a call.
 
     Attributes:
-        durable: the state is in a file.
+        durable: the state outlives the process.
+        nfd_guess: clients of version 0.1.0 may have registered in this vault.
         registration_id: the last one that a node named during a recovery.
         refused_by: the number of data centers that gave the last refusal.
         node: the last one that answered in this call.
@@ -123,10 +124,12 @@ class Session:
         state: State,
         *,
         durable: bool = True,
+        nfd_guess: bool = True,
         hazmat_identity_ksf: bool = False,
         previous: Session | None = None,
     ) -> None:
         self.durable = durable
+        self.nfd_guess = nfd_guess
         self.previous = previous
         self.registration_id: bytes | None = None
         self.endpoints = [EndpointState(each, seat=each.seat) for each in endpoints]

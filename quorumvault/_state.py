@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import contextlib
 import hmac
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, cast
 from uuid import UUID  # noqa: TC003 - msgspec reads the annotations
 
 from msgspec import UNSET, Struct, UnsetType
@@ -162,10 +162,18 @@ class _Version(Struct):
 
 
 class StateFile:
-    """Reads and writes the state file; without a path the state is in memory only."""
+    """Reads and writes the state file; without a path the state is in memory only.
+
+    Attributes:
+        durable: the state outlives the process.
+        may_block: not only `save`, but also `locked` and `load` must run outside the event loop.
+
+    """
 
     def __init__(self, path: Path | None) -> None:
         self.path = path
+        self.name = f"the state file {path}"
+        self.durable, self.may_block = path is not None, False
         self._memory = State()
 
     @contextlib.contextmanager
@@ -184,17 +192,18 @@ class StateFile:
             self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             held = take_lock(lock)
         except BlockingIOError as error:
-            raise StateFileError(
-                f"the state file {self.path} is in use by another call; wait until it is over"
-            ) from error
+            raise self._in_use() from error
         except OSError as error:
             raise StateFileError(
-                f"cannot lock the state file {self.path}: {error.strerror}; choose another path"
+                f"cannot lock {self.name}: {error.strerror}; choose another path"
             ) from error
         try:
             yield
         finally:
             release_lock(held)
+
+    def _in_use(self) -> StateFileError:
+        return StateFileError(f"{self.name} is in use by another call; wait until it is over")
 
     def load(self) -> State:
         """Read the state; an empty one if there is no file.
@@ -203,17 +212,11 @@ class StateFile:
             StateFileError: the file is damaged, too large, or written by a newer version.
 
         """
-        if self.path is None:
+        text = self._read()
+        if text is None:
             return self._memory
-        try:
-            with self.path.open("rb") as file:
-                text = file.read(MAX_STATE_BYTES + 1)
-        except FileNotFoundError:
-            return State()
-        except OSError as error:
-            raise StateFileError(f"cannot read the state file {self.path}: {error}") from error
         if len(text) > MAX_STATE_BYTES:
-            raise StateFileError(f"the state file {self.path} is not a state file: it is too large")
+            raise StateFileError(f"{self.name} is not a state file: it is too large")
         try:
             version = decode(_Version, text).format
             if version == FORMAT:
@@ -221,12 +224,11 @@ class StateFile:
         except (ValueError, RecursionError) as error:
             # Leave out the decoder's message, which may quote secrets from the file.
             raise StateFileError(
-                f"the state file {self.path} is damaged; move it away to start afresh"
+                f"{self.name} is damaged; move it away to start afresh"
                 " (rollback detection then starts afresh, too)"
             ) from error
         raise StateFileError(
-            f"the state file {self.path} has format {version}, this version knows {FORMAT}:"
-            " update quorumvault"
+            f"{self.name} has format {version}, this version knows {FORMAT}: update quorumvault"
         )
 
     def save(self, state: State) -> None:
@@ -236,12 +238,24 @@ class StateFile:
             StateFileError: the disk refused; the file is unchanged.
 
         """
-        if self.path is None:
+        if self.durable:
+            self._write(encode(state))
+        else:
             self._memory = state
-            return
+
+    def _read(self) -> bytes | None:
+        if self.path is None:
+            return None
         try:
-            replace_file(self.path, encode(state))
+            with self.path.open("rb") as file:
+                return file.read(MAX_STATE_BYTES + 1)
+        except FileNotFoundError:
+            return None
         except OSError as error:
-            raise StateFileError(
-                f"cannot write the state file {self.path}: {error.strerror}"
-            ) from error
+            raise StateFileError(f"cannot read {self.name}: {error}") from error
+
+    def _write(self, text: bytes) -> None:
+        try:
+            replace_file(cast("Path", self.path), text)
+        except OSError as error:
+            raise StateFileError(f"cannot write {self.name}: {error.strerror}") from error

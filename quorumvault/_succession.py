@@ -15,7 +15,7 @@ from quorumvault._effects import Flow, within
 from quorumvault._move import CLEAN_UP_S, Mover, or_warn
 from quorumvault._record import RecordStatus, was_used
 from quorumvault._state import Move
-from quorumvault.errors import NotRegistered, Superseded
+from quorumvault.errors import AlreadyRegistered, Conflict, NotRegistered, Superseded
 
 if TYPE_CHECKING:
     from quorumvault._recovery import Guess
@@ -84,12 +84,13 @@ def register(
     *,
     replace: bool = False,
     only_own: bool = False,
+    if_absent: bool = False,
 ) -> Flow[Registered]:
     """Register in the current vault, in place of the key in either; see `_registration.seal`."""
     mover = yield from _mover(session)
     if mover is None or was_used((yield from mover.read_new()).era):
         saved, key = yield from _registration.seal(
-            session, password, key, replace=replace, only_own=only_own
+            session, password, key, replace=replace, only_own=only_own, if_absent=if_absent
         )
         yield from session.save("Nothing was registered", registration=saved)
         registered = yield from _registration.finish(session, saved, key)
@@ -97,7 +98,9 @@ def register(
         yield from _registration.prepare(session)
         old = yield from mover.read_old()
         if not replace:
-            _registration.check_replaceable(mover.old, old, key, only_own=only_own)
+            _registration.check_replaceable(
+                mover.old, old, key, only_own=only_own, if_absent=if_absent
+            )
         saved, key = yield from _registration.seal(session, password, key, replace=True, first=True)
         yield from session.save(
             "Nothing was registered", registration=saved, move=Move.of(old.registration_id)
@@ -106,6 +109,23 @@ def register(
     if mover is not None:
         yield from mover.clean_up(registered.registration_id, key)
     return registered
+
+
+def register_if_absent(session: Session, password: bytes, key: bytes | None) -> Flow[Registered]:
+    """Register unless the account has a key.
+
+    The saved requests are bound to the era in which it had none, and an activation ends that era.
+    So the vault itself refuses the slower of two devices, also when that one resumes after a kill.
+    """
+    try:
+        return (yield from register(session, password, key, if_absent=True))
+    except AlreadyRegistered:
+        raise
+    except (Conflict, Superseded) as error:
+        winner = (yield from status(session)).registration_id
+        if winner is None:
+            raise
+        raise AlreadyRegistered(winner, if_absent=True) from error
 
 
 def change_password(session: Session, old: Guess, new: bytes) -> Flow[Registered]:

@@ -34,6 +34,7 @@ from quorumvault._effects import (
 )
 from quorumvault._session import log
 from quorumvault._wire import MAX_ANSWER_BYTES
+from quorumvault.errors import VaultError
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.keys import read_certificates_pem
 from quorumvault_engines.inputs.values import is_loopback
@@ -175,6 +176,7 @@ class Transport:
         self._proxies = [_proxy_for(url) for url in self._urls]
         self._pid = os.getpid()
         self._forget: Callable[[], object] = lambda: None
+        self._loop: asyncio.AbstractEventLoop | None = None
         self._session: aiohttp.ClientSession | None = None
         self._sockets: weakref.WeakSet[socket.socket] = weakref.WeakSet()
 
@@ -291,6 +293,12 @@ class Transport:
 
     def _client(self) -> aiohttp.ClientSession:
         self._check_fork()
+        loop = asyncio.get_running_loop()
+        if self._session is not None and loop is not self._loop:
+            raise VaultError(
+                "this AsyncVault has connections in another event loop; close it before that loop"
+                " ends, make one for each loop, or use Vault, which works from any thread"
+            )
         if self._session is None:
             self._session = aiohttp.ClientSession(
                 connector=aiohttp.TCPConnector(
@@ -301,7 +309,7 @@ class Transport:
                 cookie_jar=aiohttp.DummyCookieJar(),
                 response_class=_Response,
             )
-            loop = asyncio.get_running_loop()
+            self._loop = loop
             self._forget = weakref.finalize(
                 self, _close_later, self._session, loop, self._pid
             ).detach

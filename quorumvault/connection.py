@@ -17,6 +17,7 @@ from uuid import UUID  # noqa: TC003 - msgspec reads the annotations
 import msgspec
 from msgspec import Meta, Struct
 
+from quorumvault import _arguments
 from quorumvault._session import Endpoint
 from quorumvault.errors import VaultError
 from quorumvault.previous import PreviousVault, RetiredVault
@@ -25,6 +26,7 @@ from quorumvault_engines.inputs.files import folder_of, place, read_json
 from quorumvault_engines.inputs.values import parse_url
 
 if TYPE_CHECKING:
+    from os import PathLike
     from pathlib import Path
 
 SCOPES: Final = "vault:restore vault:manage"
@@ -67,6 +69,7 @@ class Connection(Struct, frozen=True):
     endpoints: tuple[ConnectionEndpoint, ...]
     ca_file: str
     tenant: TenantSigner | None
+    nfd_guess: bool = True
 
     def listeners(self) -> tuple[Endpoint, ...]:
         """The endpoints for the SDK; raises InputError."""
@@ -122,7 +125,8 @@ class Vaults(NamedTuple):
 class VaultMap:
     """The vaults of every account, from any kind of connection file; raises ConnectionFileError."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: str | PathLike[str]) -> None:
+        path = _arguments.path(path, "path")
         found, self._path = _decode(path), path
         self._starts = [0]
         self._loaded: dict[int, ConnectionFile] = {}
@@ -156,7 +160,8 @@ class VaultMap:
             return 0
         if account is None:
             raise _not_one_vault(self._path)
-        digest = hashlib.sha256(account.encode(errors="surrogatepass")).digest()
+        name = _arguments.text(account, "account").encode(errors="surrogatepass")
+        digest = hashlib.sha256(name).digest()
         return bisect.bisect_right(self._starts, int.from_bytes(digest[:2])) - 1
 
 
@@ -173,6 +178,7 @@ class ConnectionFile:
         vault_map: VaultMap | None,
     ) -> None:
         self.cluster_id = connection.cluster_id
+        self.nfd_guess = connection.nfd_guess
         self.issuer = tenant.iss
         self._tenant = tenant
         self.ca_file = folder / connection.ca_file
@@ -187,7 +193,7 @@ class ConnectionFile:
         now, tenant = int(time.time()), self._tenant
         claims = {
             "iss": tenant.iss,
-            "sub": account,
+            "sub": _arguments.text(account, "account"),
             "aud": self._connection.name,
             "iat": now,
             "auth_time": now if auth_time is None else auth_time,
@@ -208,7 +214,11 @@ class ConnectionFile:
             return old
         token = SignedToken(old, account)
         return PreviousVault(
-            old.endpoints, ca_file=old.ca_file, token=token, cluster_id=old.cluster_id
+            old.endpoints,
+            ca_file=old.ca_file,
+            token=token,
+            cluster_id=old.cluster_id,
+            nfd_guess=old.nfd_guess,
         )
 
 
@@ -219,12 +229,15 @@ class SignedToken:
     file: ConnectionFile
     account: str
 
+    def __post_init__(self) -> None:
+        _arguments.text(self.account, "account")
+
     def __call__(self) -> str:
         """Sign a new token."""
         return self.file.token(self.account)
 
 
-def load(path: Path, account: str | None = None) -> ConnectionFile:
+def load(path: str | PathLike[str], account: str | None = None) -> ConnectionFile:
     """Read a connection file and the tenant's private keys; a file with ranges needs `account`.
 
     Raises:
@@ -234,8 +247,9 @@ def load(path: Path, account: str | None = None) -> ConnectionFile:
     return VaultMap(path).load(account)
 
 
-def load_as(path: Path, tenant: TenantSigner) -> ConnectionFile:
+def load_as(path: str | PathLike[str], tenant: TenantSigner) -> ConnectionFile:
     """Read the file of one vault, and sign as another tenant; raises ConnectionFileError."""
+    path = _arguments.path(path, "path")
     return _with_key(msgspec.structs.replace(read(path), tenant=tenant), path)
 
 
@@ -274,8 +288,9 @@ def _vaults(found: Succession, path: Path) -> Vaults:
     return Vaults(current, previous)
 
 
-def read(path: Path) -> Connection:
+def read(path: str | PathLike[str]) -> Connection:
     """Read the connection file of one vault, without its keys; raises ConnectionFileError."""
+    path = _arguments.path(path, "path")
     found = _decode(path)
     if not isinstance(found, Connection):
         raise _not_one_vault(path)

@@ -95,16 +95,17 @@ class Conflict(VaultError):
 
 
 class AlreadyRegistered(Conflict):
-    """The vault keeps a key that another device registered; `replace=True` would destroy it.
+    """The vault keeps a key that another device registered; with `if_absent`, any key.
 
     Attributes:
         registration_id: 32 bytes, of that key.
 
     """
 
-    def __init__(self, registration_id: bytes) -> None:
+    def __init__(self, registration_id: bytes, *, if_absent: bool = False) -> None:
+        whose = "" if if_absent else ", which another device registered"
         super().__init__(
-            "the vault already keeps a key for this account, which another device registered;"
+            f"the vault already keeps a key for this account{whose};"
             " nothing was changed. Recover that key with its password, or register with"
             " replace=True, which destroys it and makes its backups unreadable"
         )
@@ -180,4 +181,4 @@ class Tampered(VaultError):
 
 
 class StateFileError(VaultError):
-    """The state file is damaged, in use, of another account, or of a newer version."""
+    """The state file or store has failed, or is damaged, in use, of another vault or too new."""

@@ -27,6 +27,7 @@ class PreviousVault:
     token: Token = field(repr=False)
     cluster_id: UUID
     opaque_public_key: bytes | None = None
+    nfd_guess: bool = True
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,11 +7,15 @@ object runs one call at a time (docs/sdk.md).
 from __future__ import annotations
 
 import copy
+import dataclasses
+import re
+from collections.abc import Iterable, Mapping
 from functools import partial
-from pathlib import Path
 from typing import TYPE_CHECKING, Self, TypeVar
 
-from quorumvault import _background, _recovery, _succession
+import msgspec
+
+from quorumvault import _arguments, _background, _recovery, _succession
 from quorumvault._account import Account, Pool
 from quorumvault._constants import DEFAULT_TIMEOUT_S
 from quorumvault._password import other_form, password_bytes
@@ -23,6 +27,7 @@ from quorumvault.errors import VaultError
 from quorumvault.previous import PreviousVault, RetiredVault
 from quorumvault_engines.api import Bytes32
 from quorumvault_engines.inputs import InputError
+from quorumvault_engines.inputs.values import parse_url
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -32,9 +37,32 @@ if TYPE_CHECKING:
     from quorumvault._record import RecordStatus
     from quorumvault._registration import Registered
     from quorumvault._token import Token
+    from quorumvault.state_store import StateStore
 
 
 T = TypeVar("T")
+
+
+def _listeners(endpoints: object) -> tuple[Endpoint, ...]:
+    """From one or several URLs, Endpoints or `endpoints` of a connection file."""
+    if isinstance(endpoints, str | bytes | Mapping) or not isinstance(endpoints, Iterable):
+        endpoints = [endpoints]
+    listeners = []
+    for number, each in enumerate(endpoints):
+        name, fields = f"endpoints[{number}]", {"url": each} if isinstance(each, str) else each
+        if isinstance(fields, Endpoint):
+            fields = dataclasses.asdict(fields)
+        try:
+            found = msgspec.convert(fields, Endpoint, strict=False, from_attributes=True)
+        except msgspec.ValidationError as error:
+            raise TypeError(
+                f"{name} must be a URL or have the fields of Endpoint: {error}"
+            ) from None
+        url = re.sub(r"(?<!/)/v1$", "", parse_url(found.url, name))  # the requests add it
+        listeners.append(dataclasses.replace(found, url=url))
+    if not listeners:
+        raise ValueError("a vault needs at least one endpoint")
+    return tuple(listeners)
 
 
 def _connect(
@@ -46,21 +74,23 @@ def _connect(
     *,
     timeout_s: float,
     hazmat_identity_ksf: bool,
+    nfd_guess: bool = True,
 ) -> Pool:
-    if not endpoints:
-        raise ValueError("a vault needs at least one endpoint")
-    listeners = tuple(Endpoint(e) if isinstance(e, str) else e for e in endpoints)
-    for each in listeners:
-        if not each.url.startswith("https://"):
-            raise ValueError(f"the endpoint {each.url!r} must begin with https://")
+    listeners = _listeners(endpoints)
+    cluster_id = None if cluster_id is None else _arguments.uuid(cluster_id, "cluster_id")
     try:
-        transport = Transport(listeners, Path(ca_file), cluster_id)
+        transport = Transport(listeners, _arguments.path(ca_file, "ca_file"), cluster_id)
     except InputError as error:
         raise VaultError(str(error)) from error
     except OSError as error:
         raise VaultError(f"cannot use the authority {ca_file}: {error}") from error
-    public_key = None if opaque_public_key is None else Bytes32(opaque_public_key)
-    if previous is not None and cluster_id in {None, previous.cluster_id}:
+    public_key = None
+    if opaque_public_key is not None:
+        public_key = Bytes32(_arguments.bytes32(opaque_public_key, "opaque_public_key"))
+    if not isinstance(previous, PreviousVault | RetiredVault | None):
+        raise _arguments.wrong_type(previous, "previous", "a PreviousVault or a RetiredVault")
+    previous_id = _arguments.uuid(previous.cluster_id, "previous.cluster_id") if previous else None
+    if previous is not None and cluster_id in {None, previous_id}:
         raise ValueError(
             "`previous` needs the cluster_id of the current vault, and they must differ"
         )
@@ -73,16 +103,18 @@ def _connect(
             previous.opaque_public_key,
             timeout_s=timeout_s,
             hazmat_identity_ksf=hazmat_identity_ksf,
+            nfd_guess=previous.nfd_guess,
         )
     return Pool(
         listeners,
         transport,
         cluster_id,
         public_key,
-        timeout_s,
-        hazmat_identity_ksf,
+        _arguments.seconds(timeout_s, "timeout_s"),
+        _arguments.flag(hazmat_identity_ksf, "hazmat_identity_ksf"),
+        _arguments.flag(nfd_guess, "nfd_guess"),
         previous=previous_pool,
-        previous_id=None if previous is None else previous.cluster_id,
+        previous_id=previous_id,
     )
 
 
@@ -100,8 +132,8 @@ class AsyncVault:
         token: the account's bearer token, or a function (plain or async) that returns one. It is
             asked once for each call, and again if a node refuses the token.
         state_file: keeps an interrupted attempt or registration, the pins and the last receipt;
-            one file per account. With None they are lost when the process ends, and so is the
-            guess of an interrupted `recover`.
+            one file or `StateStore` per account. With None they are lost when the process ends,
+            and so is the guess of an interrupted `recover`.
         cluster_id: the expected cluster; by default the first one that is proven is pinned.
         opaque_public_key: 32 bytes; by default the first one that is proven is pinned.
         previous: the vault that this one replaces; needs `cluster_id`. `recover` moves the key from
@@ -109,8 +141,11 @@ class AsyncVault:
         timeout_s: for one call with all its retries, and its wait for an earlier call.
         hazmat_identity_ksf: without Argon2, for tests and load only: an attacker with the data of
             three data centers can guess the password offline.
+        nfd_guess: try a wrong password in NFD too, as a second guess. Only a vault that had
+            clients of version 0.1.0 needs that (docs/passwords.md).
 
     Raises:
+        TypeError, ValueError: the message names the argument.
         VaultError: ca_file cannot be used.
 
     """
@@ -121,15 +156,18 @@ class AsyncVault:
         *,
         ca_file: str | PathLike[str],
         token: Token,
-        state_file: str | PathLike[str] | None,
+        state_file: str | PathLike[str] | StateStore | None,
         cluster_id: UUID | None = None,
         opaque_public_key: bytes | None = None,
         previous: PreviousVault | RetiredVault | None = None,
         timeout_s: float = DEFAULT_TIMEOUT_S,
         hazmat_identity_ksf: bool = False,
+        nfd_guess: bool = True,
     ) -> None:
         connect = partial(_connect, timeout_s=timeout_s, hazmat_identity_ksf=hazmat_identity_ksf)
-        pool = connect(endpoints, ca_file, cluster_id, opaque_public_key, previous)
+        pool = connect(
+            endpoints, ca_file, cluster_id, opaque_public_key, previous, nfd_guess=nfd_guess
+        )
         self._account = Account(pool, token, state_file, _token_of(previous))
         self._connect = connect
         self._file = token.file if isinstance(token, SignedToken) else None
@@ -143,7 +181,7 @@ class AsyncVault:
         path: str | PathLike[str],
         account: str,
         *,
-        state_file: str | PathLike[str] | None,
+        state_file: str | PathLike[str] | StateStore | None,
         timeout_s: float = DEFAULT_TIMEOUT_S,
         hazmat_identity_ksf: bool = False,
     ) -> Self:
@@ -153,7 +191,7 @@ class AsyncVault:
             VaultError: the file, or a file named in it, cannot be used.
 
         """
-        file = load(Path(path), account)
+        file = load(path, account)
         return cls(
             file.endpoints,
             ca_file=file.ca_file,
@@ -161,6 +199,7 @@ class AsyncVault:
             state_file=state_file,
             cluster_id=file.cluster_id,
             previous=file.previous_for(account),
+            nfd_guess=file.nfd_guess,
             timeout_s=timeout_s,
             hazmat_identity_ksf=hazmat_identity_ksf,
         )
@@ -171,7 +210,7 @@ class AsyncVault:
         *,
         token: Token | None = None,
         previous_token: Token | None = None,
-        state_file: str | PathLike[str] | None,
+        state_file: str | PathLike[str] | StateStore | None,
     ) -> Self:
         """Another account over the same connections; it is cheap, and needs no closing.
 
@@ -188,7 +227,14 @@ class AsyncVault:
             previous = file.previous_for(account)
             token, previous_token = SignedToken(file, account), _token_of(previous)
             if file not in self._pools:
-                pool = self._connect(file.endpoints, file.ca_file, file.cluster_id, None, previous)
+                pool = self._connect(
+                    file.endpoints,
+                    file.ca_file,
+                    file.cluster_id,
+                    None,
+                    previous,
+                    nfd_guess=file.nfd_guess,
+                )
                 self._pools.setdefault(file, pool)  # another thread may have been faster
         elif account is not None or token is None:
             raise ValueError("give a token, or the name of an account of a connection file")
@@ -215,7 +261,12 @@ class AsyncVault:
                     await each.transport.close()
 
     async def register(
-        self, password: str | bytes, backup_key: bytes | None = None, *, replace: bool = False
+        self,
+        password: str | bytes,
+        backup_key: bytes | None = None,
+        *,
+        replace: bool = False,
+        if_absent: bool = False,
     ) -> Registered:
         """Keep `backup_key` (1-995 bytes; default: 32 random ones) under `password`.
 
@@ -227,9 +278,11 @@ class AsyncVault:
             backup_key: the key to keep.
             replace: also replace a key that was not registered with this state file. Without a
                 state file that can't be known: the key is replaced, and a warning is logged.
+            if_absent: replace no key at all, whichever device registered it, and even if another
+                one registers at the same time.
 
         Raises:
-            AlreadyRegistered: another device registered the active key; nothing was changed.
+            AlreadyRegistered: the active key may not be replaced; nothing was changed.
             Unfinished: the state file has an interrupted registration.
             Conflict, Superseded: another device was faster; this key is not active.
             Unavailable: not finished in time; continue with `resume_registration`.
@@ -237,11 +290,15 @@ class AsyncVault:
 
         """
         secret = password_bytes(password)
-        if backup_key is not None and not 1 <= len(backup_key) <= MAX_BACKUP_KEY_BYTES:
+        key = None if backup_key is None else _arguments.binary(backup_key, "backup_key")
+        if key is not None and not 1 <= len(key) <= MAX_BACKUP_KEY_BYTES:
             raise ValueError(f"a backup key must have 1-{MAX_BACKUP_KEY_BYTES} bytes")
-        return await self._account.call(
-            lambda session: _succession.register(session, secret, backup_key, replace=replace)
-        )
+        flow = partial(_succession.register, replace=_arguments.flag(replace, "replace"))
+        if _arguments.flag(if_absent, "if_absent"):
+            if replace:
+                raise ValueError("replace and if_absent exclude each other; give one of them")
+            flow = partial(_succession.register_if_absent)
+        return await self._account.call(lambda session: flow(session, secret, key))
 
     async def change_password(self, old: str | bytes, new: str | bytes) -> Registered:
         """Keep the same backup key under a new password; a wrong `old` one costs a guess.
@@ -275,8 +332,8 @@ class AsyncVault:
     async def recover(self, password: str | bytes) -> bytes:
         """Return the backup key. A wrong password costs a guess; the right one gives all back.
 
-        A wrong password with two Unicode forms, such as one with an accent, costs two guesses while
-        at least three remain after the first (docs/passwords.md).
+        A wrong password with two Unicode forms, such as one with an accent, may cost two guesses
+        while at least three remain after the first (docs/passwords.md).
 
         Raises:
             WrongPassword: with the number of guesses that remain.
@@ -302,6 +359,7 @@ class AsyncVault:
             Unavailable, RollbackDetected, Tampered, Denied: see `quorumvault.errors`.
 
         """
+        timeout_s = None if timeout_s is None else _arguments.seconds(timeout_s, "timeout_s")
         return await self._account.call(_succession.status, timeout_s, read_only=True)
 
     async def delete(self, *, only: bytes | None = None) -> None:
@@ -315,11 +373,13 @@ class AsyncVault:
             Unavailable, RollbackDetected, Tampered, Denied: see `quorumvault.errors`.
 
         """
+        only = None if only is None else _arguments.bytes32(only, "only")
         await self._account.call(lambda session: _succession.delete(session, only))
 
     def _guess(self, password: str | bytes) -> _recovery.Guess:
         hasty = self._account.pool.timeout_s < _recovery.HASTY_S
-        return _recovery.Guess(password_bytes(password), other_form(password), hasty)
+        is_nfd_guess = other_form(password, nfd_guess=False) is None
+        return _recovery.Guess(password_bytes(password), other_form(password), hasty, is_nfd_guess)
 
 
 def _with_async_docs(twin: type[T]) -> type[T]:
@@ -344,12 +404,13 @@ class Vault:
         *,
         ca_file: str | PathLike[str],
         token: Token,
-        state_file: str | PathLike[str] | None,
+        state_file: str | PathLike[str] | StateStore | None,
         cluster_id: UUID | None = None,
         opaque_public_key: bytes | None = None,
         previous: PreviousVault | RetiredVault | None = None,
         timeout_s: float = DEFAULT_TIMEOUT_S,
         hazmat_identity_ksf: bool = False,
+        nfd_guess: bool = True,
     ) -> None:
         self._vault = AsyncVault(
             endpoints,
@@ -359,6 +420,7 @@ class Vault:
             cluster_id=cluster_id,
             opaque_public_key=opaque_public_key,
             previous=previous,
+            nfd_guess=nfd_guess,
             timeout_s=timeout_s,
             hazmat_identity_ksf=hazmat_identity_ksf,
         )
@@ -369,12 +431,12 @@ class Vault:
         path: str | PathLike[str],
         account: str,
         *,
-        state_file: str | PathLike[str] | None,
+        state_file: str | PathLike[str] | StateStore | None,
         timeout_s: float = DEFAULT_TIMEOUT_S,
         hazmat_identity_ksf: bool = False,
     ) -> Self:
         """See `AsyncVault.from_connection`."""
-        file = load(Path(path), account)
+        file = load(path, account)
         return cls(
             file.endpoints,
             ca_file=file.ca_file,
@@ -382,6 +444,7 @@ class Vault:
             state_file=state_file,
             cluster_id=file.cluster_id,
             previous=file.previous_for(account),
+            nfd_guess=file.nfd_guess,
             timeout_s=timeout_s,
             hazmat_identity_ksf=hazmat_identity_ksf,
         )
@@ -392,7 +455,7 @@ class Vault:
         *,
         token: Token | None = None,
         previous_token: Token | None = None,
-        state_file: str | PathLike[str] | None,
+        state_file: str | PathLike[str] | StateStore | None,
     ) -> Self:
         """See `AsyncVault.for_account`."""
         other = copy.copy(self)
@@ -414,10 +477,17 @@ class Vault:
         _background.run(self._vault.close())
 
     def register(
-        self, password: str | bytes, backup_key: bytes | None = None, *, replace: bool = False
+        self,
+        password: str | bytes,
+        backup_key: bytes | None = None,
+        *,
+        replace: bool = False,
+        if_absent: bool = False,
     ) -> Registered:
         """See `AsyncVault.register`."""
-        return _background.run(self._vault.register(password, backup_key, replace=replace))
+        return _background.run(
+            self._vault.register(password, backup_key, replace=replace, if_absent=if_absent)
+        )
 
     def change_password(self, old: str | bytes, new: str | bytes) -> Registered:
         """See `AsyncVault.change_password`."""

@@ -6,7 +6,7 @@ import os
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol, cast
 
-from quorumvault import NotRegistered, RecordStatus, Registered, Vault
+from quorumvault import AlreadyRegistered, NotRegistered, RecordStatus, Registered, Vault
 from quorumvault.backup import NoBackup, WrongKey
 
 if TYPE_CHECKING:
@@ -118,11 +118,18 @@ class AccountVault(Vault):
         self._state_file = state_file.with_name("app-registration")
 
     def register(
-        self, password: str | bytes, backup_key: bytes | None = None, *, replace: bool = False
+        self,
+        password: str | bytes,
+        backup_key: bytes | None = None,
+        *,
+        replace: bool = False,
+        if_absent: bool = False,
     ) -> Registered:
-        """Keep the key, in place of any other."""
+        """Keep the key, in place of any other unless `if_absent` forbids that."""
         del password, replace
         record = self._record
+        if if_absent and record.registration_id is not None:
+            raise AlreadyRegistered(record.registration_id, if_absent=True)
         record.key, record.registration_id = backup_key, os.urandom(32)
         self._state_file.write_bytes(record.registration_id)
         return Registered(record.registration_id, backup_key, confirmed=True, doubts=())

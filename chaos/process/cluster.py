@@ -436,7 +436,7 @@ class ProcessCluster:
         if self.cluster_file is None:
             raise ClusterError("the cluster is not created yet")
         folder = self.root / "cluster"
-        return creation.connection(self.cluster_file) | {
+        return creation.connection(self.cluster_file, nfd_guess=creation.has_nfd_guess(folder)) | {
             "ca_file": str(folder / "ca.pem"),
             "tenant": {
                 "iss": "demo",

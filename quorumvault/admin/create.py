@@ -36,6 +36,8 @@ from cluster.transport import certificates
 from cluster.types import NodeId, Seat
 from hsm import ceremony
 from quorumvault.admin.errors import ConflictError, InvalidInputError
+from quorumvault.connection import ConnectionFileError
+from quorumvault.connection import read as read_connection
 from quorumvault_engines.durable_file import write_new
 from quorumvault_engines.encoding import b64u_encode
 from quorumvault_engines.inputs import InputError
@@ -244,13 +246,21 @@ def create_cluster(
         package = directory / "seats" / f"seat-{entry.seat}.package"
         write_private(package, ceremony_result.packages[entry.seat])
     write_pair(directory / "operator", issue_for_operator(authority, cluster_id, "operator"))
-    content = json.dumps(connection(cluster), indent=2) + "\n"
+    content = json.dumps(connection(cluster, nfd_guess=False), indent=2) + "\n"
     (directory / "operator" / "connection.json").write_text(content)
     save(directory / "cluster.json", cluster)  # This last file marks the directory as complete.
     return Created(cluster, ceremony_result.shares)
 
 
-def connection(cluster: ClusterFile) -> dict[str, Any]:
+def has_nfd_guess(directory: Path) -> bool:
+    """The setting in the operator's connection file. In doubt it is on, so that every key opens."""
+    try:
+        return read_connection(directory / "operator" / "connection.json").nfd_guess
+    except ConnectionFileError:
+        return True
+
+
+def connection(cluster: ClusterFile, *, nfd_guess: bool = True) -> dict[str, Any]:
     """The content of a connection file (connection-file.md); unknown values are null."""
     nodes = cluster.nodes
     return {
@@ -268,6 +278,7 @@ def connection(cluster: ClusterFile) -> dict[str, Any]:
         ],
         "ca_file": "../ca.pem",
         "tenant": None,
+        "nfd_guess": nfd_guess,
         "nodes": [
             {
                 "id": entry.id,

@@ -18,7 +18,7 @@ from cluster.membership.cluster_file import (
     parse,
 )
 from quorumvault.admin.client import CALL_TIMEOUT_S, AdminClient, CallRefused
-from quorumvault.admin.create import connection
+from quorumvault.admin.create import connection, has_nfd_guess
 from quorumvault.admin.errors import ConflictError, DegradedError, InvalidInputError, translating
 from quorumvault_engines.durable_file import replace_file
 
@@ -71,7 +71,7 @@ def save_directory(directory: Path, cluster: ClusterFile) -> None:
         ClusterFileError, OSError: a file was not written. Its old content is intact.
 
     """
-    content = json.dumps(connection(cluster), indent=2) + "\n"
+    content = json.dumps(connection(cluster, nfd_guess=has_nfd_guess(directory)), indent=2) + "\n"
     replace_file(directory / "operator" / "connection.json", content.encode(), mode=None)
     cluster_file.save(directory / "cluster.json", cluster)
 

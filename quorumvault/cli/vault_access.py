@@ -40,6 +40,7 @@ class VaultAccess:
     cluster_id: UUID | None = None
     previous: PreviousVault | RetiredVault | None = None
     previous_state: Path | None = None
+    nfd_guess: bool = True
 
     def open_vault(self, state: Path) -> Vault:
         """The client; the default state file continues that of the previous vault."""
@@ -56,6 +57,7 @@ class VaultAccess:
             cluster_id=self.cluster_id,
             previous=self.previous,
             timeout_s=self.timeout_s,
+            nfd_guess=self.nfd_guess,
         )
 
 
@@ -106,6 +108,7 @@ def _by_connection(options: VaultOptions, path: Path, account: str) -> VaultAcce
         loaded.cluster_id,
         loaded.previous_for(account),
         old_state,
+        loaded.nfd_guess,
     )
 
 
@@ -121,6 +124,7 @@ def _by_tokens(options: VaultOptions, path: Path, token_file: Path) -> VaultAcce
     ca, vault = current.authority(), current.connection
     state = _default_state(ca, claims.iss, claims.sub)
     access = VaultAccess(state, vault.listeners(), ca, token, options.timeout, vault.cluster_id)
+    access = replace(access, nfd_guess=vault.nfd_guess)
     if not isinstance(old, connection.Located):
         return replace(access, previous=old)
     if options.previous_token_file is None:
@@ -128,7 +132,11 @@ def _by_tokens(options: VaultOptions, path: Path, token_file: Path) -> VaultAcce
     ca, vault = old.authority(), old.connection
     token, state = _token_and_state(ca, options.previous_token_file, "--previous-token-file")
     previous = PreviousVault(
-        vault.listeners(), ca_file=ca, token=token, cluster_id=vault.cluster_id
+        vault.listeners(),
+        ca_file=ca,
+        token=token,
+        cluster_id=vault.cluster_id,
+        nfd_guess=vault.nfd_guess,
     )
     return replace(access, previous=previous, previous_state=state)
 

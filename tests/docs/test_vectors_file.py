@@ -26,6 +26,7 @@ KEPT = {
 }
 ALLOWED = {
     "emoji": "\U0001f511",
+    "emoji of Unicode 14": "\U0001fae0",
     "joiner after a virama": "\u0915\u094d\u200d",
     "non-joiner between joining letters": "\u0645\u06cc\u200c\u0631",
     "middle dot between two l": "l\u00b7l",
@@ -41,8 +42,9 @@ REFUSED = {
     "non-joiner after Latin": "\u200c",
     "soft hyphen": "\u00ad",
     "private use": "\uf8ff",
-    "unassigned": "\U00050000",
     "line separator": "\u2028",
+    "emoji of Unicode 15 with a variation selector": "\U0001fa77\ufe0f",
+    "noncharacter": "\ufdd0",
     "lone jamo": "\u1100",
     "tatweel": "\u0640",
     "middle dot": "\u00b7",
@@ -51,6 +53,7 @@ REFUSED = {
     "Katakana middle dot with Latin": "\u30fb",
     "Arabic digits of both ranges": "\u0661\u06f1",
 }
+NEWER = {"emoji of Unicode 15": "\U0001fa77", "unassigned": "\U00050000"}
 PASSWORDS = {
     **{name: (text, text, None) for name, text in KEPT.items()},
     "NFC": (NFC, NFC, NFD),
@@ -61,8 +64,12 @@ PASSWORDS = {
     "Hangul in NFD": ("\u1112\u1161\u11ab", "\ud55c", "\u1112\u1161\u11ab"),
     **{f"allowed: {name}": (NFD + end, NFC + end, NFD + end) for name, end in ALLOWED.items()},
     **{f"as typed: {name}": (NFD + end, NFD + end, None) for name, end in REFUSED.items()},
+    **{f"as typed: {name}": (NFD + end, NFD + end, NFC + end) for name, end in NEWER.items()},
+    **{f"NFC and {name}": (NFC + end, NFC + end, NFD + end) for name, end in NEWER.items()},
 }
 """The typed text, the prepared one, and the second form."""
+NFD_GUESSES = {"NFC"}
+"""The second forms that a vault without clients of version 0.1.0 leaves out."""
 
 
 def vectors() -> dict:
@@ -95,6 +102,7 @@ def vectors() -> dict:
                 "typed": typed,
                 "password": prepared.encode().hex(),
                 "second_form": second and second.encode().hex(),
+                "is_nfd_guess": name in NFD_GUESSES,
             }
             for name, (typed, prepared, second) in PASSWORDS.items()
         ],
@@ -113,3 +121,5 @@ def test_the_sdk_prepares_each_password_as_its_vector_says(name):
     typed, prepared, second = PASSWORDS[name]
     assert password_bytes(typed) == prepared.encode()
     assert other_form(typed) == (second and second.encode())
+    kept = None if name in NFD_GUESSES else other_form(typed)
+    assert other_form(typed, nfd_guess=False) == kept

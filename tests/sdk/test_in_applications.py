@@ -22,6 +22,7 @@ from quorumvault import AsyncVault, Vault, _open_attempts, _state, _transport, e
 from quorumvault._password import other_form, password_bytes
 from quorumvault.backup import errors as backup_errors
 from tests.support.sdk.client import Client
+from tests.support.sdk.served_vault import lose_attempts
 
 KEY = b"k" * 32
 NFC, NFD = "st\u00e4ple", "sta\u0308ple"
@@ -40,12 +41,6 @@ def open_vault(served, state="state.json", *, kind=Vault, token="a-token", **opt
 
 def used(vault) -> int:
     return len(vault.record.attempts)
-
-
-def lose_attempts(call, answer):
-    """The guess is counted, and the node asks to come back after the deadline."""
-    reply = answer()
-    return problem(503, "busy", "yes", retry_after=600) if call.path == "/v1/attempts" else reply
 
 
 @pytest.fixture

@@ -13,9 +13,25 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from chaos.conformance.listeners import Listeners
 from chaos.conformance.vault import HonestVault
+from chaos.conformance.wire import problem
 from cluster.transport.certificates import create_authority
+from quorumvault import Vault
 from quorumvault._runner import FlowRunner
 from quorumvault._session import Session
+
+KEY = b"k" * 32
+
+
+def open_vault(served, *, kind=Vault, **arguments):
+    """A client without Argon2 and state file, unless the arguments say otherwise."""
+    usual = {"ca_file": served.ca, "token": "t", "state_file": None, "hazmat_identity_ksf": True}
+    return kind(**{"endpoints": list(served.urls.values())} | usual | arguments)
+
+
+def lose_attempts(call, answer):
+    """The guess is counted, and the node asks to come back after the deadline."""
+    reply = answer()
+    return problem(503, "busy", "yes", retry_after=600) if call.path == "/v1/attempts" else reply
 
 
 def skip_argon2(monkeypatch) -> None:

@@ -1,0 +1,79 @@
+"""A password's bytes depend on no runtime, and a new vault spends no guess on version 0.1.0."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import unicodedata
+from uuid import uuid4
+
+import pytest
+
+from chaos.conformance.vault import HonestVault
+from quorumvault import Vault, _recovery, _succession, errors
+from quorumvault._password import password_bytes
+from quorumvault.admin import create, directory
+from tests.support import ROOT
+from tests.support.sdk.client import Client
+from tests.support.sdk.served_vault import KEY, open_vault
+
+NFC, NFD, HEART = "caf\u00e9", "cafe\u0301", "\U0001fa77"  # the heart is of Unicode 15
+
+
+def test_a_newer_runtime_gives_the_same_bytes(monkeypatch):
+    real = unicodedata.category
+    monkeypatch.setattr(unicodedata, "category", lambda c: "So" if c == HEART else real(c))
+    assert password_bytes(NFD + HEART) == (NFD + HEART).encode()
+
+
+def test_the_table_of_unicode_14_never_changes():
+    table = (ROOT / "quorumvault/unicode-14-unassigned.txt").read_bytes()
+    assert hashlib.sha256(table).hexdigest().startswith("a623a2f1617ee0ef")
+
+
+@pytest.mark.parametrize("registered", [NFC + HEART, NFD + HEART])
+def test_a_key_opens_whichever_runtime_has_registered_it(served, registered):
+    with open_vault(served, nfd_guess=False) as vault:
+        vault.register(registered.encode(), KEY)
+        assert vault.recover(NFD + HEART) == vault.recover(NFC + HEART) == KEY
+
+
+@pytest.mark.parametrize(
+    ("setting", "typed", "counted"),
+    [({}, NFC, 2), ({"nfd_guess": False}, NFC, 1), ({"nfd_guess": False}, NFD, 2)],
+)
+def test_the_connection_file_switches_off_only_the_nfd_guess(served, setting, typed, counted):
+    Client(served.vault, None).register()
+    file = served.connection_file()
+    file.write_text(json.dumps(json.loads(file.read_text()) | setting))
+    with (
+        Vault.from_connection(file, "a", state_file=None, hazmat_identity_ksf=True) as vault,
+        pytest.raises(errors.WrongPassword) as caught,
+    ):
+        vault.for_account("b", state_file=None).recover(typed)
+    assert caught.value.counted == len(served.vault.record.attempts) == counted
+
+
+def test_the_previous_vault_has_its_own_setting():
+    def recover(session):
+        session.nfd_guess = False
+        guess = _recovery.Guess(NFC.encode(), NFD.encode(), other_is_nfd_guess=True)
+        return _succession.recover(session, guess)
+
+    old = HonestVault()
+    Client(old, None).register(NFD.encode())
+    phone = Client(HonestVault(cluster_id=uuid4()), None, previous=old)
+    assert phone.run(recover) == KEY
+    assert phone.recover(NFC.encode()) == KEY
+
+
+def test_only_a_new_vault_has_the_nfd_guess_off_and_a_rewrite_keeps_the_setting(tmp_path):
+    nodes = create.parse_nodes("new", [f"dc{n}@127.0.0.{n}" for n in range(1, 6)])
+    cluster = create.create_cluster(tmp_path, name="new", nodes=nodes).cluster
+    path = tmp_path / "operator/connection.json"
+    directory.save_directory(tmp_path, cluster)
+    file = json.loads(path.read_text())
+    assert file.pop("nfd_guess") is False
+    path.write_text(json.dumps(file))  # as an earlier version wrote it
+    directory.save_directory(tmp_path, cluster)
+    assert json.loads(path.read_text())["nfd_guess"] is True
