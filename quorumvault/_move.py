@@ -167,7 +167,7 @@ class Mover:
             or self._has_released(old.registration_id, key)
             or (guess is None and self.is_own(old))
         ):
-            yield from self.erase_old(old)
+            yield from self.erase_old(old, moved=True)
         elif guess is not None and key is not None and self._may_guess(old):
             yield from self._erase_if_equal(guess, key)
         else:
@@ -201,14 +201,14 @@ class Mover:
             equal = False
         old = yield from self.read_old()
         if equal and old.registration_id == self.old.registration_id:
-            yield from self.erase_old(old)
+            yield from self.erase_old(old, moved=True)
         elif old.registration_id is not None:
             log.warning(_LEFT)
 
-    def erase_old(self, seen: RecordStatus) -> Flow[None]:
+    def erase_old(self, seen: RecordStatus, *, moved: bool = False) -> Flow[None]:
         """Delete the previous vault's record as it was seen; a node may only pretend to."""
         for _ in range(MAJORITY):
-            answered = yield from self.at_old(_record.erase(self.old, seen.era))
+            answered = yield from self.at_old(_record.erase(self.old, seen.era, moved=moved))
             now = yield from self.read_old()
             if now.state == "none":
                 return

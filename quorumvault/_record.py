@@ -11,8 +11,8 @@ from quorumvault._agreement import confirm_restore
 from quorumvault._effects import Flow, Request
 from quorumvault._failover import GET_RECORD, ask, discover
 from quorumvault._state import Restore
-from quorumvault.errors import Conflict, Unavailable, extend
-from quorumvault_engines.api import DeletionAnswer, RecordAnswer
+from quorumvault.errors import Conflict, Refused, Unavailable, extend
+from quorumvault_engines.api import MOVED, DeletionAnswer, RecordAnswer
 
 if TYPE_CHECKING:
     from quorumvault._session import Session
@@ -113,10 +113,15 @@ def require_active(now: RecordStatus, only: bytes | None) -> None:
         raise Conflict("the account has another registration now; read its status again")
 
 
-def erase(session: Session, era: int) -> Flow[int]:
+def erase(session: Session, era: int, *, moved: bool = False) -> Flow[int]:
     """Erase the record if it is still in this era; returns the endpoint that answered."""
+    path = f"/v1/record?era={era}" + (f"&reason={MOVED}" if moved else "")
     try:
-        done = yield from ask(session, Request("DELETE", f"/v1/record?era={era}"), DeletionAnswer)
+        done = yield from ask(session, Request("DELETE", path), DeletionAnswer)
+    except Refused:
+        if not moved:
+            raise
+        return (yield from erase(session, era))  # nodes before 0.3.0 know no reason
     except Unavailable as error:
         extend(error, "The key may have been deleted")
         raise

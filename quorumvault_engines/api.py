@@ -20,6 +20,9 @@ from quorumvault_engines.encoding import b64u_decode, b64u_encode
 SUITE: Final = "OPAQUE-3DH-ristretto255-SHA512"
 KSF: Final = "argon2id-v19-t3-m65536-p4"
 
+MOVED: Final = "moved"
+"""The `reason` of a deletion, and of its event, when the account's key is in a new vault."""
+
 LARGEST_TOKEN_BYTES: Final = 16_384
 """The most that a tenant can allow. A token of Entra ID with its 200 groups has about 12,000."""
 MAX_COUNTER: Final = 2**53

@@ -1,6 +1,7 @@
 """The audit trail tells what the clients saw: completely, in order, and the same on every node.
 
-A guess that was proven may be in a trail or not, depending on when its proof reached that node.
+A guess that was proven may be in a trail or not, depending on when its proof reached that node. So
+may a guess whose era and the next one were both ended by a proof.
 """
 
 from __future__ import annotations
@@ -78,21 +79,22 @@ def _version(line: Line) -> int:
 
 def _wrong_guesses(operations: Sequence[Operation]) -> dict[int, Operation]:
     """By record version: the acknowledged charges that no proof can have followed."""
-    proven = {each.attempt_id for each in operations if each.op == "prove" and not each.call.forged}
+    proofs = [each for each in operations if each.op == "prove" and not each.call.forged]
+    proven, eras = {each.attempt_id for each in proofs}, {each.call.era for each in proofs}
     return {
         each.receipt.version: each
         for each in operations
         if each.op == "attempt" and each.ok and each.charged == "yes" and each.receipt
-        if each.attempt_id not in proven
+        if each.attempt_id not in proven and not {each.era, (each.era or 0) + 1} <= eras
     }
 
 
 def _sequence(lines: Sequence[Line], limit: int) -> Iterator[str]:
     """Each event of an account is possible after the one before."""
-    active, left, last = False, limit, "nothing"
+    active, left, last, version = False, limit, "nothing", 0
     for line in lines:
-        # A node may report a first guess whose proof it then gets only inside a snapshot.
-        counted = line.guesses_remaining == left - 1 or line.guesses_remaining == left == limit - 1
+        # Guesses and proofs that were withdrawn may have had the versions in between.
+        counted = line.guesses_remaining == left - 1 or _version(line) > version + 1
         possible = {
             "registered": not active,
             "wrong-guess": active and counted,
@@ -102,7 +104,7 @@ def _sequence(lines: Sequence[Line], limit: int) -> Iterator[str]:
         }
         if not possible.get(line.kind, active):
             yield f"{line.kind} {line.id} follows {last} with {left} guesses left"
-        active, last = line.kind not in _STATE_AFTER, line.kind
+        active, last, version = line.kind not in _STATE_AFTER, line.kind, _version(line)
         left = limit if line.guesses_remaining is None else line.guesses_remaining
 
 

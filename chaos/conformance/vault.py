@@ -366,7 +366,7 @@ class HonestVault:
         return described
 
     def _delete(self, call: Call) -> Reply:
-        era = int(call.path.partition("era=")[2])
+        era = int(call.path.partition("era=")[2].partition("&")[0])
         outcome = self.commit(Delete(self.record_id, era))
         if outcome.status is OutcomeStatus.STALE:
             return problem(409, "stale")

@@ -96,7 +96,7 @@ def parse(call: Call, body: bytes) -> None:
     call.step = STEPS[operation.name]
     if len(body) > MAX_BODY_BYTES:
         raise Problem(Code.TOO_LARGE, f"body: at most {MAX_BODY_BYTES} bytes")
-    decode_query(query, operation.query)
+    decode_query(query, operation.query, operation.options)
     for name, text in found.groupdict().items():
         call.path_id = decode_id(name, text)
     if operation.body is not None:

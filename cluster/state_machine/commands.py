@@ -10,7 +10,7 @@ one in its log stops. So a release that proposes a new command must follow one t
 from __future__ import annotations
 
 from enum import StrEnum
-from typing import Annotated, assert_never
+from typing import Annotated, Final, assert_never
 
 import msgspec
 from msgspec import Meta, Struct
@@ -107,7 +107,7 @@ class Attributed(Struct, frozen=True, array_like=True, tag="by", forbid_unknown_
     owner: Owner | None = None
     """None for Expire: a record with a full list has its owner."""
     sign_in: SignIn | None = None
-    """For a Charge, if the tenant limits the guesses of a sign-in."""
+    """For a Charge, if the tenant limits the guesses of a sign-in. For a Delete, see MOVE_MARK."""
 
     @property
     def record_id(self) -> bytes:
@@ -117,6 +117,17 @@ class Attributed(Struct, frozen=True, array_like=True, tag="by", forbid_unknown_
 
 RecordCommand = Register | Attributable | Attributed
 Command = RecordCommand | Barrier
+
+MOVE_MARK: Final = SignIn(0, 1)
+"""The `sign_in` of a Delete whose client says that the account has moved to another vault.
+
+It needs no level: `apply` reads the field only for a Charge, and no release sets it otherwise.
+"""
+
+
+def is_move(command: RecordCommand) -> bool:
+    """Whether a Delete has the mark. This is for the audit trail and decides nothing."""
+    return isinstance(command, Attributed) and command.sign_in == MOVE_MARK
 
 
 def unwrapped(command: RecordCommand) -> Register | Attributable:

@@ -6,10 +6,15 @@ and no decision depends on them.
 
 The vault cannot see that a guess is wrong, only that its proof does not come. So every charge is
 stored as a wrong guess and held back, and a proof that comes in time withdraws it.
+
+A proof also ends the era of the account's other guesses, so that they cannot be proven. They were
+wrong, or came from devices that will now log in again. So they stay held back, and the account's
+next proof withdraws them if it comes in time.
 """
 
 from __future__ import annotations
 
+from dataclasses import dataclass, field
 from itertools import compress, islice
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
@@ -26,8 +31,10 @@ from cluster.state_machine.commands import (
     ExpireOutcome,
     Owner,
     ProveOutcome,
+    is_move,
 )
 from cluster.state_machine.record import owner_of
+from cluster.state_machine.restore import is_made_up
 from quorumvault_engines.api import Counter
 
 if TYPE_CHECKING:
@@ -68,6 +75,11 @@ class AccountEvent(Struct, frozen=True, array_like=True, tag=1, forbid_unknown_f
     time_ms: int
     """By the clock of the proposing node; 0 if the command has no time."""
 
+    @property
+    def moved(self) -> bool:
+        """Whether a deletion is part of a move; release 0.2.0 could not read another field."""
+        return self.kind == "deleted" and self.guesses_remaining is not None
+
 
 class Gap(Struct, frozen=True, array_like=True, tag=2, forbid_unknown_fields=True):
     """This node lacks the events of the entries from `after` + 1 to `index`."""
@@ -89,6 +101,18 @@ _decoder: Decoder[AccountEvent | Gap] = Decoder(AccountEvent | Gap)  # type: ign
 decode_event = _decoder.decode
 
 
+@dataclass(slots=True)
+class _Open:
+    """The keys of one record's events that a proof may yet withdraw."""
+
+    guesses: dict[int | None, bytes] = field(default_factory=dict)
+    """Of the present era, by the number of guesses that each left."""
+    overtaken: list[bytes] = field(default_factory=list)
+    """The guesses that the last proof has overtaken."""
+    recovered: bytes | None = None
+    """The event of that proof, if these guesses are the only reason for it."""
+
+
 class Outbox:
     """The events of one store that the trail does not have yet."""
 
@@ -100,7 +124,9 @@ class Outbox:
         """Per shard: a position after which the store has no rows."""
         self._ticks = dict.fromkeys(shards, 0)
         self._held: dict[int, dict[bytes, tuple[bytes, int]]] = {shard: {} for shard in shards}
-        """Per shard and record, oldest first: key and deadline of a charge without a proof."""
+        """Per shard and key, oldest first: record and deadline of a charge without a proof."""
+        self._open: dict[bytes, _Open] = {}
+        """Per record that has a held charge."""
         for key, value in store.items("meta", outbox_key(shards[0]), outbox_key(shards[-1] + 1)):
             self._hold(key, decode_event(value))
 
@@ -119,17 +145,15 @@ class Outbox:
             case ChargeOutcome():
                 kind, remaining = "wrong-guess", outcome.guesses_remaining
             case ProveOutcome():
-                newest = before.attempts[-1] == outcome.attempt_id
-                withdrawn = newest and self._withdraw(shard, command.record_id)
-                if withdrawn and len(before.attempts) == 1:
+                if not self._note_proof(place, command.record_id, before, outcome):
                     return
                 kind, remaining = "recovered", outcome.guesses_remaining
             case ActivateOutcome():
                 kind = "registered" if before.active is None else "replaced"
             case ExpireOutcome():
                 kind, remaining = "locked", 0
-            case DeleteOutcome():
-                kind = "deleted"
+            case DeleteOutcome() if before.active is not None or before.locked:
+                kind, remaining = "deleted", 0 if is_move(command) else None
             case _:
                 return
         change = (kind, command.record_id, outcome.version, remaining)
@@ -137,33 +161,67 @@ class Outbox:
         time_ms = command.time_ms if isinstance(command, Attributed) else 0
         self._add(AccountEvent(shard, index, 2 * number, *change, owner, time_ms))
 
+    def _note_proof(
+        self, place: tuple[int, int, int], record_id: bytes, before: Record, outcome: ProveOutcome
+    ) -> bool:
+        """Withdraw what a proof explains; return whether it follows any other guess."""
+        shard, index, number = place
+        held, known = self._held[shard], self._open.pop(record_id, None) or _Open()
+        self._withdraw_overtaken(shard, known)
+        left = outcome.guesses_remaining - 1 - before.attempts.index(outcome.attempt_id)
+        withdrawn = self._withdraw(shard, known.guesses.get(left))
+        unexplained = sum(not is_made_up(each) for each in before.attempts) - withdrawn
+        if overtaken := [key for key in known.guesses.values() if key in held]:
+            own = outbox_key(shard, index, 2 * number) if len(overtaken) == unexplained else None
+            self._open[record_id] = _Open(overtaken=overtaken, recovered=own)
+        return unexplained > 0
+
     def note_snapshot(self, shard: int, after: int, index: int) -> None:
         """Add a gap. It includes the held charges, because their proofs may be in the snapshot."""
-        for record_id, (key, _) in list(self._held[shard].items()):
+        for key, (record_id, _) in list(self._held[shard].items()):
             after = min(after, outbox_index(key) - 1)
-            self._withdraw(shard, record_id)
+            self._withdraw_overtaken(shard, self._open.pop(record_id, None) or _Open())
+            self._withdraw(shard, key)
         self._add(Gap(shard, index, END_OF_ENTRY, after))
 
     def _add(self, event: AccountEvent | Gap) -> None:
         key = outbox_key(event.shard, event.index, event.position)
         self._changed[key] = event
-        self._hold(key, event)
+        if isinstance(event, Gap) or event.kind != "recovered":
+            self._hold(key, event)
 
     def _hold(self, key: bytes, event: AccountEvent | Gap) -> None:
-        """Hold a charge back, until its deadline or the next event of its record."""
+        """Hold a charge back; any other event lets the earlier charges of its record go."""
         held = self._held[event.shard]
         if isinstance(event, Gap):
-            held.clear()
-            return
-        held.pop(event.record_id, None)
-        if event.kind == "wrong-guess":
-            held[event.record_id] = key, self._ticks[event.shard] + PROOF_WAIT_TICKS
+            while held:
+                self._let_oldest_go(event.shard)
+        elif event.kind == "wrong-guess":
+            held[key] = event.record_id, self._ticks[event.shard] + PROOF_WAIT_TICKS
+            self._open.setdefault(event.record_id, _Open()).guesses[event.guesses_remaining] = key
+        elif known := self._open.pop(event.record_id, None):
+            for each in (*known.overtaken, *known.guesses.values()):
+                held.pop(each, None)
 
-    def _withdraw(self, shard: int, record_id: bytes) -> bool:
-        held = self._held[shard].pop(record_id, None)
-        if held is not None:
-            self._changed[held[0]] = None
-        return held is not None
+    def _let_oldest_go(self, shard: int) -> None:
+        held = self._held[shard]
+        record_id, _ = held.pop(next(iter(held)))
+        known = self._open.setdefault(record_id, _Open())
+        known.recovered = None  # a guess that is reported needs it
+        if held.keys().isdisjoint((*known.overtaken, *known.guesses.values())):
+            del self._open[record_id]
+
+    def _withdraw(self, shard: int, key: bytes | None) -> bool:
+        if key is None or self._held[shard].pop(key, None) is None:
+            return False
+        self._changed[key] = None
+        return True
+
+    def _withdraw_overtaken(self, shard: int, known: _Open) -> None:
+        for key in known.overtaken:
+            self._withdraw(shard, key)
+        if known.recovered is not None:
+            self._changed[known.recovered] = None
 
     def waiting(self) -> list[int]:
         """The shards in which a charge is held back."""
@@ -173,8 +231,8 @@ class Outbox:
         """Count a tick in which this node could have received a proof."""
         self._ticks[shard] += 1
         held = self._held[shard]
-        while held and held[oldest := next(iter(held))][1] <= self._ticks[shard]:
-            del held[oldest]
+        while held and next(iter(held.values()))[1] <= self._ticks[shard]:
+            self._let_oldest_go(shard)
 
     def write(self, batch: Batch) -> None:
         """Add every change to the batch."""
@@ -201,7 +259,7 @@ class Outbox:
             if self._read_to_end.get(shard) == position:
                 continue
             self._read_to_end[shard] = position
-            first_held, _ = next(iter(held.values()), (None, 0))
+            first_held = next(iter(held), None)
             start = _key_after(shard, position)
             rows = islice(self._store.items("meta", start, outbox_key(shard + 1)), limit + 1)
             for count, (key, value) in enumerate(rows):
@@ -218,8 +276,8 @@ class Outbox:
             end = _key_after(shard, position)
             batch.delete_range("meta", outbox_key(shard), end)
             held = self._held[shard]
-            while held and held[oldest := next(iter(held))][0] < end:  # held again by a restart
-                del held[oldest]
+            while held and next(iter(held)) < end:  # held again by a restart
+                self._let_oldest_go(shard)
         batch.put("meta", META_AUDIT_HEAD, head)
 
 

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from cluster.limits import MAX_RESTORED_GUESSES
 from cluster.state_machine.ledger import Current, LedgerRow
-from cluster.state_machine.record import Record
+from cluster.state_machine.record import MAX_LIMIT, Record
 from cluster.state_machine.signatures import verified
 from quorumvault_engines.identifiers import ID_BYTES, prove_message
 
@@ -71,6 +71,11 @@ def _filled(attempts: tuple[bytes, ...], limit: int, guesses: int) -> tuple[byte
     kept = attempts[spent:limit]
     numbers = (number.to_bytes(ID_BYTES, "big") for number in count())
     return (*islice((each for each in numbers if each not in kept), spent), *kept)
+
+
+def is_made_up(attempt_id: bytes) -> bool:
+    """Whether a restore has listed this id, so that it stands for no guess."""
+    return int.from_bytes(attempt_id, "big") <= MAX_LIMIT
 
 
 def derived_row(record: Record) -> LedgerRow:

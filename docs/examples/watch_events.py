@@ -18,6 +18,7 @@ MESSAGES = {
     "account.replaced": "Your backup password or key was changed.",
     "account.deleted": "Your backup key was deleted.",
 }
+MOVED = "Your backup key has moved to our new vault."
 
 
 def catch_up(reader: EventReader, users: dict[str, str], cursor_file: Path) -> None:
@@ -28,8 +29,8 @@ def catch_up(reader: EventReader, users: dict[str, str], cursor_file: Path) -> N
             if event.type == "events.missing":
                 print(f"some events may be missing: {event.data.reason}", file=sys.stderr)
             elif event.type in MESSAGES and (user := users.get(event.data.account or "")):
-                text = MESSAGES[event.type].format(left=event.data.guesses_remaining)
-                print(f"to {user}: {text}", flush=True)
+                text = MOVED if event.data.reason == "moved" else MESSAGES[event.type]
+                print(f"to {user}: {text.format(left=event.data.guesses_remaining)}", flush=True)
         cursor_file.with_suffix(".new").write_text(page.cursor)
         cursor_file.with_suffix(".new").replace(cursor_file)
         if not page.more:

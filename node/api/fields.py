@@ -147,18 +147,20 @@ def decode_id(name: str, text: str) -> bytes:
     return _binary(name, api.Bytes32, text)
 
 
-def decode_query(raw_query: str, names: Sequence[str]) -> dict[str, int]:
-    """The counters of a query string, each exactly once, decimal without leading zeros.
+def decode_query(
+    raw_query: str, names: Sequence[str], options: Sequence[str] = ()
+) -> dict[str, int | str]:
+    """The counters of a query string, each exactly once, and the text of its options.
 
     Raises:
         Problem: 400 naming the parameter.
 
     """
-    found = {name: _decimal(name, text) for name, text in split_query(raw_query, names).items()}
+    found = split_query(raw_query, (*names, *options))
     for name in names:
         if name not in found:
             raise malformed(name, "is missing from the query")
-    return found
+    return {**found, **{name: _decimal(name, found[name]) for name in names}}
 
 
 def split_query(raw_query: str, names: Sequence[str]) -> dict[str, str]:

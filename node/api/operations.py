@@ -136,6 +136,7 @@ OPERATIONS: Final = (
         (Code.SIGN_IN_REQUIRED, Code.STALE),
         _MANAGE,
         query=("era",),
+        options=("reason",),
     ),
     ApiOperation(
         "readEvents",

@@ -10,14 +10,22 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
 
-from cluster.state_machine.commands import Delete, DeleteOutcome, OutcomeStatus
+from cluster.state_machine.commands import (
+    MOVE_MARK,
+    Attributed,
+    Delete,
+    DeleteOutcome,
+    OutcomeStatus,
+)
 from cluster.state_machine.record import state_of
 from hsm.errors import HsmError, SealBroken
 from node.api import sign_in
-from node.problems import Code, Problem
+from node.problems import Code, Problem, malformed
 from quorumvault_engines import identifiers
 from quorumvault_engines.api import (
+    MOVED,
     Bytes32,
     DeletionAnswer,
     EraAnswer,
@@ -105,10 +113,16 @@ async def _content(
     )
 
 
-async def delete(context: CallContext, caller: Caller, era: int) -> DeletionAnswer:
-    """Answer `DELETE /v1/record?era=N`."""
+async def delete(
+    context: CallContext, caller: Caller, era: int, reason: str | None = None
+) -> DeletionAnswer:
+    """Answer `DELETE /v1/record?era=N`; the reason only goes into the event."""
+    if reason not in {None, MOVED}:
+        raise malformed("reason", f"must be {MOVED}, or left out")
     sign_in.require_recent(context, caller)
     command = context.replica.attributed(caller, Delete(caller.record_id, era))
+    if reason is not None and isinstance(command, Attributed):
+        command = replace(command, sign_in=MOVE_MARK)
     applied = await context.replica.applied(command)
     outcome = applied.outcome
     if not isinstance(outcome, DeleteOutcome):

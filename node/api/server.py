@@ -236,14 +236,14 @@ class Api:
     ) -> bytes:
         self._rate.admit(caller.record_id)
         with self._slots:
-            counters = decode_query(query, operation.query) if query or operation.query else {}
+            named = decode_query(query, operation.query, operation.options)
             arguments: list[Any] = [decode_id(*path_id)] if path_id else []
             if operation.body is not None:
                 arguments.append(decode_body(operation.body, body))
             elif body:
                 raise malformed("body", "this call has none; leave it out")
             handler = _HANDLERS[operation.name]
-            call = handler(self._context, caller, *arguments, *counters.values())
+            call = handler(self._context, caller, *arguments, **named)
             if operation.name == "attempt":
                 return encode(await self._counted(caller.tenant, call))
             answer = await call

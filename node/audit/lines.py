@@ -11,6 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from cluster.state_machine.outbox import Gap, Kind
+from quorumvault_engines.api import MOVED
 from quorumvault_engines.text import timestamp
 
 if TYPE_CHECKING:
@@ -48,6 +49,7 @@ class Line(Struct, frozen=True, kw_only=True, omit_defaults=True):
     record: str | None = None
     version: int | None = None
     guesses_remaining: int | None = None
+    reason: str | None = None
     at: str | None = None
     shard: int | None = None
     after: int | None = None
@@ -116,7 +118,8 @@ def lines_of(event: AccountEvent | Gap, epoch: int) -> Iterator[Line]:
         account=event.owner.account.hex() if event.owner else None,
         record=event.record_id.hex(),
         version=event.version,
-        guesses_remaining=event.guesses_remaining,
+        guesses_remaining=None if event.moved else event.guesses_remaining,
+        reason=MOVED if event.moved else None,
         at=timestamp(event.time_ms / 1000) if event.time_ms else None,
     )
     yield line

@@ -73,7 +73,7 @@ class Feed:
             f"{self.cluster.cluster_id.hex[:8]}-{line.id}",
             f"account.{line.kind.replace('-', '_')}",
             line.at or line.time,
-            EventData(self.tenant, line.account, line.guesses_remaining, line.version),
+            EventData(self.tenant, line.account, line.guesses_remaining, line.version, line.reason),
         )
 
     def missing(self, gap: Gap) -> Event:

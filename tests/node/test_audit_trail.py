@@ -6,9 +6,13 @@ from contextlib import closing
 
 import pytest
 
-from chaos.sim import Account, World
+from chaos.sim import CLUSTER, Account, World
 from cluster.schema import outbox_key
-from cluster.state_machine.commands import Attributed, Owner
+from cluster.state_machine import record as transitions
+from cluster.state_machine.commands import MOVE_MARK, Attributed, Owner
+from cluster.state_machine.outbox import Outbox
+from cluster.state_machine.record import Rules
+from cluster.state_machine.restore import restored
 from node.audit.lines import Line
 from node.audit.trail import TrailError
 from tests.support.node.audited import Audited
@@ -62,6 +66,54 @@ async def test_the_right_password_as_the_last_guess_is_not_exhausted(world, node
     apply(world, *map(USER.charge, range(3)), USER.prove(2))
     apply(world, USER.register(2), USER.activate(2), USER.delete(3))
     assert (await node.kinds())[1:] == [*["wrong-guess"] * 2, "recovered", "replaced", "deleted"]
+
+
+@pytest.mark.parametrize("first", [0, 2])
+async def test_logins_at_the_same_time_leave_no_line(world, node, first):
+    apply(world, *map(USER.charge, range(3)), USER.prove(first))
+    assert await node.kinds() == ["registered"]
+    apply(world, USER.charge(3, era=2), USER.charge(4, era=2), USER.prove(3, era=2))
+    apply(world, USER.charge(5, era=3), USER.prove(5, era=3))
+    world.run(3)
+    assert await node.kinds() == ["registered"]
+    assert not list(world.nodes[1].store.items("meta", outbox_key(0), outbox_key(2)))
+    assert not world.nodes[1].host._core.overlay.outbox._open
+
+
+@pytest.mark.parametrize(("right", "left"), [(0, 1), (1, 2)])
+async def test_another_devices_login_does_not_hide_a_wrong_guess(world, node, right, left):
+    apply(world, USER.charge(0), USER.charge(1), USER.prove(right))
+    assert await node.kinds() == ["registered"]
+    world.run(2)
+    apply(world, USER.charge(2, era=2), USER.prove(2, era=2))
+    told = [(line.kind, line.guesses_remaining) for line in (await node.lines())[1:]]
+    assert told == [("wrong-guess", left), ("recovered", 3)]
+    assert not world.nodes[1].host._core.overlay.outbox._open
+
+
+async def test_a_reported_guess_is_followed_by_recovered_when_two_devices_log_in(world, node):
+    apply(world, USER.charge(0))
+    world.run(2)
+    apply(world, USER.charge(1), USER.charge(2), USER.prove(1))
+    apply(world, USER.charge(3, era=2), USER.prove(3, era=2))
+    assert await node.kinds() == ["registered", "wrong-guess", "recovered"]
+
+
+@pytest.mark.parametrize(("guesses", "kinds"), [(1, []), (2, ["wrong-guess", "recovered"])])
+def test_the_made_up_attempts_of_a_restore_are_no_wrong_guesses(world, guesses, kinds):
+    rules, store = Rules(CLUSTER, 10), world.nodes[1].store
+    record = world.nodes[1].host.view(USER.record_id)[0]
+    record, outbox = restored(rules, 3, record), Outbox(store, [7])
+    for index, command in enumerate([*map(USER.charge, range(guesses)), USER.prove(guesses - 1)]):
+        before, (record, outcome) = record, transitions.apply(rules, record, command)
+        assert outcome.status == "done"
+        outbox.note((7, index, 0), command, before, outcome)
+    assert [event.kind for event in outbox._changed.values() if event] == kinds
+
+
+async def test_deleting_a_registration_that_was_never_activated_is_no_event(world, node):
+    apply(world, Account("other").register(), Account("other").delete(0))
+    assert await node.kinds() == ["registered"]
 
 
 async def test_a_lockout_has_the_same_ids_and_owner_on_every_node(world, node, tmp_path):
@@ -164,3 +216,13 @@ async def test_retention_limits_the_size_and_names_a_sink_that_missed_lines(node
     assert lines[-1].details == {"through": lines[0].seq - 1, "undelivered": "away"}
     assert node.trail.pruned == {0: (registered.index, registered.position)}
     assert node.metrics.registry.get_sample_value("quorumvault_audit_loss_timestamp_seconds")
+
+
+async def test_a_move_changes_the_event_and_not_the_state(world, node):
+    record = world.nodes[1].host.view(USER.record_id)[0]
+    plain, moved = (Attributed(USER.delete(1), 1500, OWNER, mark) for mark in (None, MOVE_MARK))
+    rules = Rules(CLUSTER, 3)
+    assert transitions.apply(rules, record, plain) == transitions.apply(rules, record, moved)
+    apply(world, moved)
+    _, line = await node.lines()
+    assert (line.kind, line.reason, line.guesses_remaining) == ("deleted", "moved", None)

@@ -47,7 +47,9 @@ def test_no_event_is_lost_when_the_app_is_down_and_the_sending_node_dies(
         for _ in range(SMALL_LIMIT):
             user.guess(3, b"wrong")
         wait_until(lambda: user.look(1).state == "locked", "the lock")
-        deleted = user.client.must(user.url(1), "DELETE", f"/v1/record?era={user.look(1).era}")
+        path = f"/v1/record?era={user.look(1).era}&reason="
+        assert user.client.ask(user.url(1), "DELETE", f"{path}other").code == "malformed"
+        deleted = user.client.must(user.url(1), "DELETE", f"{path}moved")
         vault.kill(wait_until(lambda: desk.leaders().get(deleted["receipt"]["shard"]), "a leader"))
         app.status = 204
         wait_until(lambda: any(x.type == "account.deleted" for x in app.events), "the backlog", 90)
@@ -57,6 +59,7 @@ def test_no_event_is_lost_when_the_app_is_down_and_the_sending_node_dies(
         assert [(x.type, x.data.account) for x in events] == [
             (f"account.{x}", alice) for x in kinds
         ]
+        assert [x.data.reason for x in events[-2:]] == [None, "moved"]
         wait_until(lambda: reader.read(cursor).events == events, "the same events by cursor")
         assert not any(each.data.account for each in other.read().events)
         assert other.account_key() != reader.account_key()
@@ -65,11 +68,15 @@ def test_no_event_is_lost_when_the_app_is_down_and_the_sending_node_dies(
         with reader_with(vault, user.client.token) as as_user, pytest.raises(Denied):
             as_user.read()
 
+        said = []
+
         def example_warns():
             runpy.run_path(str(EXAMPLE))["catch_up"](reader, {alice: "alice"}, tmp_path / "cursor")
-            return "to alice: Your backup key was destroyed" in capsys.readouterr().out
+            said.append(capsys.readouterr().out)
+            return "to alice: Your backup key has moved" in said[-1]
 
         wait_until(example_warns, "the example's warning")
+        assert "to alice: Your backup key was destroyed" in "".join(said)
         for path, _ in TENANT_CALLS.values():
             check_against_openapi(vault, path)
 

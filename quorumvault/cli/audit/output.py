@@ -24,7 +24,7 @@ def render(line: Line) -> str:
     if line.record is not None:
         who = f"{line.tenant} {line.account}" if line.account else f"record {line.record}"
         left = "" if line.guesses_remaining is None else f", guesses left: {line.guesses_remaining}"
-        text = who + left
+        text = who + left + (f", {line.reason}" if line.reason else "")
     elif line.kind == "gap":
         text = f"node {line.node}: shard {line.shard}, entries after {line.after} to {line.index}"
     else:
