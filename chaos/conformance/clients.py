@@ -173,7 +173,8 @@ class Remote:
         try:
             if kind == "form":
                 fields = dict(urllib.parse.parse_qsl(body.decode()))
-                result = msgspec.convert(fields, Result, strict=False)
+                features = {"features": fields["features"].split()} if "features" in fields else {}
+                result = msgspec.convert(fields | features, Result, strict=False)
             else:
                 result = decode_result(body)
         except ValueError as error:
@@ -196,5 +197,6 @@ Clear its data if the device is new.
 <p><label>outcome <select name="outcome">{outcomes}</select></label>
 <p><label>backup_key <input name="backup_key" size="64"></label>
 <p><label>guesses_remaining <input name="guesses_remaining" type="number"></label>
+<p><label>features, with spaces between them <input name="features" size="64"></label>
 <p><button>Send</button></form>
 <pre style="white-space: pre-wrap">{html.escape(fields)}</pre>"""

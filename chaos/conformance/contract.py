@@ -10,7 +10,7 @@ from msgspec import Struct
 MAX_RESULT_BYTES: Final = 65_536
 CONTRACT: Final = "conformance.md#the-contract"
 
-Operation = Literal["register", "resume", "recover", "status", "delete"]
+Operation = Literal["register", "resume", "recover", "status", "delete", "change-password"]
 Outcome = Literal[
     "ok",
     "wrong-password",
@@ -20,13 +20,21 @@ Outcome = Literal[
     "unsupported",
     "unavailable",
     "token",
+    "sign-in-required",
     "not-registered",
     "exhausted",
     "locked",
     "superseded",
     "conflict",
+    "not-saved",
     "error",
 ]
+
+REQUIRED_FEATURES: Final = ("token-renewal", "sign-in", "password-change", "failing-state")
+OPTIONAL_FEATURES: Final = ("second-form", "nfd-setting", "if-absent", "succession")
+"""A client gets the tasks of a feature only if it declares it, so it never gets unknown ones."""
+FIRST_FEATURES: Final = ("second-form",)
+"""Those of a client that was written before results had `features`."""
 
 
 class Endpoint(Struct, frozen=True):
@@ -37,7 +45,18 @@ class Endpoint(Struct, frozen=True):
     seat: int
 
 
-class Task(Struct, frozen=True, kw_only=True):
+class Access(Struct, frozen=True, kw_only=True):
+    """What an app needs to reach one vault."""
+
+    token: str
+    endpoints: tuple[Endpoint, ...]
+    cluster_id: str
+    opaque_public_key: str
+    ca_file: str | None
+    ca_pem: str | None
+
+
+class Task(Access, frozen=True, kw_only=True):
     """One thing that the user does, in an app that has just started."""
 
     id: int
@@ -48,12 +67,12 @@ class Task(Struct, frozen=True, kw_only=True):
     replace: bool
     device: str
     state_dir: str
-    token: str
-    endpoints: tuple[Endpoint, ...]
-    cluster_id: str
-    opaque_public_key: str
-    ca_file: str | None
-    ca_pem: str | None
+    new_password: str | None = None
+    fresh_token: str | None = None
+    if_absent: bool = False
+    nfd_guess: bool = True
+    saves_fail: bool = False
+    previous: Access | None = None
 
 
 class Result(Struct, frozen=True):
@@ -63,6 +82,7 @@ class Result(Struct, frozen=True):
     backup_key: str | None = None
     guesses_remaining: int | None = None
     message: str | None = None
+    features: tuple[str, ...] = FIRST_FEATURES
 
 
 class Mistake(Exception):  # noqa: N818 - of the client, not of this program

@@ -18,8 +18,10 @@ from chaos.conformance.wire import MAX_BODY_BYTES
 from cluster.transport.certificates import Authority, issue, node_uri
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Coroutine
+    from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
     from pathlib import Path
+
+    from chaos.conformance.wire import Reply
 
     Handler: TypeAlias = Callable[[web.BaseRequest], Awaitable[web.Response]]
 
@@ -78,11 +80,13 @@ class Listeners:
         self.ca = folder / "ca.pem"
         self.uris = {node: node_uri(vault.cluster_id, node) for node in SEATS}
         self.urls: dict[int, str] = {}
+        self._previous: Listeners | None = None
         self._contexts: dict[int, ssl.SSLContext] = {}
         self._servers: dict[str, tuple[_Socket, web.ServerRunner]] = {}
 
     def start(self, port: int = 0) -> None:
         """Listen at the five ports after `port`, or at free ones. Call `stop` in any case."""
+        self._port = port
         self._loop = asyncio.SelectorEventLoop()
         self._thread = threading.Thread(target=self._loop.run_forever, daemon=True)
         self._thread.start()
@@ -96,6 +100,14 @@ class Listeners:
         for node in SEATS:
             handler = partial(self.handle, node)
             self.urls[node] = self.listen(handler, port and port + node, self._contexts.get(node))
+
+    def serve_previous(self, vault: HonestVault) -> Listeners:
+        """Serve a second vault at the next five ports, which only a succession needs."""
+        if self._previous is None:
+            self._previous = Listeners(vault, self.folder, self.authority, self.host)
+            self._previous.start(self._port and self._port + len(SEATS))
+        self._previous.vault = vault
+        return self._previous
 
     def certify(
         self,
@@ -132,9 +144,9 @@ class Listeners:
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
             listener.bind((LOOPBACK, port))
-        except OSError as error:
+        except (OSError, OverflowError) as error:
             listener.close()
-            raise PortError(f"cannot listen at port {port}: {error.strerror}") from error
+            raise PortError(f"cannot listen at port {port}: {error.args[-1]}") from error
         url = f"{'https' if context else 'http'}://{self.host}:{listener.getsockname()[1]}"
         self._servers[url] = listener, self._run(_serve(listener, handler, context))
         return url
@@ -156,12 +168,18 @@ class Listeners:
         }
         if reply.retry_after is not None:
             headers["Retry-After"] = str(int(reply.retry_after))
-        return web.Response(status=reply.status, body=reply.body, headers=headers)
+        if reply.delay_s:
+            await asyncio.sleep(reply.delay_s)
+        unannounced = reply.drip_s or len(reply.body) > MAX_BODY_BYTES
+        content = _chunks(reply) if unannounced else reply.body
+        return web.Response(status=reply.status, body=content, headers=headers)
 
     def disconnect(self) -> None:
         """Close all connections to the nodes, so that no request of the past arrives later."""
         for url in self.urls.values():
             self._run(self._servers[url][0].disconnect())
+        if self._previous is not None:
+            self._previous.disconnect()
 
     def kill(self, node: int) -> None:
         """Close the listener of this node."""
@@ -169,6 +187,8 @@ class Listeners:
 
     def stop(self) -> None:
         """Close everything, and end the thread."""
+        if self._previous is not None:
+            self._previous.stop()
         for url in list(self._servers):
             self._run(self._close(url))
         self._run(_end_tasks())
@@ -194,6 +214,14 @@ async def read_body(request: web.BaseRequest, limit: int) -> bytes:
         return await request.content.readexactly(limit + 1)
     except asyncio.IncompleteReadError as end:
         return end.partial
+
+
+async def _chunks(reply: Reply) -> AsyncIterator[bytes]:
+    """The body without a Content-Length, so that the client has to count and time it."""
+    size = 1 if reply.drip_s else MAX_BODY_BYTES
+    for start in range(0, len(reply.body), size):
+        yield reply.body[start : start + size]
+        await asyncio.sleep(reply.drip_s)
 
 
 async def _serve(

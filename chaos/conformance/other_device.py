@@ -10,7 +10,7 @@ import os
 from typing import Final
 
 from chaos.conformance.contract import Mistake
-from chaos.conformance.vault import CLUSTER, HonestVault, open_sealed
+from chaos.conformance.vault import HonestVault, open_sealed
 from cluster.state_machine.commands import Activate, Charge, Prove, Register
 from quorumvault import _sealing
 from quorumvault_engines import _engines, identifiers
@@ -37,8 +37,8 @@ class OtherDevice:
         sealed += _sealing.seal_proof_seed(export_key, rid, self._seed)
         sealed += _sealing.seal_backup_key(export_key, rid, key)
         vault.commit(Register(vault.record_id, vault.era, request, proof_key, sealed))
-        signature = _engines.ed25519_sign(self._seed, identifiers.activation_message(CLUSTER, rid))
-        vault.commit(Activate(vault.record_id, rid, signature))
+        message = identifiers.activation_message(vault.cluster_id, rid)
+        vault.commit(Activate(vault.record_id, rid, _engines.ed25519_sign(self._seed, message)))
 
     def guess(self, times: int = 1) -> bytes:
         """Use guesses; returns the id of the last attempt."""
@@ -50,7 +50,7 @@ class OtherDevice:
     def prove(self, attempt: bytes) -> None:
         """Prove the password of its own registration, which ends the era."""
         vault = self._vault
-        message = identifiers.prove_message(CLUSTER, self._id, vault.era, attempt)
+        message = identifiers.prove_message(vault.cluster_id, self._id, vault.era, attempt)
         signature = _engines.ed25519_sign(self._seed, message)
         vault.commit(Prove(vault.record_id, self._id, vault.era, attempt, signature))
 

@@ -7,16 +7,17 @@ import os
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, Literal, TypeAlias
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
-from chaos.conformance.contract import Client, Endpoint, Mistake, Operation, Outcome, Result, Task
+from chaos.conformance.contract import REQUIRED_FEATURES, Access, Endpoint, Mistake, Task
 from chaos.conformance.other_device import OtherDevice
-from chaos.conformance.vault import CLUSTER, HonestVault
+from chaos.conformance.vault import PREVIOUS_CLUSTER, HonestVault
 from quorumvault_engines.encoding import b64u_encode
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Collection
 
+    from chaos.conformance.contract import Client, Operation, Outcome, Result
     from chaos.conformance.listeners import Listeners
     from chaos.conformance.wire import Call, Reply
 
@@ -25,7 +26,10 @@ if TYPE_CHECKING:
 
 # The same in every run, so that an app which is tested by hand is configured once.
 TOKEN: Final = "conformance.test.token"  # noqa: S105
+FRESH_TOKEN: Final = "conformance.fresh.token"  # noqa: S105
+PREVIOUS_TOKEN: Final = "conformance.previous.token"  # noqa: S105
 KEY_SEED: Final = bytes(32)
+PREVIOUS_KEY_SEED: Final = bytes(range(32))
 PASSWORD: Final = "correct horse battery staple"  # noqa: S105
 OTHER_PASSWORD: Final = "violet kettle harbour mile"  # noqa: S105
 
@@ -45,6 +49,7 @@ class Scenario:
     see: str
     play: Callable[[Trial], None]
     needs_tls: bool = False
+    feature: str | None = None
 
 
 class Verdict(Struct, frozen=True):
@@ -57,6 +62,7 @@ class Verdict(Struct, frozen=True):
     see: str
     mistake: str | None = None
     trace: tuple[str, ...] = ()
+    feature: str | None = None
 
 
 def require(condition: object, mistake: str) -> None:
@@ -70,7 +76,7 @@ class Trial:
 
     Attributes:
         key: the backup key of the account.
-        calls: those of the last task.
+        calls: those of the last task, to both vaults of a succession.
 
     """
 
@@ -83,26 +89,50 @@ class Trial:
         hazmat_identity_ksf: bool = False,
     ) -> None:
         self.listeners, self.client, self._scenario = listeners, client, scenario
-        self.vault = listeners.vault = HonestVault(token=TOKEN, key_seed=KEY_SEED)
+        self.vault = HonestVault(tokens=(TOKEN, FRESH_TOKEN), key_seed=KEY_SEED)
         self.other = OtherDevice(self.vault, hazmat_identity_ksf=hazmat_identity_ksf)
         self.key = os.urandom(32)
         self.calls: list[Call] = []
-        self._public_key = self.vault.ake_public
+        self._ksf = hazmat_identity_ksf
+        self._access = _access(listeners, self.vault)
+        self._previous: Access | None = None
         self._device = f"{scenario.name}-{os.urandom(4).hex()}"
         self._trace: list[str] = []
 
-    def run(self, *, skip: bool = False) -> Verdict:
-        """Play the scenario, up to the client's first mistake."""
-        name, situation = self._scenario.name, self._scenario.situation
-        rule, see = self._scenario.rule, self._scenario.see
-        if skip:
-            return Verdict(name, "skipped", situation, rule, f"docs/{see}")
+    def run(self, declared: Callable[[], Collection[str]], *, skip: bool = False) -> Verdict:
+        """Play the scenario, up to the client's first mistake.
+
+        `declared` returns the client's features; it is called only if the scenario needs one.
+        """
+        scenario, feature = self._scenario, self._scenario.feature
+        rule, see, what = scenario.rule, scenario.see, None
+        result: Literal["passed", "failed", "skipped"] = "skipped"
         try:
-            self._scenario.play(self)
+            if not skip and (feature is None or feature in declared()):
+                scenario.play(self)
+                result = "passed"
+            elif not skip:
+                require(
+                    feature not in REQUIRED_FEATURES,
+                    f"its `features` lack `{feature}`, which every client needs; see"
+                    " docs/conformance.md#features",
+                )
         except Mistake as mistake:
-            rule, see, trace = mistake.rule or rule, mistake.see or see, tuple(self._trace)
-            return Verdict(name, "failed", situation, rule, f"docs/{see}", str(mistake), trace)
-        return Verdict(name, "passed", situation, rule, f"docs/{see}", None, tuple(self._trace))
+            result, what = "failed", str(mistake)
+            rule, see = mistake.rule or rule, mistake.see or see
+        name, situation, trace = scenario.name, scenario.situation, tuple(self._trace)
+        return Verdict(name, result, situation, rule, f"docs/{see}", what, trace, feature)
+
+    def given_previous_vault(self) -> tuple[HonestVault, OtherDevice]:
+        """All further tasks name a previous vault; returns it, and a device that knows only it."""
+        vault = HonestVault(
+            tokens=(PREVIOUS_TOKEN,),
+            key_seed=PREVIOUS_KEY_SEED,
+            cluster_id=PREVIOUS_CLUSTER,
+            calls=self.vault.calls,
+        )
+        self._previous = _access(self.listeners.serve_previous(vault), vault)
+        return vault, OtherDevice(vault, hazmat_identity_ksf=self._ksf)
 
     def given_key(self, password: str = PASSWORD) -> None:
         """Another device has registered the key."""
@@ -123,6 +153,17 @@ class Trial:
 
         self.vault.interfere = interfere
 
+    def after(self, step: str, event: Callable[[], object]) -> None:
+        """During the next task, something happens once, just after a node has performed a step."""
+
+        def interfere(_: Call, answer: Answer) -> Reply:
+            self.vault.interfere = None
+            reply = answer()
+            event()
+            return reply
+
+        self.fault(step, interfere)
+
     def sent(self, step: str) -> list[Call]:
         """The calls of this step in the last task."""
         return [call for call in self.calls if call.step == step]
@@ -137,31 +178,31 @@ class Trial:
         operation: Operation,
         *outcomes: Outcome,
         password: str = PASSWORD,
-        replace: bool = False,
         guesses: int = 1,
         never: str = "",
         remaining: int | None = None,
-    ) -> None:
+        **fields: object,
+    ) -> Result:
         """Give the client a task.
 
         Args:
             operation: of the task.
             outcomes: the correct ones.
             password: of the task.
-            replace: of the task.
             guesses: how many new KE1 a recovery may send.
             never: a step that the client must not reach.
             remaining: the number of guesses that it must report.
+            fields: other fields of the task.
 
         """
         earlier = {call.body.get("ke1") for call in self.vault.calls}
-        result = self._perform(self._task(operation, password, replace=replace))
+        result = self._perform(structs.replace(self._task(operation, password), **fields))
         _check_requests(self.calls)
         if forbidden := self.sent(never):
             raise Mistake(f"it went on to this request: {forbidden[0]}")
         _check_signatures(self.vault.calls)
         new = len({call.body["ke1"] for call in self.sent("attempt")} - earlier)
-        allowed = guesses if operation == "recover" else 0
+        allowed = guesses if operation in {"recover", "change-password"} else 0
         require(new <= allowed, f"it sent {new} new KE1, each a guess; allowed: {allowed}")
         require(
             result.outcome in outcomes,
@@ -178,9 +219,10 @@ class Trial:
             remaining in {None, result.guesses_remaining},
             f"`guesses_remaining` is {result.guesses_remaining}, expected {remaining}",
         )
+        return result
 
     def _perform(self, task: Task) -> Result:
-        first = len(self.vault.calls)
+        self.listeners.vault, first = self.vault, len(self.vault.calls)
         password = "" if task.password is None else f" {task.password!a}"
         self._trace.append(f"task: {task.operation}{password}")
         try:
@@ -196,26 +238,38 @@ class Trial:
         self._trace.append(f"result: {result.outcome}{message}")
         return result
 
-    def _task(self, operation: Operation, password: str, *, replace: bool) -> Task:
-        listeners, authority = self.listeners, self.listeners.authority
-        state_dir = listeners.folder / self._device
+    def _task(self, operation: Operation, password: str) -> Task:
+        state_dir = self.listeners.folder / self._device
         state_dir.mkdir(exist_ok=True)
         return Task(
             id=next(_task_ids),
             scenario=self._scenario.name,
             operation=operation,
-            password=password if operation in {"register", "recover"} else None,
+            password=None if operation in {"resume", "status", "delete"} else password,
             backup_key=self.key.hex() if operation == "register" else None,
-            replace=replace,
+            replace=False,
             device=self._device,
             state_dir=str(state_dir),
-            token=TOKEN,
-            endpoints=tuple(Endpoint(url, node, node) for node, url in listeners.urls.items()),
-            cluster_id=str(CLUSTER),
-            opaque_public_key=b64u_encode(self._public_key),
-            ca_file=str(listeners.ca) if authority else None,
-            ca_pem=authority.cert_pem.decode() if authority else None,
+            previous=self._previous,
+            **structs.asdict(self._access),
         )
+
+
+def ask_for_features(listeners: Listeners, client: Client) -> tuple[str, ...]:
+    """The features in the client's result of a `status` task, which every client knows."""
+    trial = Trial(Scenario("features", "", "", "", lambda _: None), listeners, client)
+    return trial.task("status", "ok", "not-registered").features
+
+
+def _access(listeners: Listeners, vault: HonestVault) -> Access:
+    return Access(
+        token=vault.tokens[0],
+        endpoints=tuple(Endpoint(url, node, node) for node, url in listeners.urls.items()),
+        cluster_id=str(vault.cluster_id),
+        opaque_public_key=b64u_encode(vault.ake_public),
+        ca_file=str(listeners.ca) if listeners.authority else None,
+        ca_pem=listeners.authority.cert_pem.decode() if listeners.authority else None,
+    )
 
 
 def _check_requests(calls: list[Call]) -> None:

@@ -12,7 +12,7 @@ import hashlib
 import hmac
 import itertools
 import os
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, Final
 from uuid import UUID
 
@@ -27,6 +27,7 @@ from cluster.state_machine.commands import (
     Register,
 )
 from cluster.state_machine.record import Rules, apply, state_of
+from cluster.state_machine.restore import restored
 from node.problems import Code, Problem, malformed
 from quorumvault_engines import _engines, identifiers
 from quorumvault_engines.api import KSF, SUITE
@@ -39,9 +40,11 @@ if TYPE_CHECKING:
     from cluster.state_machine.record import Record, Registration
 
 CLUSTER: Final = UUID("00112233-4455-6677-8899-aabbccddeeff")
+PREVIOUS_CLUSTER: Final = UUID("ffeeddcc-bbaa-9988-7766-554433221100")
 SEATS: Final = (1, 2, 3, 4, 5)
 THRESHOLD: Final = 3
 SHARD: Final = 7
+GUESSES_AFTER_RESTORE: Final = 3
 
 
 @dataclass
@@ -49,7 +52,7 @@ class HonestVault:
     """Five nodes, whose ids are their seats.
 
     Attributes:
-        token: the only one that is accepted; None accepts any.
+        tokens: those that are accepted; if there are none, any is.
         key_seed: of the OPAQUE key pair.
         replaced: by seat, the id that its node shows in `GET /v1/vault` instead.
         down, hsm_away, bad_shares: nodes with that fault.
@@ -63,7 +66,7 @@ class HonestVault:
 
     limit: int = 10
     account: str = "alice"
-    token: str | None = None
+    tokens: tuple[str, ...] = ()
     key_seed: bytes = field(default_factory=lambda: os.urandom(32))
     replaced: dict[int, int] = field(default_factory=dict)
     down: set[int] = field(default_factory=set)
@@ -94,7 +97,7 @@ class HonestVault:
         """Handle one call at one node; returns None if there is no answer."""
         if node in self.down:
             return None
-        call = Call(node, method, path, {})
+        call = Call(node, method, path, {}, at_previous=self.cluster_id == PREVIOUS_CLUSTER)
         self.calls.append(call)
         try:
             parse(call, body or b"")
@@ -108,12 +111,9 @@ class HonestVault:
         return call.reply
 
     def _check(self, call: Call, authorization: str) -> None:
-        scheme, _, token = authorization.partition(" ")
-        if (
-            self.token
-            and call.step != "vault"
-            and (scheme.lower(), token) != ("bearer", self.token)
-        ):
+        scheme, _, call.token = authorization.partition(" ")
+        accepted = scheme.lower() == "bearer" and call.token in self.tokens
+        if self.tokens and call.step != "vault" and not accepted:
             raise Problem(Code.TOKEN, "Authorization: must be `Bearer` and the token of the task")
         if call.step == "put":
             fields = call.body["era"], call.binary("request"), call.binary("proof_key")
@@ -159,6 +159,12 @@ class HonestVault:
     def expire(self) -> None:
         """End the grace period."""
         self.commit(Expire(self.record_id, self.era))
+
+    def restore(self, backed_up: Record | None) -> None:
+        """Begin the vault's next life with the record of a backup."""
+        self.rules = replace(self.rules, epoch=self.rules.epoch + 7)
+        self.record = backed_up and restored(self.rules, GUESSES_AFTER_RESTORE, backed_up)
+        self.index = self.rules.first_era
 
     @property
     def active(self) -> Registration | None:
@@ -215,7 +221,9 @@ class HonestVault:
 
     def _hello(self, call: Call) -> Reply:
         rows = [{"id": self.replaced.get(s, s), "seat": s, "dc": f"dc-{s}"} for s in SEATS]
+        restore = {"epoch": self.rules.epoch, "guesses": GUESSES_AFTER_RESTORE}
         return ok(
+            **({"restored": restore} if self.rules.epoch else {}),
             cluster_id=str(self.cluster_id),
             name="test",
             opaque_public_key=self.ake_public,

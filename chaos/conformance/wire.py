@@ -31,11 +31,13 @@ STEPS: Final = {
 
 @dataclass
 class Reply:
-    """An HTTP response."""
+    """An HTTP response; it begins after `delay_s`, and pauses for `drip_s` after each byte."""
 
     status: int
     body: bytes
     retry_after: float | None = None
+    delay_s: float = 0.0
+    drip_s: float = 0.0
 
     def json(self) -> dict[str, Any]:
         """The fields; none if the body is not JSON."""
@@ -53,6 +55,7 @@ class Call:
     Attributes:
         step: a value of STEPS; empty if there is no such operation.
         mistake: why any node refuses this request, if it does.
+        at_previous: it went to the previous vault of a succession.
         reply: None if the connection was closed instead.
 
     """
@@ -64,6 +67,8 @@ class Call:
     step: str = ""
     path_id: bytes = b""
     mistake: str = ""
+    token: str = ""
+    at_previous: bool = False
     reply: Reply | None = field(default=None, compare=False)
 
     def binary(self, name: str) -> bytes:
@@ -76,7 +81,8 @@ class Call:
         verify = " verify" if self.body.get("verify") else ""
         reply = self.reply
         answer = f"{reply.status} {reply.json().get('code', '')}" if reply else "no answer"
-        return f"node {self.node}: {self.method} {path}{ke1}{verify} -> {answer}".rstrip()
+        node = f"{'previous ' if self.at_previous else ''}node {self.node}"
+        return f"{node}: {self.method} {path}{ke1}{verify} -> {answer}".rstrip()
 
 
 def parse(call: Call, body: bytes) -> None:

@@ -7,8 +7,18 @@ from pathlib import Path
 from typing import Any
 from uuid import UUID
 
-from quorumvault import Endpoint, Vault, errors
+from quorumvault import Endpoint, PreviousVault, Vault, errors
 
+FEATURES = [
+    "token-renewal",
+    "sign-in",
+    "password-change",
+    "failing-state",
+    "second-form",
+    "nfd-setting",
+    "if-absent",
+    "succession",
+]
 OUTCOMES = {
     errors.AlreadyRegistered: "already-registered",
     errors.Tampered: "tampered",
@@ -16,42 +26,81 @@ OUTCOMES = {
     errors.Refused: "unsupported",
     errors.Unavailable: "unavailable",
     errors.Denied: "token",
+    errors.SignInRequired: "sign-in-required",
     errors.NotRegistered: "not-registered",
     errors.Exhausted: "exhausted",
     errors.Locked: "locked",
     errors.Superseded: "superseded",
     errors.Conflict: "conflict",
+    errors.StateFileError: "not-saved",
 }
+
+
+class FullDisk:
+    """A `StateStore` that has the saved state, and can save no other."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+
+    def acquire(self) -> bool:
+        """Take the lock; nobody else uses this state."""
+        return True
+
+    def load(self) -> bytes | None:
+        """Return what earlier tasks have saved."""
+        return self.path.read_bytes() if self.path.exists() else None
+
+    def save(self, _: bytes, /) -> None:
+        """Fail."""
+        raise OSError("the disk is full")
+
+    def release(self) -> None:
+        """Give up the lock."""
+
+
+def access(vault: dict[str, Any]) -> dict[str, Any]:
+    """The arguments for the vault of a task, or for its previous vault."""
+    return {
+        "endpoints": [Endpoint(e["url"], e["node"], e["seat"]) for e in vault["endpoints"]],
+        "ca_file": vault["ca_file"],
+        "cluster_id": UUID(vault["cluster_id"]),
+        "opaque_public_key": base64.urlsafe_b64decode(vault["opaque_public_key"] + "="),
+    }
 
 
 def perform(task: dict[str, Any]) -> dict[str, Any]:
     """The result of one task."""
-    result: dict[str, Any] = {"outcome": "ok"}
+    result: dict[str, Any] = {"outcome": "ok", "features": FEATURES}
+    tokens, previous = iter([task["token"]]), task["previous"]
+    state = Path(task["state_dir"], "state.json")
     try:
         with Vault(
-            [Endpoint(each["url"], each["node"], each["seat"]) for each in task["endpoints"]],
-            ca_file=task["ca_file"],
-            token=task["token"],
-            state_file=Path(task["state_dir"], "state.json"),
-            cluster_id=UUID(task["cluster_id"]),
-            opaque_public_key=base64.urlsafe_b64decode(task["opaque_public_key"] + "="),
+            **access(task),
+            token=lambda: next(tokens, task["fresh_token"] or task["token"]),
+            state_file=FullDisk(state) if task["saves_fail"] else state,
+            nfd_guess=task["nfd_guess"],
+            previous=previous and PreviousVault(**access(previous), token=previous["token"]),
         ) as vault:
             match task["operation"]:
                 case "register":
                     key = bytes.fromhex(task["backup_key"])
-                    vault.register(task["password"], key, replace=task["replace"])
+                    vault.register(
+                        task["password"], key, replace=task["replace"], if_absent=task["if_absent"]
+                    )
                 case "resume":
                     vault.resume_registration()
                 case "recover":
                     result["backup_key"] = vault.recover(task["password"]).hex()
+                case "change-password":
+                    vault.change_password(task["password"], task["new_password"])
                 case "status":
                     result["guesses_remaining"] = vault.status().guesses_remaining
                 case "delete":
                     vault.delete()
     except errors.WrongPassword as error:
-        return {"outcome": "wrong-password", "guesses_remaining": error.remaining}
+        result.update(outcome="wrong-password", guesses_remaining=error.remaining)
     except errors.VaultError as error:
-        return {"outcome": OUTCOMES.get(type(error), "error"), "message": str(error)}
+        result.update(outcome=OUTCOMES.get(type(error), "error"), message=str(error))
     return result
 
 

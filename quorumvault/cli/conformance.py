@@ -7,6 +7,7 @@ import tempfile
 from contextlib import ExitStack
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
+from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final
 
@@ -81,6 +82,8 @@ def conformance(options: Options) -> None:
     """
     import msgspec
 
+    from chaos.conformance.contract import OPTIONAL_FEATURES
+
     scenarios = _matching("--only", options.only or ["*"])
     skipped = _matching("--skip", options.skip or [])
     selected = [
@@ -92,12 +95,15 @@ def conformance(options: Options) -> None:
     if options.list_only:
         _list(selected, options.output)
         return
-    verdicts = _run(options, scenarios, selected)
+    verdicts, features = _run(options, scenarios, selected)
     results = [each.result for each in verdicts]
     counts = {name: results.count(name) for name in ("passed", "failed", "skipped")}
     if options.output is TextFormat.JSON:
-        print_json({**counts, "scenarios": msgspec.to_builtins(verdicts)})
+        print_json({**counts, "features": features, "scenarios": msgspec.to_builtins(verdicts)})
     else:
+        for name, declared in features.items():
+            kind = "optional" if name in OPTIONAL_FEATURES else "required"
+            typer.echo(f"{kind} feature {name}: {'declared' if declared else 'not declared'}")
         typer.echo(", ".join(f"{count} {name}" for name, count in counts.items()))
     if counts["failed"]:
         raise typer.Exit(Exit.DEGRADED)
@@ -145,10 +151,14 @@ def _list(scenarios: list[Scenario], output: TextFormat) -> None:
         typer.echo("\n".join(lines))
 
 
-def _run(options: Options, scenarios: list[Scenario], selected: list[Scenario]) -> list[Verdict]:
+def _run(
+    options: Options, scenarios: list[Scenario], selected: list[Scenario]
+) -> tuple[list[Verdict], dict[str, bool]]:
+    """The verdicts; and for each feature, whether the client declares it, if it was asked."""
     from chaos.conformance.clients import CannotStartError, Program, Remote
+    from chaos.conformance.contract import OPTIONAL_FEATURES, REQUIRED_FEATURES
     from chaos.conformance.listeners import Listeners, PortError
-    from chaos.conformance.trial import Trial
+    from chaos.conformance.trial import Trial, ask_for_features
     from chaos.conformance.vault import HonestVault
     from cluster.transport.certificates import CertificateError
     from quorumvault_engines.inputs import InputError
@@ -173,8 +183,10 @@ def _run(options: Options, scenarios: list[Scenario], selected: list[Scenario]) 
                 url = listeners.listen(client.handle, options.port)
                 page = url.replace(f"//{listeners.host}:", "//127.0.0.1:")
                 typer.echo(f"Waiting for a client at {url}/task (by hand: {page}/)", err=True)
+            declared = cache(lambda: ask_for_features(listeners, client))
             for each in scenarios:
-                verdicts.append(Trial(each, listeners, client).run(skip=each not in selected))
+                trial = Trial(each, listeners, client)
+                verdicts.append(trial.run(declared, skip=each not in selected))
                 if options.output is TextFormat.TEXT:
                     _print(verdicts[-1])
             if isinstance(client, Remote):
@@ -193,7 +205,8 @@ def _run(options: Options, scenarios: list[Scenario], selected: list[Scenario]) 
         raise Failure(f"{error}; choose another --port", Exit.CONFLICT) from error
     except TimeoutError as error:
         raise Failure(f"{error}; check the client, or raise --timeout", Exit.TIMEOUT) from error
-    return verdicts
+    features = REQUIRED_FEATURES + OPTIONAL_FEATURES if declared.cache_info().currsize else ()
+    return verdicts, {name: name in declared() for name in features}
 
 
 def _authority(folder: Path | None) -> Authority:
@@ -218,7 +231,8 @@ def _authority(folder: Path | None) -> Authority:
 
 def _print(verdict: Verdict) -> None:
     word = {"passed": "ok", "failed": "FAIL", "skipped": "skip"}[verdict.result]
-    typer.echo(f"{word:<5} {verdict.name}")
+    feature = f" (feature {verdict.feature})" if verdict.feature else ""
+    typer.echo(f"{word:<5} {verdict.name}{feature}")
     if verdict.mistake is not None:
         for line in (
             f"situation: {verdict.situation}",

@@ -12,17 +12,23 @@ import pytest
 
 from chaos.conformance import contract
 from chaos.conformance.listeners import Listeners
-from chaos.conformance.scenarios import SCENARIOS
-from chaos.conformance.trial import TOKEN, Trial
+from chaos.conformance.scenarios import SCENARIOS, unreliable
+from chaos.conformance.trial import Trial, ask_for_features
 from chaos.conformance.vault import HonestVault
 from cluster.transport.certificates import create_authority
 from quorumvault import Vault
+from quorumvault._transport import Transport
 from tests.support import ROOT
 from tests.support.chaos import client_mistakes
 from tests.support.sdk.client import Client
 from tests.support.sdk.served_vault import skip_pauses
 
 BY_NAME = {each.name: each for each in SCENARIOS}
+FEATURES = contract.REQUIRED_FEATURES + contract.OPTIONAL_FEATURES
+NEED_SOCKETS = re.compile(
+    "status|other-opaque-key|(certificate|unsaved)-.*|token-renewal|oversized-answer"
+    "|slow-(answer|body)|overtaken-status|password-no-nfd-guess"
+)
 
 
 class Sdk:
@@ -52,18 +58,35 @@ def _no_pauses(monkeypatch):
     skip_pauses(monkeypatch)
 
 
-def play(name, listeners):
-    return Trial(BY_NAME[name], listeners, Sdk(), hazmat_identity_ksf=True).run()
+def play(name, listeners, features=FEATURES):
+    return Trial(BY_NAME[name], listeners, Sdk(), hazmat_identity_ksf=True).run(lambda: features)
+
+
+@pytest.fixture(autouse=True)
+def _slow_answers_in_a_tenth_of_the_time(request, monkeypatch):
+    send = Transport.send
+
+    def hasty(transport, endpoint, sent, timeout_s, headers):
+        return send(transport, endpoint, sent, timeout_s / (10 if sent.charges else 1), headers)
+
+    if re.search("slow-(answer|body)", request.node.name):
+        monkeypatch.setattr(unreliable, "SLOW_S", unreliable.SLOW_S / 10)
+        monkeypatch.setattr(Transport, "send", hasty)
 
 
 def use_virtual_time(monkeypatch, listeners):
     """Without sockets, a client with a mistake fails in the same way each time, and at once."""
 
     async def call(account, flow, *_, **__):
-        return Client(listeners.vault, account._store.path, pinned=True).run(flow)
+        previous = account._previous and listeners._previous.vault
+        client = Client(listeners.vault, account._store.path, pinned=True, previous=previous)
+        return client.run(flow)
 
     monkeypatch.setattr("quorumvault._account.Account.call", call)
-    monkeypatch.setattr(HonestVault.serve, "__defaults__", (f"Bearer {TOKEN}",))
+    serve = HonestVault.serve
+    monkeypatch.setattr(
+        HonestVault, "serve", lambda vault, *call: serve(vault, *call, f"Bearer {vault.tokens[0]}")
+    )
 
 
 @pytest.mark.slow
@@ -76,7 +99,7 @@ def test_the_sdk_passes(name, listeners):
 @pytest.mark.parametrize("row", client_mistakes.MISTAKES, ids=lambda row: row[0])
 def test_a_client_with_a_known_mistake_fails_its_scenario(row, listeners, monkeypatch):
     name, says, *edits = row
-    if not (BY_NAME[name].needs_tls or name in {"status", "other-opaque-key"}):
+    if not NEED_SOCKETS.fullmatch(name):
         use_virtual_time(monkeypatch, listeners)
         assert play(name, listeners).result == "passed"
     for edit in edits:
@@ -84,6 +107,22 @@ def test_a_client_with_a_known_mistake_fails_its_scenario(row, listeners, monkey
     verdict = play(name, listeners)
     assert verdict.result == "failed"
     assert says in verdict.mistake
+
+
+def test_the_sdk_declares_every_feature_and_each_has_a_scenario(listeners):
+    assert sorted(ask_for_features(listeners, Sdk())) == sorted(FEATURES)
+    assert {each.feature for each in SCENARIOS} == {None, *FEATURES}
+
+
+@pytest.mark.parametrize("name", [each.name for each in SCENARIOS if each.feature])
+def test_a_client_gets_no_task_of_a_feature_that_it_does_not_declare(name, listeners):
+    verdict = play(name, listeners, features=())
+    assert verdict.trace == ()
+    if verdict.feature in contract.OPTIONAL_FEATURES:
+        assert verdict.result == "skipped"
+    else:
+        assert verdict.result == "failed"
+        assert f"lack `{verdict.feature}`" in verdict.mistake
 
 
 def test_every_scenario_has_a_client_that_fails_it():
@@ -101,6 +140,6 @@ def test_every_rule_cites_a_heading():
 def test_the_page_describes_the_whole_contract():
     page = (ROOT / "docs/conformance.md").read_text()
     fields = contract.Task.__struct_fields__ + contract.Result.__struct_fields__
-    for name in (*fields, *get_args(contract.Operation), *get_args(contract.Outcome)):
+    for name in (*fields, *get_args(contract.Operation), *get_args(contract.Outcome), *FEATURES):
         assert f"`{name}`" in page
     assert f"{len(SCENARIOS)} scenarios" in page

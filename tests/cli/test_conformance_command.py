@@ -44,6 +44,30 @@ def test_the_example_client_continues_after_it_is_killed(run):
     assert "result: unavailable" in report["scenarios"][1]["trace"]  # it had no time for a message
 
 
+@pytest.mark.release
+def test_the_example_client_passes_every_scenario_in_real_time(run):
+    code, out, _ = run("--exec", SDK)
+    assert code == 0, out
+    assert out.endswith(" passed, 0 failed, 0 skipped\n")
+
+
+def test_a_client_of_the_released_contract_is_driven_and_told_what_it_lacks(run):
+    client = shlex.join([sys.executable, str(ROOT / "tests/support/chaos/released_client.py")])
+    only = "password-second-form,change-password,succession-move"
+    code, out, _ = run("--exec", client, "--only", only, "-o", "json")
+    report = json.loads(out)
+    assert code == 4
+    assert [each["result"] for each in report["scenarios"]] == ["passed", "failed", "skipped"]
+    assert "lack `password-change`" in report["scenarios"][1]["mistake"]
+    assert [name for name, declared in report["features"].items() if declared] == ["second-form"]
+
+
+def test_a_client_that_crashes_is_not_taken_for_one_without_optional_features(run):
+    code, out, _ = run("--exec", "exit 3", "--only", "succession-move")
+    assert code == 4
+    assert "printed nothing" in out
+
+
 @pytest.mark.parametrize(
     ("client", "says"),
     [
@@ -117,7 +141,14 @@ def fetch(method, url, body=None, **headers):
 
 
 def test_a_browser_and_a_person_get_tasks_over_http():
-    words = ["conformance", "--no-tls", "--only", "status,register,certificate-host", "-o", "json"]
+    words = [
+        "conformance",
+        "--no-tls",
+        "--only",
+        "status,register,certificate-host,succession-move",
+        "-o",
+        "json",
+    ]
     command = [sys.executable, "-m", "quorumvault.cli", *words]
     with subprocess.Popen(
         command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
@@ -134,9 +165,20 @@ def test_a_browser_and_a_person_get_tasks_over_http():
             assert fetch("POST", form, "outcome=ok")[0] == 409
             assert fetch("POST", f"{url}/result/{task['id']}", "{}")[0] == 400
             assert fetch("POST", f"{url}/result/{task['id']}", '{"outcome": "error"}')[0] == 204
+            task = json.loads(fetch("GET", f"{url}/task")[1])
+            assert (task["scenario"], task["operation"]) == ("features", "status")
+            assert fetch("GET", record, Authorization=f"Bearer {task['token']}")[0] == 200
+            declaration = "outcome=ok&features=sign-in+unknown+if-absent"
+            assert fetch("POST", f"{url}/form/{task['id']}", declaration)[0] == 303
             assert fetch("GET", f"{url}/task")[0] == 204
             report = json.loads(server.communicate()[0])
         finally:
             server.kill()
-    assert [each["result"] for each in report["scenarios"]] == ["passed", "failed", "skipped"]
+    assert [each["result"] for each in report["scenarios"]] == [
+        "passed",
+        "failed",
+        "skipped",
+        "skipped",
+    ]
+    assert [name for name, has in report["features"].items() if has] == ["sign-in", "if-absent"]
     assert server.returncode == 4

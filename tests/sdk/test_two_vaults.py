@@ -98,8 +98,8 @@ def test_the_state_file_of_a_retired_vault_starts_anew(served, new):
 @pytest.mark.slow
 def test_a_profile_moves_with_tokens_in_place_of_the_tenants_keys(served, new):
     for name, each in (("old", served), ("new", new)):
-        each.vault.token = connection.load(each.folder / "connection.json").token("alice")
-        Path(f"{name}.jwt").write_text(each.vault.token)
+        each.vault.tokens = (connection.load(each.folder / "connection.json").token("alice"),)
+        Path(f"{name}.jwt").write_text(each.vault.tokens[0])
         (each.folder / "tenant.pem").unlink()
     run(backup, f"enable --storage cloud --connection {OLD} --token-file old.jwt --password-file -")
     both = "--connection both.json --token-file new.jwt --previous-token-file old.jwt"

@@ -2,11 +2,22 @@
 
 from typing import Final
 
-from chaos.conformance.scenarios import dishonest, honest, passwords, unreliable
+from chaos.conformance.scenarios import (
+    dishonest,
+    honest,
+    passwords,
+    restored,
+    succession,
+    tokens,
+    unreliable,
+)
 
 SCENARIOS: Final = (
     *honest.SCENARIOS,
     *passwords.SCENARIOS,
     *unreliable.SCENARIOS,
+    *tokens.SCENARIOS,
     *dishonest.SCENARIOS,
+    *restored.SCENARIOS,
+    *succession.SCENARIOS,
 )

@@ -42,7 +42,8 @@ def _flip(text: str) -> str:
     return b64u_encode(data[:-1] + bytes([data[-1] ^ 1]))
 
 
-def _other_evaluation(text: str) -> bytes:
+def other_evaluation(text: str) -> bytes:
+    """A `response` or KE2 whose evaluated element is a random one."""
     return random_element() + b64u_decode(text)[32:]
 
 
@@ -95,7 +96,7 @@ def _substituted_registration(trial: Trial) -> None:
     "registration",
 )
 def _substituted_evaluation(trial: Trial) -> None:
-    _change(trial, "start", "response", _other_evaluation)
+    _change(trial, "start", "response", other_evaluation)
     trial.task("register", "tampered", never="put")
 
 
@@ -107,7 +108,7 @@ def _substituted_evaluation(trial: Trial) -> None:
 )
 def _lying_evaluation(trial: Trial) -> None:
     trial.given_key()
-    _change(trial, "attempt", "ke2", _other_evaluation, nodes=1)
+    _change(trial, "attempt", "ke2", other_evaluation, nodes=1)
     trial.task("recover", "ok")
 
 

@@ -132,6 +132,18 @@ def _key_of_another_device(trial: Trial) -> None:
 
 
 @SCENARIOS.add(
+    "register-if-absent",
+    "A server registers for a second phone of the user, with the state of the first one.",
+    "With `if_absent`, replace no key, not even one that this state has made.",
+    "registration",
+    feature="if-absent",
+)
+def _if_absent(trial: Trial) -> None:
+    trial.task("register", "ok", if_absent=True)
+    trial.task("register", "already-registered", never="put", if_absent=True)
+
+
+@SCENARIOS.add(
     "unknown-fields",
     "The answers have a field of a newer version.",
     "Ignore unknown fields in an answer.",
@@ -143,16 +155,6 @@ def _unknown_fields(trial: Trial) -> None:
         task()
 
 
-def _overtake_after(trial: Trial, step: str) -> None:
-    def overtake(_: Call, answer: Answer) -> Reply:
-        trial.vault.interfere = None
-        reply = answer()
-        trial.other.prove(trial.other.guess())
-        return reply
-
-    trial.fault(step, overtake)
-
-
 @SCENARIOS.add(
     "overtaken-start",
     "Another device proves the password between the answers to the start of a registration.",
@@ -161,7 +163,7 @@ def _overtake_after(trial: Trial, step: str) -> None:
 )
 def _overtaken_start(trial: Trial) -> None:
     trial.given_key()
-    _overtake_after(trial, "start")
+    trial.after("start", lambda: trial.other.prove(trial.other.guess()))
     trial.register(OTHER_PASSWORD, replace=True)
 
 
@@ -173,7 +175,7 @@ def _overtaken_start(trial: Trial) -> None:
 )
 def _overtaken_attempt(trial: Trial) -> None:
     trial.given_key()
-    _overtake_after(trial, "attempt")
+    trial.after("attempt", lambda: trial.other.prove(trial.other.guess()))
     trial.task("recover", "ok")
 
 

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from chaos.conformance.scenarios.group import Group
 from chaos.conformance.trial import OTHER_PASSWORD, PASSWORD, Trial, require
@@ -18,9 +19,14 @@ SCENARIOS: Final = Group()
 
 OUTAGE_S: Final = 60
 """Longer than an operation may take, so a client can give up at once."""
+AWAY: Final = problem(503, "no-quorum", retry_after=OUTAGE_S)
+SLOW_S: Final = 6.0
+"""Half of the time that a client waits for an answer."""
+MAX_ANSWER_BYTES: Final = 65_536
 
 
-def _register_and_recover(trial: Trial, reply: Reply | None, nodes: int = 1) -> None:
+def register_and_recover(trial: Trial, reply: Reply | None, nodes: int = 1) -> None:
+    """Both must succeed although the first nodes give this reply to every request."""
     for task in (trial.register, partial(trial.task, "recover", "ok")):
         trial.fault(None, lambda *_: reply, nodes=nodes)
         task()
@@ -45,30 +51,49 @@ def _two_down(trial: Trial) -> None:
     "refusals-and-retries",
 )
 def _busy(trial: Trial) -> None:
-    _register_and_recover(trial, problem(429, "busy", retry_after=1))
-    _register_and_recover(trial, Reply(502, b"<h1>Bad Gateway</h1>"))
+    register_and_recover(trial, problem(429, "busy", retry_after=1))
+    register_and_recover(trial, Reply(502, b"<h1>Bad Gateway</h1>"))
 
 
 @SCENARIOS.add(
-    "slow-clock",
-    "The clock of one node is behind, so it refuses every fresh token.",
-    "Believe `token` only from two data centers.",
-    "refusals-and-retries",
+    "oversized-answer",
+    "All answers have 65,536 bytes. Then one node sends a false count in a longer answer.",
+    "Read at most 65,536 bytes; a longer answer counts as none.",
+    "reaching-the-vault",
 )
-def _slow_clock(trial: Trial) -> None:
-    _register_and_recover(trial, problem(401, "token"))
+def _oversized_answer(trial: Trial) -> None:
+    def padded(size: int, _: Call, answer: Answer, **changes: object) -> Reply:
+        return Reply(200, answer().but(**changes).body.ljust(size))
 
-
-@SCENARIOS.add(
-    "expired-token",
-    "All nodes refuse the token.",
-    "If two data centers refuse the token, and there is no fresh one, stop.",
-    "refusals-and-retries",
-)
-def _expired_token(trial: Trial) -> None:
     trial.given_key()
-    trial.fault(None, lambda *_: problem(401, "token"), nodes=len(SEATS))
-    trial.task("recover", "token")
+    trial.fault("record", partial(padded, MAX_ANSWER_BYTES), nodes=len(SEATS))
+    trial.task("status", "ok", remaining=10)
+    trial.fault("record", partial(padded, MAX_ANSWER_BYTES + 1, guesses_remaining=1))
+    trial.task("status", "ok", remaining=10)
+
+
+@SCENARIOS.add(
+    "slow-answer",
+    "Every node takes 6 s to answer an attempt.",
+    "Wait 12 s for an answer.",
+    "reaching-the-vault",
+)
+def _slow_answer(trial: Trial) -> None:
+    trial.given_key()
+    trial.fault("attempt", lambda _, answer: replace(answer(), delay_s=SLOW_S), nodes=len(SEATS))
+    trial.task("recover", "ok")
+
+
+@SCENARIOS.add(
+    "slow-body",
+    "One node sends its answer to the attempt at two bytes a second.",
+    "The 12 s are for the whole answer; then send the same bytes to the next node.",
+    "reaching-the-vault",
+)
+def _slow_body(trial: Trial) -> None:
+    trial.given_key()
+    trial.fault("attempt", lambda _, answer: replace(answer(), drip_s=0.5))
+    trial.task("recover", "ok")
 
 
 def _lose(_: Call, answer: Answer) -> None:
@@ -108,7 +133,9 @@ for _name, (_step, _operation, _request) in _LOST.items():
     )(partial(_lost, _step, _operation))
 
 
-def _kill_at(trial: Trial, step: str, operation: Operation, password: str = PASSWORD) -> None:
+def kill_at(
+    trial: Trial, step: str, operation: Operation, password: str = PASSWORD, **fields: Any
+) -> None:
     """The step takes effect; then the client is killed, and the vault is away for this task."""
 
     def outage(call: Call, _: Answer) -> Reply:
@@ -121,12 +148,12 @@ def _kill_at(trial: Trial, step: str, operation: Operation, password: str = PASS
         return outage(call, answer)
 
     trial.fault(step, kill)
-    trial.task(operation, "unavailable", password=password)
+    trial.task(operation, "unavailable", password=password, **fields)
     require(trial.sent(step), f"it gave up before the {step}")
 
 
 def _killed_registration(step: str, trial: Trial) -> None:
-    _kill_at(trial, step, "register")
+    kill_at(trial, step, "register")
     trial.task("resume", "ok", never="start")
     require(trial.sent("record"), "it did not finish the saved registration")
     trial.other.expect_key(PASSWORD.encode(), trial.key)
@@ -150,7 +177,7 @@ for _step in ("put", "activation"):
 def _killed_at_attempt(trial: Trial) -> None:
     trial.given_key()
     trial.other.guess(trial.vault.limit - 1)
-    _kill_at(trial, "attempt", "recover")
+    kill_at(trial, "attempt", "recover")
     trial.task("recover", "ok", guesses=0)
 
 
@@ -162,7 +189,7 @@ def _killed_at_attempt(trial: Trial) -> None:
 )
 def _killed_at_proof(trial: Trial) -> None:
     trial.given_key()
-    _kill_at(trial, "proof", "recover")
+    kill_at(trial, "proof", "recover")
     trial.task("recover", "ok", never="attempt")
 
 
@@ -174,10 +201,37 @@ def _killed_at_proof(trial: Trial) -> None:
 )
 def _killed_with_typo(trial: Trial) -> None:
     trial.given_key()
-    _kill_at(trial, "attempt", "recover", OTHER_PASSWORD)
+    kill_at(trial, "attempt", "recover", OTHER_PASSWORD)
     old = trial.sent("attempt")[0].body["ke1"]
     trial.task("recover", "ok")
     require(
         all(call.body["ke1"] != old for call in trial.sent("attempt")),
         "it sent the KE1 of the other password again",
     )
+
+
+@SCENARIOS.add(
+    "unsaved-registration",
+    "The state cannot be saved during a registration.",
+    "Send no PUT unless the registration is saved.",
+    "what-the-phone-keeps",
+    feature="failing-state",
+)
+def _unsaved_registration(trial: Trial) -> None:
+    trial.task("register", "not-saved", never="put", saves_fail=True)
+    trial.register()
+
+
+@SCENARIOS.add(
+    "unsaved-recovery",
+    "The state cannot be saved: before an attempt, and later before its proof.",
+    "Send neither KE1 nor a proof unless it is saved.",
+    "what-the-phone-keeps",
+    feature="failing-state",
+)
+def _unsaved_recovery(trial: Trial) -> None:
+    trial.given_key()
+    trial.task("recover", "not-saved", never="attempt", saves_fail=True)
+    kill_at(trial, "attempt", "recover")
+    trial.task("recover", "not-saved", guesses=0, never="proof", saves_fail=True)
+    trial.task("recover", "ok", guesses=0)

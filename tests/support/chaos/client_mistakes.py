@@ -59,6 +59,11 @@ def lax_tls(settings: str) -> tuple[str, str, str]:
 
 
 NO_RETRY = gives_up("isinstance(reply, NoAnswer)")
+IGNORES_FAILED_SAVE = (
+    "_session.Session.save",
+    "extend(error, otherwise)",
+    "return self.update(**changes)",
+)
 ONE_ATTEMPT = ("_recovery._prove_until_first", "MAX_RETRIES + 1", "1")
 SAME_NODE = ("_attempt._guess", "avoid=avoid", "avoid=()")
 NO_TAG = (
@@ -179,6 +184,119 @@ MISTAKES = [
     ("changed-attempt-id", "attempt_id", ("_attempt._guess", "answer.attempt_id !=", "not")),
     ("changed-proof-box", "/proof", NO_TAG),
     ("changed-wrapped-key", "expected `tampered`", NO_TAG),
+    ("oversized-answer", "is 1, expected 10", ("_transport._read", "> MAX", "> 2 * MAX")),
+    ("oversized-answer", "`unavailable`", ("_transport._read", "> MAX", ">= MAX"), NO_RETRY),
+    (
+        "slow-answer",
+        "`unavailable`",
+        ("_transport.Transport._send", "total=timeout_s", "total=timeout_s / 4"),
+        gives_up("isinstance(reply, NoAnswer) and request.charges"),
+    ),
+    ("slow-body", "`unavailable`", gives_up("isinstance(reply, NoAnswer) and reply.timeout")),
+    ("unsaved-registration", "PUT", IGNORES_FAILED_SAVE),
+    ("unsaved-recovery", "POST /v1/attempts ", IGNORES_FAILED_SAVE),
+    (
+        "unsaved-recovery",
+        "/proof",
+        ("_session.Session.save", "raise\n", "if 'is right' not in otherwise: raise\n"),
+    ),
+    (
+        "expired-after-guess",
+        "1 new KE1",
+        (
+            "_session.Session.record_reply",
+            "combined(self.charged, problem.charged)",
+            "problem.charged",
+        ),
+    ),
+    ("token-renewal", "`token`", ("_runner.FlowRunner.__init__", "callable(token)", "False")),
+    ("sign-in-required", "expected `sign-in-required`", misreads("sign-in-required", "Denied")),
+    (
+        "sign-in-fast-clock",
+        "`sign-in-required`",
+        ("_failover._ask_at_once", "in ABOUT_THE_TOKEN", "== 'token'"),
+    ),
+    (
+        "password-in-context",
+        "password bytes",
+        prepares("(password if '\\u200d' in password else unicodedata.normalize('NFC', password))"),
+    ),
+    (
+        "password-refused",
+        "password bytes",
+        prepares(
+            "(unicodedata.normalize('NFC', password) if password.isprintable() else password)"
+        ),
+    ),
+    ("password-longest", "password bytes", ("_password._prepared", "<= MAX", "<= 2 * MAX")),
+    (
+        "change-password",
+        "`wrapped_key` contains",
+        ("_succession.change_password", "new, key, only_own=True", "new, None, replace=True"),
+    ),
+    (
+        "change-overtaken",
+        "/activation",
+        ("_succession.change_password", "only_own=True", "replace=True"),
+    ),
+    ("restored", "expected `rollback`", never("_agreement._accept_restore", "known is not None")),
+    (
+        "restored",
+        "`rollback`, expected `ok`",
+        ("_session.Session._check_receipt", "getattr(new, name) <", "getattr(new, name) % 2**32 <"),
+    ),
+    ("restored-midway", "expected `conflict`", misreads("stale", "Refused")),
+    (
+        "lying-restore",
+        "`rollback`",
+        never("_session.Session._check_receipt", "new.restore_epoch > last.restore_epoch"),
+    ),
+    (
+        "succession-move",
+        "POST /v1/registrations ",
+        ("_move.Mover.move_key", "saved is None", "True"),
+    ),
+    ("succession-move", "still has the key", never("_move.Mover.move_key", "registered.confirmed")),
+    (
+        "succession-overtaken",
+        "/activation",
+        ("_move.Mover.activate", "!= self.move.source", "is None"),
+    ),
+    ("succession-other-key", "DELETE", ("_move.Mover._erase_if_equal", "if equal and", "if")),
+    (
+        "succession-other-key",
+        "`backup_key` is",
+        ("_move.Mover.read_new", "(self.new)", "(self.new, 1)"),
+    ),
+    (
+        "succession-delete",
+        "still has the key",
+        ("_succession.delete", "yield from mover.erase_old(old)", "pass"),
+    ),
+    (
+        "succession-delete",
+        "expected `not-registered`",
+        (
+            "_succession.recover",
+            "was_used((yield from mover.read_new()).era)",
+            "(yield from mover.read_new()).registration_id",
+        ),
+    ),
+    (
+        "register-if-absent",
+        "PUT",
+        ("_registration.check_replaceable", "if if_absent and", "if False and"),
+    ),
+    (
+        "password-unicode-version",
+        "password bytes",
+        never("_password.password_bytes", "_unassigned().search(password)"),
+    ),
+    (
+        "password-no-nfd-guess",
+        "2 new KE1",
+        ("_password.other_form", "if nfd_guess or", "if True or"),
+    ),
     ("rollback", "expected `rollback`", forgets("receipt")),
     ("other-suite", "POST", ("_session.Session.learn", "(SUITE, KSF)", "(SUITE, info.ksf)")),
     (
