@@ -87,8 +87,9 @@ async def _accounts(file: Path, count: int) -> list[str]:
             status = await vault.for_account(name, state_file=None).status()
             found[status.receipt.shard].append(name)
 
+        await vault.status()  # Otherwise each of the first calls connects to all five nodes.
         while any(len(found[number % SHARDS]) <= number // SHARDS for number in range(count)):
-            await asyncio.gather(*(place(os.urandom(8).hex()) for _ in range(2 * SHARDS)))
+            await asyncio.gather(*(place(os.urandom(8).hex()) for _ in range(SHARDS)))
     return [found[number % SHARDS].pop() for number in range(count)]
 
 
