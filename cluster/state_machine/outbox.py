@@ -166,7 +166,7 @@ class Outbox:
     ) -> bool:
         """Withdraw what a proof explains; return whether it follows any other guess."""
         shard, index, number = place
-        held, known = self._held[shard], self._open.pop(record_id, None) or _Open()
+        held, known = self._held[shard], self._open.pop(record_id, _Open())
         self._withdraw_overtaken(shard, known)
         left = outcome.guesses_remaining - 1 - before.attempts.index(outcome.attempt_id)
         withdrawn = self._withdraw(shard, known.guesses.get(left))
@@ -180,7 +180,7 @@ class Outbox:
         """Add a gap. It includes the held charges, because their proofs may be in the snapshot."""
         for key, (record_id, _) in list(self._held[shard].items()):
             after = min(after, outbox_index(key) - 1)
-            self._withdraw_overtaken(shard, self._open.pop(record_id, None) or _Open())
+            self._withdraw_overtaken(shard, self._open.pop(record_id, _Open()))
             self._withdraw(shard, key)
         self._add(Gap(shard, index, END_OF_ENTRY, after))
 
