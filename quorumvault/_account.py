@@ -50,6 +50,7 @@ class Pool:
     hazmat_identity_ksf: bool
     nfd_guess: bool = True
     order: list[int] = field(default_factory=list)
+    witness: int | None = None
     infos: dict[int, Answer] = field(default_factory=dict)
     previous: Pool | None = None
     previous_id: UUID | None = None
@@ -194,14 +195,14 @@ class _Access:
             self.pool.infos.clear()
             raise
         finally:
-            self.pool.order = list(self.session.order)
+            self.pool.order, self.pool.witness = list(self.session.order), self.session.witness
         answers = filter(None, (each.info_answer for each in self.session.endpoints))
         self.pool.infos.update((answer.endpoint, answer) for answer in answers)
 
     def _learn_from_pool(self) -> None:
         session = self.session
         session.now = time.monotonic()
-        session.order = list(self.pool.order or session.order)
+        session.order, session.witness = list(self.pool.order or session.order), self.pool.witness
         for endpoint, answer in self.pool.infos.items():
             if session.endpoints[endpoint].info is None and session.now - answer.now < INFO_LIFE_S:
                 session.learn(answer)

@@ -16,14 +16,8 @@ import msgspec
 
 from quorumvault import _sealing
 from quorumvault._effects import Flow, Request, compute
-from quorumvault._era_check import (
-    Attempted,
-    Witness,
-    compute_and_ask,
-    is_current_era,
-    seat_is_certain,
-)
-from quorumvault._failover import ask
+from quorumvault._era_check import Attempted, EraCheck, OvertakenError, seat_is_certain
+from quorumvault._failover import ask, ready
 from quorumvault._sealing import random_key
 from quorumvault._state import OpenAttempt, Opened, key_digest
 from quorumvault.errors import (
@@ -64,10 +58,6 @@ if TYPE_CHECKING:
 OVERTAKEN_SEATS: Final = 3
 """Data centers that must refuse a proof before the client makes another by itself. Two malicious
 ones could use each proof to reset their own guesses."""
-
-
-class OvertakenError(Exception):
-    """Another device proved the password before this attempt was signed; it may be sent again."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,18 +110,20 @@ def finish(session: Session, password: bytes) -> Flow[bytes]:
         if keys is None:
             raise Superseded("the saved attempt no longer opens")
         return (yield from _release(session, attempt.opened, keys))
+    era_check = EraCheck(session)
     try:
-        attempted, keys, witness = yield from _guess(session, attempt, password)
+        attempted, keys = yield from _guess(session, attempt, password, era_check)
     except Superseded as error:
         raise OvertakenError from error
-    if not is_current_era(session, attempted, witness):
-        raise OvertakenError
+    witness = yield from era_check.confirm(attempted)
     opened = _sign(session, attempt, attempted, keys)
     session.pin(attempted.value.record_id, session.name_of(attempted.endpoint))
     yield from session.save(
         "The password is right, and its guess was counted. Free some space and call again: that"
         " finishes the same attempt",
-        attempt=msgspec.structs.replace(attempt, charged="yes", opened=opened),
+        attempt=msgspec.structs.replace(
+            attempt, charged="yes", opened=opened, disputed=msgspec.UNSET
+        ),
     )
     key = yield from _release(session, opened, keys)
     unconfirmed = session.state.unconfirmed
@@ -145,8 +137,8 @@ def finish(session: Session, password: bytes) -> Flow[bytes]:
 
 
 def _guess(
-    session: Session, attempt: OpenAttempt, password: bytes
-) -> Flow[tuple[Attempted, _Keys, Witness | None]]:
+    session: Session, attempt: OpenAttempt, password: bytes, era_check: EraCheck
+) -> Flow[tuple[Attempted, _Keys]]:
     """Send the attempt; if the answer does not open, have another data center verify it."""
 
     def check(answer: AttemptAnswer, who: str) -> None:
@@ -162,6 +154,8 @@ def _guess(
         prefer = set(session.order) - _endpoints_in(session, unconfirmed.seats)
     avoid: set[int] = set()
     answers: list[Attempted] = []
+    for nearest in ready(session)[:1]:
+        yield from era_check.ask_ahead(nearest)
     for verify in (unconfirmed is not None, True):
         body = AttemptBody(attempt.ke1, verify=verify)
         attempted = yield from ask(
@@ -174,10 +168,10 @@ def _guess(
         )
         if session.durable or session.registration_id is None:
             session.registration_id = attempted.value.registration_id
-        opener = _opener(session, attempt, attempted.value.ke2, password)
-        keys, witness = yield from compute_and_ask(session, attempted, opener)
+        yield from era_check.ask_ahead(attempted.endpoint)  # after a failover, or with `verify`
+        keys = yield from compute(_opener(session, attempt, attempted.value.ke2, password))
         if keys is not None:
-            return attempted, keys, witness
+            return attempted, keys
         answers.append(attempted)
         avoid = {attempted.endpoint} | _endpoints_in(session, (attempted.seat,))
     first, second = answers

@@ -64,11 +64,17 @@ class Compute:
 
 
 @dataclass(frozen=True, slots=True)
-class ComputeAndSend:
-    """Run `compute` and `send` at the same time; result: (result of the function, list[Reply])."""
+class Begin:
+    """Begin to send, and go on at once; result: a handle. The end of the call cancels the rest."""
 
-    compute: Compute
     send: Send
+
+
+@dataclass(frozen=True, slots=True)
+class Join:
+    """Wait for the requests of a `Begin`; result: that of its `Send`."""
+
+    handle: object
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,7 +107,7 @@ class Within:
     deadline: float
 
 
-Effect = Send | Compute | ComputeAndSend | Save | Sleep | AtPrevious | Within
+Effect = Send | Begin | Join | Compute | Save | Sleep | AtPrevious | Within
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,105 +1,209 @@
-"""Asks a second data center for the record's era before a proof is signed for it (I6).
+"""Has a second data center confirm the record's era before a proof is signed for it (I6).
 
 OPAQUE's second message authenticates the record but not the era. A malicious node could name a
-later era, keep the proof and use it to reset the guesses in that era. So a node of another data
-center is asked for the record, which costs no guess, while Argon2 runs. It gets only a short part
-of the deadline: a user who reaches a single data center must still get the key.
+later era, keep the proof and use it to reset the guesses in that era. An era that a second data
+center has applied is not a future one, so that witness is asked while the attempt is under way.
+Only an equal answer ends the check. Otherwise the record is read through the log.
+
+The check gets only a part of the deadline: a user who reaches a single data center must still get
+the key. That no longer holds for an attempt on which a witness has differed.
 """
 
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
+
+import msgspec
 
 from quorumvault import _failover
-from quorumvault._effects import Compute, ComputeAndSend, Flow, Reply, Send, compute
+from quorumvault._effects import Answer, Flow, Join, Reply, Request, Send
+from quorumvault._failover import Sent, send_ahead
 from quorumvault._session import Checked, Refusal, Session
-from quorumvault.errors import Superseded, Tampered
-from quorumvault_engines.api import AttemptAnswer, RecordAnswer
+from quorumvault.errors import RollbackDetected, Superseded, Tampered
+from quorumvault_engines.api import AttemptAnswer, EraAnswer, RecordAnswer
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from quorumvault_engines.api import Receipt
+    from collections.abc import Collection
 
 TIMEOUT_S: Final = 2.0
 """TLS and a linearizable read over 300 ms of round trip take 1.5 s."""
 
 DEADLINE_PART: Final = 0.2
 ROUNDS: Final = 4
-"""Rounds of requests for the era. Together they take at most 8 s and 60 % of the deadline."""
+"""Rounds of requests for the record. Together they take at most 8 s and 60 % of the deadline."""
 
+GET_ERA: Final = Request("GET", "/v1/era", timeout_s=TIMEOUT_S, deadline_part=DEADLINE_PART)
 GET_RECORD: Final = replace(_failover.GET_RECORD, timeout_s=TIMEOUT_S, deadline_part=DEADLINE_PART)
 GET_INFO: Final = replace(_failover.GET_INFO, timeout_s=TIMEOUT_S, deadline_part=DEADLINE_PART)
 
-T = TypeVar("T")
 Attempted = Checked[AttemptAnswer]
-Witness = Checked[RecordAnswer]
+Witness = Checked[Any]
 
 
-def compute_and_ask(
-    session: Session, attempted: Attempted, run: Callable[[], T | None]
-) -> Flow[tuple[T | None, Witness | None]]:
-    """Run the function, and ask another data center for the record at the same time.
-
-    No further nodes are asked if the function returns None. Refusals are ignored, because they say
-    nothing about the era.
-
-    Raises:
-        Tampered, RollbackDetected: an answer contradicts itself, a pin or a receipt.
-
-    """
-    asked: set[int] = set()
-    send = _next(session, attempted, asked)
-    if send is None:
-        return (yield from compute(run)), None
-    receipt = session.state.receipt
-    both: tuple[T | None, list[Reply]] = yield ComputeAndSend(Compute(run), send)
-    result, replies = both
-    witness = _witness(session, attempted, send, replies, receipt, asked)
-    if result is None:
-        return None, None
-    for _ in range(ROUNDS - 1):
-        send = _next(session, attempted, asked) if witness is None else None
-        if send is None:
-            break
-        replies = yield send
-        witness = _witness(session, attempted, send, replies, receipt, asked)
-    return result, witness
+class OvertakenError(Exception):
+    """Another device proved the password before this attempt was signed; it may be sent again."""
 
 
-def is_current_era(session: Session, attempted: Attempted, witness: Witness | None) -> bool:
-    """Whether a proof may be signed for this era; true if no second data center answered.
+class EraCheck:
+    """The check of the attempt in the state."""
 
-    Raises:
-        Tampered: the other data center has an earlier era, or another registration in this one.
-        Superseded: the other data center has a later registration, or none any more.
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        self._questions: dict[int, Sent] = {}
+        """By the endpoint whose answer they are meant to confirm."""
+        self._ask_first: int | None = None
 
-    """
-    if witness is None:
-        return True
+    def ask_ahead(self, endpoint: int) -> Flow[None]:
+        """Ask the nearest data center other than that of this endpoint, and do not wait.
+
+        If it is not known which one that is, all are asked, and the first answer counts.
+        """
+        session = self._session
+        # To confirm a registration, `seat_is_certain` may need the witness's table of nodes.
+        if endpoint in self._questions or session.state.unconfirmed is not None:
+            return
+        own = session.endpoints[endpoint]
+        if others := _others(session, endpoint, own.node, own.seat):
+            chosen = [session.witness] if session.witness in others else others
+            self._questions[endpoint] = yield from send_ahead(session, GET_ERA, chosen)
+
+    def confirm(self, attempted: Attempted) -> Flow[Witness | None]:
+        """Return if a proof may be signed for this answer; None if nobody else has answered.
+
+        Raises:
+            OvertakenError: the other data center has a later era of the same registration.
+            Superseded: it has a later registration, or none any more.
+            Tampered: it has an earlier era, or another registration in this one.
+            RollbackDetected: its answer contradicts a receipt.
+            Unavailable: a witness has differed, and none answers now.
+
+        """
+        session = self._session
+        try:
+            witness = (yield from self._applied(attempted)) or (yield from self._read(attempted))
+        except (Tampered, RollbackDetected):
+            yield from self._dispute()
+            raise
+        if witness is None:
+            if session.state.attempt is not None and session.state.attempt.disputed:
+                raise session.unavailable(
+                    "has no second data center that confirms the era, after one has named another;"
+                    " no proof was signed"
+                )
+        elif not _agree(attempted, witness):
+            yield from self._dispute()
+            raise _difference(session, attempted, witness)
+        return witness
+
+    def _applied(self, attempted: Attempted) -> Flow[Witness | None]:
+        """An independent witness that has applied the attempt's era, unless any has differed."""
+        session = self._session
+        session.witness = None
+        answers: list[Checked[EraAnswer]] = []
+        for question in self._questions.values():
+            replies: list[Reply] = yield Join(question.handle)
+            for reply in replies:
+                if isinstance(reply, Answer) and reply.status != 200:
+                    # A refusal is not recorded, because the node may still read the record.
+                    if reply.status == 404 and self._ask_first is None:  # an earlier release
+                        self._ask_first = reply.endpoint
+                elif (
+                    isinstance(answer := session.record_reply(reply, GET_ERA), Answer)
+                    and answer.cluster_id == session.cluster_id
+                    and answer.node != attempted.node
+                ):
+                    answers.append(session.check(answer, EraAnswer, None, None))
+        for each in answers:
+            if not _agree(attempted, each):  # it may only be behind
+                self._ask_first = each.endpoint
+                yield from self._dispute()
+                return None
+        witness = next((each for each in answers if each.is_independent_of(attempted)), None)
+        session.witness = None if witness is None else witness.endpoint
+        return witness
+
+    def _dispute(self) -> Flow[None]:
+        """Remember a difference, also for a later call that continues the attempt."""
+        session, attempt = self._session, self._session.state.attempt
+        if attempt is not None and not attempt.disputed:
+            session.update(attempt=msgspec.structs.replace(attempt, charged="yes", disputed=True))
+            yield from session.save("The guess was counted, and no proof was signed")
+
+    def _read(self, attempted: Attempted) -> Flow[Witness | None]:
+        """The record at another data center. Refusals are ignored: they do not show the era."""
+        session, receipt = self._session, self._session.state.receipt
+        asked: set[int] = set()
+        for _ in range(ROUNDS):
+            if (send := self._next(attempted, asked)) is None:
+                break
+            replies: list[Reply] = yield send
+            for reply in replies:
+                answer = session.record_reply(reply, send.request)
+                if answer is None or isinstance(answer, Refusal):
+                    asked.add(reply.endpoint)
+                elif send.request is GET_INFO:
+                    session.learn(answer)
+                else:
+                    record = session.check(answer, RecordAnswer, None, receipt)
+                    if record.is_independent_of(attempted):
+                        return record
+        return None
+
+    def _next(self, attempted: Attempted, asked: set[int]) -> Send | None:
+        """Ask the earlier witness or the nearest known node, then the others, then unknown ones."""
+        session = self._session
+        others = _others(session, attempted.endpoint, attempted.node, attempted.seat, asked)
+        if self._ask_first in others:
+            others = [self._ask_first]
+        endpoints = session.endpoints
+        if known := [i for i in others if None not in {endpoints[i].node, endpoints[i].seat}]:
+            chosen = known if asked else known[:1]
+            asked.update(chosen)
+            return Send(GET_RECORD, tuple(chosen))
+        return Send(GET_INFO, tuple(others)) if others else None
+
+
+def _others(
+    session: Session, endpoint: int, node: int | None, seat: int | None, asked: Collection[int] = ()
+) -> list[int]:
+    """The endpoints that can be asked now, without those known to be of this node or seat."""
+    return [
+        index
+        for index in _failover.ready(session)
+        if index != endpoint
+        and index not in asked
+        and (node is None or session.endpoints[index].node != node)
+        and (seat is None or session.endpoints[index].seat != seat)
+    ]
+
+
+def _agree(attempted: Attempted, witness: Witness) -> bool:
+    ours, theirs = attempted.value, witness.value
+    return (theirs.era, theirs.registration_id) == (ours.era, ours.registration_id)
+
+
+def _difference(session: Session, attempted: Attempted, witness: Witness) -> Exception:
+    """The error for a record that was read after the attempt's answer, and differs from it."""
     ours, theirs = attempted.value, witness.value
     one, other = session.name_of(attempted.endpoint), session.name_of(witness.endpoint)
     if theirs.era > ours.era:
         if theirs.registration_id == ours.registration_id:  # another device proved the password
             session.ask_last(witness.endpoint)  # or the witness lies
-            return False
-        raise Superseded(
+            return OvertakenError()
+        return Superseded(
             f"{other} has seen the key replaced or removed since {one} answered."
             " Next: type the password again",
             charged="yes",
         )
-    if theirs.era < ours.era or theirs.registration_id != ours.registration_id:
-        # One of the two nodes lies, and the client cannot know which: ask other nodes first from
-        # now on.
-        session.ask_last(attempted.endpoint)
-        session.ask_last(witness.endpoint)
-        raise Tampered(
-            f"{one} and {other} disagree on the era or the registration of this record; no proof"
-            " was signed. Try again through other endpoints, and tell the vault's operator",
-            charged="yes",
-        )
-    return True
+    # One of the two nodes lies, and the client cannot know which: ask other nodes first from now.
+    session.ask_last(attempted.endpoint)
+    session.ask_last(witness.endpoint)
+    return Tampered(
+        f"{one} and {other} disagree on the era or the registration of this record; no proof"
+        " was signed. Try again through other endpoints, and tell the vault's operator",
+        charged="yes",
+    )
 
 
 def seat_is_certain(session: Session, attempted: Attempted, witness: Witness | None) -> bool:
@@ -113,47 +217,3 @@ def seat_is_certain(session: Session, attempted: Attempted, witness: Witness | N
     return info is not None and any(
         (row.id, row.seat) == (attempted.node, attempted.seat) for row in info.nodes
     )
-
-
-def _next(session: Session, attempted: Attempted, asked: set[int]) -> Send | None:
-    """Ask the nearest known node of another data center, then the others, then unknown nodes."""
-    known: list[int] = []
-    unknown: list[int] = []
-    for index in session.order:
-        each = session.endpoints[index]
-        if index == attempted.endpoint or index in asked or each.distrusted:
-            continue
-        if each.retry_at > session.now:
-            continue
-        node = each.endpoint.node if each.info is None else each.info.node
-        if each.info is None and (node is None or each.endpoint.seat is None):
-            unknown.append(index)
-        elif node != attempted.node and each.seat != attempted.seat:
-            known.append(index)
-    if known:
-        chosen = known if asked else known[:1]
-        asked.update(chosen)
-        return Send(GET_RECORD, tuple(chosen))
-    return Send(GET_INFO, tuple(unknown)) if unknown else None
-
-
-def _witness(
-    session: Session,
-    attempted: Attempted,
-    send: Send,
-    replies: list[Reply],
-    receipt: Receipt | None,
-    asked: set[int],
-) -> Witness | None:
-    witness: Witness | None = None
-    for reply in replies:
-        answer = session.record_reply(reply, send.request)
-        if answer is None or isinstance(answer, Refusal):
-            asked.add(reply.endpoint)
-        elif send.request is GET_INFO:
-            session.learn(answer)
-        else:
-            record = session.check(answer, RecordAnswer, None, receipt)
-            if record.is_independent_of(attempted):
-                witness = record
-    return witness

@@ -7,16 +7,19 @@ data center confirms it, or when no other node can be asked.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from quorumvault._effects import Flow, Reply, Request, Send, Sleep
+from quorumvault._effects import Begin, Flow, Join, Reply, Request, Send, Sleep
 from quorumvault._refusals import ABOUT_THE_TOKEN
 from quorumvault._session import Checked, Refusal, Session
 from quorumvault.errors import Refused, Tampered
 from quorumvault_engines.api import Code
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterator
+    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+
+    from quorumvault_engines.api import Receipt
 
 INFO_TIMEOUT_S: Final = 5.0
 FIRST_WAIT_S: Final = 0.2
@@ -45,6 +48,19 @@ BY_LOSS: Final[tuple[str, ...]] = (
 T = TypeVar("T")
 
 
+@dataclass(frozen=True, slots=True)
+class Sent:
+    """Requests that are under way, and the newest receipt that was known when they left."""
+
+    handle: object
+    receipt: Receipt | None
+
+
+def send_ahead(session: Session, request: Request, endpoints: Iterable[int]) -> Flow[Sent]:
+    """Send a request without waiting; `Join` gives the replies up to the first answer."""
+    return Sent((yield Begin(Send(request, tuple(endpoints)))), session.state.receipt)
+
+
 def _waits() -> Iterator[float]:
     """Seconds between two rounds of requests; the transport adds a random part."""
     wait = FIRST_WAIT_S
@@ -64,8 +80,8 @@ def _pause(session: Session, seconds: float) -> Flow[None]:
     untouched = session.node is None and session.charged == "no"
     if untouched and min(failed, default=0) >= OFFLINE_AFTER:
         raise session.unavailable("cannot be reached")
-    ready = min((e.retry_at for e in session.endpoints if not e.distrusted), default=0.0)
-    if not (yield from sleep(session, max(seconds, ready - session.now))):
+    retry_at = min((e.retry_at for e in session.endpoints if not e.distrusted), default=0.0)
+    if not (yield from sleep(session, max(seconds, retry_at - session.now))):
         raise session.unavailable()
 
 
@@ -104,6 +120,21 @@ def discover(session: Session, seats: int) -> Flow[None]:
             yield from _pause(session, wait)
 
 
+def discover_and_send(session: Session, request: Request, seats: int) -> Flow[dict[int, Sent]]:
+    """As `discover`, and send the request meanwhile; the result is `ahead` of `ask_seats`.
+
+    It goes to every endpoint, because the nearest ones are not known yet. The first node's
+    description of the vault is checked before that.
+    """
+    ahead: dict[int, Sent] = {}
+    if len(known_seats(session)) < seats <= len(session.endpoints):
+        yield from discover(session, 1)
+        for endpoint in ready(session):
+            ahead[endpoint] = yield from send_ahead(session, request, (endpoint,))
+    yield from discover(session, seats)
+    return ahead
+
+
 def _discover_more(session: Session, seats: int) -> Flow[None]:
     """Ask the unknown endpoints once."""
     known = len(known_seats(session))
@@ -122,7 +153,7 @@ def _discover_more(session: Session, seats: int) -> Flow[None]:
             f" {seats}: add endpoints of other data centers"
         )
     replies: list[Reply] = yield Send(GET_INFO, tuple(unknown), max(1, seats - known))
-    nearest: list[int] = []
+    nearest = session.order[: session.order.index(unknown[0])]
     for reply in replies:
         answer = session.record_reply(reply, GET_INFO)
         if isinstance(answer, Refusal):
@@ -167,7 +198,7 @@ def ask(
     """
     refusals: list[Checked[Refusal]] = []
     for wait in _waits():
-        for endpoint in sorted(_ready(session, avoid), key=lambda i: i not in prefer):
+        for endpoint in sorted(ready(session, avoid), key=lambda i: i not in prefer):
             receipt = session.state.receipt
             replies: list[Reply] = yield Send(request, (endpoint,))
             result = session.record_reply(replies[0], request)
@@ -208,7 +239,7 @@ def _loss(code: str) -> int:
     return BY_LOSS.index(code) if code in BY_LOSS else -1
 
 
-def _ready(session: Session, avoid: Collection[int]) -> list[int]:
+def ready(session: Session, avoid: Collection[int] = ()) -> list[int]:
     """The endpoints to ask in this round: trusted ones whose Retry-After is over."""
     trusted = [i for i in session.order if not session.endpoints[i].distrusted]
     wanted = [i for i in trusted if i not in avoid] or trusted
@@ -224,6 +255,7 @@ def ask_seats(
     seats: int,
     rounds: int | None = None,
     confirmed_by: int = 1,
+    ahead: Mapping[int, Sent] | None = None,
 ) -> Flow[list[Checked[T]]]:
     """Ask nodes in `seats` different data centers at once, and others in place of silent ones.
 
@@ -235,6 +267,7 @@ def ask_seats(
         seats: the number of data centers.
         rounds: stop after this many and return the answers so far; None: try until the deadline.
         confirmed_by: the number of data centers whose refusal ends the call; two for the token.
+        ahead: by endpoint, this request if it is under way already.
 
     Raises:
         VaultError: a node refused.
@@ -243,18 +276,21 @@ def ask_seats(
 
     """
     answers: dict[int, Checked[T]] = {}
+    unused = dict(ahead or {})
     refusals: list[Checked[Refusal]] = []
     for number, wait in enumerate(_waits(), start=1):
         yield from discover(session, 1)
         asked: set[int] = set()
         while chosen := _one_per_seat(session, answers, asked, seats - len(answers)):
             asked.update(chosen)
-            checked = yield from _ask_at_once(
-                session, request, chosen, kind, check, refusals, confirmed_by=confirmed_by
-            )
-            for each in checked:
-                if each.seat is not None and all(map(each.is_independent_of, answers.values())):
-                    answers[each.seat] = each
+            for reply, receipt in (yield from _send_at_once(session, request, chosen, unused)):
+                answer = session.record_reply(reply, request)
+                if isinstance(answer, Refusal):
+                    _raise_if_confirmed(session, refusals, answer, confirmed_by)
+                elif answer is not None:
+                    each = session.check(answer, kind, check, receipt)
+                    if each.seat is not None and all(map(each.is_independent_of, answers.values())):
+                        answers[each.seat] = each
         if len(answers) >= seats or number == rounds:
             _check_tables(session, list(answers.values()))
             return list(answers.values())
@@ -264,31 +300,28 @@ def ask_seats(
     raise AssertionError("_waits() never ends")  # pragma: no cover
 
 
-def _ask_at_once(
-    session: Session,
-    request: Request,
-    endpoints: list[int],
-    kind: type[T],
-    check: Callable[[T, str], None] | None,
-    refusals: list[Checked[Refusal]],
-    *,
-    confirmed_by: int,
-) -> Flow[list[Checked[T]]]:
-    """Their answers; raises a refusal once it is confirmed."""
-    receipt = session.state.receipt
-    replies: list[Reply] = yield Send(request, tuple(endpoints), len(endpoints))
-    checked: list[Checked[T]] = []
-    for reply in replies:
-        answer = session.record_reply(reply, request)
-        if isinstance(answer, Refusal):
-            _add_refusal(session, refusals, answer)
-            of_token = answer.code in ABOUT_THE_TOKEN
-            if session.refused_by > 1 if of_token else session.refused_by >= confirmed_by:
-                raise answer.error
-            session.ask_last(reply.endpoint)
-        elif answer is not None:
-            checked.append(session.check(answer, kind, check, receipt))
-    return checked
+def _send_at_once(
+    session: Session, request: Request, endpoints: list[int], ahead: dict[int, Sent]
+) -> Flow[list[tuple[Reply, Receipt | None]]]:
+    """All their replies, each with the receipt that was known when its request left."""
+    found: list[tuple[Reply, Receipt | None]] = []
+    if rest := tuple(each for each in endpoints if each not in ahead):
+        receipt = session.state.receipt
+        replies: list[Reply] = yield Send(request, rest, len(rest))
+        found += [(reply, receipt) for reply in replies]
+    for sent in [ahead.pop(each) for each in endpoints if each in ahead]:
+        replies = yield Join(sent.handle)
+        found += [(reply, sent.receipt) for reply in replies]
+    return found
+
+
+def _raise_if_confirmed(
+    session: Session, refusals: list[Checked[Refusal]], refusal: Refusal, confirmed_by: int
+) -> None:
+    _add_refusal(session, refusals, refusal)
+    if session.refused_by >= (2 if refusal.code in ABOUT_THE_TOKEN else confirmed_by):
+        raise refusal.error
+    session.ask_last(refusal.answer.endpoint)
 
 
 def _one_per_seat(
@@ -298,8 +331,8 @@ def _one_per_seat(
     chosen: dict[int, int] = {}
     for index in session.order:
         each = session.endpoints[index]
-        ready = each.info is not None and each.retry_at <= session.now and index not in asked
-        if ready and each.seat is not None and each.seat not in {*answered, *chosen}:
+        usable = each.info is not None and each.retry_at <= session.now and index not in asked
+        if usable and each.seat is not None and each.seat not in {*answered, *chosen}:
             chosen[each.seat] = index
     return list(chosen.values())[:count]
 

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Final, Literal
 from msgspec import UNSET
 
 from quorumvault._agreement import confirm_restore
-from quorumvault._effects import Flow, Request
-from quorumvault._failover import GET_RECORD, ask, discover
+from quorumvault._effects import Answer, Flow, Join, Reply, Request
+from quorumvault._failover import GET_RECORD, Sent, ask, discover
 from quorumvault._state import Restore
 from quorumvault.errors import Conflict, Refused, Unavailable, extend
 from quorumvault_engines.api import MOVED, DeletionAnswer, RecordAnswer
@@ -70,6 +70,21 @@ def status(session: Session) -> Flow[RecordStatus]:
     record = (yield from ask(session, GET_RECORD, RecordAnswer)).value
     yield from confirm_restore(session)
     return describe(session, record)
+
+
+def status_since(session: Session, era: int, ahead: Sent) -> Flow[RecordStatus]:
+    """The record in this era or a later one; a read that was sent ahead counts only in this era.
+
+    In one era no other registration can become active.
+    """
+    replies: list[Reply] = yield Join(ahead.handle)
+    for reply in replies:
+        if isinstance(answer := session.record_reply(reply, GET_RECORD), Answer):
+            record = session.check(answer, RecordAnswer, None, ahead.receipt).value
+            if record.era == era:
+                yield from confirm_restore(session)
+                return describe(session, record)
+    return (yield from status(session))
 
 
 def describe(session: Session, record: RecordAnswer) -> RecordStatus:

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from quorumvault import _attempt, _open_attempts, _record
+from quorumvault._era_check import OvertakenError
 from quorumvault._failover import GET_RECORD, ask_seats, discover, sleep
 from quorumvault.errors import (
     Conflict,
@@ -182,7 +183,7 @@ def _prove_until_first(session: Session, password: bytes) -> Flow[bytes]:
         started, signed = session.now, None
         try:
             return (yield from _finish_within_grace(session, password))
-        except _attempt.OvertakenError:
+        except OvertakenError:
             pass
         except Superseded:
             signed = session.state.attempt.opened if session.state.attempt else None

@@ -4,9 +4,10 @@ The order:
 
 1. three data centers evaluate the same blinded password and must answer the same
 2. the client derives the keys, seals, and saves the finished requests in the state file
-3. the registration is stored, as pending; three data centers return a hash of the data that they
-keep
-4. it is activated, which deletes the old one; three data centers are compared again
+3. three data centers store it, as pending, and return a hash of the data that they keep
+4. three data centers activate it, which deletes the old one, and return the hash again
+
+If an answer of step 3 or 4 is missing or has no hash, the record is read at three data centers.
 
 Before step 3 the vault keeps nothing, so a kill costs nothing. After that only the saved bytes are
 sent again. A password is never registered a second time unless the user asks for it: each new
@@ -18,14 +19,24 @@ from __future__ import annotations
 import contextlib
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from msgspec import UNSET
 
 from quorumvault import _record, _sealing
 from quorumvault._agreement import confirm_restore
 from quorumvault._effects import Flow, Request, compute
-from quorumvault._failover import GET_RECORD, ask, ask_seats, discover, known_seats
+from quorumvault._failover import (
+    GET_RECORD,
+    Sent,
+    ask,
+    ask_seats,
+    discover,
+    discover_and_send,
+    known_seats,
+    ready,
+    send_ahead,
+)
 from quorumvault._sealing import random_key
 from quorumvault._session import log
 from quorumvault._state import OpenRegistration, Unconfirmed, key_digest
@@ -80,6 +91,8 @@ COMPARE_ROUNDS: Final = 3
 MIN_COMPARED_SEATS: Final = 2
 """Data centers that must confirm the new registration before the old one is deleted."""
 
+Stored = TypeVar("Stored", RegistrationAnswer, ActivationAnswer)
+
 
 @dataclass(frozen=True, slots=True)
 class Registered:
@@ -104,12 +117,16 @@ class Registered:
 
 def prepare(session: Session) -> Flow[None]:
     """Check that a registration can begin."""
+    _refuse_unfinished(session)
+    yield from discover(session, THRESHOLD_SEATS)
+
+
+def _refuse_unfinished(session: Session) -> None:
     if session.state.has_open_registration:
         raise Unfinished(
             "the state file holds an interrupted registration: resume it (its key is then active;"
             " recover shows it) or abandon it"
         )
-    yield from discover(session, THRESHOLD_SEATS)
 
 
 def check_replaceable(
@@ -160,19 +177,18 @@ def seal(
         VaultError: see errors.py; nothing that was active is touched before activation.
 
     """
-    yield from prepare(session)
+    _refuse_unfinished(session)
     seed = random_key()
     client_state, request = opaque_registration_start(password)
     start = RegistrationStartBody(Element(request), ProofKey(ed25519_public_key(seed)))
-    starts = yield from _start(session, start)
+    post = Request("POST", "/v1/registrations", encode(start))
+    ahead = yield from discover_and_send(session, post, THRESHOLD_SEATS)
+    read = None if replace else (yield from send_ahead(session, GET_RECORD, ready(session)[:1]))
+    starts = yield from _start(session, start, post, ahead)
     started, who = starts[0].value, session.name_of(starts[0].endpoint)
     # The start has fixed the era, so a key that is activated after these checks makes ours stale.
     if first and _record.was_used(started.era):
         raise Conflict("another device has just registered in the new vault; start the call again")
-    if not replace:
-        active = yield from _record.status(session)
-        check_replaceable(session, active, backup_key, only_own=only_own, if_absent=if_absent)
-    backup_key = backup_key or random_key()
 
     def derive() -> tuple[bytes, bytes, bytes]:
         return opaque_registration_finish(
@@ -188,6 +204,10 @@ def seal(
         raise Tampered("the vault's registration response is no group element") from error
     if server_key != session.opaque_public_key:
         raise Tampered("the registration came with another OPAQUE public key than the pinned one")
+    if read is not None:
+        active = yield from _record.status_since(session, started.era, read)
+        check_replaceable(session, active, backup_key, only_own=only_own, if_absent=if_absent)
+    backup_key = backup_key or random_key()
     session.pin(started.record_id, who)
     new_id = started.registration_id
     body = RegistrationBody(
@@ -230,7 +250,7 @@ def abandon(session: Session) -> Flow[bool]:
 
 
 def _start(
-    session: Session, start: RegistrationStartBody
+    session: Session, start: RegistrationStartBody, request: Request, ahead: dict[int, Sent]
 ) -> Flow[list[Checked[RegistrationStartAnswer]]]:
     """Have three data centers evaluate the blinded password; repeat once if only the era differs.
 
@@ -248,10 +268,9 @@ def _start(
         if answer.response[32:] != session.opaque_public_key:
             raise Tampered(f"{who} answered with another OPAQUE public key")
 
-    request = Request("POST", "/v1/registrations", encode(start))
-    for _ in range(2):
+    for sent in (ahead, None):
         starts = yield from ask_seats(
-            session, request, RegistrationStartAnswer, check, seats=THRESHOLD_SEATS
+            session, request, RegistrationStartAnswer, check, seats=THRESHOLD_SEATS, ahead=sent
         )
         if len({each.value.record_id for each in starts}) > 1:
             raise Tampered("three data centers name different records for this account")
@@ -288,8 +307,7 @@ def unfinished(session: Session) -> Iterator[None]:
 def finish(session: Session, new: OpenRegistration, backup_key: bytes | None) -> Flow[Registered]:
     """Store, compare, activate and compare a registration that is in the state file."""
     with unfinished(session):
-        yield from _store_and_activate(session, new)
-        doubts = yield from _compare(session, new, active=True)
+        doubts = yield from _store_and_activate(session, new)
     if not new.verified:
         doubts.append(
             "fewer than four data centers took part in the start, so that a faulty one could not"
@@ -305,11 +323,13 @@ def finish(session: Session, new: OpenRegistration, backup_key: bytes | None) ->
     return Registered(bytes(new.registration_id), backup_key, not doubts, tuple(doubts))
 
 
-def store(session: Session, new: OpenRegistration) -> Flow[bool]:
-    """Store the registration as pending; true if an earlier run has activated it already."""
-    put = Request("PUT", _path(new), bytes(new.put_body))
-    stored = yield from ask(session, put, RegistrationAnswer, partial(_check_id, new))
-    return stored.value.state == "active"
+def store(session: Session, new: OpenRegistration) -> Flow[None]:
+    """Store the registration as pending, at any node."""
+    yield from ask(session, _put(new), RegistrationAnswer, partial(_check_id, new))
+
+
+def _put(new: OpenRegistration) -> Request:
+    return Request("PUT", _path(new), bytes(new.put_body))
 
 
 def _path(new: OpenRegistration) -> str:
@@ -323,11 +343,13 @@ def _check_id(
         raise Tampered(f"{who} answered for another registration")
 
 
-def _store_and_activate(session: Session, new: OpenRegistration) -> Flow[None]:
-    if (yield from store(session, new)):
-        return
+def _store_and_activate(session: Session, new: OpenRegistration) -> Flow[list[str]]:
+    """Returns the doubts of the comparison after the activation."""
+    stored = yield from _send_to_three(session, new, _put(new), RegistrationAnswer)
+    if all(each.value.state == "active" for each in stored):  # by an earlier run
+        return (yield from _confirm(session, new, stored, active=True))
     yield from confirm_restore(session)  # while the restored registration is still the active one
-    doubts = yield from _compare(session, new, active=False)
+    doubts = yield from _confirm(session, new, stored, active=False)
     if len(doubts) > THRESHOLD_SEATS - MIN_COMPARED_SEATS:
         raise Unavailable(
             f"the pending registration could not be compared: {'; '.join(doubts)}",
@@ -335,7 +357,40 @@ def _store_and_activate(session: Session, new: OpenRegistration) -> Flow[None]:
             charged="no",
         )
     activate = Request("POST", f"{_path(new)}/activation", bytes(new.activation_body))
-    yield from ask(session, activate, ActivationAnswer, partial(_check_id, new))
+    activated = yield from _send_to_three(session, new, activate, ActivationAnswer)
+    return (yield from _confirm(session, new, activated, active=True))
+
+
+def _send_to_three(
+    session: Session, new: OpenRegistration, request: Request, kind: type[Stored]
+) -> Flow[list[Checked[Stored]]]:
+    """The answers of one to three data centers.
+
+    While any node accepts the request, refusals decide nothing: the comparison shows their cause.
+    """
+    check, never = partial(_check_id, new), len(session.endpoints) + 1
+    answers = yield from ask_seats(
+        session, request, kind, check, seats=THRESHOLD_SEATS, rounds=2, confirmed_by=never
+    )
+    return answers or [(yield from ask(session, request, kind, check))]
+
+
+def _confirm(
+    session: Session, new: OpenRegistration, answers: list[Checked[Stored]], *, active: bool
+) -> Flow[list[str]]:
+    """As `_compare`, which is not needed if three answers show the content."""
+    shown = [each for each in answers if each.value.content is not UNSET]
+    for each in shown:
+        if each.value.content != new.content:
+            raise _other_data(session.name_of(each.endpoint), active=active)
+    if len(shown) >= THRESHOLD_SEATS:
+        return []
+    return (yield from _compare(session, new, active=active))
+
+
+def _other_data(who: str, *, active: bool) -> Tampered:
+    result = "the new key must not be relied on" if active else "it was not activated"
+    return Tampered(f"{who} stores other data than this client sent; {result}")
 
 
 def _compare(session: Session, new: OpenRegistration, *, active: bool) -> Flow[list[str]]:
@@ -372,10 +427,7 @@ def _compare(session: Session, new: OpenRegistration, *, active: bool) -> Flow[l
         if kept is UNSET:
             doubts.append(f"{who} could not open what it keeps (its HSM is away)")
         elif kept != new.content:
-            raise Tampered(
-                f"{who} stores other data than this client sent; "
-                + ("the new key must not be relied on" if active else "it was not activated")
-            )
+            raise _other_data(who, active=active)
     if len(others) > 1:
         raise Superseded(
             f"{' and '.join(others)} keep another registration now; if no other device of yours"

@@ -4,22 +4,24 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 import functools
 import os
 import random
 import time
 from concurrent.futures import ThreadPoolExecutor
-from typing import TYPE_CHECKING, Final, TypeVar, assert_never
+from typing import TYPE_CHECKING, Final, TypeVar, assert_never, cast
 from uuid import uuid4
 
 from quorumvault._background import in_thread
 from quorumvault._effects import (
     Answer,
     AtPrevious,
+    Begin,
     Compute,
-    ComputeAndSend,
     Effect,
     Flow,
+    Join,
     NoAnswer,
     Reply,
     Request,
@@ -32,6 +34,8 @@ from quorumvault._token import Token, get_token
 from quorumvault.errors import StateFileError
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from quorumvault._state import State, StateFile
     from quorumvault._transport import Transport
 
@@ -39,6 +43,7 @@ JITTER: Final = 0.5
 """Largest random fraction that is added to a pause, so that clients do not retry in step."""
 
 T = TypeVar("T")
+Sending = asyncio.Task[list[Reply]]
 
 
 @functools.cache
@@ -49,6 +54,16 @@ def _threads(pid: int) -> ThreadPoolExecutor:
 
 async def _compute(effect: Compute) -> object:
     return await asyncio.get_running_loop().run_in_executor(_threads(os.getpid()), effect.run)
+
+
+async def _cancel(tasks: Sequence[asyncio.Task[T]]) -> None:
+    for task in tasks:
+        task.cancel()
+    await asyncio.gather(*tasks, return_exceptions=True)
+
+
+def _has_status(reply: Reply, status: int) -> bool:
+    return isinstance(reply, Answer) and reply.status == status
 
 
 class FlowRunner:
@@ -68,7 +83,9 @@ class FlowRunner:
         self._token_source = token
         self._token: str | None = None
         self._may_renew = callable(token)
+        self._token_lock = asyncio.Lock()
         self._previous = previous
+        self._begun: list[Sending] = [] if previous is None else previous._begun  # noqa: SLF001
         self.request_id: str = uuid4().hex if previous is None else previous.request_id
 
     async def run(self, flow: Flow[T]) -> T:
@@ -87,15 +104,16 @@ class FlowRunner:
             return value
         finally:
             flow.close()
+            await _cancel(self._begun)
 
     async def _perform(self, effect: Effect) -> object:
         match effect:
             case Send():
-                return await self._send(effect)
+                return await self._send(effect, self._deadline)
             case Compute():
                 return await _compute(effect)
-            case ComputeAndSend():
-                return await self._compute_and_send(effect)
+            case Begin() | Join():
+                return await self._perform_ahead(effect)
             case Save():
                 await self._save(effect)
                 return None
@@ -136,18 +154,18 @@ class FlowRunner:
     async def _write(self, state: State) -> None:
         await in_thread(lambda: self._store.save(state))
 
-    async def _headers(self, request: Request) -> dict[str, str] | None:
+    async def _headers(self, request: Request, deadline: float) -> dict[str, str] | None:
         """None if the token function has used up the time."""
         headers = {"X-Request-Id": self.request_id}
         if not request.token:
             return headers
         if self._token is None:
-            if time.monotonic() >= self._deadline:
+            if time.monotonic() >= deadline:
                 return None
-            limit = asyncio.timeout(self._deadline - time.monotonic())
+            limit = asyncio.timeout(deadline - time.monotonic())
             try:
-                async with limit:
-                    self._token = await get_token(self._token_source)
+                async with limit, self._token_lock:
+                    self._token = self._token or await get_token(self._token_source)
             except TimeoutError:
                 if not limit.expired():
                     raise
@@ -161,30 +179,34 @@ class FlowRunner:
         await asyncio.sleep(wait)
         return time.monotonic()
 
-    async def _compute_and_send(self, both: ComputeAndSend) -> tuple[object, list[Reply]]:
-        sending = asyncio.ensure_future(self._send(both.send))
-        try:
-            return await _compute(both.compute), await sending
-        finally:
-            sending.cancel()
-            await asyncio.gather(sending, return_exceptions=True)
+    async def _perform_ahead(self, effect: Begin | Join) -> object:
+        if isinstance(effect, Join):
+            return await cast("Sending", effect.handle)
+        await self._headers(effect.send.request, self._deadline)  # the token function may raise
+        self._begun.append(asyncio.create_task(self._send(effect.send, self._deadline)))
+        return self._begun[-1]
 
-    async def _send(self, send: Send) -> list[Reply]:
-        replies = await self._send_once(send)
-        refused = any(isinstance(each, Answer) and each.status == 401 for each in replies)
-        if refused and self._may_renew:  # the token may have expired during this call
+    async def _send(self, send: Send, deadline: float) -> list[Reply]:
+        is_first_token = self._may_renew
+        replies = await self._send_once(send, deadline)
+        good = {each.endpoint: each for each in replies if _has_status(each, 200)}
+        refused = len(good) < send.enough and any(_has_status(each, 401) for each in replies)
+        if not (refused and is_first_token):
+            return replies
+        if self._may_renew:  # the token may have expired during this call
             self._token, self._may_renew = None, False
-            return await self._send_once(send)
-        return replies
+        rest = tuple(each for each in send.endpoints if each not in good)
+        again = dataclasses.replace(send, endpoints=rest, enough=send.enough - len(good))
+        return [*good.values(), *await self._send_once(again, deadline)]
 
-    async def _send_once(self, send: Send) -> list[Reply]:
-        headers = await self._headers(send.request)
+    async def _send_once(self, send: Send, deadline: float) -> list[Reply]:
+        headers = await self._headers(send.request, deadline)
         if headers is None:
             detail = "no time was left to get the token"
             return [
                 NoAnswer(each, detail, time.monotonic(), timeout=True) for each in send.endpoints
             ]
-        left, request = self._deadline - time.monotonic(), send.request
+        left, request = deadline - time.monotonic(), send.request
         timeout_s = min(left * request.deadline_part, request.timeout_s)
         tasks = [
             asyncio.ensure_future(self._transport.send(each, request, timeout_s, headers))
@@ -194,11 +216,8 @@ class FlowRunner:
         try:
             for done in asyncio.as_completed(tasks):
                 replies.append(await done)
-                good = sum(isinstance(each, Answer) and each.status == 200 for each in replies)
-                if good >= send.enough:
+                if sum(_has_status(each, 200) for each in replies) >= send.enough:
                     break
         finally:
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+            await _cancel(tasks)
         return replies

@@ -77,6 +77,11 @@ class EndpointState:
     distrusted: bool = False
     wrong_node: bool = False
 
+    @property
+    def node(self) -> int | None:
+        """The node that has answered at this endpoint, or else the pinned one."""
+        return self.endpoint.node if self.info is None else self.info.node
+
 
 @dataclass(frozen=True, slots=True)
 class Checked(Generic[T]):
@@ -135,6 +140,8 @@ class Session:
         self.endpoints = [EndpointState(each, seat=each.seat) for each in endpoints]
         self.order = list(range(len(endpoints)))
         """Indexes into `endpoints`, the nearest first."""
+        self.witness: int | None = None
+        """The endpoint that was the first to confirm an era last time."""
         self.hazmat_identity_ksf = hazmat_identity_ksf
         self.begin(state)
         self.now = 0.0

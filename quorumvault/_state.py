@@ -14,7 +14,8 @@ from __future__ import annotations
 
 import contextlib
 import hmac
-from typing import TYPE_CHECKING, Final, cast
+import json
+from typing import TYPE_CHECKING, Any, Final, cast
 from uuid import UUID  # noqa: TC003 - msgspec reads the annotations
 
 from msgspec import UNSET, Struct, UnsetType
@@ -58,6 +59,8 @@ class OpenAttempt(Struct, frozen=True, forbid_unknown_fields=True):
     client_state: Binary
     charged: Charged
     opened: Opened | None = None
+    disputed: bool | UnsetType = UNSET
+    """A witness has named another era, so the attempt is not signed without a confirmation."""
 
 
 class OpenRegistration(Struct, frozen=True, forbid_unknown_fields=True):
@@ -157,6 +160,35 @@ def key_digest(registration_id: bytes, backup_key: bytes) -> Bytes32:
     return Bytes32(hmac.digest(backup_key, b"quorumvault recovered" + registration_id, "sha256"))
 
 
+_DISPUTED: Final = "attempt_disputed"
+
+
+def _encode_state(state: State) -> bytes:
+    """The stored form, which has `OpenAttempt.disputed` as a field of the receipt.
+
+    Earlier releases refuse unknown fields everywhere else. A disputed attempt has been answered,
+    so there is a receipt.
+    """
+    fields = decode(dict[str, Any], encode(state))
+    for each in (fields, fields.get("previous", {})):
+        if each.get("attempt") and each["attempt"].pop("disputed", False):
+            each["receipt"][_DISPUTED] = True
+    return json.dumps(fields, separators=(",", ":")).encode()
+
+
+def _decode_state(text: bytes) -> State:
+    """The reverse of `_encode_state`; raises ValueError."""
+
+    def with_dispute(state: State, fields: dict[str, Any]) -> State:
+        if state.previous:
+            state = replace(state, previous=with_dispute(state.previous, fields["previous"]))
+        if state.attempt and state.receipt and fields["receipt"].get(_DISPUTED):
+            return replace(state, attempt=replace(state.attempt, disputed=True))
+        return state
+
+    return with_dispute(decode(State, text), decode(dict[str, Any], text))
+
+
 class _Version(Struct):
     format: int
 
@@ -220,7 +252,7 @@ class StateFile:
         try:
             version = decode(_Version, text).format
             if version == FORMAT:
-                return decode(State, text)
+                return _decode_state(text)
         except (ValueError, RecursionError) as error:
             # Leave out the decoder's message, which may quote secrets from the file.
             raise StateFileError(
@@ -239,7 +271,7 @@ class StateFile:
 
         """
         if self.durable:
-            self._write(encode(state))
+            self._write(_encode_state(state))
         else:
             self._memory = state
 

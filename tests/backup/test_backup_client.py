@@ -363,10 +363,7 @@ def test_an_operation_with_a_lying_vault_can_be_abandoned(world):
 
     def lie(call, answer):
         reply = answer()
-        if call.path == "/v1/record" and "pending" in reply.json() and reply.json()["pending"]:
-            pending = {**reply.json()["pending"], "content": "A" * 43}
-            return reply.but(pending=pending)
-        return reply
+        return reply.but(content="A" * 43) if call.step == "put" else reply
 
     world.vault.interfere = lie
     with pytest.raises(vault_errors.Tampered):
@@ -383,7 +380,7 @@ def test_a_new_key_that_the_vault_already_has_cannot_be_abandoned(world):
 
     def lie(call, answer):
         reply = answer()
-        if call.path == "/v1/record" and call.node == 2 and not reply.json()["pending"]:
+        if call.node == 2 and reply.json().get("state") == "active":
             return reply.but(content="A" * 43)
         return reply
 

@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import json
+from uuid import uuid4
 
 import pytest
 
 from chaos.conformance.vault import HonestVault
 from chaos.conformance.wire import Reply, problem
 from quorumvault import errors
-from tests.support.sdk.client import Client
+from quorumvault._move import Mover
+from quorumvault._recovery import Guess, recover
+from quorumvault._state import State
+from quorumvault_engines.api import decode
+from tests.support.sdk.client import Client, Killed
 
 KEY = b"K" * 32
 
@@ -27,7 +32,7 @@ def proofs(vault):
 
 
 def looks(vault):
-    return [c for c in vault.calls if c.path == "/v1/record"]
+    return [c for c in vault.calls if c.step in {"era", "record"}]
 
 
 def owned(node, path, **lie):
@@ -61,7 +66,7 @@ def test_a_proof_is_not_signed_for_an_era_that_another_data_center_does_not_know
 
 
 def test_no_proof_is_signed_for_an_era_that_is_over_at_another_data_center(vault, tmp_path):
-    other, once = Client(vault, None), []
+    other, once, vault.old_nodes = Client(vault, None), [], {1, 2, 3, 4, 5}
 
     def overtaken(call, answer):
         reply = answer()
@@ -86,6 +91,7 @@ def test_the_era_is_looked_up_once_in_another_data_center_and_costs_no_guess(
     (look,) = looks(vault)
     (attempt,) = [c for c in vault.calls if c.path == "/v1/attempts"]
     assert look.node != attempt.node
+    assert [c.step for c in vault.calls] == ["vault", "era", "attempt", "proof"]
     assert len(vault.evaluated) == 1
 
 
@@ -122,6 +128,109 @@ def test_a_signed_proof_is_repeated_without_looking_up_the_era_again(vault, tmp_
     vault.calls.clear()
     assert phone.recover(b"right") == KEY
     assert looks(vault) == []
+
+
+@pytest.mark.parametrize("pinned", [True, False])
+@pytest.mark.parametrize("why", ["behind", "old", "other registration"])
+def test_a_witness_that_does_not_confirm_is_the_first_to_be_asked_for_the_record(
+    vault, tmp_path, pinned, why
+):
+    def only_node_3(call, answer):
+        if call.step != "era":
+            return answer()
+        if call.node != 3:
+            return problem(503, "hsm-unavailable")
+        if why == "old":
+            return problem(404, "not-found")
+        return answer().but(**{"era": 0} if why == "behind" else {"registration_id": bytes(32)})
+
+    vault.interfere = only_node_3
+    assert Client(vault, tmp_path / "s", pinned=pinned).recover(b"right") == KEY
+    assert [c.node for c in vault.calls if c.step == "record"] == [3]
+
+
+def test_a_node_that_refuses_to_name_its_era_is_still_asked_for_the_record(vault, tmp_path):
+    liar = owned(5, "/v1/attempts", era=vault.era + 1)
+    in_doubt = problem(503, "hsm-unavailable", retry_after=5)
+    vault.interfere = lambda call, answer: in_doubt if call.step == "era" else liar(call, answer)
+    with pytest.raises(errors.Tampered, match="era"):
+        Client(vault, tmp_path / "s", nodes=(5, 1)).recover(b"right")
+
+
+@pytest.mark.parametrize("pinned", [True, False])
+@pytest.mark.parametrize("cause", ["failover", "verify"])
+def test_a_witness_that_goes_on_to_answer_the_attempt_does_not_confirm_itself(
+    vault, tmp_path, pinned, cause
+):
+    def interfere(call, answer):
+        if call.node == 2 and call.step in {"era", "attempt"}:
+            return answer().but(era=vault.era + 1)
+        if call.node == 1 and call.step == "attempt":
+            return None if cause == "failover" else answer().but(ke2=bytes(320))
+        return answer()
+
+    vault.interfere = interfere
+    with pytest.raises(errors.Tampered, match="era"):
+        Client(vault, tmp_path / "s", pinned=pinned).recover(b"right")
+    assert looks(vault)[0].node == 2
+    assert proofs(vault) == []
+
+
+def test_a_second_node_of_the_same_data_center_is_no_witness(vault, tmp_path):
+    def interfere(call, answer):
+        if call.node in {1, 2} and call.step == "vault":
+            rows = answer().json()["nodes"]
+            return answer().but(nodes=[r | {"seat": 1} if r["id"] == 2 else r for r in rows])
+        return answer().but(era=vault.era + 1) if call.node in {1, 2} else answer()
+
+    vault.interfere = interfere
+    with pytest.raises(errors.Tampered, match="era"):
+        Client(vault, tmp_path / "s").recover(b"right")
+    assert proofs(vault) == []
+
+
+def cut_off_after_one_read(vault, *, kill=False):
+    """Node 1 names a future era, and the others are silent once one of them has named the era."""
+
+    def interfere(call, answer):
+        if call.node == 1:
+            return answer().but(era=vault.era + 1) if call.step == "attempt" else answer()
+        if not any(c.reply and c.reply.status == 200 for c in looks(vault)):
+            return answer()
+        if kill:
+            raise Killed
+        return None
+
+    vault.interfere = interfere
+
+
+@pytest.mark.parametrize("end", [errors.Unavailable, Killed, errors.Tampered])
+def test_after_a_difference_no_call_signs_on_silence(vault, tmp_path, end):
+    phone = Client(vault, tmp_path / "s", pinned=True)
+    vault.old_nodes = {2, 3, 4, 5} if end is errors.Tampered else set()
+    cut_off_after_one_read(vault, kill=end is Killed)
+    with pytest.raises(end):
+        phone.recover(b"right")
+    cut_off_after_one_read(vault)
+    with pytest.raises(errors.Unavailable, match="confirms the era") as caught:
+        phone.recover(b"right")
+    assert caught.value.charged == "yes"
+    assert proofs(vault) == []
+    vault.interfere = None
+    assert phone.recover(b"right") == KEY
+    assert len({c.body["ke1"] for c in vault.calls if c.step == "attempt"}) == 1
+    assert "disputed" not in phone.path.read_text()
+
+
+def test_a_difference_adds_no_field_that_an_earlier_release_refuses(vault, tmp_path):
+    phone = Client(vault, tmp_path / "s", previous=vault)
+    phone.vault = HonestVault(cluster_id=uuid4())
+    cut_off_after_one_read(vault)
+    vault.calls.clear()
+    with pytest.raises(errors.Unavailable):
+        phone.run(lambda s: Mover(s, s.previous).at_old(recover(s.previous, Guess(b"right"))))
+    assert phone.state.previous.attempt.disputed
+    assert not decode(State, phone.path.read_bytes()).previous.attempt.disputed
 
 
 # ---------------------------------------------------------------- one node at several addresses
@@ -290,7 +399,7 @@ def test_content_that_one_of_three_nodes_lies_about_is_never_confirmed(tmp_path)
 
     def no_content(call, answer):
         reply = answer()
-        if call.node != 2 or call.path != "/v1/record":
+        if call.node != 2 or call.step not in {"put", "activation", "record"}:
             return reply
         fields = {name: value for name, value in reply.json().items() if name != "content"}
         return Reply(200, json.dumps(fields).encode())

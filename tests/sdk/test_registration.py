@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 
 import pytest
@@ -25,6 +26,10 @@ def phone(vault, tmp_path):
     return Client(vault, tmp_path / "state.json")
 
 
+def steps(vault):
+    return [c.step for c in vault.calls]
+
+
 def starts(vault):
     return [c.node for c in vault.calls if c.method == "POST" and c.path == "/v1/registrations"]
 
@@ -36,19 +41,83 @@ def test_a_registered_key_comes_back_with_the_password_alone(vault, phone, tmp_p
     assert Client(vault, tmp_path / "new-phone.json").recover(b"right") == b"K" * 32
 
 
-def test_a_registration_starts_at_three_different_data_centers(vault, phone):
+def test_a_registration_starts_while_it_discovers_the_other_data_centers(vault, phone):
     phone.register()
-    assert len(starts(vault)) == 3
-    assert len(set(starts(vault))) == 3
+    assert steps(vault)[:8] == ["vault", *["start"] * 5, "vault", "vault"]
 
 
-def test_the_pending_content_is_compared_at_three_seats_before_and_after_activation(vault, phone):
+def test_a_client_that_knows_three_data_centers_starts_at_these_only(vault, phone):
     phone.register()
-    kinds = [(c.method, c.path.split("/")[-1]) for c in vault.calls]
-    activation = kinds.index(("POST", "activation"))
-    looks = [i for i, kind in enumerate(kinds) if kind == ("GET", "record")]
-    assert sum(i < activation for i in looks) == 3
-    assert sum(i > activation for i in looks) == 3
+    vault.calls.clear()
+    phone.change_password(b"right", b"new")
+    assert starts(vault) == [1, 2, 3]
+
+
+def test_the_answers_of_three_data_centers_are_the_comparison(vault, phone):
+    assert phone.register().confirmed
+    assert [(c.step, c.node) for c in vault.calls[8:]] == [
+        (step, node) for step in ("put", "activation") for node in (1, 2, 3)
+    ]
+
+
+@pytest.mark.parametrize("old_nodes", [{2}, {1, 2, 3, 4, 5}])
+def test_answers_without_content_are_followed_by_a_comparison_at_three(vault, phone, old_nodes):
+    vault.old_nodes = old_nodes
+    assert phone.register().confirmed
+    assert steps(vault)[8:] == [s for s in ("put", "record", "activation", "record") for _ in "123"]
+
+
+@pytest.mark.parametrize("answering", [{1}, {1, 2}])
+def test_the_signature_leaves_only_after_two_data_centers_have_shown_the_content(
+    vault, phone, answering
+):
+    def silent(call, answer):
+        return answer() if call.node in answering or call.step in {"vault", "start"} else None
+
+    vault.interfere = silent
+    with contextlib.suppress(errors.Unavailable):
+        assert not phone.register().confirmed
+    assert ("activation" in steps(vault)) == (len(answering) == 2)
+
+
+@pytest.mark.parametrize("liars", [{1}, {1, 2}])
+def test_nodes_that_store_other_data_and_confirm_ours_get_no_signature(vault, phone, liars):
+    def substitute(call, answer):
+        if call.node not in liars or call.step not in {"put", "record"}:
+            return answer()
+        ours = phone.state.registration
+        shown = {"registration_id": ours.registration_id, "content": ours.content}
+        if call.step == "record":
+            return answer().but(pending=shown)
+        call.body["wrapped_key"] = OTHER
+        return answer().but(**shown)
+
+    vault.interfere = substitute
+    with pytest.raises(errors.Tampered, match="other data"):
+        phone.register()
+    assert "activation" not in steps(vault)
+
+
+def test_a_status_from_before_the_start_does_not_permit_replacing_a_newer_key(vault, tmp_path):
+    other = Client(vault, tmp_path / "other")
+
+    def stale_status(call, answer):
+        if call.step != "record":
+            return answer()
+        vault.interfere = None
+        return nothing
+
+    nothing = vault.serve(1, "GET", "/v1/record", None)
+    other.register(b"theirs", b"T" * 32)
+    vault.interfere = stale_status
+    with pytest.raises(errors.AlreadyRegistered):
+        Client(vault, tmp_path / "s").register(replace=False)
+    assert other.recover(b"theirs") == b"T" * 32
+
+
+def test_a_status_of_the_era_of_the_start_is_not_read_again(vault, phone):
+    phone.register(replace=False)
+    assert steps(vault).count("record") == 1
 
 
 def test_a_key_of_any_allowed_length_comes_back(phone):
@@ -177,7 +246,7 @@ def test_the_start_is_repeated_if_only_the_era_differs(vault, phone):
 
     vault.interfere = at_node(3, "/v1/registrations", move_on)
     assert phone.register(b"new").confirmed
-    assert len(starts(vault)) == 9
+    assert len(starts(vault)) == 5 + 5 + 3
 
 
 def test_an_era_that_keeps_changing_is_a_conflict_and_nothing_is_stored(vault, phone):
@@ -195,8 +264,21 @@ def test_an_era_that_keeps_changing_is_a_conflict_and_nothing_is_stored(vault, p
     assert vault.record.pending is None
 
 
+@pytest.mark.parametrize("step", ["put", "activation"])
+def test_different_content_in_one_answer_raises_tampered(vault, phone, step):
+    def other_content(call, answer):
+        return answer().but(content=OTHER) if (call.node, call.step) == (3, step) else answer()
+
+    vault.interfere = other_content
+    with pytest.raises(errors.Tampered, match="other data"):
+        phone.register()
+    assert ("activation" in steps(vault)) == (step == "activation")
+
+
 @pytest.mark.parametrize("phase", ["before", "after"])
 def test_different_content_at_one_seat_raises_tampered(vault, phone, phase):
+    vault.old_nodes = {2}
+
     def other_content(_call, answer):
         reply = answer()
         fields = reply.json()
@@ -214,7 +296,7 @@ def test_different_content_at_one_seat_raises_tampered(vault, phone, phase):
 
 def test_a_replaced_pending_registration_is_superseded_and_never_activated(vault, phone, tmp_path):
     other = Client(vault, tmp_path / "other")
-    once = []
+    once, vault.old_nodes = [], {1}
 
     def other_device_first(_call, answer):
         if not once:
@@ -232,6 +314,8 @@ def test_a_replaced_pending_registration_is_superseded_and_never_activated(vault
 @pytest.mark.parametrize("phase", ["before", "after"])
 @pytest.mark.parametrize("lie", ["another", "none", "refusal"])
 def test_one_node_that_shows_another_registration_is_not_believed(vault, phone, phase, lie):
+    vault.old_nodes = {2}
+
     def lies(_call, answer):
         reply = answer()
         fields = reply.json()
@@ -261,8 +345,18 @@ def test_one_node_that_calls_the_registration_stale_is_not_believed(vault, phone
     assert phone.register().confirmed
 
 
-def test_an_interrupted_registration_blocks_another_until_resumed_or_abandoned(phone):
-    phone.kill_at, phone.kill_before = 4, False
+def kill_at_put(vault):
+    def kill(call, answer):
+        if call.step != "put":
+            return answer()
+        vault.interfere = None
+        raise Killed
+
+    vault.interfere = kill
+
+
+def test_an_interrupted_registration_blocks_another_until_resumed_or_abandoned(vault, phone):
+    kill_at_put(vault)
     with pytest.raises(Killed):
         phone.register(b"first", b"1" * 32)
     assert phone.state.registration is not None
@@ -368,7 +462,7 @@ def test_a_lost_message_at_any_step_is_repeated_elsewhere_and_counts_once(
 
 def test_an_interrupted_registration_that_is_outdated_is_dropped(vault, tmp_path):
     phone, other = Client(vault, tmp_path / "a"), Client(vault, tmp_path / "b")
-    phone.kill_at, phone.kill_before = 4, False
+    kill_at_put(vault)
     with pytest.raises(Killed):
         phone.register(b"mine")
     other.register(b"theirs", b"T" * 32)

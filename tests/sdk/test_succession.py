@@ -317,6 +317,10 @@ def test_the_old_copy_stays_until_an_unconfirmed_registration_has_been_recovered
 
 def test_a_node_that_only_pretends_to_activate_causes_no_deletion(both):
     lie(both.new, "activation", lambda true: true | true["pending"] | {"state": "active"})
+    pretend = both.new.interfere
+    both.new.interfere = lambda call, answer: (
+        None if call.step == "activation" and call.node != 1 else pretend(call, answer)
+    )
     assert both.phone.recover() == KEY
     assert both.holders() == ["old"]
 
@@ -358,7 +362,7 @@ def test_a_device_that_moves_the_key_of_another_does_not_own_it(both, killed):
 
 def test_a_first_attempt_from_before_the_update_is_continued(both):
     device = both.old_app()
-    both.kill_at(both.old, "record", lambda: device.recover(b"wrong"))
+    both.kill_at(both.old, "attempt", lambda: device.recover(b"wrong"))
     device.vault, device.previous = both.new, both.old
     with pytest.raises(errors.WrongPassword):
         device.recover(b"wrong")

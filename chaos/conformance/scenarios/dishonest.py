@@ -76,11 +76,12 @@ def _substituted_registration(trial: Trial) -> None:
     claims: dict[int, dict[str, bytes]] = {}
 
     def substitute(call: Call, answer: Answer) -> Reply:
-        if call.step == "put":
+        if call.step == "put" and (not claims or call.node in claims):
             parts = map(call.binary, ("record", "proof_box", "wrapped_key"))
             content = identifiers.content(call.path_id, *parts)
             claims[call.node] = {"registration_id": call.path_id, "content": content}
             call.body["wrapped_key"] = _flip(call.body["wrapped_key"])
+            return answer().but(content=content)
         if call.step == "record" and call.node in claims:
             return answer().but(pending=claims[call.node])
         return answer()

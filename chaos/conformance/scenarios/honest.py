@@ -39,12 +39,12 @@ def _register(trial: Trial) -> None:
     trial.register()
     steps = [call.step for call in trial.calls]
     put, activation = steps.index("put"), steps.index("activation")
-    for step, calls, what in (
-        ("start", trial.calls[:put], "sent the start to"),
-        ("record", trial.calls[put:activation], "compared the pending registration at"),
-        ("record", trial.calls[activation:], "compared the active registration at"),
+    for shown_by, calls, what in (
+        ({"start"}, trial.calls[:put], "sent the start to"),
+        ({"put", "record"}, trial.calls[put:activation], "compared the pending registration at"),
+        ({"activation", "record"}, trial.calls[activation:], "compared the active registration at"),
     ):
-        count = len({call.node for call in calls if call.step == step})
+        count = len({call.node for call in calls if call.step in shown_by})
         require(count >= THRESHOLD, f"it {what} {count} of the three data centers")
 
 
@@ -175,6 +175,7 @@ def _overtaken_start(trial: Trial) -> None:
 )
 def _overtaken_attempt(trial: Trial) -> None:
     trial.given_key()
+    trial.vault.old_nodes = set(SEATS)  # so the witness is asked after the attempt
     trial.after("attempt", lambda: trial.other.prove(trial.other.guess()))
     trial.task("recover", "ok")
 

@@ -105,6 +105,8 @@ def _lost(step: str, operation: Operation, trial: Trial) -> None:
         trial.given_key()
     elif operation == "delete":
         trial.register()
+    if step == "record":  # a client needs it only with nodes of an earlier release
+        trial.vault.old_nodes = set(SEATS)
     trial.fault(step, _lose)
     trial.task(operation, "ok")
     if operation == "register":
@@ -155,7 +157,7 @@ def kill_at(
 def _killed_registration(step: str, trial: Trial) -> None:
     kill_at(trial, step, "register")
     trial.task("resume", "ok", never="start")
-    require(trial.sent("record"), "it did not finish the saved registration")
+    require(trial.sent("put"), "it did not finish the saved registration")
     trial.other.expect_key(PASSWORD.encode(), trial.key)
 
 

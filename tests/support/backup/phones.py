@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 from chaos.conformance.vault import HonestVault
-from quorumvault._effects import Save, Send
+from quorumvault._effects import Begin, Save, Send
 from quorumvault._password import other_form, password_bytes
 from quorumvault.backup.client import Backup
 from quorumvault.backup.key import copies, replaced_keys
@@ -74,10 +74,9 @@ class MortalClient(Client):
     reaper: Reaper
 
     def _perform(self, effect, deadline):
-        if not isinstance(effect, Send | Save):
-            return super()._perform(effect, deadline)
-        name = "state" if isinstance(effect, Save) else effect.request.path
-        self.reaper.step(name)
+        step = effect.send if isinstance(effect, Begin) else effect
+        if isinstance(step, Send | Save):
+            self.reaper.step("state" if isinstance(step, Save) else step.request.path)
         return super()._perform(effect, deadline)
 
 

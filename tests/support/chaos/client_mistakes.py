@@ -76,6 +76,11 @@ ANY_URI = (
     "holder = _holder(certificate)",
     "return Holder(self.cluster_id, self.node, self.seat, self.node)",
 )
+COMPARES_AT_ONE = (
+    ("_registration._send_to_three", "THRESHOLD_SEATS", "1"),
+    ("_registration._compare", "THRESHOLD_SEATS", "1"),
+    ("_registration._confirm", "THRESHOLD_SEATS", "1"),
+)
 LOST = (
     "vault",
     "start",
@@ -95,12 +100,21 @@ MISTAKES = [
         ("_record.describe", "else record.guesses_remaining", "else 10"),
     ),
     ("status", "Authorization", ("_runner.FlowRunner._headers", "Bearer ", "")),
-    ("register", "start to 2 of", ("_registration._start", "THRESHOLD_SEATS", "2")),
-    ("register", "pending registration at 1", ("_registration._compare", "THRESHOLD_SEATS", "1")),
     (
         "register",
-        "active registration at 0",
-        ("_registration.finish", "yield from _compare(session, new, active=True)", "[]"),
+        "start to 2 of",
+        ("_registration._start", "THRESHOLD_SEATS", "2"),
+        ("_failover.discover_and_send", "< seats <=", "< 0 <="),
+    ),
+    ("register", "pending registration at 1", *COMPARES_AT_ONE),
+    (
+        "register",
+        "active registration at 1",
+        (
+            "_registration._store_and_activate",
+            "activated = ",
+            "yield from ask(session, activate, ActivationAnswer); return []; ",
+        ),
     ),
     (
         "register",
@@ -117,7 +131,7 @@ MISTAKES = [
     (
         "register",
         "is not a field",
-        ("_registration._start", "encode(start)", "encode(start).replace(b'_k', b'K')"),
+        ("_registration.seal", "encode(start)", "encode(start).replace(b'_k', b'K')"),
     ),
     ("recover", "does not verify", ("_attempt._sign", "seed, message", "seed, message[1:]")),
     ("recover", "`backup_key` is", ("_attempt._release", "return key", "return key[::-1]")),
@@ -126,7 +140,7 @@ MISTAKES = [
     ("delete", "`conflict`", ("_record.delete", "now.era", "0")),
     ("locked", "expected `locked`", misreads("locked", "NotRegistered")),
     ("new-password", "`already-registered`", forgets("registered")),
-    ("key-of-another-device", "PUT", never("_registration.seal", "not replace")),
+    ("key-of-another-device", "PUT", never("_registration.seal", "read is not None")),
     ("unknown-fields", "`unavailable`", gives_up("b'newer' in reply.body")),
     ("overtaken-start", "`tampered`", ("_registration._start", "each.value.era", "0")),
     ("overtaken-attempt", "`superseded`", ONE_ATTEMPT),
@@ -145,7 +159,7 @@ MISTAKES = [
     ("password-last-guesses", "2 new KE1", ("_recovery._try_forms", "LAST_GUESSES", "2")),
     ("two-down", "`unavailable`", ("_registration._start", "THRESHOLD_SEATS", "4")),
     ("busy", "expected `ok`", never("_session.Session.record_reply", "reply.status >= 500")),
-    ("slow-clock", "`token`", ("_failover._ask_at_once", "refused_by > 1", "refused_by > 0")),
+    ("slow-clock", "`token`", ("_failover._raise_if_confirmed", "2 if", "1 if")),
     ("expired-token", "expected `token`", misreads("token", "Refused")),
     *((f"lost-{step}", "`unavailable`", NO_RETRY) for step in LOST),
     ("killed-at-put", "no request reached", forgets("registration")),
@@ -153,13 +167,13 @@ MISTAKES = [
     ("killed-at-attempt", "1 new KE1", forgets("attempt")),
     ("killed-at-proof", "POST /v1/attempts", ("_attempt.finish", "opened=opened", "opened=None")),
     ("killed-with-typo", "`wrong-password`", ("_attempt.was_made_with", "False", "True")),
-    ("lying-era", "/proof", ("_era_check.is_current_era", "witness is None", "True")),
+    ("lying-era", "/proof", ("_era_check._agree", "return ", "return True or ")),
     (
         "substituted-registration",
         "/activation",
         never("_registration._compare", "kept != new.content"),
     ),
-    ("substituted-registration", "/activation", ("_registration._compare", "THRESHOLD_SEATS", "1")),
+    ("substituted-registration", "/activation", *COMPARES_AT_ONE),
     ("substituted-evaluation", "PUT", ("_registration._start", "each.value.response", "0")),
     ("lying-evaluation", "`wrong-password`", SAME_NODE),
     ("lying-locked", "`locked`", ("_failover.ask", ">= confirmed_by", ">= 1")),
@@ -214,7 +228,7 @@ MISTAKES = [
     (
         "sign-in-fast-clock",
         "`sign-in-required`",
-        ("_failover._ask_at_once", "in ABOUT_THE_TOKEN", "== 'token'"),
+        ("_failover._raise_if_confirmed", "in ABOUT_THE_TOKEN", "== 'token'"),
     ),
     (
         "password-in-context",

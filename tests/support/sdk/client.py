@@ -12,8 +12,9 @@ from quorumvault._call import run_call
 from quorumvault._effects import (
     Answer,
     AtPrevious,
+    Begin,
     Compute,
-    ComputeAndSend,
+    Join,
     NoAnswer,
     Save,
     Send,
@@ -138,9 +139,10 @@ class Client:
                     self.vault = current
             case Compute():
                 return effect.run()
-            case ComputeAndSend():
-                replies = self._perform(effect.send, deadline)
-                return self._perform(effect.compute, deadline), replies
+            case Begin():
+                return self._send_all(effect.send)
+            case Join():
+                return effect.handle
             case Save():
                 return self.store.save(effect.state)
             case Sleep():
