@@ -20,9 +20,9 @@ from node.config import tls_files
 from node.config.files import ConfigError
 from quorumvault.admin.certs import key_pair
 from quorumvault.admin.directory import save_directory
+from quorumvault.admin.errors import ConflictError
 from quorumvault.admin.members import new_node
 from quorumvault.admin.members.plan import change_of
-from quorumvault.cli.exits import Failure
 from quorumvault.cli.vault_access import _default_state
 from quorumvault_engines.inputs.keys import read_certificates
 from tests.support.admin.directory_commands import (
@@ -168,7 +168,7 @@ def test_the_client_facing_node_id_is_kept_only_on_request_and_needs_its_certifi
 
 def test_the_client_facing_node_id_must_be_of_the_same_seat_and_needs_a_finalized_vault(created):
     cluster = created[1].cluster
-    with pytest.raises(Failure, match="finalize"):
+    with pytest.raises(ConflictError, match="finalize"):
         change_of(cluster_file.at_level(cluster, 1), 3, None, {}, keep_client_id=True)
     other_seat = msgspec.structs.replace(cluster.node(3), id=6, known_as=2)
     with pytest.raises(cluster_file.ClusterFileError, match="a retired node of seat 3"):
