@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import signal
+import socket
 import subprocess
 import sys
 
@@ -20,6 +21,7 @@ from quorumvault.cli.probe import output
 from quorumvault.connection import load
 from quorumvault.errors import Denied, Unavailable
 from tests.support.sdk.served_vault import skip_pauses
+from tests.support.waiting import wait_until
 
 
 class Prober:
@@ -249,3 +251,26 @@ def test_an_unknown_node_is_refused_instead_of_passing_without_a_request(prober)
     failure = prober.run("--node", "9").exception
     assert failure.exit_code == Exit.USAGE
     assert "has the nodes 1, 2, 3, 4, 5" in str(failure)
+
+
+@pytest.mark.slow
+def test_the_exporter_prints_a_line_only_when_the_outcome_changes(prober):
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        address = f"127.0.0.1:{free.getsockname()[1]}"
+    with subprocess.Popen(
+        [sys.executable, "-m", "quorumvault.cli", "probe", "--listen", address, "--every", "1"],
+        stdout=subprocess.PIPE,
+        text=True,
+    ) as running:
+        try:
+            first = running.stdout.readline()
+            # Five attempts are one round, so the eleventh shows that the second round has ended.
+            wait_until(lambda: len({each[0] for each in [*prober.vault.evaluated]}) > 10, "rounds")
+            prober.served.kill(2)
+            second = running.stdout.readline()
+        finally:
+            running.terminate()
+            running.communicate(timeout=30)
+    assert "5 of 5 nodes well" in first
+    assert "node 2 (dc-2)" in second
+    assert running.returncode == Exit.OK
