@@ -42,7 +42,7 @@ if TYPE_CHECKING:
 
     from quorumvault.backup.format.documents import Seen
     from quorumvault.backup.format.entries import Chunk
-    from quorumvault.backup.options import Selector
+    from quorumvault.backup.selector import Selector
     from quorumvault.backup.storage import Storage
 
 IMPLAUSIBLE_GENERATION: Final = 2**62 - 1

@@ -24,8 +24,9 @@ from quorumvault.backup.key.strength import require
 from quorumvault.backup.operations import back_up, devices, read, recover
 from quorumvault.backup.operations.parts import Parts
 from quorumvault.backup.operations.status import status
-from quorumvault.backup.options import Check, Controls, CreateOptions, RestoreOptions, Selector
+from quorumvault.backup.options import Check, Controls, CreateOptions, RestoreOptions
 from quorumvault.backup.progress import SILENT
+from quorumvault.backup.selector import Selector
 from quorumvault.backup.series import check_device_name
 
 if TYPE_CHECKING:

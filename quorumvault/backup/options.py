@@ -1,4 +1,7 @@
-"""The arguments of `Backup`'s calls, as values that are passed down whole."""
+"""The arguments of `Backup`'s calls, as values that are passed down whole.
+
+The help of the command line imports this module, so it must not import a slow package.
+"""
 
 from __future__ import annotations
 
@@ -6,8 +9,6 @@ import threading
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import TYPE_CHECKING
-
-from msgspec import Struct
 
 from quorumvault.backup.progress import SILENT
 
@@ -17,6 +18,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from quorumvault.backup.progress import Progress
+    from quorumvault.backup.selector import Selector
 
 
 class Check(StrEnum):
@@ -39,26 +41,6 @@ class CreateOptions:
     drop: Sequence[str | PathLike[str]] = ()
     new_disk: bool = False
     check: Check = Check.NEW
-
-
-class Selector(Struct, frozen=True, forbid_unknown_fields=True):
-    """Which backup to read; by default the newest. A restore saves it in order to resume later.
-
-    Attributes:
-        generation: the backup with this number.
-        at_s: the last backup started at or before this Unix time.
-        device: the name of the device whose backup to use.
-
-    """
-
-    generation: int | None = None
-    at_s: float | None = None
-    device: str | None = None
-
-    @property
-    def is_newest(self) -> bool:
-        """Whether it asks for the newest backup, not for a number or a time."""
-        return self.generation is None and self.at_s is None
 
 
 @dataclass(frozen=True)

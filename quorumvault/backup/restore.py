@@ -25,7 +25,6 @@ from quorumvault.backup.errors import (
     TargetRefused,
 )
 from quorumvault.backup.file_list import temporary_lists
-from quorumvault.backup.options import Controls, RestoreOptions, Selector
 from quorumvault.backup.restorer.damage import explain_damage
 from quorumvault.backup.restorer.fetch import Fetcher
 from quorumvault.backup.restorer.leftovers import (
@@ -47,6 +46,7 @@ from quorumvault.backup.restorer.staging import Staging
 from quorumvault.backup.restorer.tickets import Ticket, Totals
 from quorumvault.backup.restorer.tree import Tree
 from quorumvault.backup.results import Notice
+from quorumvault.backup.selector import Selector
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -56,6 +56,7 @@ if TYPE_CHECKING:
     from quorumvault.backup.file_list import FileLists
     from quorumvault.backup.format.entries import Entry
     from quorumvault.backup.format.keys import Keys
+    from quorumvault.backup.options import Controls, RestoreOptions
     from quorumvault.backup.storage import Storage
 
 _INTERRUPTIONS: Final = (StorageError, Cancelled, KeyboardInterrupt, SystemExit, GeneratorExit)

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from quorumvault.backup.catalog import StoredBackup
     from quorumvault.backup.format.keys import Keys
-    from quorumvault.backup.options import Selector
+    from quorumvault.backup.selector import Selector
     from quorumvault.backup.storage import Storage
 
 

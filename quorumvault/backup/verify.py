@@ -29,7 +29,8 @@ if TYPE_CHECKING:
     from quorumvault.backup.file_list import FileLists
     from quorumvault.backup.format.entries import Chunk
     from quorumvault.backup.format.keys import Keys
-    from quorumvault.backup.options import Controls, Selector
+    from quorumvault.backup.options import Controls
+    from quorumvault.backup.selector import Selector
     from quorumvault.backup.storage import Storage
 
 MAX_NAMED: Final = 1_000  # the most damaged objects or files that an error lists

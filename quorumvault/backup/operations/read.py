@@ -21,8 +21,9 @@ if TYPE_CHECKING:
 
     from quorumvault.backup.key.device_profile import Profile
     from quorumvault.backup.operations.parts import Parts
-    from quorumvault.backup.options import Controls, RestoreOptions, Selector
+    from quorumvault.backup.options import Controls, RestoreOptions
     from quorumvault.backup.restore import Restored
+    from quorumvault.backup.selector import Selector
     from quorumvault.backup.verify import Verified
 
 

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from quorumvault.backup.catalog import Catalog, StoredBackup
     from quorumvault.backup.format.entries import Entry, Path
     from quorumvault.backup.format.keys import Keys
-    from quorumvault.backup.options import Selector
+    from quorumvault.backup.selector import Selector
 
 
 def idle_stagings(target: int) -> Iterator[Staging]:

@@ -28,7 +28,6 @@ import msgspec
 from quorumvault import _platform
 from quorumvault.backup.errors import InUse, TargetError, TargetRefused
 from quorumvault.backup.messages import Message, Remedy
-from quorumvault.backup.options import Selector
 from quorumvault.backup.restorer.moves import Moves, exists, frame, frames
 from quorumvault.backup.restorer.safe_moves import (
     FOLDER_FLAGS,
@@ -40,6 +39,7 @@ from quorumvault.backup.restorer.safe_moves import (
     target_error,
 )
 from quorumvault.backup.restorer.tickets import PREFIX, Ticket, TicketFile, Totals
+from quorumvault.backup.selector import Selector
 from quorumvault_engines import durable_file
 
 if TYPE_CHECKING:

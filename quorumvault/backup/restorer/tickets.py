@@ -11,8 +11,8 @@ import msgspec
 from msgspec import Meta, Struct
 
 from quorumvault.backup.format.entries import Path  # noqa: TC001 - msgspec reads it
-from quorumvault.backup.options import Selector
 from quorumvault.backup.results import Notice  # noqa: TC001 - msgspec reads it
+from quorumvault.backup.selector import Selector
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

@@ -10,7 +10,8 @@ from quorumvault.backup import show
 from quorumvault.backup import verify as verifying
 from quorumvault.backup.catalog import Known
 from quorumvault.backup.create import DeviceState, make_backup
-from quorumvault.backup.options import Controls, CreateOptions, RestoreOptions, Selector
+from quorumvault.backup.options import Controls, CreateOptions, RestoreOptions
+from quorumvault.backup.selector import Selector
 from quorumvault.cli.backup.advice import with_advice
 
 
