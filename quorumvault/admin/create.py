@@ -16,6 +16,7 @@ from __future__ import annotations
 import json
 import unicodedata
 import uuid
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
@@ -36,7 +37,7 @@ from cluster.transport import certificates
 from cluster.types import NodeId, Seat
 from hsm import ceremony
 from quorumvault.admin.errors import ConflictError, InvalidInputError
-from quorumvault_engines.durable_file import write_new
+from quorumvault_engines.durable_file import replace_file, sync_directory, write_new
 from quorumvault_engines.encoding import b64u_encode
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.values import join_address, parse_host
@@ -137,6 +138,14 @@ def write_words(folder: Path, words: Mapping[int, Sequence[str]]) -> None:
     for seat, mnemonics in sorted(words.items()):
         for custodian, mnemonic in enumerate(mnemonics, start=1):
             write_private(words_file(folder, seat, custodian), mnemonic.encode() + b"\n")
+    _sync_folders(folder)
+
+
+def _sync_folders(root: Path, *inside: Path) -> None:
+    """Make the names of new files durable, and the name of `root`, which may be new too."""
+    for folder in (*inside, root, root.absolute().parent):
+        with suppress(PermissionError):  # a parent that may be entered but not read
+            sync_directory(folder)
 
 
 def hosts_of(entry: NodeEntry) -> list[str]:
@@ -238,14 +247,16 @@ def create_cluster(
     authority = certificates.create_authority(name)
     directory.mkdir(parents=True, exist_ok=True)
     write_private(directory / "offline" / "ca.key", authority.key_pem)
-    (directory / "ca.pem").write_bytes(authority.cert_pem)
+    replace_file(directory / "ca.pem", authority.cert_pem, mode=None)
     for entry in nodes:
         write_pair(directory / "nodes" / str(entry.id), issue_for_node(authority, cluster, entry))
         package = directory / "seats" / f"seat-{entry.seat}.package"
         write_private(package, ceremony_result.packages[entry.seat])
     write_pair(directory / "operator", issue_for_operator(authority, cluster_id, "operator"))
     content = json.dumps(connection(cluster), indent=2) + "\n"
-    (directory / "operator" / "connection.json").write_text(content)
+    replace_file(directory / "operator" / "connection.json", content.encode(), mode=None)
+    folders = ("offline", "seats", "nodes", *(f"nodes/{entry.id}" for entry in nodes))
+    _sync_folders(directory, *(directory / name for name in folders))
     save(directory / "cluster.json", cluster)  # This last file marks the directory as complete.
     return Created(cluster, ceremony_result.shares)
 

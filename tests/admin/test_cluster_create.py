@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import json
+import os
 import subprocess
 from pathlib import Path
 
 import pytest
+from typer.testing import CliRunner
 
+from quorumvault.cli import app
 from tests.support import forked
 
 pytestmark = pytest.mark.slow
@@ -79,3 +82,21 @@ def test_a_mistake_is_one_line_and_creates_nothing(tmp_path: Path, nodes, name, 
     assert says in done.stderr
     assert done.stderr.count("\n") == 1
     assert not (tmp_path / "c").exists()
+
+
+def test_every_file_and_folder_is_on_the_disk_when_the_cluster_is_created(tmp_path, monkeypatch):
+    synced, fsync = set(), os.fsync
+
+    def recording(descriptor: int) -> None:
+        synced.add(os.fstat(descriptor).st_ino)
+        fsync(descriptor)
+
+    monkeypatch.setattr(os, "fsync", recording)
+    options = [option for node in NODES for option in ("--node", node)]
+    words = ["--shares-dir", str(tmp_path / "words")]
+    done = CliRunner().invoke(
+        app, ["cluster", "create", str(tmp_path / "c"), "--name", "prod", *options, *words]
+    )
+    assert done.exit_code == 0, done.output
+    written = [tmp_path, *tmp_path.rglob("*")]
+    assert [path.name for path in written if path.stat().st_ino not in synced] == []
