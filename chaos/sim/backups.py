@@ -66,7 +66,7 @@ class StoredBackup(NamedTuple):
 
 @cache
 def _authority() -> certificates.Authority:
-    """Its keys are random, but no result of a simulation depends on them."""
+    """The CA of all simulated nodes. Its key is random, but no result depends on that key."""
     return certificates.create_authority("simulated")
 
 

@@ -153,7 +153,9 @@ class _Run:
     def complete_earlier(
         self, keys: Sequence[Keys], backup: StoredBackup | None = None
     ) -> Restored | None:
-        """Finish restores that were killed while moving files; returns this call's, if any.
+        """Finish restores that were killed while they moved files into the target.
+
+        If one of them is the restore that this call asks for, its result is returned.
 
         Raises:
             TargetExists, TargetRefused: the moves are no longer possible. Files that were already

@@ -135,7 +135,8 @@ def choose(
         warnings.append(f"backup {ahead[0]} has later changes than --backup")
     warnings += faulty.values()
     usable = [each for each in reached if each.summary.epoch == sources[0].summary.epoch]
-    usable.sort(key=lambda each: each not in sources)  # among equal indices, the first one wins
+    # Put the chosen backups first, because `RestoreSet` takes the first of equally advanced ones.
+    usable.sort(key=lambda each: each not in sources)
 
     backups = _verified(repository, usable, best, warnings, progress)
     lists = _choose_lists(repository, cluster, trust, backups, warnings)

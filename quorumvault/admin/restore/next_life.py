@@ -53,7 +53,7 @@ def move_seats(cluster: ClusterFile, hosts: Sequence[str]) -> tuple[NodeEntry, .
         if seat not in nodes or seat in given or not host:
             raise InputError(f"{what}: write SEAT=HOST, once for a seat from 1 to {len(nodes)}")
         given[seat], host = what, parse_host(host, what)
-        if host in {"0.0.0.0", "::"}:  # noqa: S104 - nothing listens here
+        if host in {"0.0.0.0", "::"}:  # noqa: S104 - this compares, and binds no socket
             raise InputError(f"{what}: give the address at which the other nodes reach this one")
         ports = {name: split_address(getattr(nodes[seat], name))[1] for name in LISTENERS}
         addresses = {name: join_address(host, port) for name, port in ports.items()}

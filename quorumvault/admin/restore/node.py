@@ -133,7 +133,9 @@ def restore_node(
         require_storage(repository)
         lists = [_pinned_list(repository, pin) for pin in restore.ended]
         if complete_until(cluster, lists, backups.indices) != restore.ended_until:
-            raise RestoreMismatchError("misstates until when its lists name locks and deletions")
+            raise RestoreMismatchError(
+                "misstates the time until which its lists of locks and deletions are complete"
+            )
         endings = agreed_endings(keys.backup_key, cluster, lists)
 
         # 4. Lock the data directory, so that the node cannot start. Then read the stamp again,

@@ -33,7 +33,7 @@ def damaged_chunks(
 
     Raises:
         StorageError: the provider failed, so nothing is known.
-        Cancelled: `stop` is set.
+        Cancelled: `controls.stop` is set.
 
     """
     controls.progress.phase("check", sum(chunk_object_bytes(chunk.length) for chunk in chunks))
@@ -42,7 +42,8 @@ def damaged_chunks(
 
     def check(chunk: Chunk) -> None:
         check_stop(controls.stop)
-        check_id = chunk not in index.uploaded  # this call has computed the ids of its own uploads
+        # The id of a chunk that this backup uploaded was just computed, and needs no second check.
+        check_id = chunk not in index.uploaded
         try:
             read_chunk(index.storage, index.keys, chunk, into=buffer.data, check_id=check_id)
         except Damaged:

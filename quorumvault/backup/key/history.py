@@ -65,7 +65,7 @@ class KeyHistory:
         return self.device.load()
 
     def learn_moved(self, keys: Keys) -> Profile:
-        """Save whether the current key was replaced. A key that has leaked stays marked so."""
+        """Save whether the current key was replaced. The mark of a leak is never removed."""
         profile = self.device.load()
         note = replaced_keys.read_moved(self.storage.open(), keys)
         moved = note and ("leaked" if note.leaked else "replaced")

@@ -100,7 +100,8 @@ class KeyManager(KeySteps):
         pending = self._device.load().change
         profile = self.finish_pending()
         if profile.mode == "password" and isinstance(pending, Enable):
-            # An interrupted call has just been finished with its own password: set the new one.
+            # `finish_pending` has just completed an interrupted call, with the password that was
+            # typed then. Replace that password with the one typed now.
             return self.change_password(password)
         if profile.mode != "off":
             raise AlreadyEnabled(

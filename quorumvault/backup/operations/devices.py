@@ -192,7 +192,7 @@ def _stored_folders(parts: Parts, change: Disable) -> tuple[str, ...]:
 def _delete_copies(
     parts: Parts, change: Disable, owners: Owners, stop: threading.Event
 ) -> tuple[Owners, int]:
-    """Delete this device's backups; returns the other devices and the count of objects."""
+    """Delete this device's backups; returns the owners and the number of deleted objects."""
     profile = parts.device.load()
     storage = parts.storage.open()
     if not owners.others and storage.folder is None:

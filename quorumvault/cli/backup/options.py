@@ -42,7 +42,7 @@ class BackupVaultOptions(VaultOptions, BackupOptions):
 
 @dataclass(frozen=True)
 class Recovery:
-    """How the user wants to get the key; what is None is asked for when it is needed."""
+    """The options for recovering the key. If a needed one is None, the command asks the user."""
 
     lock: Lock | None
     password_file: str | None

@@ -141,7 +141,10 @@ def _facts(cluster: ClusterFile, chosen: Choice) -> dict[str, Any]:
 
 
 def _times(backups: RestoreSet, ended_until: int | None) -> tuple[int, int]:
-    """Two Unix times: until when the restore keeps records, and until when locks and deletions."""
+    """Return the Unix time of the restored records, and the time that the lists reach.
+
+    Changes after the first time are lost, except for locks and deletions up to the second time.
+    """
     state = min(each.summary.time for each in backups.sources)
     return state, max(state, ended_until or 0)
 
