@@ -3,7 +3,10 @@
 import hashlib
 import re
 import shutil
+import signal
 import socket
+import subprocess
+import sys
 from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
@@ -271,6 +274,28 @@ def test_a_rollout_names_the_failed_step_of_the_probe_and_leaves_no_record(rollo
         problem(503, "no-quorum") if call.path.endswith("/proof") else answer()
     )
     assert rollout._probe(3) == "the probe failed (step 'right guess': has no quorum)"
+    assert served.vault.record.active is None
+
+
+PROBE_NODE_3 = """
+from pathlib import Path
+from quorumvault.admin.deploy import inventory, rollout
+rollout.Rollout(inventory.load(Path("inventory.toml")), 0, force=False, report=print)._probe(3)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+@pytest.mark.usefixtures("rollout")
+def test_a_signal_ends_a_rollout_after_the_probe_has_deleted_its_record(served, number):
+    def interrupt_the_first_guess(call, answer):
+        if call.path == "/v1/attempts":
+            process.send_signal(number)
+        return answer()
+
+    served.vault.interfere = interrupt_the_first_guess
+    with subprocess.Popen([sys.executable, "-c", PROBE_NODE_3]) as process:
+        assert process.wait(60) == -number
     assert served.vault.record.active is None
 
 

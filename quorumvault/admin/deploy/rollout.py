@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import signal
 import time
 from typing import TYPE_CHECKING, Final
 
@@ -161,20 +162,22 @@ class Rollout:
     def _probe(self, node: int) -> str:
         """Use the vault as a client through this node. Return the problem, or an empty string."""
         path = self._inventory.directory / "operator" / "connection.json"
+        results: list[ProbeResult] = []
+
+        async def one_round() -> None:
+            results.extend([result async for result in probe.round()])
+
         try:
             connection = load_connection(path, self._inventory.probe_key, node)
             probe = Probe(connection, account_name(None), PROBE_STEP_S, node)
-            (result,) = asyncio.run(_one_round(probe))
+            # A failed deletion is not reported, because the probe's key protects nothing.
+            stopped_by = asyncio.run(probe.run_until_signal(one_round(), report=lambda _: None))
         except VaultError as error:
             return f"the probe failed ({error})"
+        if stopped_by:
+            signal.raise_signal(stopped_by)  # The probe has cleaned up, so the process may end now.
+        (result,) = results
         return "" if result.well else f"the probe failed (step '{result.failed}': {result.why})"
-
-
-async def _one_round(probe: Probe) -> list[ProbeResult]:
-    try:
-        return [result async for result in probe.round()]
-    finally:
-        await probe.clean()  # if this fails, the key that is left behind protects nothing
 
 
 def _wait(check: Callable[[], str], seconds: float) -> str:

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
+import signal
 import time
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -26,7 +27,7 @@ from quorumvault.errors import Unavailable, VaultError, WrongPassword
 from quorumvault.vault import AsyncVault
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
+    from collections.abc import AsyncIterator, Awaitable, Callable
     from pathlib import Path
 
     from quorumvault._session import Endpoint
@@ -146,6 +147,35 @@ class Probe:
             timeout_s=timeout_s or self._timeout_s,
             hazmat_identity_ksf=True,  # Skip Argon2id, so that only the vault is timed.
         )
+
+    async def run_until_signal(self, rounds: Awaitable[None], report: Callable[[str], None]) -> int:
+        """Run `rounds` in the main thread, then delete the probe's record.
+
+        SIGINT or SIGTERM cancels the rounds, but not the deletion, which has its own time limit.
+        Return the number of that signal, or 0. `report` gets a message if the deletion fails.
+        """
+        work = asyncio.ensure_future(rounds)
+        signals: list[int] = []
+
+        def stop(number: int) -> None:
+            if not signals:
+                work.cancel()
+            signals.append(number)
+
+        for number in (signal.SIGINT, signal.SIGTERM):
+            asyncio.get_running_loop().add_signal_handler(number, stop, number)
+        try:
+            await work
+        except asyncio.CancelledError:
+            if not signals:
+                raise
+        finally:
+            if (problem := await self.clean()) is not None:
+                report(
+                    f"The probe's key could not be deleted ({problem}). It protects nothing; to "
+                    f"delete it: quorumvault record delete --yes --account {self.account}"
+                )
+        return signals[0] if signals else 0
 
     async def round(self, *, keep_key: bool = False) -> AsyncIterator[ProbeResult]:
         """Probe one node after the other. With `keep_key`, only recover a key that is kept."""

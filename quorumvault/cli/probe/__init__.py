@@ -14,11 +14,9 @@ import typer
 from quorumvault.admin.probe import ISSUER
 from quorumvault.cli.exits import Exit, failing
 from quorumvault.cli.options import Format, OutputLines, TenantConnection
-from quorumvault.cli.output import print_json
+from quorumvault.cli.output import print_json, print_message
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable
-
     from quorumvault.admin.probe.rounds import Probe
     from quorumvault.cli.probe.output import ProbeTotals
 
@@ -87,7 +85,7 @@ def probe(
         one, lambda: load_connection(connection, key, node), address, every, ChangePrinter()
     )
     with unblocked_output():
-        asyncio.run(_until_signal(one, work))
+        asyncio.run(one.run_until_signal(work, print_message))
 
 
 def _print_rounds(one: Probe, every: float | None, output: Format) -> int:
@@ -97,7 +95,7 @@ def _print_rounds(one: Probe, every: float | None, output: Format) -> int:
     from quorumvault.cli.probe import output as show
 
     totals = show.ProbeTotals()
-    signal = asyncio.run(_until_signal(one, _rounds(one, every, output, totals)))
+    signal = asyncio.run(one.run_until_signal(_rounds(one, every, output, totals), print_message))
     if every is None:
         return 128 + signal if signal else totals.exit_code
     if output is Format.JSON:
@@ -105,31 +103,6 @@ def _print_rounds(one: Probe, every: float | None, output: Format) -> int:
     else:
         typer.echo(show.summary(totals))
     return totals.exit_code
-
-
-async def _until_signal(one: Probe, rounds: Awaitable[None]) -> int:
-    """Run the rounds and clean up; return the signal that ended them, or 0."""
-    import asyncio
-    import signal
-
-    work = asyncio.ensure_future(rounds)
-    signals: list[int] = []
-
-    def stop(number: int) -> None:
-        if not signals:  # a second Ctrl-C does not interrupt the cleanup, which has a time limit
-            work.cancel()
-        signals.append(number)
-
-    for number in (signal.SIGINT, signal.SIGTERM):
-        asyncio.get_running_loop().add_signal_handler(number, stop, number)
-    try:
-        await work
-    except asyncio.CancelledError:
-        if not signals:
-            raise
-    finally:
-        await _clean(one)
-    return signals[0] if signals else 0
 
 
 async def _rounds(one: Probe, every: float | None, output: Format, totals: ProbeTotals) -> None:
@@ -156,14 +129,3 @@ async def _rounds(one: Probe, every: float | None, output: Format, totals: Probe
         if every is None:
             return
         await asyncio.sleep(max(0.0, began + every - time.monotonic()))
-
-
-async def _clean(one: Probe) -> None:
-    """Delete the account's key if a failed round has left one."""
-    problem = await one.clean()
-    if problem is not None:
-        typer.echo(
-            f"The probe's key could not be deleted ({problem}). It protects nothing; to delete it: "
-            f"quorumvault record delete --yes --account {one.account}",
-            err=True,
-        )
