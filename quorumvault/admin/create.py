@@ -58,8 +58,6 @@ a year.
 DEFAULT_SHARDS: Final = 16
 DEFAULT_LIMIT: Final = 10
 DEFAULT_GRACE_S: Final = 120
-PUBLIC_MODE: Final = 0o666
-"""The permissions of a file without secrets, before the umask is applied."""
 LOCAL_HOSTS: Final = ("127.0.0.1", "::1", "localhost")
 PEER_PORT: Final = 7443
 CLIENT_PORT: Final = 8443
@@ -196,9 +194,9 @@ def issue_for_operator(
 
 
 def write_pair(folder: Path, issued: Issued) -> None:
-    """Write cert.pem and key.pem."""
+    """Write key.pem, which must not exist yet, and then cert.pem."""
     write_private(folder / "key.pem", issued.key_pem)
-    write_new(folder / "cert.pem", issued.cert_pem, PUBLIC_MODE)
+    replace_file(folder / "cert.pem", issued.cert_pem, mode=None)
 
 
 def create_cluster(

@@ -135,6 +135,16 @@ def test_the_record_commands_keep_their_state_file_through_two_rotations(directo
     assert len(read_certificates(directory / "former-ca.pem", "former")) == 2
 
 
+def test_issuing_replaces_a_leftover_certificate_but_never_a_key(directory):
+    command = ("certs", "issue", directory, "--node", 1, "--out", directory / "nodes/1")
+    pair = [path.read_bytes() for path in key_pair.files(directory / "nodes/1")]
+    assert run(*command)[0] == 8
+    assert [path.read_bytes() for path in key_pair.files(directory / "nodes/1")] == pair
+    (directory / "nodes/1/key.pem").unlink()
+    assert run(*command)[0] == 0
+    tls_files.check_key(read_tls_files(directory, "nodes/1"))
+
+
 def test_every_certificate_of_a_restored_vault_must_name_the_restore(directory):
     before = cluster_file.load(directory / "cluster.json")
     point = Restore(epoch=7, revision=0, guesses=3, nonce="0" * 32, files=(), backups=(), ended=())

@@ -21,7 +21,7 @@ from cluster.transport.certificates import (
     is_issued_by,
     peer_identity,
 )
-from quorumvault.admin.create import PUBLIC_MODE, issue_for_node, write_pair, write_private
+from quorumvault.admin.create import issue_for_node, write_pair, write_private
 from quorumvault.admin.errors import ConflictError
 from quorumvault_engines.durable_file import sync_directory, write_new
 
@@ -32,6 +32,8 @@ if TYPE_CHECKING:
     from cluster.transport.certificates import Authority
 
 STEPS_FILE: Final = "STEPS.txt"
+PUBLIC_MODE: Final = 0o666
+"""The permissions of a file without secrets, before the umask is applied."""
 
 
 def write_folder(directory: Path, cluster: ClusterFile, old_id: int, authority: Authority) -> Path:
