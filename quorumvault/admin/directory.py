@@ -115,9 +115,10 @@ def _difference(ours: ClusterFile, theirs: ClusterFile) -> str:
 def check_level(
     directory: Path, cluster: ClusterFile, statuses: Mapping[int, StatusReport]
 ) -> None:
-    """Refuse to send out a level that no node has yet, if a node's release does not know it.
+    """Refuse to send a cluster file that would raise the level beyond what a node supports.
 
-    This happens when `cluster finalize` was interrupted, and a node was downgraded afterwards.
+    The directory has such a file if `cluster finalize` was interrupted before any node received
+    it, and a node was downgraded afterwards.
     """
     members = [statuses[each.id] for each in cluster.nodes if each.id in statuses]
     older = [each for each in members if cluster.level not in each.levels]

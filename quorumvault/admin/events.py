@@ -1,7 +1,7 @@
 """Reads the events of nodes, without missing or repeating one.
 
 Sequence numbers start at 1 each time a node starts. So the reader always asks for its last event
-again: if that event is different now, or newer than all others, the node has restarted.
+again. If that event has changed, or its number is above the node's newest, the node has restarted.
 """
 
 from __future__ import annotations

@@ -29,9 +29,7 @@ import aiohttp
 
 from node.monitoring.untrusted import cut
 from node.monitoring.verdict import Silent
-from quorumvault.admin.errors import (
-    InvalidInputError,
-)
+from quorumvault.admin.errors import InvalidInputError
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.keys import (
     certificate_file,

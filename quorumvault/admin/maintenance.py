@@ -1,4 +1,4 @@
-"""Operations on a single node that have to wait for it."""
+"""Waits for a node to hand over its shards, or to reload its configuration."""
 
 from __future__ import annotations
 
@@ -17,7 +17,6 @@ EXPIRED_WAIT_S: Final = 10.0
 def wait_until_it_leads_nothing(client: AdminClient, node: int, timeout_s: float) -> None:
     """Wait until a drained node has handed over all of its shards."""
     deadline = time.monotonic() + timeout_s
-
     while True:
         status = client.ask(node, "GET", "/v1/status", StatusReport)
         leads = [str(group.shard) for group in status.groups if group.role == "leader"]

@@ -197,7 +197,10 @@ def _run(options: Options, scenarios: list[Scenario], selected: list[Scenario]) 
 
 
 def _authority(folder: Path | None) -> Authority:
-    """The files have names of their own, so that a real vault's authority is never used."""
+    """Load or create the test authority.
+
+    Its file names differ from those of a real vault, whose authority is thus never used by mistake.
+    """
     from cluster.transport.certificates import Authority, CertificateError, create_authority
     from quorumvault_engines.durable_file import write_new
     from quorumvault_engines.inputs.files import read_text

@@ -59,7 +59,7 @@ def parsed(rows: list[bytes]) -> list[Line]:
 
 
 def read_node(client: AdminClient, node: int, after: int = 0) -> Iterator[bytes]:
-    """Have a node sign its trail, and yield the lines up to that checkpoint."""
+    """Ask a node to sign its trail, and yield the lines up to that checkpoint."""
     try:
         end = client.ask(node, "POST", "/v1/audit/checkpoint", _Signed).seq
     except NodeDiskError:  # a node with a full disk cannot sign, but it can still be read

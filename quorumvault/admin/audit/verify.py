@@ -69,7 +69,7 @@ class Chain:
         return "the cluster directory" if node == DIRECTORY_NODE else f"node {node}"
 
     def covered(self, shard: int) -> Iterator[tuple[int, int]]:
-        """Yield the ranges of log indices whose events are all here, without their first index."""
+        """Yield (start, end] for each range of log indices whose events are all in this trail."""
         start, end = 0, self.through[shard] if 0 <= shard < len(self.through) else 0
         for after, index in sorted(self.gaps.get(shard, [])):
             yield start, min(after, end)

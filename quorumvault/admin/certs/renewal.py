@@ -41,11 +41,11 @@ class Outcome:
 
 @dataclass(frozen=True, kw_only=True)
 class Renewal:
-    """The settings of one renewal. Each public method finds the certificates in another place."""
+    """The settings of one renewal. The public methods differ in where they find the files."""
 
     authority_key: Path | None
     sign_command: str | None
-    """A command that has an external authority sign, in place of `authority_key`."""
+    """A command that asks an external authority to sign. It is used instead of `authority_key`."""
     days: int | None
     """How long the new certificates are valid. None gives each holder its default."""
     if_due: bool

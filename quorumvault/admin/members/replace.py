@@ -170,7 +170,10 @@ def _distribute(
     old: NodeEntry | None,
     report: Callable[[str], None],
 ) -> list[int]:
-    """Send the cluster file to the members, then to the old node; return members that lack it."""
+    """Send the cluster file to the members, and then to the old node.
+
+    Return the members that did not receive it.
+    """
     # Skip the newest member if it is silent: it may not have started, and its folder has the file.
     members = [
         each.id
