@@ -63,7 +63,7 @@ CALLS: Final = (
     "GET /v1/audit, POST /v1/audit/checkpoint"
 ) + "".join(f", POST {path}" for path in BY_PATH)
 _NOT_ACTS: Final = (FetchShard.PATH, FetchEnded.PATH, Stored.PATH, acts.CHECKPOINT_PATH)
-"""POST requests that the audit trail leaves out. It records only the begin and end of a backup."""
+"""POST requests that the audit trail leaves out. Of a backup, it records only start and end."""
 
 
 class TransferBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -288,5 +288,5 @@ def _problem(status: int, code: str, detail: str, **more: int) -> web.Response:
 
 
 def _is_act(request: web.BaseRequest) -> bool:
-    """Whether the audit trail must record the request. It records every new route except GET."""
+    """Whether the audit trail must record the request. New routes count unless they use GET."""
     return request.method != "GET" and request.path not in _NOT_ACTS

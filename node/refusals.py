@@ -1,7 +1,7 @@
 """Why a node refuses a sign-in, a share or a backup call.
 
-These names lie below the packages that refuse, because the metrics count the reasons and the calls
-between workers pass the exception on.
+These names have a module of their own because lower layers need them too: `node.monitoring` counts
+the reasons, and `node.workers` passes BackupRefused from one process to another.
 """
 
 from __future__ import annotations

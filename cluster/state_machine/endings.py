@@ -31,7 +31,7 @@ def entry_of(record_id: bytes, record: Record) -> bytes:
 
 
 class Journal:
-    """The endings of one shard: at most two entries for each record."""
+    """The endings of one shard. A record has at most one loaded entry and one from the log."""
 
     def __init__(self) -> None:
         self.loaded_at = 0

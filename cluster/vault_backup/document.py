@@ -30,12 +30,12 @@ if TYPE_CHECKING:
 
 FORMAT: Final = 1
 ID_PATTERN: Final = r"[0-9]{8}T[0-9]{6}\.[0-9]{3}Z-n[1-9][0-9]{0,15}"
-"""The time on the requesting command's clock, then the node's id. Ids sort by age."""
+"""An id has the time on the requesting command's clock, then the node's id. So ids sort by age."""
 
 DocumentId = Annotated[str, Meta(pattern=rf"\A{ID_PATTERN}\Z")]
 Number = Annotated[int, Meta(ge=0, le=2**63 - 1)]
 UnixTime = Annotated[int, Meta(ge=0, le=2**37)]
-"""Seconds; the limit is a date that can still be printed."""
+"""Seconds since 1970. The upper limit keeps the value printable as a date."""
 
 _SIGNATURE: Final = ec.ECDSA(hashes.SHA256())
 CERTIFICATE_ERRORS: Final = (
@@ -91,7 +91,7 @@ class Document(Generic[S]):
     sealed: bytes = field(repr=False)
     certificate: x509.Certificate
     intermediates: tuple[bytes, ...] = field(default=(), repr=False)
-    """Of an external authority, in DER."""
+    """The intermediate certificates of an external authority, in DER."""
 
     @property
     def sha256(self) -> str:

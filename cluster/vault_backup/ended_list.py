@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 WITNESSES: Final = 2
 MAX_LIST_BYTES: Final = 128 * MIB
-"""2.4 million entries: more than the accounts that fit into a shard."""
+"""This is room for 2.4 million entries, which is more than a shard can have accounts."""
 
 Indices = Annotated[tuple[Number, ...], Meta(max_length=MAX_SHARDS)]
 
@@ -46,7 +46,8 @@ class EndedSummary(Summary, frozen=True, kw_only=True, tag="ended"):
     complete_at: UnixTime
     """A quorum confirmed that `through` covers all changes before this time; 0 if none did."""
     journal: Annotated[str, Meta(max_length=64)]
-    """Changes when the node starts or installs a snapshot: it may forget endings then."""
+    """Identifies the node's journal. The value changes when the node starts or installs a
+    snapshot, because the node may forget endings then."""
     partial: bool = False
     """Some shards did not fit, and are left to the next list."""
 

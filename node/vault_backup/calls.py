@@ -15,7 +15,7 @@ from cluster.vault_backup.ended_list import Indices
 MAX_BODY_BYTES: Final = 8192
 """Large enough for one log index per shard."""
 SHARD_S: Final = 1200.0
-"""Limit for sending one shard."""
+"""The time limit for sending one shard."""
 
 
 class Begin(Struct, frozen=True, forbid_unknown_fields=True):
@@ -56,7 +56,10 @@ class FetchEnded(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Stored(Struct, frozen=True, forbid_unknown_fields=True):
-    """Reports what is stored, for the node's metrics. It sends an age, as clocks may differ."""
+    """Tells a node what the storage holds, for the node's metrics.
+
+    It has the backup's age instead of its time, because the two machines' clocks may differ.
+    """
 
     PATH: ClassVar[str] = "/v1/backup/stored"
     backup_age_s: UnixTime | None

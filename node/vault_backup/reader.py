@@ -52,7 +52,7 @@ class Endings(NamedTuple):
 
 @dataclass(kw_only=True)
 class ShardReader:
-    """Has one sealed shard at a time. The methods raise BackupRefused."""
+    """Seals and reads one shard at a time. The methods raise BackupRefused."""
 
     host: Host
     replica: Replica
@@ -65,7 +65,7 @@ class ShardReader:
     def __post_init__(self) -> None:
         self._thread = ThreadPoolExecutor(1, "backup")
         self._open = ExitStack()
-        """The read transaction and the temporary file; used only on that thread."""
+        """The read transaction and the temporary file; only `_thread` uses them."""
 
     def close(self) -> None:
         """End the read transaction; call it before the store is closed."""
@@ -99,7 +99,11 @@ class ShardReader:
             self._thread.submit(self._open.close)
 
     def endings(self, since: Sequence[int], room: int) -> list[Endings]:
-        """For each shard; once there are `room` bytes, the remaining shards stay at `since`."""
+        """Return the endings of each shard after its index in `since`.
+
+        Once the entries take `room` bytes, the remaining shards are returned without entries and
+        with their index unchanged, so that the next list covers them.
+        """
         found, journals = [], self.host.endings()
         for group in self.host.status().groups:
             journal, start = journals[group.shard], since[group.shard]
@@ -109,7 +113,11 @@ class ShardReader:
         return found
 
     def require_room(self) -> None:
-        """Require enough free space to leave level SHORT, so that a backup never causes it."""
+        """Refuse to go on well before the disk is short of space.
+
+        The threshold is the higher one at which a node leaves the level SHORT. This margin keeps
+        the backup's temporary file from bringing the node to that level.
+        """
         if space_level(SpaceLevel.SHORT, self.space()) is not SpaceLevel.ENOUGH:
             raise BackupRefused(
                 503, "disk", "it is short of disk space; free some, or ask another node"
@@ -141,7 +149,7 @@ class ShardReader:
         try:
             return await asyncio.wrap_future(self._thread.submit(work))
         except (StoreError, BackupDamagedError) as error:
-            self.fatal(str(error))  # I9
+            self.fatal(str(error))  # A node with a damaged store must stop (I9).
             raise
         except OSError as error:
             raise BackupRefused(

@@ -69,7 +69,7 @@ class BackupRoutes:
                 raise
             text = f"backup {call.id} is given up: {str(error) or 'it took too long'}"
             self.source.events.record("backup", text, level="warning", shard=call.shard)
-            if request.transport is not None:  # so that the client sees that the file is cut
+            if request.transport is not None:  # This shows the client that the file is incomplete.
                 abort_transport(request.transport)
         return response
 

@@ -34,11 +34,13 @@ if TYPE_CHECKING:
 
 
 CPU_SHARE: Final = 0.015
-"""The average share of one core for reading and sealing. With TLS, clients may slow by 5 %."""
+"""The average share of one core that reading and sealing may use. Together with the cost of TLS,
+a backup may then slow the node's clients by 5 %."""
 PACED_S: Final = SHARD_S / 2
 """The limit on the total throttling delay for one shard."""
 LIST_BARRIER_S: Final = 3.0
-"""Longer than an election. After this timeout the list is returned without a new confirmation."""
+"""How long a list waits for a quorum to confirm that it is complete, which is longer than an
+election takes. After this time, the list is returned without a new confirmation."""
 LIST_BYTES: Final = 8 * MIB
 """Once a list is this long, the remaining shards are left to the next one."""
 
