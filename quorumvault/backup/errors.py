@@ -15,6 +15,12 @@ from quorumvault.errors import PicklableError
 class BackupError(PicklableError):
     """Base class of all errors here."""
 
+    def __init__(self, *args: object, **kwargs: object) -> None:
+        if args and isinstance(args[0], messages.Message):
+            self._message = args[0]
+            args = (str(args[0]), *args[1:])
+        super().__init__(*args, **kwargs)
+
     @property
     def remedies(self) -> tuple[messages.Remedy, ...]:
         """The steps that the message advises, each with a code and fields."""

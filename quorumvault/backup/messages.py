@@ -3,12 +3,17 @@
 The library does not know which buttons or commands an application has. Where a message advises a
 step that the application offers, that part of the message is a `Remedy` with a code and fields
 (docs/backup-sdk.md).
+
+An application never gets a `Message`, because serializers refuse subclasses of `str`. Errors and
+results show its text as a plain `str`, and keep the `Message` in a private attribute.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
-from typing import Self
+from dataclasses import dataclass, field, fields
+from typing import Self, TypeVar
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +46,9 @@ class Message(str):
         """Join the parts, without a separator."""
         parts: list[str | Remedy] = []
         for each in given:
-            part = each.args[0] if isinstance(each, BaseException) and each.args else each
+            part: object = each
+            if isinstance(each, BaseException) and each.args:
+                part = message_of(each, each.args[0])
             if isinstance(part, Message):
                 parts += part.parts
             else:
@@ -53,6 +60,38 @@ class Message(str):
 
     def __reduce__(self) -> tuple[object, ...]:
         return Message, self.parts
+
+
+class Advising:
+    """Base class of the frozen dataclasses that may be given a `Message` as one of their fields."""
+
+    __slots__ = ("_message",)
+
+    def __post_init__(self) -> None:
+        for name, value in field_values(self).items():
+            if isinstance(value, Message):
+                object.__setattr__(self, "_message", value)
+                object.__setattr__(self, name, str(value))
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return type(self), tuple(field_values(self).values())
+
+    @property
+    def remedies(self) -> tuple[Remedy, ...]:
+        """The steps that the message advises, each with a code and fields."""
+        return remedies_of(getattr(self, "_message", ""))
+
+
+def message_of(owner: object, value: T) -> T | Message:
+    """The `Message` of an error or a result, if `value` is its text; otherwise `value` itself."""
+    message = getattr(owner, "_message", None)
+    return message if isinstance(message, Message) and message == value else value
+
+
+def field_values(result: object) -> dict[str, object]:
+    """The fields of a dataclass by name, with the `Message` in place of its plain text."""
+    names = (each.name for each in fields(result))  # type: ignore[arg-type]
+    return {name: message_of(result, getattr(result, name)) for name in names}
 
 
 def remedies_of(message: str | BaseException) -> tuple[Remedy, ...]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Literal, TypeAlias
 
-from quorumvault.backup.messages import Remedy, remedies_of
+from quorumvault.backup.messages import Advising
 
 if TYPE_CHECKING:
     from quorumvault.backup.key.lock_state import KeyLock
@@ -16,20 +16,15 @@ Reason: TypeAlias = Literal[
 
 
 @dataclass(frozen=True, slots=True)
-class Notice:
+class Notice(Advising):
     """Something to tell the user: a stable `code` for programs, and whole sentences."""
 
     code: str
     message: str
 
-    @property
-    def remedies(self) -> tuple[Remedy, ...]:
-        """The steps that the message advises, each with a code and fields."""
-        return remedies_of(self.message)
-
 
 @dataclass(frozen=True, slots=True)
-class Kept:
+class Kept(Advising):
     """A file or folder that was not read, and is carried over from an earlier backup.
 
     Attributes:
@@ -49,11 +44,6 @@ class Kept:
     generation: int
     created_s: int
     message: str
-
-    @property
-    def remedies(self) -> tuple[Remedy, ...]:
-        """The steps that the message advises, each with a code and fields."""
-        return remedies_of(self.message)
 
 
 @dataclass(frozen=True, slots=True)

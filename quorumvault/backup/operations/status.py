@@ -14,6 +14,7 @@ from quorumvault.backup.key.changes import (
     describe,
     is_replacing_key,
 )
+from quorumvault.backup.messages import Advising
 from quorumvault.backup.series import KEEP_DAYS, Series
 from quorumvault.backup.storage.urls import parse_url
 
@@ -24,7 +25,7 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, slots=True)
-class Status:
+class Status(Advising):
     """What this device knows of its backups.
 
     Attributes:

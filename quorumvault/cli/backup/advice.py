@@ -5,10 +5,12 @@ from __future__ import annotations
 import shlex
 from typing import TYPE_CHECKING, Final
 
-from quorumvault.backup.messages import Message, Remedy
+from quorumvault.backup.messages import Message, Remedy, message_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+
+    from quorumvault.backup.results import Kept, Notice
 
 
 def _quote(text: str) -> str:
@@ -68,8 +70,10 @@ ADVICE: Final[dict[str, Callable[..., str]]] = {
 """For each code, the words that replace `Remedy.text`; the arguments are `Remedy.fields`."""
 
 
-def with_advice(message: str | BaseException) -> str:
-    """A message or an error of the backup library, with the commands and flags to type."""
+def with_advice(message: str | BaseException | Notice | Kept) -> str:
+    """A message, error or notice of the backup library, with the commands and flags to type."""
+    if not isinstance(message, str | BaseException):
+        message = message_of(message, message.message)
     return "".join(
         ADVICE[part.code](**part.fields) if isinstance(part, Remedy) else part
         for part in Message(message).parts

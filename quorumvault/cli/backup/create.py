@@ -121,10 +121,11 @@ def report_created(session: Session, sources: Sources, made: Made, seconds: floa
         text += f", {plural(made.removed_objects, 'old object')} removed"
     result = as_dict(made) | {"partial": made.partial, "seconds": round(seconds, 3)}
     session.report(result | ({"code": "partial-backup"} if made.partial else {}), f"{text}.")
-    say_some([each.message for each in sorted(made.kept, key=lambda each: -each.files)])
+    largest_first = sorted(made.kept, key=lambda each: -each.files)
+    say_some(largest_first)
     if adds:
         say("`quorumvault backup create` without PATHS reads these and the earlier ones.")
-    say_some([each.message for each in made.notices])
+    say_some(made.notices)
     if all(each.code != "key-replaced" for each in made.notices):
         session.report_lock(made.lock)
     if made.partial:

@@ -92,6 +92,6 @@ def disable(options: BackupVaultOptions, *, delete_copies: bool | None, yes: boo
         copies = removed if delete else "the backups in the storage stay"
         where = " on this device" if ended.notices else ""
         session.report(as_dict(ended), f"Backups are off; the key is deleted{where}, {copies}.")
-        say_some([each.message for each in ended.notices])
+        say_some(ended.notices)
 
     run(options, work, CONTINUES)

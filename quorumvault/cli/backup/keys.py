@@ -14,6 +14,7 @@ import typer
 
 from quorumvault.backup.errors import AlreadyEnabled
 from quorumvault.backup.key.manager import WARNING
+from quorumvault.backup.messages import message_of
 from quorumvault.backup.options import CreateOptions
 from quorumvault.cli.backup import prompts
 from quorumvault.cli.backup.advice import with_advice
@@ -62,9 +63,8 @@ def enable(
         before = session.backup.status()
         if before.mode != "off":
             if before.unfinished is not None:
-                raise AlreadyEnabled(
-                    f"{with_advice(before.unfinished)}; see `quorumvault backup status`"
-                )
+                unfinished = with_advice(message_of(before, before.unfinished))
+                raise AlreadyEnabled(f"{unfinished}; see `quorumvault backup status`")
             raise AlreadyEnabled(
                 f"backups are on already, by {before.mode}: see `quorumvault backup status`,"
                 " `switch`, `change-password`, `new-key`"

@@ -18,7 +18,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final, Self
 
 from quorumvault.backup.errors import BackupError
-from quorumvault.backup.messages import Message
+from quorumvault.backup.messages import Message, field_values, message_of
 from quorumvault.cli.backup.advice import with_advice
 from quorumvault.cli.backup.errors import Reported, exit_code, facts
 from quorumvault.cli.exits import Exit
@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from quorumvault.backup.key.lock_state import KeyLock
     from quorumvault.backup.operations.devices import Device
     from quorumvault.backup.operations.status import Status
+    from quorumvault.backup.results import Kept, Notice
 
 PHASES: Final = {
     "look": "Scanning",
@@ -55,7 +56,7 @@ def print_line(text: str) -> None:
     sys.stdout.write(one_line(text).encode(encoding, "backslashreplace").decode(encoding) + "\n")
 
 
-def say_some(lines: Sequence[str]) -> None:
+def say_some(lines: Sequence[str | Notice | Kept]) -> None:
     """Print warnings to stderr; of a long list only the first ones."""
     for line in lines[:MAX_LINES]:
         say(one_line(with_advice(line)), style="yellow")
@@ -100,7 +101,7 @@ def unfinished_text(status: Status) -> str:
     """What was interrupted, with the commands that end it."""
     if status.disabling:
         return f"{status.unfinished} (`quorumvault backup disable`, or `disable --cancel`)"
-    return with_advice(status.unfinished or "")
+    return with_advice(message_of(status, status.unfinished or ""))
 
 
 def speed(count: int, seconds: float) -> str:
@@ -214,7 +215,7 @@ def stoppable(console: Console) -> Iterator[threading.Event]:
 def plain(value: object) -> object:
     """A result as JSON types: bytes in hexadecimal, dataclasses as objects, texts with advice."""
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
-        return {each.name: plain(getattr(value, each.name)) for each in dataclasses.fields(value)}
+        return as_dict(value)
     if isinstance(value, Message):
         return with_advice(value)
     if isinstance(value, bytes):
@@ -228,7 +229,4 @@ def plain(value: object) -> object:
 
 def as_dict(value: object) -> dict[str, object]:
     """A dataclass as a JSON object."""
-    found = plain(value)
-    if not isinstance(found, dict):
-        raise TypeError(f"{type(value).__name__} is not a dataclass")
-    return found
+    return {name: plain(each) for name, each in field_values(value).items()}

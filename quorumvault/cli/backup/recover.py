@@ -80,7 +80,7 @@ def restore(
             f" in {target.absolute()}. It was made by {restored.device} on"
             f" {local_time(restored.created_s)}.{existing}",
         )
-        say_some([each.message for each in restored.notices])
+        say_some(restored.notices)
         if not restored.finished:
             raise Reported(
                 f"backup {restored.generation} is unfinished, and lacks files", Exit.PARTIAL
@@ -106,7 +106,7 @@ def recover(options: BackupVaultOptions, recovery: Recovery) -> None:
         if status.key_replaced:
             say_some(["A newer key has replaced it: run this again with its password or digits."])
         elif status.spare_digits == "outdated":
-            say_some([SPARE_DIGITS_OUTDATED.message])
+            say_some([SPARE_DIGITS_OUTDATED])
 
     run(options, work, "The same command starts again.")
 

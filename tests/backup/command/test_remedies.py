@@ -8,15 +8,29 @@ import inspect
 import json
 import pickle
 import re
-from dataclasses import fields
+import shutil
+from dataclasses import asdict, fields, is_dataclass
+from enum import Enum
 
+import msgspec
 import pytest
+import yaml
 
-from quorumvault.backup import Backup, Notice, SourceRefused, StorageUnreachable
+import quorumvault.backup
+from quorumvault.backup import (
+    Backup,
+    BackupError,
+    Notice,
+    SourceRefused,
+    StorageUnreachable,
+    TargetExists,
+    WeakPassword,
+)
 from quorumvault.backup.messages import Message, Remedy
 from quorumvault.backup.options import CreateOptions
 from quorumvault.cli import COMMANDS, GROUPS
 from quorumvault.cli.backup.advice import ADVICE, with_advice
+from quorumvault.cli.backup.output import as_dict
 from tests.support import ROOT
 
 COMMAND_OR_FLAG = re.compile(rf"--[a-z]|quorumvault ({'|'.join([*COMMANDS, *GROUPS])})\b|=@FILE")
@@ -79,6 +93,105 @@ def test_a_message_with_a_remedy_is_a_string():
     assert notice == Notice("code", "Restore a part.")
     assert json.dumps(notice.message) == '"Restore a part."'
     assert [each.code for each in notice.remedies] == ["restore-part"]
+
+
+def types_of_strings(value):
+    """The types of all strings in a value, except the members of enumerations."""
+    if isinstance(value, BaseException):
+        public = [each for name, each in vars(value).items() if not name.startswith("_")]
+        value = [value.args, public, value.remedies, str(value)]
+    elif is_dataclass(value):
+        value = [getattr(value, each.name) for each in fields(value)]
+    elif isinstance(value, dict):
+        value = [*value.items()]
+    if isinstance(value, list | tuple):
+        return {kind for each in value for kind in types_of_strings(each)}
+    return {type(value)} if isinstance(value, str) and not isinstance(value, Enum) else set()
+
+
+class Phases(list):
+    def phase(self, name, total):
+        self.append((name, total))
+
+    def advance(self, count):
+        pass
+
+
+@pytest.fixture(scope="module")
+def seen(tmp_path_factory):
+    """What an app gets from calls whose messages advise a step."""
+    home, phases, seen = tmp_path_factory.mktemp("app"), Phases(), {}
+    sources = [home / "notes", home / "photos"]
+    for each in sources:
+        each.mkdir()
+        (each / "file").write_text(each.name)
+    with Backup(str(home / "storage"), home / "profile") as backup:
+        seen["secured"] = backup.enable_with_digits(backup.make_digits())
+        backup.create(sources)
+        shutil.rmtree(home / "photos")
+        seen["made"] = backup.create(sources, exclude=["*.nothing"], progress=phases)
+        digits = backup.make_digits()
+        seen["status"] = backup.status()
+        seen["new key"] = backup.new_key(sources[:1], digits=digits, progress=phases)
+        seen["verified"] = backup.verify(progress=phases)
+        seen["restored"] = backup.restore(home / "target", progress=phases)
+        with pytest.raises(TargetExists) as caught:
+            backup.restore(home / "target")
+        seen["lists"] = [backup.list(), [*backup.files()], backup.devices()]
+        seen["disabled"] = backup.disable(delete_copies=False)
+    return seen | {"error": caught.value, "phases": phases}
+
+
+def test_every_string_that_an_app_gets_is_a_plain_str(seen):
+    assert [name for name, each in seen.items() if types_of_strings(each) - {str}] == []
+
+
+@pytest.mark.parametrize("name", ["made", "status", "new key"])
+def test_a_result_with_remedies_can_be_serialized(seen, name):
+    result = seen[name]
+    assert msgspec.json.encode(result) == msgspec.json.encode(asdict(result))
+    assert yaml.safe_load(yaml.safe_dump(asdict(result))).keys() == asdict(result).keys()
+
+
+@pytest.mark.parametrize(
+    "clone",
+    [copy.copy, copy.deepcopy, lambda each: pickle.loads(pickle.dumps(each))],  # noqa: S301
+)
+def test_the_copy_of_a_result_has_plain_strings_and_the_same_remedies(seen, clone):
+    made = seen["made"]
+    for result, field, code, advice in (
+        (made.kept[0], "message", "drop", "create --drop"),
+        (made.notices[0], "message", "fix-pattern", "Each --exclude takes"),
+        (seen["status"], "unfinished", "finish-or-abandon", "new-key --abandon"),
+    ):
+        other = clone(result)
+        assert other == result
+        assert types_of_strings(other) == {str}
+        assert [each.code for each in other.remedies] == [code]
+        assert advice in as_dict(other)[field]
+        assert advice not in getattr(other, field)
+
+
+@pytest.mark.parametrize(
+    "kind",
+    [
+        kind
+        for kind in (getattr(quorumvault.backup, name) for name in quorumvault.backup.__all__)
+        if isinstance(kind, type) and issubclass(kind, BackupError)
+    ],
+)
+def test_every_error_has_plain_strings_and_keeps_its_remedies(kind):
+    remedy = Remedy("restore-part")
+    error = kind(Message("Restore a part", remedy), **{"score": 0} if kind is WeakPassword else {})
+    for each in (error, pickle.loads(pickle.dumps(error))):  # noqa: S301
+        assert types_of_strings(each) == {str}
+        assert (each.args, each.remedies) == (("Restore a part",), (remedy,))
+
+
+def test_an_error_whose_message_was_replaced_shows_the_new_one():
+    error = BackupError(Message("Restore a part", Remedy("restore-part")))
+    error.args = ("something else",)
+    assert (with_advice(error), error.remedies) == ("something else", ())
 
 
 def test_the_options_of_a_backup_are_the_arguments_of_create():

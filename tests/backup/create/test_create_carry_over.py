@@ -177,8 +177,8 @@ def test_after_a_disk_error_the_advice_is_to_restore_the_file(owner, before, mon
 
     monkeypatch.setattr(os, "preadv", fail)
     (told,) = owner.night(*BOTH).kept
-    assert "restore FOLDER --only 'card/001'" in with_advice(told.message)
-    assert "exclude" not in with_advice(told.message)
+    assert "restore FOLDER --only 'card/001'" in with_advice(told)
+    assert "exclude" not in with_advice(told)
     assert (len(failures), owner.files()) == (1, before)
 
 
@@ -228,7 +228,7 @@ def test_deleted_files_leave_the_backup_and_losing_a_fifth_of_a_source_is_report
     assert (made.files, made.kept, codes(made)) == (15 - count, (), ["files-deleted"] * told)
     for notice in made.notices:
         assert "card no longer has 3 of its 12 files" in notice.message
-        assert "--at 1 --missing" in with_advice(notice.message)
+        assert "--at 1 --missing" in with_advice(notice)
 
 
 @pytest.mark.usefixtures("before")
