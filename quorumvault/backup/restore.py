@@ -17,13 +17,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from quorumvault.backup.catalog import Catalog, Known
-from quorumvault.backup.errors import (
-    Cancelled,
-    Damaged,
-    NotThere,
-    StorageError,
-    TargetRefused,
-)
+from quorumvault.backup.errors import Cancelled, Damaged, NotThere, StorageError, TargetRefused
 from quorumvault.backup.file_list import temporary_lists
 from quorumvault.backup.restorer.damage import explain_damage
 from quorumvault.backup.restorer.fetch import Fetcher

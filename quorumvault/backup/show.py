@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import TYPE_CHECKING
@@ -16,7 +15,6 @@ from quorumvault.backup.paths import path_text
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
-    from pathlib import Path
 
     from quorumvault.backup.catalog import StoredBackup
     from quorumvault.backup.format.keys import Keys
@@ -87,13 +85,10 @@ class Summary:
     kept: tuple[str, ...] = ()
 
 
-def summaries(
-    storage: Storage, keys: Keys, known: Known, cache: Path | None = None
-) -> list[Summary]:
+def summaries(storage: Storage, keys: Keys, known: Known) -> list[Summary]:
     """The backups of all devices, newest first.
 
-    Computing `stored_bytes` requires the pages. Each is downloaded at most once, and not at all if
-    it is in the profile's `cache`.
+    Computing `stored_bytes` requires the pages. Each is downloaded at most once.
 
     Raises:
         NoBackup, WrongKey, FutureVersion: there is no backup of this key.
@@ -108,12 +103,8 @@ def summaries(
             raise each.error
         size = storage.size(each.name) or 0
         found.append(Summary(each.generation, each.backup_id, 0, 0, 0, 0, size, str(each.error)))
-    devices, threads = catalog.devices(), catalog.threads
-    with (
-        contextlib.nullcontext(FileLists(storage, cache, threads))
-        if cache
-        else temporary_lists(storage, threads)
-    ) as lists:
+    devices = catalog.devices()
+    with temporary_lists(storage, catalog.threads) as lists:
         for backup in catalog.backups:
             series = catalog.series_of(backup)
             found.append(_summary(lists, backup, devices[series], own=series == known.series))

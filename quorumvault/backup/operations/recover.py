@@ -10,12 +10,7 @@ from typing import TYPE_CHECKING
 
 from quorumvault.backup import catalog
 from quorumvault.backup.catalog import list_folders
-from quorumvault.backup.errors import (
-    AlreadyEnabled,
-    KeyReplaced,
-    NoBackup,
-    WrongKey,
-)
+from quorumvault.backup.errors import AlreadyEnabled, KeyReplaced, NoBackup, WrongKey
 from quorumvault.backup.format.keys import FORMAT_VERSION, Keys, key_id_of
 from quorumvault.backup.key import replaced_keys
 from quorumvault.backup.key.changes import NewKey

@@ -7,13 +7,7 @@ from typing import TYPE_CHECKING, Literal
 
 from quorumvault.backup.format.keys import Keys
 from quorumvault.backup.key import replaced_keys
-from quorumvault.backup.key.changes import (
-    Disable,
-    Enable,
-    NewKey,
-    describe,
-    is_replacing_key,
-)
+from quorumvault.backup.key.changes import Disable, Enable, NewKey, describe, is_replacing_key
 from quorumvault.backup.messages import Advising
 from quorumvault.backup.series import KEEP_DAYS, Series
 from quorumvault.backup.storage.urls import parse_url

@@ -7,7 +7,7 @@ read from a file or stdin; they are never an argument, because other users can r
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -31,15 +31,14 @@ from quorumvault.cli.backup.options import (
     Paths,
     Recovery,
     Replace,
+    Selection,
     SkipUnreadable,
     YesGuess,
+    select,
 )
 from quorumvault.cli.options import PasswordFile, Yes, with_options
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.files import place, read_text
-
-if TYPE_CHECKING:
-    from quorumvault.cli.backup.selection import Selection
 
 app = typer.Typer(no_args_is_help=True)
 
@@ -74,7 +73,6 @@ def _patterns(options: BackupOptions, exclude: Exclude, files: ExcludeFile) -> l
 def _select(
     options: BackupOptions, number: int | None, at: str | None, device: str | None
 ) -> Selection:
-    from quorumvault.cli.backup.selection import select
     from quorumvault.cli.backup.session import reporting_errors
 
     with reporting_errors(options.output):

@@ -12,7 +12,7 @@ from quorumvault.backup.archiver.sources import is_inside, locate
 from quorumvault.backup.options import CreateOptions
 from quorumvault.cli.backup.errors import Reported
 from quorumvault.cli.backup.output import Bars, as_dict, plural, say_some, speed, stoppable
-from quorumvault.cli.backup.session import absolute, display_url, run
+from quorumvault.cli.backup.session import absolute, display_url, open_session
 from quorumvault.cli.exits import Exit
 from quorumvault.cli.output import one_line
 from quorumvault.cli.terminal import console, say
@@ -29,8 +29,11 @@ if TYPE_CHECKING:
 
 def back_up(options: BackupOptions, given: CreateOptions, device_name: str | None) -> None:
     """Back up the given paths, or the remembered ones."""
-
-    def work(session: Session) -> None:
+    with open_session(
+        options,
+        "The previous backup is complete. The same command uploads only what is missing.",
+        device_name=device_name,
+    ) as session:
         session.lock()
         session.report_unfinished()
         sources = sources_of(session, given)
@@ -43,13 +46,6 @@ def back_up(options: BackupOptions, given: CreateOptions, device_name: str | Non
         with Bars(console) as bars, stoppable(console) as stop:
             made = session.backup.create(**vars(sources.options), progress=bars, stop=stop)
         report_created(session, sources, made, bars.seconds)
-
-    run(
-        options,
-        work,
-        "The previous backup is complete. The same command uploads only what is missing.",
-        device_name=device_name,
-    )
 
 
 @dataclass(frozen=True)

@@ -10,13 +10,17 @@ from quorumvault.backup.errors import NotEnabled
 from quorumvault.cli.backup import prompts
 from quorumvault.cli.backup.errors import Refused
 from quorumvault.cli.backup.output import as_dict, device_text, plural, say_some
-from quorumvault.cli.backup.session import CONTINUES, check_vault_options, run, storage_folder
+from quorumvault.cli.backup.session import (
+    CONTINUES,
+    check_vault_options,
+    open_session,
+    storage_folder,
+)
 from quorumvault.cli.exits import Exit
 from quorumvault.cli.terminal import can_ask, choose, say
 
 if TYPE_CHECKING:
     from quorumvault.cli.backup.options import BackupOptions, BackupVaultOptions
-    from quorumvault.cli.backup.session import Session
 
 UNREADABLE: Final = (
     "Unless other devices have backups there, the key is deleted in the vault too, and no password"
@@ -27,8 +31,7 @@ NEEDS_DIGITS: Final = "They can be opened only with the 64 digits."
 
 def forget(options: BackupOptions, name: str, *, yes: bool) -> None:
     """Remove the backups of another device."""
-
-    def work(session: Session) -> None:
+    with open_session(options, CONTINUES) as session:
         devices = session.backup.devices()
         for each in devices:
             if not each.own and each.name.casefold() == name.strip().casefold():
@@ -43,13 +46,10 @@ def forget(options: BackupOptions, name: str, *, yes: bool) -> None:
             " space, after three days.",
         )
 
-    run(options, work, CONTINUES)
-
 
 def cancel_disable(options: BackupVaultOptions) -> None:
     """Keep backups on after an interrupted `disable`."""
-
-    def work(session: Session) -> None:
+    with open_session(options, CONTINUES) as session:
         if not session.backup.status().disabling:
             raise Refused(
                 "no `disable` was interrupted; nothing was changed",
@@ -61,13 +61,10 @@ def cancel_disable(options: BackupVaultOptions) -> None:
         session.report(as_dict(after), "Backups stay on.")
         session.report_lock(after.lock)
 
-    run(options, work, CONTINUES)
-
 
 def disable(options: BackupVaultOptions, *, delete_copies: bool | None, yes: bool) -> None:
     """Delete the key, and the backups in the storage if the user wants that."""
-
-    def work(session: Session) -> None:
+    with open_session(options, CONTINUES) as session:
         before = session.backup.status()
         if before.mode == "off" and before.unfinished is None:
             raise NotEnabled("backups are off on this device already")
@@ -93,5 +90,3 @@ def disable(options: BackupVaultOptions, *, delete_copies: bool | None, yes: boo
         where = " on this device" if ended.notices else ""
         session.report(as_dict(ended), f"Backups are off; the key is deleted{where}, {copies}.")
         say_some(ended.notices)
-
-    run(options, work, CONTINUES)

@@ -26,7 +26,7 @@ from quorumvault.cli.backup.session import (
     CONTINUES,
     check_storage,
     check_vault_options,
-    run,
+    open_session,
     storage_folder,
 )
 from quorumvault.cli.exits import Exit, Failure
@@ -58,8 +58,9 @@ def enable(
     also_digits: bool,
 ) -> None:
     """Create a key and protect it."""
-
-    def work(session: Session) -> None:
+    with open_session(
+        options, "The same command continues what was begun, or starts again."
+    ) as session:
         before = session.backup.status()
         if before.mode != "off":
             if before.unfinished is not None:
@@ -102,15 +103,12 @@ def enable(
             f"Backups are on, by {secured.mode}. Next: `quorumvault backup create PATHS…`.",
         )
 
-    run(options, work, "The same command continues what was begun, or starts again.")
-
 
 def change_password(
     options: BackupVaultOptions, password_file: str | None, *, replace: bool
 ) -> None:
     """Protect the same key with another password."""
-
-    def work(session: Session) -> None:
+    with open_session(options, CONTINUES) as session:
         session.report_unfinished()
         _require_password(session)
         check_vault_options(session.settings)
@@ -124,8 +122,6 @@ def change_password(
             "The password is changed; the old one no longer works. Nothing was uploaded.",
         )
 
-    run(options, work, CONTINUES)
-
 
 def switch(
     options: BackupVaultOptions,
@@ -136,8 +132,7 @@ def switch(
     replace: bool,
 ) -> None:
     """Change from a password to digits, or back."""
-
-    def work(session: Session) -> None:
+    with open_session(options, CONTINUES) as session:
         session.report_unfinished()
         now = session.lock()
         wanted = lock or (Lock.KEY if now is Lock.PASSWORD else Lock.PASSWORD)
@@ -165,8 +160,6 @@ def switch(
         session.save()
         _report_secured(session, secured, f"Backups are now protected by {_name(wanted)}.")
 
-    run(options, work, CONTINUES)
-
 
 def new_key(
     options: BackupVaultOptions,
@@ -179,8 +172,7 @@ def new_key(
     yes: bool,
 ) -> None:
     """Create a new key and upload everything with it; then it replaces the old one."""
-
-    def work(session: Session) -> None:
+    with open_session(options, f"The old key and its backup are complete. {CONTINUES}") as session:
         session.report_unfinished()
         lock = session.lock()
         sources = sources_of(session, given)
@@ -216,8 +208,6 @@ def new_key(
             made = dataclasses.replace(made, notices=tuple(notices))
         report_created(session, sources, made, bars.seconds)
 
-    run(options, work, f"The old key and its backup are complete. {CONTINUES}")
-
 
 def _explain_new_key(session: Session, *, leaked: bool) -> None:
     say("This creates a new key and uploads all files again.")
@@ -232,8 +222,7 @@ def _explain_new_key(session: Session, *, leaked: bool) -> None:
 
 def abandon(options: BackupVaultOptions) -> None:
     """Discard an unfinished new key, or digits that were not typed back."""
-
-    def work(session: Session) -> None:
+    with open_session(options, CONTINUES) as session:
         if session.backup.status().disabling:
             raise Refused(
                 "`disable` was interrupted: finish it, or cancel it with"
@@ -244,19 +233,14 @@ def abandon(options: BackupVaultOptions) -> None:
         after = session.backup.abandon()
         session.report(as_dict(after), "Discarded; the previous key is still valid.")
 
-    run(options, work, CONTINUES)
-
 
 def show_digits(options: BackupOptions, digits_file: Path | None) -> None:
     """Show the digits of the key, or write them to a file."""
-
-    def work(session: Session) -> None:
+    with open_session(options, "Nothing was changed.") as session:
         session.lock()
         prompts.check_digits_file(digits_file, storage_folder(session.settings))
         _give_spare_digits(session, digits_file)
         session.report(as_dict(session.backup.status()), "They are valid until `new-key`.")
-
-    run(options, work, "Nothing was changed.")
 
 
 def _give_spare_digits(session: Session, digits_file: Path | None) -> None:
@@ -270,8 +254,7 @@ def _give_spare_digits(session: Session, digits_file: Path | None) -> None:
 
 def check_password(options: BackupOptions, password_file: str | None) -> None:
     """Test the password on this device."""
-
-    def work(session: Session) -> None:
+    with open_session(options, "Nothing was changed.") as session:
         _require_password(session)
         if not session.backup.check_password(prompts.current_password(password_file)):
             raise Refused(
@@ -287,8 +270,6 @@ def check_password(options: BackupOptions, password_file: str | None) -> None:
         )
         if lock is not None and lock.warning:
             session.report_lock(lock)
-
-    run(options, work, "Nothing was changed.")
 
 
 # ---------------------------------------------------------------- questions

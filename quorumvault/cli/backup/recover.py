@@ -29,7 +29,7 @@ from quorumvault.cli.backup.output import (
     speed,
     stoppable,
 )
-from quorumvault.cli.backup.session import check_vault_options, run, storage_folder
+from quorumvault.cli.backup.session import check_vault_options, open_session, storage_folder
 from quorumvault.cli.exits import Exit
 from quorumvault.cli.output import one_line
 from quorumvault.cli.terminal import can_ask, choose, console, say
@@ -39,8 +39,7 @@ from quorumvault_engines.text import size
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from quorumvault.cli.backup.options import BackupVaultOptions, Recovery
-    from quorumvault.cli.backup.selection import Selection
+    from quorumvault.cli.backup.options import BackupVaultOptions, Recovery, Selection
     from quorumvault.cli.backup.session import Session
 
 
@@ -54,8 +53,10 @@ def restore(
     missing: bool,
 ) -> None:
     """Recover the key if this device does not have it, then restore the files."""
-
-    def work(session: Session) -> None:
+    with open_session(
+        options,
+        "No file is in place yet. The same command continues, and reads only what is missing.",
+    ) as session:
         given = (recovery.lock, recovery.password_file, recovery.digits_file) != (None, None, None)
         if not _has_key(session, given=given):
             _recover_key(session, recovery)
@@ -86,17 +87,10 @@ def restore(
                 f"backup {restored.generation} is unfinished, and lacks files", Exit.PARTIAL
             )
 
-    run(
-        options,
-        work,
-        "No file is in place yet. The same command continues, and reads only what is missing.",
-    )
-
 
 def recover(options: BackupVaultOptions, recovery: Recovery) -> None:
     """Bring the key to this device, and restore nothing."""
-
-    def work(session: Session) -> None:
+    with open_session(options, "The same command starts again.") as session:
         _recover_key(session, recovery)
         status = session.backup.status()
         paths = "" if session.former.paths else " PATHS…"
@@ -107,8 +101,6 @@ def recover(options: BackupVaultOptions, recovery: Recovery) -> None:
             say_some(["A newer key has replaced it: run this again with its password or digits."])
         elif status.spare_digits == "outdated":
             say_some([SPARE_DIGITS_OUTDATED])
-
-    run(options, work, "The same command starts again.")
 
 
 def _recover_key(session: Session, recovery: Recovery) -> None:

@@ -9,6 +9,7 @@ import logging
 import os
 from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NoReturn
 
@@ -104,19 +105,18 @@ class Session:
             say(one_line(text))
 
 
-def run(
+@contextmanager
+def open_session(
     options: BackupOptions,
-    work: Callable[[Session], None],
     after_ctrl_c: str,
     *,
     needs_storage: bool = True,
     device_name: str | None = None,
-) -> None:
-    """Open the backup of these options and do `work`.
+) -> Iterator[Session]:
+    """Open the backup of these options. An error in the block ends the command.
 
     Args:
         options: of the command.
-        work: what to do.
         after_ctrl_c: what the user should know when the command is interrupted.
         needs_storage: refuse when the options and the profile have no storage.
         device_name: a new name for this device.
@@ -139,17 +139,8 @@ def run(
         )
         with backup:
             _check_account(backup, former, settings)
-            vault_file = profile / VAULT_FILE
-            work(
-                Session(
-                    backup,
-                    profile,
-                    settings,
-                    former,
-                    options.output,
-                    lambda: open_vault(vault_file),
-                )
-            )
+            vault = partial(open_vault, profile / VAULT_FILE)
+            yield Session(backup, profile, settings, former, options.output, vault)
 
 
 @contextmanager

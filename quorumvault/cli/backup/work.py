@@ -22,7 +22,7 @@ from quorumvault.cli.backup.output import (
     stoppable,
     unfinished_text,
 )
-from quorumvault.cli.backup.session import display_url, run
+from quorumvault.cli.backup.session import display_url, open_session
 from quorumvault.cli.options import TextFormat
 from quorumvault.cli.output import print_json, table
 from quorumvault.cli.terminal import console
@@ -33,8 +33,7 @@ if TYPE_CHECKING:
 
     from quorumvault.backup.operations.status import Status
     from quorumvault.backup.show import Summary
-    from quorumvault.cli.backup.options import BackupOptions, BackupVaultOptions
-    from quorumvault.cli.backup.selection import Selection
+    from quorumvault.cli.backup.options import BackupOptions, BackupVaultOptions, Selection
     from quorumvault.cli.backup.session import Session
 
 UNCHANGED = "Nothing was changed."
@@ -42,8 +41,7 @@ UNCHANGED = "Nothing was changed."
 
 def list_backups(options: BackupOptions, device: str | None) -> None:
     """List the backups of all devices, or of one."""
-
-    def work(session: Session) -> None:
+    with open_session(options, UNCHANGED) as session:
         found = session.backup.list()
         if device is not None:
             names = ", ".join(dict.fromkeys(each.device for each in found if each.device))
@@ -68,8 +66,6 @@ def list_backups(options: BackupOptions, device: str | None) -> None:
         for line in table(("BACKUP", "MADE", "FILES", "SIZE", "STORED", "DEVICE", ""), rows):
             print_line(line)
 
-    run(options, work, UNCHANGED)
-
 
 def _remark(backup: Summary) -> str:
     if backup.damage:
@@ -82,8 +78,7 @@ def _remark(backup: Summary) -> str:
 
 def list_files(options: BackupOptions, selection: Selection) -> None:
     """List the files and folders of one backup."""
-
-    def work(session: Session) -> None:
+    with open_session(options, UNCHANGED) as session:
         items = session.backup.files(**vars(selection))
         if session.output is TextFormat.JSON:
             print_stream("files", (as_dict(each) for each in items))
@@ -95,13 +90,10 @@ def list_files(options: BackupOptions, selection: Selection) -> None:
                 f"  {each.path}{'/' if folder else ''}{each.target and f' -> {each.target}'}"
             )
 
-    run(options, work, UNCHANGED)
-
 
 def verify(options: BackupOptions, selection: Selection) -> None:
     """Read a whole backup and check it."""
-
-    def work(session: Session) -> None:
+    with open_session(options, "Nothing was changed; the next check starts again.") as session:
         with Bars(console) as bars, stoppable(console) as stop:
             checked = session.backup.verify(**vars(selection), progress=bars, stop=stop)
         session.report(
@@ -112,13 +104,10 @@ def verify(options: BackupOptions, selection: Selection) -> None:
             f" {size(checked.stored_bytes)} stored; read in {bars.seconds:.1f} s.",
         )
 
-    run(options, work, "Nothing was changed; the next check starts again.")
-
 
 def status(options: BackupVaultOptions, *, guesses: bool) -> None:
     """Print what this device knows, and whether the vault still has the key."""
-
-    def work(session: Session) -> None:
+    with open_session(options, UNCHANGED, needs_storage=False) as session:
         found, settings = session.backup.status(ask_vault=True), session.settings
         remaining = session.backup.guesses() if guesses else None
         if session.output is TextFormat.JSON:
@@ -136,8 +125,6 @@ def status(options: BackupVaultOptions, *, guesses: bool) -> None:
             print_line(f"{name + ':':13} {text}")
         if guesses:
             print_line(f"{'guesses left:':13} {_guesses_left(found, remaining)}")
-
-    run(options, work, UNCHANGED, needs_storage=False)
 
 
 def _guesses_left(found: Status, remaining: int | None) -> str:

@@ -12,6 +12,7 @@ from msgspec.msgpack import encode
 
 from quorumvault.backup.catalog import Catalog
 from quorumvault.backup.errors import Cancelled, Damaged
+from quorumvault.backup.file_list import FileLists
 from quorumvault.backup.format.documents import FormerKey, KeptPath
 from quorumvault.backup.format.keys import Keys
 from quorumvault.backup.format.objects import padded
@@ -177,9 +178,11 @@ def test_the_offered_older_backup_is_undamaged_and_of_the_same_device(phone: Pho
         phone.restore()
 
 
-def test_summaries_fetch_no_page_that_is_cached(phone: Phone, ground: Path) -> None:
+def test_file_lists_fetch_no_page_that_is_cached(phone: Phone, ground: Path) -> None:
     put(phone, 1)
-    before = summaries(phone.storage, KEYS, cache=ground / "cache")
+    (backup,) = Catalog(phone.storage, KEYS).backups
+    before = set(FileLists(phone.storage, ground / "cache", 1).chunks(backup))
+    assert before
     phone.storage.delete([each.name for each in phone.storage.list(f"{KEYS.folder}/chunks/")])
-    assert summaries(phone.storage, KEYS, cache=ground / "cache") == before
+    assert set(FileLists(phone.storage, ground / "cache", 1).chunks(backup)) == before
     assert "missing" in summaries(phone.storage, KEYS)[0].damage

@@ -46,8 +46,8 @@ def contents(storage, keys, **options):
     return show.contents(storage, keys, *_selection(**options))
 
 
-def summaries(storage, keys, *, own_series=None, cache=None):
-    return show.summaries(storage, keys, Known(own_series), cache)
+def summaries(storage, keys, *, own_series=None):
+    return show.summaries(storage, keys, Known(own_series))
 
 
 def select(catalog, **options):
