@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from cluster.raft.boot import BootState
 
     Stores = Sequence[tuple[ReadView, BootState]]
-    """The booted stores of all workers of a node, in their order."""
+    """The open store and the boot state of each worker of a node, ordered by worker index."""
     _Rows = Iterator[tuple[int, Table, bytes, bytes]]
     """Rows as the index of the new worker, table, key and value. For the table `records`, the key
     is a prefix and the value holds many packed rows."""
@@ -87,7 +87,7 @@ def regroup(sources: Stores, config: ClusterConfig, workers: int) -> Iterator[tu
 def regrouped_stamps(
     states: Sequence[BootState], config: ClusterConfig, workers: int
 ) -> list[bytes]:
-    """The stamp for each store that `regroup` fills."""
+    """Return the stamp that the HSM must hold for each of the stores that `regroup` fills."""
     stamped: list[list[Stamped]] = [[] for _ in range(workers)]
     for group in chain.from_iterable(state.groups for state in states):
         row, worker = group.row, worker_of(group.shard, workers, config.shards)
@@ -100,8 +100,8 @@ def regrouped_stamps(
 def same_contents(sources: Stores, copies: Stores, shards: int) -> bool:
     """Whether the copies have the same contents as the sources.
 
-    For records and ledger it is enough to compare hashes, because `boot` has already checked the
-    rows of each store against them.
+    For the records and the ledger it is enough to compare hashes, because `boot` has already
+    checked the rows of each store against these hashes.
     """
     pairs = zip_longest(_contents(sources, shards), _contents(copies, shards))
     return all(source == copy for source, copy in pairs)
@@ -136,7 +136,10 @@ def _events(sources: Stores, owners: Sequence[int]) -> _Rows:
 
 
 def _shards(sources: Stores, owners: Sequence[int]) -> _Rows:
-    """Yield the rows of each shard, except a half-installed snapshot, which a start deletes."""
+    """Yield the rows of each shard.
+
+    A half-installed snapshot is left out, because the node would delete it at its next start.
+    """
     for store, state in sources:
         for group in state.groups:
             shard, worker = group.shard, owners[group.shard]
@@ -164,7 +167,7 @@ def _ledger(sources: Stores, owners: Sequence[int], workers: int) -> _Rows:
 
 
 def _marks(sources: Stores, owners: Sequence[int], workers: int) -> _Rows:
-    """Yield the marks of peers, each with the peer's latest start that any old worker has seen."""
+    """Yield the marks of each peer, with the highest incarnation that any old worker has seen."""
     for peer in sorted({peer for _, state in sources for peer in state.marks}):
         rows = [state.marks[peer] for _, state in sources if peer in state.marks]
         latest = max(rows, key=lambda row: row.incarnation)

@@ -44,12 +44,12 @@ RECORD_KEY_PREFIX_BYTES: Final = 3
 FIRST_INDEX: Final = 1
 FIRST_TERM: Final = 1
 """Every node starts as if entry 1 of term 1, with the founding members, had been applied and cut
-from the log. So five empty directories agree without communication, and a node that joins later
-knows the members with which the log from entry 2 on begins."""
+from the log. So the five founders agree on their first state without communicating, and a node that
+joins later knows who the members were before entry 2."""
 
 
 class StoreIdentity(Struct, frozen=True, array_like=True, tag=1, forbid_unknown_fields=True):
-    """The owner of the store, and the latest incarnation that wrote to it."""
+    """The node that owns the store, and the latest incarnation of that node that wrote to it."""
 
     life_id: bytes
     node_id: int
@@ -82,14 +82,14 @@ class GroupRow(Struct, frozen=True, array_like=True, tag=1, forbid_unknown_field
     records: int
     hash: bytes
     revision: int = 0
-    """Highest cluster file revision of an applied membership change."""
+    """The highest revision of cluster.json that an applied membership change has named."""
     ledger: bool = True
-    """Whether this node's ledger is complete for the shard. A founding node's always is. A node
-    that joins later must first merge the ledgers of its peers."""
+    """Whether this node's ledger is complete for the shard. The ledger of a founding node is always
+    complete. A node that joins later must first merge the ledgers of its peers."""
 
 
 class MarkRow(Struct, frozen=True, array_like=True, tag=1, forbid_unknown_fields=True):
-    """What this node knows of the durable state of another one."""
+    """What this node knows about the durable log positions of one peer."""
 
     incarnation: int
     nonce: bytes
@@ -162,7 +162,7 @@ def slot_range(shard: ShardId, slot: int) -> tuple[bytes, bytes]:
 
 
 def outbox_key(shard: int, index: int = 0, position: int = 0) -> bytes:
-    """Key of an account event. It is in `meta`, so that older releases ignore the row."""
+    """Key of an account event. Events are stored in `meta`, where older releases ignore them."""
     return b"event/" + u16(shard) + u64(index) + u32(position)
 
 

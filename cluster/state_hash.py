@@ -1,8 +1,9 @@
-"""The state hash of a shard, updated with every record (I8: equal index, equal hash).
+"""The hash of a shard's records. Nodes at the same log index must have the same hash (I8).
 
-It is the sum mod 2^256 of SHA-256(record_id ‖ canonical value) over all records. A change costs two
-hashes, and the order does not matter. It detects faults such as a lost record or a flipped bit. An
-attacker who chooses records can make two states collide, so no secret depends on this hash.
+The hash is the sum mod 2^256 of SHA-256(record_id ‖ canonical value) over all records. A change
+costs two hashes, and the order does not matter. It detects faults such as a lost record or a
+flipped bit. An attacker who chooses records can make two states collide, so no secret depends on
+this hash.
 """
 
 from __future__ import annotations
@@ -21,19 +22,23 @@ _MODULUS: Final = 1 << (8 * STATE_HASH_BYTES)
 
 
 def add(state: StateHash, record_id: bytes, value: bytes) -> StateHash:
-    """Add a record that was absent."""
+    """Return the hash after a new record has been added."""
     return replace(state, record_id, None, value)
 
 
 def replace(state: StateHash, record_id: bytes, old: bytes | None, new: bytes | None) -> StateHash:
-    """Replace one value of a record by another; None stands for no record."""
+    """Return the hash after a record has changed from `old` to `new`; None means no record."""
     check(len(record_id) == ID_BYTES, "state hash: a record id must have 32 bytes")
     change = int.from_bytes(state_hash_change(record_id, old, new), "big")
     return StateHash((state + change) % _MODULUS)
 
 
 def combine(state: StateHash, change: StateHash) -> StateHash:
-    """Apply the additions and replacements that led from EMPTY_HASH to `change`."""
+    """Return the hash after several changes to records.
+
+    The hash is a sum, so a caller can collect changes by calling `add` and `replace` on EMPTY_HASH,
+    and then pass the result as `change`.
+    """
     return StateHash((state + change) % _MODULUS)
 
 

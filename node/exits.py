@@ -10,11 +10,11 @@ EXIT_CONFIGURATION: Final = 2
 EXIT_CONFLICT: Final = 8
 """The data directory, HSM token or port belongs to another node, or is in use."""
 EXIT_TRY_AGAIN: Final = 75
-"""The HSM cannot be reached. This code is used only under systemd, which restarts the node after it
-but would not do so after EXIT_CONFIGURATION."""
+"""The HSM cannot be reached. Under systemd the node exits with this code instead of
+EXIT_CONFIGURATION, so that systemd restarts it."""
 
 
-class StartRefused(Exception):  # noqa: N818 - it says what happened, and the process ends with it
+class StartRefused(Exception):  # noqa: N818 - a refusal, not a fault
     """The node does not start. The message is one line with the reason and the next step."""
 
     def __init__(self, line: str, exit_code: int) -> None:

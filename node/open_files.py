@@ -1,6 +1,6 @@
 """Notices when a file that a worker keeps open has been deleted, moved or replaced.
 
-Sinks and SoftHSM open their files by name for each use, so they are not listed here.
+Event sinks and SoftHSM open their files by name for each use, so they are not listed here.
 """
 
 from __future__ import annotations
@@ -35,13 +35,13 @@ class OpenFiles:
         self._others = [OpenFile(path) for path in others]
 
     def lost(self) -> tuple[str, ...]:
-        """The paths of the files whose data a restart would lose."""
+        """Return the paths of the missing data files. A restart would lose their contents."""
         return tuple(str(file.path) for file in self._data if file.is_gone())
 
     def alarms(self) -> tuple[str, ...]:
         """Return an alarm for each missing file that a restart would simply create again.
 
-        These alarms advise a restart, so there are none while a restart would lose data.
+        These alarms advise a restart, so they are left out while a data file is missing too.
         """
         gone = [file.path for file in self._others if file.is_gone()]
         if not gone or self.lost():

@@ -18,8 +18,8 @@ sent to another worker, no answer           unknown     that worker may have pro
 client gone                                 (none)      there is no answer
 ==========================================  ==========  =========================================
 
-A jump is a snapshot that this node installed meanwhile. A request that proposes several times
-(after `stale`) combines them: yes > unknown > no. Only `POST /v1/attempts` proposes a Charge.
+A jump is a snapshot that this node installed meanwhile. If a request proposes several times (after
+`stale`), the highest value counts: yes > unknown > no. Only `POST /v1/attempts` proposes a Charge.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ class Charged(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class ProblemKind:
-    """The facts that a problem code determines."""
+    """The HTTP status, title and retry advice that belong to a problem code."""
 
     status: int
     title: str
@@ -107,10 +107,10 @@ class Problem(Exception):  # noqa: N818 - the name in RFC 9457
         code: decides status, title and `retryable`.
         detail: names the field or cause and the next step; no secret, no account name.
         charged: see the table above.
-        guesses_remaining: if known.
-        retry_after_s: instead of the default for retryable problems.
+        guesses_remaining: how many guesses the account has left, if that is known.
+        retry_after_s: replaces the default Retry-After of a retryable problem.
         allow: the methods of the path, for 405.
-        bearer_error: for 401, if the request had a token (RFC 6750, section 3.1).
+        bearer_error: the error code of a 401, if the request had a token (RFC 6750, section 3.1).
 
     """
 

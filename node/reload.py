@@ -1,9 +1,9 @@
 """Reload of a node's configuration, by SIGHUP or POST /v1/reload.
 
-A reload applies everything that can change in a running node, or nothing. Invalid files change
-nothing and raise an alarm until the next successful reload. The files are read in a thread and
-applied in one step on the event loop, so that no request and no handshake sees half of the change.
-The checks are those of a start.
+A reload is atomic: it applies either all settings that can change in a running node, or none.
+Invalid files change nothing and raise an alarm until the next successful reload. The files are read
+in a thread and applied in one step on the event loop, so that no request and no handshake sees half
+of the change. The files are checked in the same way as when the node starts.
 
 While its certificate is due for renewal, a node also looks for a new one by itself. It must not
 wait for an admin call, because an expired certificate would make that call impossible. In this case
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 READ_S: Final = 10.0
 """Time limit for reading a few small files; a disk that takes longer is considered dead."""
 WATCH_S: Final = 2.0
-"""How often a node whose certificate is due reads its TLS files."""
+"""How often a node reads its TLS files while its certificate is due for renewal."""
 ALARM: Final = "configuration"
 """The alarm of a refused reload begins with this word."""
 
@@ -47,8 +47,8 @@ class Reloader:
         running: the configuration with which the node started.
         cluster: the cluster file.
         entry: the entry of this node in the cluster file.
-        apply: applies a plan on the event loop. It raises CertificateError or OSError before it
-            has changed anything.
+        apply: applies a plan on the event loop. If it raises CertificateError or OSError, it must
+            not have changed anything.
         events: records the result of each reload.
         settle: returns when all workers have applied the plan.
 
@@ -75,7 +75,8 @@ class Reloader:
         self._reload_error = ""
         self._renewal_error = ""
         self._seen_error = ""
-        """The error of the last read of the TLS files. It is reported only if it occurs twice."""
+        """The error from the last read of the TLS files. It is reported if the next read repeats
+        it."""
 
     def adopt(self, cluster: ClusterFile) -> None:
         """Use a newer cluster file for later checks; this node may have other addresses in it."""
@@ -112,7 +113,7 @@ class Reloader:
             self._reload_error = self._renewal_error = ""
         try:
             await self._settle()
-        finally:  # also if the operator has hung up
+        finally:  # Record the reload even if the operator has disconnected.
             self._record(who, found)
         return found
 

@@ -1,4 +1,4 @@
-"""Writes small files so that a crash leaves the old content or the new content, never a part.
+"""Writes small files so that a crash leaves the old content or the new content, never a mix.
 
 The new content goes to a temporary file in the same directory, which is synced and then renamed.
 

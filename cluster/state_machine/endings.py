@@ -22,16 +22,19 @@ ENTRY: Final = struct.Struct(">32sQ?")
 
 
 def entry_of(record_id: bytes, record: Record) -> bytes:
-    """The entry for a locked or deleted record; empty for any other."""
+    """Return the journal entry of a locked or deleted record, or b"" for any other record."""
     # A record in the first era of its epoch has never been locked or deleted. If it has no active
-    # registration, its first one is still pending.
+    # registration, its first registration is still pending.
     if record.active is not None or record.era % EPOCH_SPAN == 0:
         return b""
     return ENTRY.pack(record_id, record.era, record.locked)
 
 
 class Journal:
-    """The endings of one shard. A record has at most one loaded entry and one from the log."""
+    """The endings of one shard.
+
+    A record appears at most twice: once from the loaded state, and once from the log after it.
+    """
 
     def __init__(self) -> None:
         self.loaded_at = 0

@@ -1,8 +1,9 @@
 """The envelope of `backup.json` and of the lists of ended registrations (vault-backup.md).
 
-A document has a plain summary and sealed contents. The seal covers the summary and shows that some
-seat of the vault wrote both; operators and storage providers cannot make one. All seats have the
-same key, so a signature with the key of the node's certificate shows which node it was.
+A document has a plain summary and sealed contents. The seal covers the summary and shows that a
+node of the vault wrote both parts, because operators and storage providers do not have the sealing
+key. All nodes share that key, so the author also signs the document with the key of its own
+certificate.
 """
 
 from __future__ import annotations
@@ -30,7 +31,8 @@ if TYPE_CHECKING:
 
 FORMAT: Final = 1
 ID_PATTERN: Final = r"[0-9]{8}T[0-9]{6}\.[0-9]{3}Z-n[1-9][0-9]{0,15}"
-"""An id has the time on the requesting command's clock, then the node's id. So ids sort by age."""
+"""An id consists of the time at which the backup command asked for the document, and the id of the
+node that wrote it. So ids sort by age."""
 
 DocumentId = Annotated[str, Meta(pattern=rf"\A{ID_PATTERN}\Z")]
 Number = Annotated[int, Meta(ge=0, le=2**63 - 1)]
@@ -49,7 +51,7 @@ CERTIFICATE_ERRORS: Final = (
 
 
 class BackupDamagedError(Exception):
-    """A backup file is truncated, modified or swapped. The caller adds the next step."""
+    """A backup file is truncated, modified or swapped. The caller adds advice to the message."""
 
 
 class BackupFormatError(BackupDamagedError):
@@ -57,7 +59,7 @@ class BackupFormatError(BackupDamagedError):
 
 
 class Summary(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True, tag_field="kind"):
-    """What every document says about itself; `time` is by the node's clock."""
+    """The unencrypted fields that every document has; `time` comes from the node's clock."""
 
     id: DocumentId
     cluster_id: UUID
@@ -83,7 +85,11 @@ class _Envelope(_Format, Generic[S], forbid_unknown_fields=True, omit_defaults=T
 
 @dataclass(frozen=True, slots=True)
 class Document(Generic[S]):
-    """A document with a valid signature. Trust `summary` after `issued_by` or `unseal`."""
+    """A document whose signature matches the certificate that it contains.
+
+    Anybody can make such a document, so trust `summary` only after `issued_by` or `unseal` has
+    succeeded.
+    """
 
     summary: S
     data: bytes = field(repr=False)
@@ -110,7 +116,7 @@ class Document(Generic[S]):
             return False
 
     def unseal(self, key: bytes) -> bytes:
-        """The contents; raises BackupDamagedError."""
+        """Decrypt and return the contents; raises BackupDamagedError."""
         opener = Opener(key, _associated(self.summary))
         try:
             return opener.feed(self.sealed) + opener.finish()
@@ -122,7 +128,7 @@ class Document(Generic[S]):
 
 @dataclass(frozen=True, slots=True)
 class Author:
-    """The keys with which a node writes: K_backup, and its certificate with the private key."""
+    """A node's keys for writing documents: the sealing key K_backup and its TLS key pair."""
 
     key: bytes = field(repr=False)
     cert_pem: bytes

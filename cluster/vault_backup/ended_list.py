@@ -1,6 +1,7 @@
 """Lists of ended registrations, which keep a restore from undoing locks and deletions (I3).
 
-An entry destroys a key at a restore, so it counts only if nodes of two seats name it.
+A restore destroys the key of each listed account. So that one faulty node cannot cause this, an
+entry counts only if nodes of two different seats list it.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ if TYPE_CHECKING:
 
 WITNESSES: Final = 2
 MAX_LIST_BYTES: Final = 128 * MIB
-"""This is room for 2.4 million entries, which is more than a shard can have accounts."""
+"""This leaves room for 2.4 million entries, which is more than a shard can have accounts."""
 
 Indices = Annotated[tuple[Number, ...], Meta(max_length=MAX_SHARDS)]
 
@@ -46,17 +47,17 @@ class EndedSummary(Summary, frozen=True, kw_only=True, tag="ended"):
     complete_at: UnixTime
     """A quorum confirmed that `through` covers all changes before this time; 0 if none did."""
     journal: Annotated[str, Meta(max_length=64)]
-    """Identifies the node's journal. The value changes when the node starts or installs a
-    snapshot, because the node may forget endings then."""
+    """Identifies the node's journal of endings. The value changes when the node starts or installs
+    a snapshot, because the node may forget endings then."""
     partial: bool = False
-    """Some shards did not fit, and are left to the next list."""
+    """Whether the list reached its size limit, so that some shards are left to the next list."""
 
     def __post_init__(self) -> None:
         if not reaches(self.through, self.since):
             raise ValueError("the list ends before it begins")
 
     def includes(self, earlier: EndedSummary) -> bool:
-        """Whether this list makes an earlier one of the same node unnecessary."""
+        """Whether this list contains everything in an earlier list from the same node."""
         return (self.journal, self.since) == (earlier.journal, earlier.since) and not self.partial
 
 
@@ -91,7 +92,8 @@ def agreed_endings(
 def vote(entries: Iterable[tuple[int, RecordId, Ending]]) -> dict[RecordId, Ending]:
     """For each record, the latest ending that two seats confirm.
 
-    Each entry is (seat, record id, ending). A seat also confirms all earlier endings of the record.
+    Each entry is (seat, record id, ending). A seat that lists an ending thereby also confirms all
+    earlier endings of the same record.
     """
     named: dict[RecordId, dict[int, Ending]] = defaultdict(dict)
     for seat, record_id, ending in entries:
@@ -106,7 +108,10 @@ def vote(entries: Iterable[tuple[int, RecordId, Ending]]) -> dict[RecordId, Endi
 def complete_until(
     cluster: ClusterFile, lists: Iterable[EndedList], indices: Sequence[int]
 ) -> int | None:
-    """The Unix time up to which two seats' lists cover every ending after `indices`."""
+    """Return the Unix time up to which the lists are complete, or None if that is unknown.
+
+    Complete means that two seats have each listed every ending after the log indices `indices`.
+    """
     times = []
     for own in _by_seat(cluster, lists).values():
         reached, until = indices, 0

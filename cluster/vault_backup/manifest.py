@@ -29,7 +29,7 @@ MAX_MANIFEST_BYTES: Final = 2 * MAX_FILE_BYTES
 
 
 class BackupSummary(Summary, frozen=True, kw_only=True, tag="backup"):
-    """The plain part of `backup.json`; `time` is when the first shard was asked for."""
+    """The plain part of `backup.json`; `time` is when the node began the backup."""
 
     revision: Number
     level: Number
@@ -61,7 +61,10 @@ Manifest: TypeAlias = Document[BackupSummary]
 
 
 def reaches(indices: Sequence[int], others: Sequence[int]) -> bool:
-    """Whether `indices` are as high as `others` in every shard. A restore only raises indices."""
+    """Whether `indices` are at least as high as `others` in every shard.
+
+    The comparison also works across a restore, because a restore never lowers a log index.
+    """
     return len(indices) == len(others) and all(a >= b for a, b in zip(indices, others, strict=True))
 
 

@@ -1,4 +1,4 @@
-"""The file of one shard in a backup: its records as in a snapshot file, sealed (I11)."""
+"""Writes and reads the encrypted file that holds the records of one shard in a backup (I11)."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def seal_shard(
 
     Raises:
         BackupDamagedError: the store lacks records.
-        StoreDamagedError: a value is not the one that was written.
+        StoreDamagedError: a stored value is corrupt.
 
     """
     sealer = Sealer(key, _associated(backup_id, shard))

@@ -1,4 +1,4 @@
-"""The configuration that a node runs with: its settings, and the TLS files that they name."""
+"""The configuration that a node runs with: its settings and its TLS files."""
 
 from __future__ import annotations
 

@@ -15,11 +15,11 @@ BATCHES: Final = 1_000
 LAG_S: Final = 10.0
 """The status shows the longest delay of the event loop within this period."""
 TICKS: Final = 256
-"""Number of ticks kept: more than there are in LAG_S, as a tick is 50 ms."""
+"""The number of ticks that are kept. At 50 ms per tick, they cover more than LAG_S."""
 
 
 class Timings:
-    """How fast the disk and the event loop have been lately; used on the event loop."""
+    """How fast the disk and the event loop have been lately. Use it only on the event loop."""
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
@@ -35,7 +35,7 @@ class Timings:
         self._ticks.append((self._clock(), seconds))
 
     def fsync_p99_ms(self) -> float | None:
-        """The 99th percentile of the last batches; None before the first."""
+        """The 99th percentile of the recent batch durations, or None before the first batch."""
         if not self._batches:
             return None
         ordered = sorted(self._batches)

@@ -13,12 +13,13 @@ if TYPE_CHECKING:
     from node.monitoring.status_report import Counts
 
 CloseReason = Literal["handshake", "request", "room", "refused"]
-"""Why the node closed a connection: the TLS handshake or a request did not arrive in time, a newer
-one needed room, or there was no room for this one."""
+"""Why the node closed a connection: the TLS handshake or a request did not arrive in time, the
+listener was full and made room for a newer connection, or it was full and refused this
+connection."""
 
 
 class ListenerReport(Struct, frozen=True):
-    """One listener, for metrics and events."""
+    """The connection counts of one listener, for metrics and events."""
 
     name: ListenerName
     open: int

@@ -29,15 +29,15 @@ if TYPE_CHECKING:
     from node.workers.group import WorkerGroup
 
 SILENT_S: Final = 2.0
-"""A node is not ready while one of its workers has not answered for this long. By then, the shards
-of that worker elect leaders on other nodes."""
+"""A node is not ready while one of its workers has not answered for this long. After this time,
+other nodes take over the shards that the worker was leading."""
 HUNG_ROUNDS: Final = 30
 """The node exits when a worker has not answered for this many calls of `watch`. Calls are counted
 instead of seconds, so that a pause of the whole machine does not make the node exit."""
 
 
 class Overview:
-    """Combines the reports of all workers. Those of other workers date from the last refresh."""
+    """Combines worker 0's current report with the last reports fetched from the other workers."""
 
     def __init__(
         self, group: WorkerGroup, own: Worker, client_checks: Callable[[], tuple[HealthCheck, ...]]
@@ -49,7 +49,7 @@ class Overview:
         self._metrics = Poll(group, Worker.metrics, own)
         self.health = Health(self._read)
         self.links: tuple[LinkReport, ...] = ()
-        """The links and the listeners are updated whenever the health checks are."""
+        """`links` and `listeners` are updated together with the health checks."""
         self.listeners: tuple[ListenerReport, ...] = ()
 
     async def start(self, closing: AsyncExitStack) -> None:
@@ -80,7 +80,7 @@ class Overview:
         )
 
     async def render_metrics(self) -> bytes:
-        """All metrics now, in Prometheus' text format."""
+        """Return the current metrics in Prometheus' text format."""
         await asyncio.gather(self.refresh(), self._metrics.refresh())
         return generate_latest(collectors.ScrapeCollector(self._collect))
 

@@ -43,7 +43,7 @@ MAX_SUBJECT: Final = 256
 """Characters of a certificate's subject that are shown."""
 MAX_JWKS_FAILURES: Final = 8
 """The status names at most this many tenants whose keys could not be fetched, because a network
-outage affects all tenants. Those without any keys come first."""
+outage affects all tenants. Tenants that have no keys at all come first."""
 
 
 def certificate_lines(

@@ -1,8 +1,8 @@
 """A node connects to its own client listener, and compares its clock with those of its peers.
 
-Both run in the background, so `/readyz` never waits for the network. The listener gets a TLS
-handshake and no request: that proves address, certificate, name and key, and adds nothing to the
-log or to the metrics of requests.
+Both checks run in the background, so `/readyz` never waits for the network. The node only performs
+a TLS handshake with the listener. This verifies the address, certificate, name and key, and adds
+nothing to the request log or the request metrics.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ CLOCK_STEP_S: Final = 2.0
 
 
 async def listener_problem(address: str, name: str, pair: TlsPair) -> str:
-    """Why a client that dials `address` and expects the host `name` does not reach this node."""
+    """Connect to `address` as a client that expects the host `name`; return the problem or ""."""
     context = trusting(to_pem(pair.authorities).decode("ascii"))
     host, port = split_address(address)
     try:
@@ -72,7 +72,7 @@ async def listener_problem(address: str, name: str, pair: TlsPair) -> str:
 
 
 class SelfCheck:
-    """The measurements of one node, and the client checks that follow from them."""
+    """Checks in the background for faults that would keep clients from using this node."""
 
     def __init__(
         self,
@@ -88,7 +88,7 @@ class SelfCheck:
         self._listener = client_checks.NOT_CHECKED
         self._peer_clocks: dict[NodeId, tuple[float, float]] = {}
         """For each peer, the lower and upper bound of its wall clock minus our monotonic clock.
-        They are kept when a measurement fails: if our wall clock is far off, the peers'
+        The bounds are kept when a measurement fails: if our wall clock is far off, the peers'
         certificates look invalid, and no new measurement can succeed."""
         self.clock_offset_s = 0.0
         self._failed_before = True
@@ -154,8 +154,8 @@ class SelfCheck:
     async def _ahead_of(self, peer: NodeId) -> float:
         """Return how far this node's clock is ahead of the peer's, in seconds.
 
-        It is the smallest difference that fits the measurement, so a slow answer cannot make a
-        correct clock look wrong.
+        The result is the smallest difference that fits the measurement, so a slow answer cannot
+        make a correct clock look wrong.
         """
         asked_at = time.monotonic()
         theirs = await self._links.read_clock(peer)

@@ -48,7 +48,7 @@ class Finish(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class FetchEnded(Struct, frozen=True, forbid_unknown_fields=True):
-    """Requests the list of endings after the indices in `since`, or of all if that is empty."""
+    """Requests the endings after the log indices in `since`, or all endings if it is empty."""
 
     PATH: ClassVar[str] = "/v1/backup/ended"
     id: DocumentId
@@ -58,14 +58,15 @@ class FetchEnded(Struct, frozen=True, forbid_unknown_fields=True):
 class Stored(Struct, frozen=True, forbid_unknown_fields=True):
     """Tells a node what the storage holds, for the node's metrics.
 
-    It has the backup's age instead of its time, because the two machines' clocks may differ.
+    The call gives the backup's age instead of its time, because the two machines' clocks may
+    differ.
     """
 
     PATH: ClassVar[str] = "/v1/backup/stored"
     backup_age_s: UnixTime | None
     """None if the storage has no backup."""
     ended: bool
-    """Complete lists of two nodes were stored just now."""
+    """Whether complete lists of ended registrations from two nodes were stored just now."""
 
 
 Call: TypeAlias = Begin | FetchShard | Finish | FetchEnded | Stored

@@ -1,7 +1,7 @@
 """When a backup and the lists of ended registrations last reached the storage.
 
-Only the command that uploads knows that, so it tells every node. A file in the data directory keeps
-the times over a restart.
+Only the backup command knows these times, so it reports them to every node. A file in the data
+directory keeps the times over a restart.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class LastStored:
         self._path = directory / FILE_NAME
         self._times = _Times()
         self._was_stored = self._path.exists()
-        with suppress(OSError, ValueError, msgspec.DecodeError):  # the next report replaces it
+        with suppress(OSError, ValueError, msgspec.DecodeError):  # The next report rewrites it.
             self._times = msgspec.json.decode(self._path.read_bytes(), type=_Times)
         metrics.gauge(
             "backup_timestamp_seconds",
@@ -51,7 +51,7 @@ class LastStored:
 
     @property
     def backup_at_s(self) -> int | None:
-        """When the newest backup began; 0 if it is gone, None if nothing was ever stored."""
+        """When the newest backup began; 0 if none is left, None if nothing was ever stored."""
         return self._times.backup if self._was_stored else None
 
     async def update(self, stored: Stored) -> None:

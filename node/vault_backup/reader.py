@@ -1,4 +1,4 @@
-"""Reads the shards of one worker for a backup; records leave it only sealed (I11).
+"""Reads the shards of one worker for a backup; records leave the worker only encrypted (I11).
 
 The store cannot reuse pages while a read transaction is open, and its file never shrinks. So a
 thread seals a shard into a temporary file at full speed. Throttling and network waits happen
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 DURABLE_S: Final = 5.0
-"""Applied records reach the store within 100 ms, unless the disk is slow."""
+"""How long `durable` waits. Applied records reach the store within 100 ms on a healthy disk."""
 POLL_S: Final = 0.02
 
 
@@ -73,7 +73,10 @@ class ShardReader:
         self._thread.shutdown()
 
     async def seal(self, backup_id: str, shard: ShardId) -> tuple[ShardFile, float]:
-        """Seal a shard for `read`; also returns the CPU seconds. Always `discard` it afterwards."""
+        """Seal a shard into a temporary file, and return its description and the CPU seconds used.
+
+        Get the file with `read`. Always call `discard` afterwards, even if this method fails.
+        """
         self.require_room()
         steps = seal_shard(self.store, self.key(), backup_id, shard)
 
@@ -115,8 +118,9 @@ class ShardReader:
     def require_room(self) -> None:
         """Refuse to go on well before the disk is short of space.
 
-        The threshold is the higher one at which a node leaves the level SHORT. This margin keeps
-        the backup's temporary file from bringing the node to that level.
+        This requires as much free space as a node needs to recover from SpaceLevel.SHORT, which is
+        more than the amount at which it becomes SHORT. The margin keeps the backup's temporary file
+        from making the node short of space.
         """
         if space_level(SpaceLevel.SHORT, self.space()) is not SpaceLevel.ENOUGH:
             raise BackupRefused(

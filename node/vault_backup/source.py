@@ -39,8 +39,8 @@ a backup may then slow the node's clients by 5 %."""
 PACED_S: Final = SHARD_S / 2
 """The limit on the total throttling delay for one shard."""
 LIST_BARRIER_S: Final = 3.0
-"""How long a list waits for a quorum to confirm that it is complete, which is longer than an
-election takes. After this time, the list is returned without a new confirmation."""
+"""How long the node waits for a quorum to confirm that a list of endings is complete. This is
+longer than an election takes. After this time, the list is returned without a new confirmation."""
 LIST_BYTES: Final = 8 * MIB
 """Once a list is this long, the remaining shards are left to the next one."""
 
@@ -94,7 +94,7 @@ class BackupSource:
         self._sending = True
         try:
             file, cpu_s = await workers.call(owner, ShardReader.seal, run.id, shard)
-            # Without a leader there are no clients to slow down, so do not throttle.
+            # If no shard has a leader, the vault serves no clients, so throttling is pointless.
             serving = any(group.leader for group in status.groups)
             pause_s = min(cpu_s / CPU_SHARE, PACED_S) if serving else 0.0
             while piece := await workers.call(owner, ShardReader.read):
