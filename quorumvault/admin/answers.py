@@ -52,7 +52,7 @@ class Event(Struct, frozen=True, omit_defaults=True):
 
 
 class Events(Struct, frozen=True):
-    """GET /v1/events, oldest first; `oldest` and `newest` are the limits of the node's buffer."""
+    """GET /v1/events, oldest first; the node keeps the event numbers `oldest` to `newest`."""
 
     events: list[Event]
     oldest: int

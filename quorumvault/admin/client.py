@@ -41,7 +41,7 @@ T = TypeVar("T")
 
 READ_TIMEOUT_S: Final = 3.0
 CALL_TIMEOUT_S: Final = 10.0
-"""A node answers a leadership transfer within 5 s, and a reload once it has read every file."""
+"""Long enough for the slowest calls: a leadership transfer (up to 5 s) and a reload."""
 MAX_DETAIL: Final = 400
 """A node's explanation of a refusal is cut to this many characters."""
 
@@ -53,7 +53,7 @@ _ERRORS: Final[Mapping[int, type[AdminError]]] = {
     413: InvalidInputError,
     422: InvalidInputError,  # invalid configuration
 }
-"""The error for the HTTP status of a refusal. Any other status is a `DegradedError`."""
+"""Maps the HTTP status of a refusal to an error class. The default is `DegradedError`."""
 
 
 class CertificateExpiredError(UnreachableError):

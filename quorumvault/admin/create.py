@@ -1,7 +1,7 @@
 """Creates a cluster, once, on an air-gapped machine (crypto.md, Ceremony).
 
-It writes the files for the data centers and returns the SLIP-39 shares for the custodians, which
-it never writes::
+It returns the custodians' SLIP-39 shares without writing them, and writes these files for the data
+centers::
 
     DIR/cluster.json              the same file for every node
     DIR/ca.pem                    the authority's certificate, for nodes and clients
@@ -107,7 +107,7 @@ def _entry(number: int, text: str) -> NodeEntry:
             " encoding of the locale"
         )
     host = parse_host(host, what)
-    if host in {"0.0.0.0", "::"}:  # noqa: S104 - it is refused, not bound
+    if host in {"0.0.0.0", "::"}:  # noqa: S104 - this compares, and binds no socket
         raise InputError(f"{what}: give the address at which the other nodes reach this one")
     return NodeEntry(
         id=NodeId(number),
@@ -142,7 +142,7 @@ def write_words(folder: Path, words: Mapping[int, Sequence[str]]) -> None:
 def _sync_folders(root: Path, *inside: Path) -> None:
     """Make the names of new files durable, and the name of `root`, which may be new too."""
     for folder in (*inside, root, root.absolute().parent):
-        with suppress(PermissionError):  # a parent that may be entered but not read
+        with suppress(PermissionError):  # We may lack read permission for the parent.
             sync_directory(folder)
 
 
@@ -212,8 +212,8 @@ def create_cluster(
 ) -> Created:
     """Generate all keys, hand out the mnemonics, issue certificates, and write the directory.
 
-    `hand_out` gets the mnemonics by seat before anything is written, because a cluster without
-    them can never be provisioned. If it raises, nothing was created.
+    `hand_out` gets the mnemonics by seat before anything is written, because no HSM can be
+    provisioned without them. If `hand_out` raises, no file is created.
 
     Raises:
         ConflictError: `directory` already holds a cluster.json.

@@ -1,7 +1,8 @@
 """Collects the diagnostic data of all nodes in one archive.
 
-Nodes send no secrets on any listener (I11). As a second safeguard, an answer with what looks like a
-private key or a token is left out completely, because bundles are shared with other people.
+Nodes send no secrets on any listener (I11). As a second safeguard, an answer that contains
+something like a private key or a token is left out completely, because bundles are shared with
+other people.
 """
 
 from __future__ import annotations

@@ -77,7 +77,7 @@ def save_directory(directory: Path, cluster: ClusterFile) -> None:
 
 
 def check_files(cluster: ClusterFile, client: AdminClient, nodes: Iterable[int]) -> None:
-    """Refuse when a node has a cluster file that is not an ancestor of the directory's."""
+    """Fail unless each node's cluster file is the directory's file or an earlier version of it."""
     for node in nodes:
         answer = client.call(node, "GET", "/v1/cluster")
         if not isinstance(answer, bytes):

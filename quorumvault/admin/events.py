@@ -1,7 +1,8 @@
 """Reads the events of nodes, without missing or repeating one.
 
-Sequence numbers start at 1 each time a node starts. So the reader always asks for its last event
-again. If that event has changed, or its number is above the node's newest, the node has restarted.
+Sequence numbers start at 1 each time a node starts. To notice a restart, the reader always asks
+again for the last event that it has read. If that event has changed, or its number is above the
+node's newest, the node has restarted.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ if TYPE_CHECKING:
 
 PAGE: Final = 500
 MAX_PAGES: Final = 8
-"""The most pages that one poll reads from a node. A node keeps two pages of events."""
+"""The most pages that one poll reads from a node. A node's whole buffer fits into two pages."""
 LEVELS: Final = ("info", "warning", "error")
 
 
@@ -47,7 +48,7 @@ class Reader:
         return f"/v1/events?after={after}&limit={PAGE}"
 
     def read(self, answer: Events) -> NewEvents:
-        """The new events in the answer to `path`."""
+        """Return the events in `answer` that were not read before. Request it with `path`."""
         last = self._last
         if last is None:
             return self._page(answer.events, answer.newest)

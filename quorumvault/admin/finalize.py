@@ -1,7 +1,7 @@
 """Ends an upgrade by raising the vault's level (versions.md, Finalizing).
 
-It asks every node, writes the directory's cluster file, and sends that file to the nodes. It can be
-repeated after an interruption at any point, and then sends the same file.
+Finalizing checks every node, writes the directory's cluster file, and sends that file to the nodes.
+It can be repeated after an interruption at any point, and then sends the same file.
 """
 
 from __future__ import annotations
@@ -72,8 +72,8 @@ def _check(client: AdminClient, cluster: ClusterFile, level: int) -> tuple[list[
             "changed; check that the nodes run and that this machine reaches them"
         )
     check_files(cluster, client, levels)
-    # The directory must have the level too. Otherwise a dishonest node could claim to have it, and
-    # so make us finalize the others too early.
+    # Finalizing counts as begun only if the directory has the new level too. Otherwise a dishonest
+    # node could claim that level, and make us finalize the other nodes too early.
     begun = cluster.level == level and level in levels.values()
     if obstacles and not begun:
         raise DegradedError(

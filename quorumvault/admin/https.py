@@ -50,7 +50,7 @@ TIMEOUT_S: Final = 5.0
 TOTAL_TIMEOUTS: Final = 2
 """The timeout applies to each read. A whole answer may take this many times as long."""
 MAX_BYTES: Final = 4 << 20
-"""A status of 256 shards has about 200 KiB, a page of metrics about 100 KiB."""
+"""The size limit of an answer. A status with 256 shards has 200 KiB, the metrics 100 KiB."""
 MAX_REASON: Final = 200
 """Longer error texts are cut to this many characters."""
 X509_V_ERR_CERT_HAS_EXPIRED: Final = 10
@@ -68,7 +68,7 @@ class HttpResponse:
     """The body was longer than the limit."""
     seconds: float = 0.0
     clock_ahead_s: float | None = None
-    """How far the node's clock is at least ahead of ours, according to its Date header.
+    """A lower bound on how far the node's clock is ahead of ours, from the Date header.
 
     The value is negative if the node's clock is behind.
     """
@@ -98,7 +98,7 @@ class StreamLimits:
 
 
 class _UnansweredError(Exception):
-    """Ends a request. aiohttp does not know this class, and so passes it on unchanged."""
+    """Carries a `Silent` result out of a request. aiohttp neither wraps nor retries this error."""
 
     def __init__(self, answer: Silent) -> None:
         super().__init__(answer.reason)
@@ -160,7 +160,7 @@ def stream(
                 if size > limits.size:
                     return Silent(f"its answer has more than {limits.size:,} bytes")
                 pieces.put(piece)
-                if not wants_more.get():  # This blocks the loop, which has no other request.
+                if not wants_more.get():  # Blocking is safe: this loop runs only this request.
                     break
         return None
 
@@ -181,8 +181,8 @@ def stream(
 class _DaemonThreads(ThreadPoolExecutor):
     """Runs each job in a new daemon thread.
 
-    A name lookup cannot be cancelled. In an ordinary pool, one that hangs would delay the lookups
-    of other nodes, the end of the event loop, and the end of the process.
+    A name lookup cannot be cancelled. In an ordinary pool, a lookup that hangs would delay the
+    lookups of other nodes, the end of the event loop, and the end of the process.
     """
 
     def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
@@ -237,7 +237,7 @@ class _Connector(aiohttp.TCPConnector):
 async def _without_retry(
     message: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType
 ) -> aiohttp.ClientResponse:
-    """Hide the errors after which aiohttp would send a GET or a PUT a second time."""
+    """Wrap the errors on which aiohttp would retry a GET or a PUT, so that it does not retry."""
     try:
         return await send(message)
     except (aiohttp.ClientOSError, aiohttp.ServerDisconnectedError) as error:
@@ -322,7 +322,7 @@ async def _read(response: aiohttp.ClientResponse, limit: int) -> bytes:
 
 
 def _silent(error: BaseException) -> Silent:
-    """Describe a failure in the words of the system or of OpenSSL, which aiohttp wraps."""
+    """Describe a failure with the message of the underlying OS or OpenSSL error."""
     if isinstance(error, aiohttp.InvalidURL):
         return Silent(f"{cut(str(error.url), MAX_REASON)}: not an HTTP URL")
     if isinstance(error, aiohttp.ClientPayloadError):
@@ -352,7 +352,7 @@ def _owner(tls: ssl.SSLObject) -> str:
 
 
 def _clock_ahead(date: str, began: float, ended: float) -> float | None:
-    """Return how far a Date header (in whole seconds) lies outside the time of its request."""
+    """Return by how many seconds a Date header is after `ended` (> 0) or before `began` (< 0)."""
     try:
         written = email.utils.parsedate_to_datetime(date).timestamp()
     except (ValueError, OverflowError):

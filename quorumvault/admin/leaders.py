@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from node.monitoring.verdict import ShardLine
 
 MAX_LEADERS: Final = 3
-"""How many nodes are asked for one shard. Its leader may change after the status was read."""
+"""The most nodes that are asked to transfer one shard, whose leader may change meanwhile."""
 RETRY_AFTER_S: Final = 1.0
 
 

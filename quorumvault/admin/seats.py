@@ -1,4 +1,4 @@
-"""The keys of a seat: its package, what its HSM token must hold, and the errors of both."""
+"""Reads a seat's key package, describes the keys on its HSM token, and maps the HSM's errors."""
 
 from __future__ import annotations
 

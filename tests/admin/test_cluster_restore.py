@@ -135,7 +135,7 @@ def test_a_node_from_before_the_restore_cannot_claim_the_new_life(lost, created_
     writer = lost.writer
     writer.directory = created_vault / "cluster"
     lost.backup(2, 1, 20, writer=writer)
-    lost.refuses(4, "another restore than its node's certificate", *lost.restore)
+    lost.refuses(4, "have different restore epochs", *lost.restore)
 
 
 @pytest.mark.parametrize(

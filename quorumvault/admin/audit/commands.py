@@ -24,7 +24,7 @@ _FLAGS: Final = os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW
 
 
 def record_command(directory: Path, call: str, **details: str | int | list[int]) -> None:
-    """Record a command durably. Call it after the checks, and before the first change."""
+    """Record a command durably. Call this after the command's checks, before its first change."""
     path = directory / FILE_NAME
     try:
         with os.fdopen(os.open(path, _FLAGS, 0o644), "a+b") as file:

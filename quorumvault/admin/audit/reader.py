@@ -22,9 +22,9 @@ if TYPE_CHECKING:
 
 
 class Reader:
-    """Reads the given files or, if there are none, the nodes of the connection file.
+    """Reads audit lines from the given files or, without files, from the vault's nodes.
 
-    A node that does not answer is passed to `report`, and the other nodes are still read.
+    If a node does not answer, its error is passed to `report`, and the other nodes are still read.
     """
 
     def __init__(
@@ -48,7 +48,7 @@ class Reader:
             raise InvalidInputError("give --connection, or files of 'quorumvault audit export'")
 
     def authorities(self, files: Sequence[Path]) -> list[x509.Certificate]:
-        """The certificates in these files, and those that the connection file trusts."""
+        """Return the CA certificates in `files`, and those that the connection file trusts."""
         found = [each for path in files for each in read_certificates(path, "--ca")]
         if self._client is not None:
             trusted = self._client.context.get_ca_certs(binary_form=True)
@@ -58,7 +58,7 @@ class Reader:
         return found
 
     def rows(self, after: int = 0) -> Iterator[tuple[str, bytes]]:
-        """Yield where each line was found, and the line."""
+        """Yield (place, line) for each audit line; the place is FILE:NUMBER or a node's URL."""
         for path in self._files:
             yield from sources.read_file(path)
         if self._client is not None and not self._files:
@@ -92,7 +92,7 @@ class Reader:
         return list(verifier.chains.values()), findings
 
     def _compare_ends(self, verifier: Verifier) -> Iterator[Finding]:
-        """Ask the nodes whether the trails in the files end where their own trails do."""
+        """Compare the end of each trail in the files with the end of the node's own trail."""
         if self._client is None:
             yield Finding("note", "only --connection shows whether later lines exist")
             return

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from quorumvault.admin.client import AdminClient
 
 PAGE_LINES: Final = 400
-"""Even a page of the longest lines stays below the size limit of an HTTP answer."""
+"""Lines per request. Even this many of the longest lines fit into one HTTP answer."""
 MAX_LINE: Final = 1 << 16
 
 
@@ -59,7 +59,7 @@ def parsed(rows: list[bytes]) -> list[Line]:
 
 
 def read_node(client: AdminClient, node: int, after: int = 0) -> Iterator[bytes]:
-    """Ask a node to sign its trail, and yield the lines up to that checkpoint."""
+    """Ask a node to add a signed checkpoint to its trail, and yield the lines up to it."""
     try:
         end = client.ask(node, "POST", "/v1/audit/checkpoint", _Signed).seq
     except NodeDiskError:  # a node with a full disk cannot sign, but it can still be read

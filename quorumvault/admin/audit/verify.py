@@ -24,14 +24,14 @@ _DIGEST_BYTES: Final = 16
 
 
 class Finding(NamedTuple):
-    """One sentence about the trails."""
+    """A problem or a remark about the trails, in one sentence."""
 
     level: Level
     text: str
 
 
 class _Digests:
-    """The hash of each line by its number, in packed blocks because there may be millions."""
+    """Maps line numbers to hashes. They are packed, because there may be millions of lines."""
 
     def __init__(self) -> None:
         self._blocks: dict[int, bytearray] = defaultdict(
@@ -48,17 +48,17 @@ class _Digests:
 
 @dataclass
 class Chain:
-    """What was read of the trail of one node in one life of the vault."""
+    """The lines read so far from one node's trail. Each restore of the vault starts a new trail."""
 
     first: Line
     last: Line
     signed: int = 0
-    """The number of the last valid checkpoint."""
+    """The line number of the last valid checkpoint."""
     pruned: int = 0
-    """The node has deleted its own lines up to this number."""
+    """The node has deleted its own copy of the lines up to this line number."""
     incarnation: int = 0
     through: list[int] = field(default_factory=list)
-    """For each shard, the log index of the last checkpoint."""
+    """For each shard, the log index up to which the last checkpoint covers its events."""
     gaps: dict[int, list[tuple[int, int]]] = field(default_factory=lambda: defaultdict(list))
     digests: _Digests = field(default_factory=_Digests)
 
@@ -140,7 +140,7 @@ class Verifier:
                 chain.incarnation = incarnation
 
     def compare(self, chain: Chain, own: Sequence[Line]) -> None:
-        """Compare the last line of a chain with `own`, the node's lines from that number on."""
+        """Compare the last line of a chain with the node's own lines from that line number on."""
         last = chain.last
         if not own or (own[0].seq == last.seq and own[0].hash != last.hash):
             text = f"{chain.name}: the node's own trail does not have this line {last.seq}"
@@ -181,7 +181,7 @@ class Verifier:
                 reached = after
                 for start, end in ranges:
                     reached = max(reached, end) if start <= reached else reached
-                if 0 <= reached < index:  # -1 marks the part before the first line
+                if 0 <= reached < index:  # -1 stands for the time before the trail's first line.
                     yield Finding(
                         "note",
                         f"{chain.name} skipped log entries {reached + 1} to {index} of shard"

@@ -37,7 +37,7 @@ class Holder:
     """A node or an operator, with the files of its certificate and key.
 
     `name` is like `node-3` or `operator-ada`. `days` is the default validity of a new certificate.
-    Only a node has an `entry` in the cluster file, and the vault's restore `epoch`.
+    `entry` (in the cluster file) and `epoch` (of the vault's last restore) are set only for a node.
     """
 
     name: str
@@ -50,7 +50,7 @@ class Holder:
     epoch: int = 0
 
     def is_due(self) -> bool:
-        """Whether the certificate is old enough to be renewed, or it or its key is unusable."""
+        """Whether to renew: the certificate is old enough, or it and its key are no valid pair."""
         if not key_pair.match(self.cert, self.key):
             return True
         chain = read_certificates(self.cert, "certificate")
@@ -65,8 +65,9 @@ class Holder:
         mark = certificates.restore_mark(present.public_bytes(Encoding.DER))
         if key_pair.uris(present) != [self.uri] or mark != self.epoch:
             raise ConflictError(
-                f"{self.cert} is not the certificate of {self.name} in this life of this vault: "
-                "nothing was changed; correct the path or the id, or move the file away"
+                f"{self.cert} is not the certificate of {self.name} in this vault, or is from "
+                "another restore of it: nothing was changed; correct the path or the id, or move "
+                "the file away"
             )
 
 
@@ -101,7 +102,8 @@ def in_directory(
 ) -> list[Holder]:
     """Return the given node or operator of a cluster's directory, or all holders if none is given.
 
-    With `folder`, the certificate and the key are there, and not at their place in `directory`.
+    If `folder` is given, the certificate and the key are looked for there instead of in
+    `directory`.
     """
     cluster = load(directory / "cluster.json")
     ids = [each.id for each in cluster.nodes if operator is None] if node is None else [node]

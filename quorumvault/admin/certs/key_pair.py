@@ -125,7 +125,7 @@ def exchange_files(cert: Path, key: Path, issued: Issued) -> None:
 
 
 def complete(cert: Path, key: Path) -> None:
-    """Do the last rename of an interrupted exchange."""
+    """Finish an interrupted `exchange_files` by renaming the new certificate into place."""
     if (found := certificate_file(cert, key)) != cert:
         found.replace(cert)
         sync_directory(cert.parent)
@@ -153,7 +153,7 @@ def _write_new(path: Path, data: bytes, mode: int) -> Path:
 
 
 def match(cert: Path, key: Path) -> bool:
-    """Whether both files can be read, and the key is that of the certificate."""
+    """Whether both files can be read, and the key belongs to the certificate."""
     try:
         return read_private_key(key, "key").public_key() == certificate(cert).public_key()
     except InputError:

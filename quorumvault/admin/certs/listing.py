@@ -1,4 +1,4 @@
-"""Reads what certificates say and when they expire. It needs no key and changes nothing."""
+"""Reads the names and expiry dates of certificates. It needs no key and changes nothing."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class Expiry:
-    """When a certificate expires. Both values are None if its file does not exist."""
+    """When a certificate expires. `not_after` and `days_left` are None if `file` is missing."""
 
     name: str
     file: Path

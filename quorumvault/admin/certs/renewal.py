@@ -31,7 +31,7 @@ _FILE_ERRORS: Final = dict.fromkeys(
 
 @dataclass(frozen=True)
 class Outcome:
-    """Whether a certificate was renewed, and the dates of the one that is now in its file."""
+    """Whether a holder's certificate was renewed, and the dates of its current certificate."""
 
     holder: Holder
     renewed: bool
@@ -82,8 +82,8 @@ class Renewal:
     def _signer(self, ca: Path, directory: Path | None) -> Callable[[Holder, int], Issued]:
         """Load the authority's key, or look for the signing command.
 
-        This is done even if no certificate is due. A timer with a wrong path then fails on its
-        first run, and not months later when the certificate is about to expire.
+        This is done even if no certificate is due. A scheduled renewal with a wrong path then fails
+        on its first run, and not months later when the certificate is about to expire.
         """
         key, command = self.authority_key, self.sign_command
         if command is not None and key is None:

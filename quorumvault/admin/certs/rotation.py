@@ -1,7 +1,7 @@
 """Replaces the certificate authority in three steps (docs/rotation.md).
 
-A step would cut nodes off if it were taken before all of them have loaded the files of the previous
-step. So `rotate` first tries the TLS handshakes that must work afterwards.
+Each step is safe only after all nodes have loaded the files of the previous step; otherwise it cuts
+nodes off. So `rotate` first tries the TLS handshakes that must work afterwards.
 
 No state is stored: the files themselves show which step is due. Each step takes effect with its
 last rename, and can be repeated if it was interrupted before that:
@@ -60,11 +60,11 @@ STATES: Final = {
     "switch": "the new authority is in ca.pem and is not in use yet",
     "finish": "the new authority is in use, and the old one is still in ca.pem",
 }
-"""The state of the rotation in words, by the step that is due."""
+"""Maps the step that is due to a description of the rotation's current state."""
 
 
 class RotationState(NamedTuple):
-    """The step that is due, and the files of the authority's present key and of its next one."""
+    """The step that is due, and the paths of the current and the next CA key."""
 
     due: Step
     key_file: Path
@@ -82,8 +82,8 @@ def rotate(
 ) -> RotationState:
     """Take the step if one is given, and return the state after it.
 
-    Before "switch" and "finish", which can lock clients out, the nodes are checked unless `offline`
-    is set. Then `confirm` is called, which may raise to cancel the step.
+    The steps "switch" and "finish" can lock clients out. So the nodes are checked first, unless
+    `offline` is set, and then `confirm` is called, which may raise to cancel the step.
     """
     with exclusive(directory):
         cluster = load(directory / "cluster.json")
@@ -137,7 +137,7 @@ def _check_nodes(rotation: Rotation, step: Step) -> None:
 
 
 class Rotation:
-    """The authorities in a directory of `cluster create`, as they were before the step."""
+    """The steps of a rotation. An instance reads ca.pem once, so create a new one after a step."""
 
     def __init__(self, directory: Path, cluster: ClusterFile, key_file: Path | None) -> None:
         self.directory = directory
@@ -181,7 +181,7 @@ class Rotation:
         self._trust(to_pem(self._trusted) + new.cert_pem)
 
     def switch(self) -> None:
-        """Issue all certificates from the new authority, whose key then replaces the old one."""
+        """Reissue all certificates with the new CA key, and then replace the old CA key with it."""
         self._check_key_file()
         authority, operator = self.new_authority(), self.directory / "operator"
         name = "operator"

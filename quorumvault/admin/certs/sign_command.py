@@ -76,8 +76,9 @@ class SignCommand:
         A node that clients know by the id of a former node (`known_as`) needs a second certificate,
         so the command is run twice for it.
         """
-        # A throwaway authority issues the certificates that we want. They are the models from which
-        # the requests are built, and with which the answers are compared.
+        # A throwaway authority issues the certificates that we want. They serve as models: the
+        # signing requests are built from them, and the command's certificates are compared with
+        # them.
         models = holder.issue(create_authority("model"), days).cert_pem
         key = ec.generate_private_key(ec.SECP256R1())
         addresses = holder.entry.addresses if holder.entry else {}

@@ -60,7 +60,7 @@ class Machine:
     ssh_config: Path | None
     nat: bool
     config_source: Path
-    """The operator's node.toml."""
+    """The path of the node.toml that the operator wrote, from which the machine's is built."""
     files: Mapping[str, bytes] = field(repr=False)
     """The contents of the configuration files, by their paths on the machine relative to `/`."""
 
@@ -161,7 +161,7 @@ def _content(path: Path) -> bytes:
 
 
 def _node_toml(source: Path, entry: NodeEntry) -> str:
-    """Build a machine's node.toml: first the settings that deploy makes, then the operator's."""
+    """Build a machine's node.toml: the generated settings, followed by the operator's file."""
     table = read_toml(source, "configuration")
     if fixed := sorted(table.keys() & {"node_id", "cluster_file", "data_dir", "tls"}):
         raise InputError(f"configuration {source}: remove {', '.join(fixed)}; deploy sets that")

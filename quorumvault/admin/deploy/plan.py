@@ -31,14 +31,14 @@ PIN_FILE: Final = "/run/credentials/quorumvault.service/pin"
 LOGS: Final = "/var/log/quorumvault"
 TLS: Final = f"{HOME}/tls"
 Action = Literal["none", "provision", "start", "restart", "reload"]
-"""What must happen to the node once its files are in place. "provision" is left to custodians."""
+"""What to do with the node once its files are in place. Only custodians can do "provision"."""
 
 
 class Facts(Struct, frozen=True):
     """What a machine has, as reported by the step `inspect` of remote.sh.
 
-    A list is one string with spaces between its items. A field is empty if the machine does not
-    have the thing yet.
+    A list is one string with spaces between its items. A field is empty if what it describes is not
+    installed or running yet.
     """
 
     machine_id: str
@@ -48,7 +48,7 @@ class Facts(Struct, frozen=True):
     architecture: str
     installed: str
     running: str
-    """The package version of the node's process."""
+    """The package version that the running node was started from."""
     enabled: bool
     """Whether the systemd unit is enabled, which shows that the HSM has been provisioned."""
     cluster: bytes
@@ -80,7 +80,7 @@ def changes(wanted: Inventory, machines: Sequence[Machine], facts: Sequence[Fact
     """Work out what each machine needs. `facts` has the same order as `machines`."""
     seen: dict[tuple[str, str], Machine] = {}
     for machine, has in zip(machines, facts, strict=True):
-        # Clones of one disk image may have the same machine id.
+        # Compare the addresses too, because clones of one disk image may share a machine id.
         if (first := seen.setdefault((has.machine_id, has.addresses), machine)) is not machine:
             raise _refusal(machine, f"it is the same machine as {first}; correct the inventory")
     return [_change(wanted, *each) for each in zip(machines, facts, strict=True)]
@@ -133,7 +133,7 @@ def _identity_problem(wanted: Inventory, machine: Machine, has: Facts) -> str | 
         der = x509.load_pem_x509_certificate(has.certificate).public_bytes(Encoding.DER)
         if peer_identity(der, wanted.cluster.cluster_id) != NodeIdentity(entry.id):
             return f"it has the files of another node; {step}"
-    # Debian resolves a machine's own name to 127.0.1.1.
+    # Accept 127.0.1.1 too, because Debian resolves a machine's own name to that address.
     if not (machine.nat or {*has.addresses.split(), "127.0.1.1"} & {*has.resolved.split()}):
         return (
             f"cluster.json has this node at {entry.peer}, but the machine's addresses are "
@@ -146,7 +146,7 @@ def _identity_problem(wanted: Inventory, machine: Machine, has: Facts) -> str | 
 def _cluster_files(wanted: Inventory, machine: Machine, has: Facts) -> dict[str, bytes]:
     """Read the files that this node needs from the cluster's directory.
 
-    The certificate and its key are left out if the machine has renewed its own since.
+    The certificate and its key are left out if the machine already has a newer certificate.
     """
     directory, entry = wanted.directory, machine.entry
     paths = {f"{TLS}/ca.pem": directory / "ca.pem"}
@@ -166,7 +166,7 @@ def _is_current(certificate: Path, has: Facts) -> bool:
     ours = read_certificates(certificate, "certificate")[0].not_valid_before_utc
     theirs = x509.load_pem_x509_certificate(has.certificate).not_valid_before_utc
     # The vault's own authority backdates certificates by CLOCK_SKEW, and an external one may not.
-    # So ours can look older although it was issued after the machine's file was written.
+    # So the directory's certificate can look older than the machine's although it was issued later.
     return ours >= theirs or (ours + CLOCK_SKEW).timestamp() > has.certificate_written
 
 

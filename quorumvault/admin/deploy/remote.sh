@@ -18,7 +18,8 @@ fail() {
 # Work in the node's folder as the node's user. Root would follow any symbolic link that the node put there.
 as_node() { setpriv --reuid quorumvault --regid quorumvault --clear-groups "$@"; }
 
-# inspect HOST FILE...: print one NAME=VALUE line for each fact. The value is empty if the machine lacks the thing.
+# inspect HOST FILE...: print one NAME=VALUE line for each fact. The value is empty for anything
+# that is not installed or running.
 inspect() {
     [[ -d /run/systemd/system && -x /usr/bin/apt-get ]] || fail "it needs Debian with systemd"
     exec 2>/dev/null

@@ -40,7 +40,7 @@ def deploy(
     show_plan: Callable[[Sequence[Change]], None],
     report: Callable[[Machine, str], None],
 ) -> None:
-    """Bring the machines of these seats, or all if none is given, up to the inventory in `path`.
+    """Update machines to match the inventory in `path`: those of `seats`, or all if it is empty.
 
     `show_plan` is called before anything changes, and `report` with each machine's progress.
     """
@@ -64,7 +64,11 @@ class Rollout:
         force: bool,
         report: Callable[[Machine, str], None],
     ) -> None:
-        """A node has `wait_s` to serve a client. `force` restarts it even if others are down."""
+        """Set up the rollout.
+
+        After its change, a node must serve a client within `wait_s` seconds. With `force`, a node
+        is restarted even if other nodes are down.
+        """
         self._inventory = wanted
         self._admin = AdminClient.from_directory(wanted.directory, wanted.cluster.nodes)
         self._wait_s = wait_s
@@ -115,7 +119,7 @@ class Rollout:
     def _require_files(self, change: Change) -> None:
         """Refuse to restart a node whose open files were deleted, even with `force`.
 
-        Its process then holds the only copy of their data.
+        The running process then holds the only copy of the data in those files.
         """
         if change.action != "restart":
             return

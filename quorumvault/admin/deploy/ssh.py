@@ -29,7 +29,7 @@ OPTIONS: Final = (
     *("-o", "BatchMode=yes", "-o", "ConnectTimeout=15", "-o", "ServerAliveInterval=15"),
 )
 TIMEOUTS_S: Final = {"inspect": 120, "prepare": 1800, "activate": 2400}
-"""The time limit of each step. "activate" must outlast the 35 minutes that a start may take."""
+"""The time limit of each step. "activate" starts the node, which may take up to 35 minutes."""
 STEP_REFUSED: Final = 2
 """The exit status of `fail` in remote.sh."""
 SSH_FAILED: Final = 255
@@ -57,7 +57,7 @@ def _inspect(machine: Machine) -> Facts:
 
 
 def prepare(change: Change) -> None:
-    """Install the package and check the new files with it; the node keeps running."""
+    """Install the package and let the new release check the new files; the node keeps running."""
     package, files = change.package, dict(change.files)
     if package is not None:
         files["package.deb"] = package.path.read_bytes()

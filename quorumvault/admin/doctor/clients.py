@@ -1,6 +1,7 @@
 """Checks that a node can serve clients.
 
-They cover its addresses, its readiness, the keys of the token issuers and its public certificate.
+The checks cover its addresses, its readiness, the keys of the token issuers and its public
+certificate.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """Runs all checks of one node on its own machine.
 
-They cover everything that a node checks at its start, and what will cause trouble later. They start
-no node, write nothing in the data directory and take no lock, so they can run beside the node.
+The checks cover everything that a node checks at its start, and problems that would cause trouble
+later. They start no node, write nothing in the data directory and take no lock, so they are safe
+while the node is running.
 """
 
 from __future__ import annotations

@@ -79,7 +79,7 @@ class DiskFacts(Struct, frozen=True):
 
 
 class MoveFacts(Struct, frozen=True):
-    """At its next start, the node will move its shards from `source` workers to `target`."""
+    """At its next start, the node will regroup its shards from `source` to `target` workers."""
 
     source: int
     target: int

@@ -1,7 +1,7 @@
 """Facts about a node's files, disk, clock, ports and machine for `quorumvault doctor`.
 
-All of it can run beside the node: it takes no lock, does not open the store, and writes only an
-unnamed temporary file on the data directory's disk.
+These functions are safe while the node is running: they take no lock, do not open the store, and
+write only an unnamed temporary file on the data directory's disk.
 """
 
 from __future__ import annotations
@@ -50,13 +50,13 @@ if TYPE_CHECKING:
 
 SYNC_COUNT: Final = 200
 SYNC_BYTES: Final = 4096
-"""A page of the store."""
+"""The bytes written before each fsync, which is the size of one page of the store."""
 SYNC_MAX_S: Final = 3.0
 """The test ends after this time: fewer fsyncs are enough to recognise a slow disk."""
 TIME_ERROR: Final = 5
 """Returned by adjtimex(2) while the kernel's clock is not synchronised."""
 TIMEX_BYTES: Final = 512
-"""Enough for struct timex on any Linux. Given only zeros, adjtimex(2) changes nothing."""
+"""Large enough for struct timex on any Linux. With a zeroed struct, adjtimex(2) only reads."""
 
 
 def file(key: str, path: Path, *, secret: bool) -> FileFacts:
@@ -137,7 +137,7 @@ def disk(path: Path, map_bytes: int) -> DiskFacts:
     """Inspect the file system of the data directory. The directory need not exist yet.
 
     Raises:
-        OSError: its properties cannot be read.
+        OSError: the properties of the file system cannot be read.
 
     """
     place = existing(path)
@@ -152,7 +152,7 @@ def disk(path: Path, map_bytes: int) -> DiskFacts:
 
 
 def move(config: NodeConfig, shards: int) -> MoveFacts | None:
-    """Describe the move that the next start makes, if the number of workers has been changed.
+    """If the number of workers was changed, describe how the next start will move the shards.
 
     The space that the move needs is estimated from the sizes of the stores' files, because only an
     open store knows how many of its pages are in use.

@@ -50,7 +50,7 @@ class NodeFacts(Struct, frozen=True):
     ops: str | None
     """None if the address is not in the connection file."""
     not_after: dt.datetime | None
-    """When the certificate for clients expires; None if there was none."""
+    """When the client listener's certificate expires; None if the listener showed none."""
     clock_ahead_s: float | None
     """A lower bound on how far the node's clock is ahead of ours. It is negative if behind."""
     report: StatusReport | None
@@ -72,7 +72,7 @@ def gather(client: AdminClient) -> list[NodeFacts]:
         for url in (
             f"{each.client}/v1/vault",
             f"{each.admin}/v1/status",
-            f"{each.ops or ''}/readyz?verbose",  # fails without an address; the error is ignored
+            f"{each.ops or ''}/readyz?verbose",  # `_facts` ignores this if `ops` is None.
         )
     ]
     with ThreadPoolExecutor() as pool:

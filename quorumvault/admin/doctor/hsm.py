@@ -1,9 +1,9 @@
-"""Uses a node's HSM token for `quorumvault doctor`, with the code of the node.
+"""Tests a node's HSM token for `quorumvault doctor`, with the same code that the node uses.
 
 It tries the PIN once, and creates only session objects, so the token does not change. When no node
-runs, it also reads the identity row of each store, without a lock, to compare it with its stamp. It
-works in a separate process, because a vendor's library may hang (some while holding the
-interpreter's lock) or crash when its device is unavailable.
+runs, it also reads the identity row of each store, without a lock, to compare that row with the
+store's stamp on the token. The test runs in a separate process, because a vendor's library may hang
+(some while holding the interpreter's lock) or crash when its device is unavailable.
 """
 
 from __future__ import annotations
@@ -59,13 +59,13 @@ if TYPE_CHECKING:
     from node.config.node_toml import NodeConfig
 
 TIMEOUT_S: Final = 10.0
-"""A working device needs well under one second."""
+"""The time limit for the whole test. A working HSM needs well under one second."""
 REAP_S: Final = 1.0
-"""A killed process that has not exited by then is stuck in the kernel, and is abandoned."""
+"""How long to wait for the killed child. If it takes longer, it is stuck and is abandoned."""
 MAX_FACTS_BYTES: Final = 1 << 16
 SIGNATURES: Final = 20
 STAMP_TRIES: Final = 5
-"""A running node replaces its stamp, which may disappear between listing and reading it."""
+"""Reading the stamp is retried, because a running node may replace it during the read."""
 _STEPS: Final[tuple[tuple[type[HsmError], str], ...]] = (
     (errors.ModuleMissing, "install the PKCS#11 library, or correct hsm.module"),
     (errors.ModuleDown, "start its device or daemon; for SoftHSM check SOFTHSM2_CONF"),

@@ -44,9 +44,10 @@ SYNC_WARN_P99_MS: Final = 200.0
 """Slow fsyncs delay clients: a recovery attempt waits for two in a row on each of three nodes."""
 SYNC_FAIL_P50_MS: Final = 250.0
 """Each turn of the Raft host waits for one fsync, and clients time out if it manages only four
-turns a second. A running node gives up leading its shards only at SLOW_DISK_MS, which is higher."""
+turns a second. This limit is stricter than SLOW_DISK_MS, at which a running node stops leading
+shards."""
 CLOCK_AHEAD_OK: Final = dt.timedelta(minutes=5)
-"""Half of the clock skew that certificates allow (cluster.transport.certificates)."""
+"""How far in the future a file's time may be: half the clock skew that certificates allow."""
 EARLIEST_YEAR: Final = 2025
 HSM_WARN_MS: Final = 50.0
 """One evaluation of a password computes six PRFs in the HSM, and must finish in two seconds."""

@@ -145,7 +145,7 @@ def certificates(nodes: Sequence[NodeFacts], now: dt.datetime) -> list[Finding]:
 
 
 def clocks(nodes: Sequence[NodeFacts]) -> list[Finding]:
-    """Check each node's clock; if most differ from ours in the same way, ours is wrong."""
+    """Check each node's clock; if most are off in the same way, blame this machine's clock."""
     known = {each.node: each.clock_ahead_s for each in nodes if each.clock_ahead_s is not None}
     if not known:
         return []
@@ -237,7 +237,7 @@ def hashes(found: Overview) -> Finding:
 
 
 def leaders(nodes: Sequence[NodeFacts], found: Overview) -> list[Finding]:
-    """Check that each shard has a leader, and that this is its preferred node if that is ready."""
+    """Check that each shard has a leader, and that its preferred node leads it if it is ready."""
     findings = []
     leaderless = [line.shard for line in found.shards if line.leader is None]
     if leaderless:
@@ -257,7 +257,7 @@ def leaders(nodes: Sequence[NodeFacts], found: Overview) -> list[Finding]:
             "they move by themselves within half a minute, or ten minutes after a failed attempt; "
             "quorumvault leader balance moves them at once"
         )
-        text = f"not the preferred node leads shard {ranges(elsewhere)}"
+        text = f"a node other than the preferred one leads shard {ranges(elsewhere)}"
         findings.append(warn("leaders", text, step))
     led = ", ".join(f"node {line.node}: {line.leads}" for line in found.nodes if line.reachable)
     return findings or [ok("leaders", f"every shard has its preferred leader ({led})")]

@@ -1,8 +1,9 @@
 """Writes the folder for a node that replaces another one.
 
 Like the creation of a cluster, this runs on the machine that has the key of the certificate
-authority. The operator then takes the folder to the new node's machine. It holds no account data
-and no readable key of the vault, because only three custodians can open the seat package (I6, I11).
+authority. The operator then takes the folder to the new node's machine. The folder holds no account
+data and no readable key of the vault, because only three custodians can open the seat package (I6,
+I11).
 """
 
 from __future__ import annotations
@@ -57,7 +58,7 @@ def write_folder(directory: Path, cluster: ClusterFile, old_id: int, authority: 
     unfinished.mkdir(mode=0o700, parents=True)
     write_pair(unfinished, issue_for_node(authority, cluster, entry))
     package = directory / "seats" / f"seat-{entry.seat}.package"
-    if package.exists():  # otherwise the operator keeps it elsewhere, and `steps` mentions it
+    if package.exists():  # The operator may keep the package somewhere else.
         write_private(unfinished / package.name, package.read_bytes())
     numbered = (f"{n}. {step}\n" for n, step in enumerate(steps(entry, old_id), start=1))
     files = {
@@ -95,7 +96,7 @@ def _check_folder(
 
 
 def node_toml(entry: NodeEntry, old_id: int) -> str:
-    """The new node's configuration, without the parts that only its machine knows."""
+    """The new node's configuration, without the HSM and the tenants, which the operator adds."""
     return f"""\
 # Node {entry.id}, seat {entry.seat}, in place of node {old_id}. Relative paths are relative to \
 this file.

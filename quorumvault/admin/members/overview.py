@@ -19,20 +19,20 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class Member:
-    """A node in its seat."""
+    """One current member of the cluster."""
 
     seat: int
     node: int
     dc: str
     joined: int
-    """The cluster file revision that added it."""
+    """The revision of the cluster file that added this node."""
     voter: list[int]
-    """Shards in which it votes, according to their leaders."""
+    """The shards in which this node votes, as reported by the leaders of those shards."""
     learner: list[int]
     ledger: int | None
-    """The number of shards in which its ledger is complete, or None if it does not answer."""
+    """The number of shards in which the node's ledger is complete; None if it does not answer."""
     revision: int | None
-    """The revision of its cluster file, or None if it does not answer."""
+    """The revision of the node's cluster file, or None if it does not answer."""
 
 
 @dataclass(frozen=True)
@@ -42,13 +42,13 @@ class RetiredNode:
     node: int
     seat: int
     revision: int
-    """The cluster file revision that removed it."""
+    """The revision of the cluster file that removed this node."""
     successor: int | None
 
 
 @dataclass(frozen=True)
 class Members:
-    """All members, and what differs from the cluster file."""
+    """All members, with remarks on where the running nodes differ from the cluster file."""
 
     name: str
     cluster_id: str

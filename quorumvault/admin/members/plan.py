@@ -1,8 +1,8 @@
-"""Replacing a node: the next cluster file, and what the change does to the quorum (pure).
+"""Plans the replacement of a node: the next cluster file, and the quorum at each stage. No I/O.
 
 The leaders remove the old node before they add the new one, so that two voters never share a seat.
-In between there is one voter less. This module checks, before anything is written, that the others
-still have a quorum then; every leader checks it again before it proposes the change.
+In between, each shard has one voter fewer. Before anything is written, this module checks that the
+remaining voters still have a quorum. Every leader checks that again before it proposes the change.
 """
 
 from __future__ import annotations
@@ -184,7 +184,7 @@ def progress(
 class Change:
     """One replacement: the cluster file before and after it.
 
-    They are equal when an earlier run has written the new file already.
+    The two files are equal when an earlier run has written the new file already.
     """
 
     before: ClusterFile

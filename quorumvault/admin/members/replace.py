@@ -1,9 +1,9 @@
 """Replaces a node that is lost permanently.
 
 `replace` writes the next revision of the cluster file and sends it to the nodes. The leaders of the
-shards then change the members one at a time. An interrupted replacement can be repeated. It resets
-no attempt counter and shows no secret: the seat's keys in the new node's folder are encrypted with
-the words of three custodians (I6, I11).
+shards then change the members one at a time. An interrupted replacement can be repeated. A
+replacement resets no attempt counter and shows no secret: the seat's keys in the new node's folder
+are encrypted with the words of three custodians (I6, I11).
 """
 
 from __future__ import annotations
@@ -174,7 +174,8 @@ def _distribute(
 
     Return the members that did not receive it.
     """
-    # Skip the newest member if it is silent: it may not have started, and its folder has the file.
+    # Skip a newly added member that does not answer. It may not have been started yet, and its
+    # folder already contains the new cluster file.
     members = [
         each.id
         for each in cluster.nodes

@@ -71,9 +71,10 @@ def update(
 ) -> Update:
     """Give a node new addresses, and send the new cluster file to all nodes.
 
-    `host` replaces the host of every listener, and `addresses` replaces those of single listeners.
-    With `certificate`, a node that gets a new host also gets a new certificate. `force` accepts
-    names that do not resolve here, and too few answering nodes. A dry run makes only the checks.
+    `host` replaces the host of every listener, and `addresses` sets the address of single
+    listeners. With `certificate`, a node that gets a new host also gets a new certificate. With
+    `force`, the update proceeds even if a host name does not resolve on this machine or too few
+    nodes answer. A dry run makes only the checks.
     """
     with exclusive(directory):
         before = load(directory)
@@ -115,7 +116,7 @@ def _moved(
 def _check_hosts(old: NodeEntry, new: NodeEntry, *, force: bool) -> None:
     changed = set(new.addresses.values()) - set(old.addresses.values())
     for host in sorted({split_address(each)[0] for each in changed}):
-        if host in {"0.0.0.0", "::"}:  # noqa: S104 - it is refused, not bound
+        if host in {"0.0.0.0", "::"}:  # noqa: S104 - this compares, and binds no socket
             raise InvalidInputError(f"{host}: give the address at which others reach the node")
         if force:
             continue
@@ -160,12 +161,13 @@ def _distribute(
 ) -> list[int]:
     """Send the cluster file to all nodes, and return those that did not receive it.
 
-    The moved node gets it at its old address if it still answers there, otherwise at its new one.
+    The moved node is contacted at its old address if it still answers there, otherwise at its new
+    address.
     """
     stayed = AdminClient.from_directory(directory, [old]).answering()
     nodes = [old if each.id in stayed else each for each in cluster.nodes]
     client = AdminClient.from_directory(directory, nodes)
-    # The moved node's certificate may still have only the old host names. Skipping this check is
-    # safe, because every call checks the node id in the certificate.
+    # The moved node's certificate may still have only the old host names. Skipping the host name
+    # check is safe, because every call checks the node id in the certificate.
     client.context.check_hostname = False
     return hand_out(client, cluster, list(client.nodes), f"the addresses of node {old.id}", report)

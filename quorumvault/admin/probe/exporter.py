@@ -90,7 +90,7 @@ class ProbeMetrics:
 
 
 def _target(endpoint: Endpoint) -> dict[str, object]:
-    """A node for Prometheus' HTTP service discovery, with the labels of the probe's own series."""
+    """Describe a node for Prometheus' HTTP service discovery, with the probe's labels for it."""
     labels = {"node": endpoint.node, "dc": endpoint.dc, "__meta_quorumvault_seat": endpoint.seat}
     return {
         "targets": [urlsplit(endpoint.url).netloc],
@@ -128,7 +128,8 @@ async def export(
                 metrics.endpoints = probe.connection.endpoints
                 results = [each async for each in probe.round(keep_key=True)]
             except VaultError as error:
-                # Probably a file is being replaced. If the error lasts, the alert ProbeDown fires.
+                # The connection file or a key is probably being replaced, so try again in the next
+                # round. If the error lasts, the alert ProbeDown fires.
                 report(error)
             else:
                 metrics.add(results)

@@ -178,7 +178,10 @@ class Probe:
         return signals[0] if signals else 0
 
     async def round(self, *, keep_key: bool = False) -> AsyncIterator[ProbeResult]:
-        """Probe one node after the other. With `keep_key`, only recover a key that is kept."""
+        """Probe one node after the other.
+
+        With `keep_key`, a key is registered once and then only recovered, also in later rounds.
+        """
         endpoints = self.connection.endpoints
         results = [ProbeResult(each.node or 0, each.dc or "") for each in endpoints]
         vaults = [self._vault(each) for each in endpoints]

@@ -58,8 +58,9 @@ class Trust:
 
     Attributes:
         without: the nodes from which nothing is used.
-        authorities: the CAs that may have issued the certificate of a file's author. A rehearsal on
-            a node gives None, because a node lacks the former CAs. It checks the seals instead.
+        authorities: the CAs that may have issued the certificate of a file's author. None skips
+            this check. A rehearsal on a node uses None, because a node does not have the former
+            CAs; it checks the seals instead.
 
     """
 
@@ -68,7 +69,7 @@ class Trust:
 
     @classmethod
     def of_directory(cls, directory: Path, cluster: ClusterFile, without: Collection[int]) -> Self:
-        """Trust the directory's current and former CAs, and exclude the seats of `without`."""
+        """Trust the directory's current and former CAs, but no node in the seats of `without`."""
         known = sorted(each.id for each in cluster.all_nodes())
         if unknown := set(without).difference(known):
             raise InvalidInputError(
@@ -85,7 +86,7 @@ class Trust:
         if self.authorities is not None and not document.issued_by(self.authorities):
             return f"{summary.id} is signed under an authority that the directory does not have"
         if restore_mark(document.certificate.public_bytes(Encoding.DER)) != summary.epoch:
-            return f"{summary.id} names another restore than its node's certificate"
+            return f"{summary.id} and its node's certificate have different restore epochs"
         return ""
 
 
@@ -129,7 +130,8 @@ def choose(
     for each in whole:
         _check_not_outdated(repository, cluster, each)
 
-    # The chosen backups can be compared with backups of the same life that are not ahead of them.
+    # To detect forgery, the chosen backups are later compared with other backups. Only those from
+    # the same life that are not ahead of the chosen ones are suitable for that.
     reached = [each for each in whole if reaches(indices, each.summary.indices)]
     if ahead := [each.summary.id for each in whole if each not in reached]:
         warnings.append(f"backup {ahead[0]} has later changes than --backup")
@@ -145,14 +147,18 @@ def choose(
 
 
 def _size_warnings(backups: RestoreSet) -> list[str]:
-    """Warn if a shard may outgrow a snapshot, because a restore adds attempts to every record."""
+    """Warn if a shard may become too large for a snapshot.
+
+    A restore makes every record larger, because it marks some of the record's guesses as used.
+    """
     limit = backups.cluster.limit
     filling = (limit - guesses_after_restore(limit)) * LISTED_ID_BYTES
     files = (each.summary.shards[shard] for shard, each in enumerate(backups.sources))
     grown, shard = max((each.size + each.records * filling, each.shard) for each in files)
     warning = (
-        f"shard {shard} grows to up to {size(grown)} in a restore, and snapshots and backups take "
-        f"{size(MAX_SNAPSHOT_BYTES)}: move to a vault with more shards (docs/succession.md)"
+        f"shard {shard} may grow to {size(grown)} in a restore, but snapshots and backups are "
+        f"limited to {size(MAX_SNAPSHOT_BYTES)}: move to a vault with more shards "
+        "(docs/succession.md)"
     )
     return [warning] if grown > MAX_SNAPSHOT_BYTES else []
 
@@ -169,7 +175,7 @@ def require_storage(repository: Repository) -> None:
 def _survey(
     repository: Repository, cluster: ClusterFile, trust: Trust, wanted: Sequence[str]
 ) -> tuple[list[Manifest], dict[str, str], list[str]]:
-    """Return the usable backups, errors by backup id, and warnings about unfinished backups."""
+    """Return the usable backups, the problem of each faulty one, and those of unfinished ones."""
     require_storage(repository)
     stored = [each for each in repository.backups() if node_of(each.id) not in trust.without]
     if missing := set(wanted).difference(each.id for each in stored):
@@ -196,7 +202,8 @@ def _survey(
 def _latest_life(cluster: ClusterFile, backups: Sequence[Manifest]) -> RestoreSet:
     """Return the backups with the highest epoch.
 
-    Their dates do not decide, because a node of an old life may return and be backed up later.
+    The dates of the backups are ignored, because a node from before a restore may come back and be
+    backed up after that restore.
     """
     epoch = max(each.summary.epoch for each in backups)
     return RestoreSet(cluster, tuple(each for each in backups if each.summary.epoch == epoch))
@@ -241,13 +248,14 @@ def _choose_lists(
     indices, last = backups.indices, cluster.restore
     found, problems = repository.ended_after(indices, trust.without)
     warnings += problems
-    # Also read the last restore's pinned copies, because the originals may have been removed.
+    # Also read the copies of lists that the last restore made, because the backup service may have
+    # removed the originals.
     copies = []
     for pin in () if last is UNSET else last.ended:
         with suppress(BackupDamagedError):
             copies.append(repository.ended_list(pin.name, pinned=True))
-    # Ignore lists from a life restored from other backups: their endings could destroy
-    # registrations that are valid in these backups.
+    # Ignore lists from a life that was restored from other backups than the chosen ones. Their
+    # endings could destroy registrations that are valid in the chosen backups.
     lives = {backups.source(0).summary.epoch}
     if last is not UNSET and last.files == backups.files:
         lives |= {last.epoch, *(each.summary.epoch for each in copies)}
@@ -263,9 +271,10 @@ def _choose_lists(
         elif each.summary.epoch in lives:
             lists[each.summary.id] = each
         else:
-            warnings.append(f"list {each.summary.id} is of a life that began from another backup")
-    # Drop the lists of nodes that the cluster file does not know. They do not count now, but they
-    # would on a founder that is loaded after a replacement node has been given that id.
+            warnings.append(f"list {each.summary.id} was made after a restore from another backup")
+    # Drop the lists of nodes that the cluster file does not know. Such a list is ignored now, but a
+    # replacement node may get that id later. A founder that is loaded after that would count the
+    # list, and end up with another state than the other founders.
     known = {each.id for each in cluster.all_nodes()}
     return [lists[name] for name in sorted(lists) if node_of(name) in known]
 
@@ -289,7 +298,7 @@ def _outdated(summary: Summary, since: str, copy: str) -> ConflictError:
 
 
 def _contradicted(line: str, summary: Summary) -> ConflictError:
-    return ConflictError(f"{line}; if node {summary.node} lies, restore --without it")
+    return ConflictError(f"{line}; if node {summary.node} is faulty, restore --without it")
 
 
 def _damaged(problem: str, whole: Sequence[Manifest]) -> AdminError:

@@ -73,7 +73,7 @@ def load_store(
 
     """
     _check_may_load(stamp_data, config)
-    if (path / DATA_FILE).exists():  # opening it fails if it is the store of another token
+    if (path / DATA_FILE).exists():  # Opening fails if another token's key wrote the store.
         LmdbStore.open(path, state_key, map_bytes=map_bytes).close()
     aside = path / ASIDE
     try:
@@ -161,7 +161,7 @@ def restored_batches(config: ClusterConfig, source: RestoreSource) -> Iterator[B
 def _with_endings(
     records: Iterable[tuple[RecordId, Record]], endings: Mapping[RecordId, restore.Ending]
 ) -> Iterator[tuple[RecordId, Record]]:
-    """Apply the endings, also those of accounts that were first registered after the backup."""
+    """Yield the records with the endings applied, plus ended accounts that the backup lacks."""
     unused = dict(endings)
     for record_id, record in records:
         ending = unused.pop(record_id, None)

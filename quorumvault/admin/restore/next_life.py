@@ -37,14 +37,15 @@ if TYPE_CHECKING:
 
 LISTENERS: Final = ("peer", "client", "admin", "ops")
 MAX_TAKEN_EPOCHS: Final = 50
-"""How many epochs are skipped because the storage says that they are taken.
+"""The most epochs that a restore skips because the storage has a restore file for them.
 
-Epochs are few. Without a limit, a malicious storage could make one restore use them all up.
+The number of epochs is limited. Without this cap, a malicious storage could make one restore use
+them all up.
 """
 
 
 def move_seats(cluster: ClusterFile, hosts: Sequence[str]) -> tuple[NodeEntry, ...]:
-    """Return the members with the hosts that the SEAT=HOST texts give them; ports stay the same."""
+    """Return the members after applying each SEAT=HOST in `hosts`; the ports stay the same."""
     nodes = {str(entry.seat): entry for entry in cluster.nodes}
     given: dict[str, str] = {}
     for text in hosts:
@@ -107,8 +108,9 @@ def _free_epoch(repository: Repository, before: ClusterFile, chosen: Choice) -> 
         if repository.storage.size(repository.restore_name(epoch)) is None:
             return epoch
     raise ConflictError(
-        f"the storage names {MAX_TAKEN_EPOCHS} restores that cluster.json does not know, from "
-        f"{repository.restore_name(first)} on: use the newest cluster.json, or remove false ones"
+        f"the storage has files of {MAX_TAKEN_EPOCHS} restores that are newer than cluster.json, "
+        f"starting with {repository.restore_name(first)}: use the newest cluster.json, or remove "
+        "those files if the restores never happened"
     )
 
 

@@ -129,7 +129,8 @@ def restore_node(
         backups = open_pinned(keys.backup_key, cluster, restore)
 
         # 3. Read the lists of endings. The custodians saw only the time until which the lists are
-        #    complete, so check that time. An ending counts only if two seats name it.
+        #    complete, so check that the lists really cover that time.
+        #    An ending counts only if two seats name it.
         require_storage(repository)
         lists = [_pinned_list(repository, pin) for pin in restore.ended]
         if complete_until(cluster, lists, backups.indices) != restore.ended_until:

@@ -1,7 +1,7 @@
 """Checks which nodes of a vault are still running before it is restored.
 
-These checks only prevent mistakes. An operator can pass them by stopping the nodes, but the restore
-still needs the custodians' approval.
+These checks only prevent mistakes. An operator can get around them by stopping the nodes, but the
+restore still needs the custodians' approval.
 """
 
 from __future__ import annotations

@@ -82,12 +82,12 @@ def checked_records(pairs: Pairs, shard: int, shards: int) -> Iterator[tuple[Rec
 def contradiction(
     cluster_id: UUID, shard: int, shards: int, older: Pairs, newer: Pairs
 ) -> str | None:
-    """Return why no honest log can lead from `older` to `newer`, or None if one can.
+    """Return why `newer` cannot have resulted from `older` by valid commands, or None if it can.
 
     Both states of the shard must be from the same life, and `older` must have the lower log index.
 
     Raises:
-        SnapshotDamagedError: as `checked_records`.
+        SnapshotDamagedError: `checked_records` rejects a record.
 
     """
     later = checked_records(newer, shard, shards)

@@ -86,13 +86,13 @@ class RestoreSet:
         )
 
     def needed(self) -> RestoreSet:
-        """A copy with only the backups that are the `source` or `second` of some shard."""
+        """Return a set without the backups that no shard is loaded from or compared with."""
         sources = self.sources
         used = [*sources, *map(self.second, range(len(sources)))]
         return RestoreSet(self.cluster, tuple(each for each in self.backups if each in used))
 
     def pinned(self, lists: Sequence[EndedList], epoch: int, nonce: str) -> Restore:
-        """The `restore` field for the next cluster file."""
+        """Return the next cluster file's `restore` field, which pins these backups and lists."""
         return Restore(
             epoch=epoch,
             revision=self.cluster.revision,
@@ -121,11 +121,11 @@ def next_epoch(last: int, now: float) -> int:
 
 
 def open_pinned(key: bytes, cluster: ClusterFile, restore: Restore) -> RestoreSet:
-    """Return the backups pinned in `restore`, after checking their seals and its other fields.
+    """Return the backups pinned in `restore`, after checking them and the rest of `restore`.
 
     Raises:
-        BackupDamagedError: this vault did not seal one of them.
-        RestoreMismatchError: the cluster file was edited, or is older than one of them.
+        BackupDamagedError: one of the backups was not sealed by this vault.
+        RestoreMismatchError: the cluster file was edited, or is older than one of the backups.
 
     """
     found = RestoreSet(
@@ -145,7 +145,7 @@ def open_pinned(key: bytes, cluster: ClusterFile, restore: Restore) -> RestoreSe
 
 
 def check_same_vault(key: bytes, cluster: ClusterFile, manifest: Manifest) -> None:
-    """Check a backup's seal, and that `cluster` has the settings, keys and members sealed in it.
+    """Check a backup's seal, and that its settings, keys and members match those of `cluster`.
 
     It raises the same errors as `open_pinned`.
     """

@@ -70,8 +70,8 @@ def prepare_restore(
     Steps 1 to 5 only read, so a refusal changes nothing. After an interruption in steps 6 to 8,
     the directory's `cluster.json` is still the old one, and the function can be called again.
 
-    If `dry_run` is given, nothing is written. It is called with the plan before the running nodes
-    can cause a refusal, so that an operator can also rehearse with a healthy vault.
+    If `dry_run` is given, nothing is written. `dry_run` is called with the plan before the check
+    that refuses a vault with a quorum, so that an operator can also rehearse with a healthy vault.
     """
     with cluster_directory.exclusive(directory):
         # 1. Read the operator's files and options, to find mistakes before the slow steps. The

@@ -48,23 +48,23 @@ CALL: Final = StreamLimits(read_s=20.0, total_s=40.0, size=MAX_MANIFEST_BYTES)
 SHARD: Final = StreamLimits(read_s=300.0, total_s=calls.SHARD_S, size=MAX_FILE_BYTES)
 LIST: Final = StreamLimits(read_s=8.0, total_s=50.0, size=MAX_LIST_BYTES)
 GROWING_ENTRIES: Final = 1000
-"""While a node's last list has fewer entries, its next list repeats them and replaces it.
+"""If a node's last list has fewer entries than this, the next list includes and replaces it.
 
 A longer list stays in the storage, and the next list begins where it ends.
 """
 MAX_NODE_LIST_BYTES: Final = 4 * MAX_LIST_BYTES
-"""The size limit for all stored lists of one node, so that it cannot fill the storage."""
+"""The size limit for all stored lists of one node, so that no node can fill the storage."""
 NEXT_STEPS: Final[Mapping[type[AdminError], str]] = {
     NoQuorumError: "; if the majority is lost for good, back up each survivor with --node N",
     DegradedError: "",
     DeniedError: "",
     UnreachableError: "",
 }
-"""The advice for each kind of failure. If nodes fail in several ways, the first one is reported."""
+"""The advice for each kind of failure. Of several kinds, the one listed first is reported."""
 
 
 class _TemporaryFileError(DegradedError):
-    """This machine cannot store a shard, so asking another node would not help."""
+    """A temporary file on this machine failed, so asking another node would not help."""
 
 
 @dataclass(slots=True)
@@ -83,7 +83,7 @@ class EndedRound:
     def epoch(self) -> int:
         """The vault's current epoch: the lowest one that a node reported.
 
-        With the highest, one lying node could make all backups look like those of an old life.
+        If the highest were used, one lying node could make all backups seem to predate a restore.
         """
         return min((each.epoch for each in self.stored), default=0)
 
@@ -118,7 +118,8 @@ class BackupFetcher:
     def backup(self, progress: Progress) -> tuple[BackupSummary, list[AdminError]]:
         """Store a backup; return its summary, and the failures of the nodes that were skipped.
 
-        The nodes take turns: the first one asked follows the node of the newest stored backup.
+        The nodes take turns: the node after the one that made the newest stored backup is asked
+        first.
         """
         backups = self.repository.backups()
         remove_leftovers(self.repository, backups, time.time())
@@ -157,7 +158,7 @@ class BackupFetcher:
         return manifest.summary
 
     def _copy_shard(self, node: int, call: calls.FetchShard, progress: Progress) -> None:
-        """Copy a shard via a temporary file, as uploads need the size first and may be retried."""
+        """Copy a shard via a temporary file, because an upload needs the size and may be rerun."""
         if time.time() - time_of(call.id) > MAX_BACKUP_S - SHARD.total_s:
             raise DegradedError(
                 f"the backup of {self.client.label(node)} takes hours; check the network to the"

@@ -45,7 +45,10 @@ def verify_backups(found: Inventory, progress: Progress) -> None:
 def check_backups(
     found: Inventory, now: float, max_age_h: float | None, *, refuse_damage: bool
 ) -> None:
-    """Fail if a vault has no whole backup, none of the last `max_age_h` hours, or a damaged one."""
+    """Fail if a vault has no whole backup, or none from the last `max_age_h` hours.
+
+    With `refuse_damage`, also fail if any backup is damaged.
+    """
     for repository, backups in found.items():
         damaged = [each.problem for each in backups if each.state is BackupState.DAMAGED]
         if refuse_damage and damaged:

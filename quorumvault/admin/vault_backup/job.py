@@ -41,7 +41,7 @@ class BackupResult:
 
 @dataclass(frozen=True, kw_only=True)
 class BackupJob:
-    """Backs up one vault to one storage. Errors of the storage are raised as they are.
+    """Backs up one vault to one storage. A StorageError is passed on untranslated.
 
     The connection file is read and the storage is opened again for each run, because members,
     certificates and credentials may change while the backup service runs.
@@ -84,7 +84,7 @@ class BackupJob:
     def store_backup(
         self, fetcher: BackupFetcher, progress: Progress = SILENT
     ) -> tuple[BackupSummary, list[AdminError]]:
-        """Store a backup. If the storage is full, remove those beyond `keep` and try once more."""
+        """Store a backup. If the storage is full, remove old backups and try once more."""
         try:
             return fetcher.backup(progress)
         except StorageFull:

@@ -4,7 +4,7 @@
     vault-<cluster id>/ended/<id>.json
     vault-<cluster id>/pinned/<id>.backup, <id>.json, restore-<epoch>.json
 
-No file is ever changed. `backup.json` is written last and removed first, so a backup that has it
+No file is ever changed. `backup.json` is written last and removed first, so a backup with that file
 is complete even if a command was killed.
 """
 
@@ -114,7 +114,7 @@ class Repository:
             data = self.storage.get(self.manifest_name(backup_id), MAX_MANIFEST_BYTES)
             manifest = read_manifest(data, name)
             if (owner := manifest.summary.cluster_id) != self.cluster_id:
-                problem = f"backup {backup_id} is of another vault, {owner}"
+                problem = f"backup {backup_id} belongs to another vault, {owner}"
                 return VaultBackup(backup_id, BackupState.FOREIGN, problem=problem)
             self.check_place(manifest.summary, backup_id)
         except NotThere:
@@ -126,7 +126,8 @@ class Repository:
             return VaultBackup(backup_id, BackupState.DAMAGED, problem=str(error))
         for file in manifest.summary.shards:
             name = self.shard_name(backup_id, file.shard)
-            # Ask by name before reporting damage, as a listing may be outdated or lack sizes.
+            # A listing may be outdated or lack sizes, so query the file itself before reporting
+            # damage.
             if sizes.get(name) != file.size and (size := self.storage.size(name)) != file.size:
                 how = "is missing" if size is None else f"has {size:,} bytes, not {file.size:,}"
                 problem = f"shard {file.shard} of backup {backup_id} {how}"
@@ -136,7 +137,9 @@ class Repository:
     def check_place(self, summary: Summary, document_id: str) -> None:
         """Raise BackupDamagedError unless the document is this vault's and has this id."""
         if summary.cluster_id != self.cluster_id:
-            raise BackupDamagedError(f"{document_id} is of another vault, {summary.cluster_id}")
+            raise BackupDamagedError(
+                f"{document_id} belongs to another vault, {summary.cluster_id}"
+            )
         if summary.id != document_id:
             raise BackupDamagedError(f"{document_id} is a copy of {summary.id}")
 
@@ -199,7 +202,7 @@ class Repository:
     def ended_after(
         self, indices: Sequence[int], without: Collection[int] = ()
     ) -> tuple[list[EndedList], list[str]]:
-        """Return the lists that cover changes after `indices`, and why others are unreadable."""
+        """Return the lists that cover changes after `indices`, and the errors of damaged lists."""
         lists, problems = [], []
         for list_id in self.ended_ids():
             if node_of(list_id) in without:
@@ -222,7 +225,8 @@ class Repository:
     def pin(self, backups: Iterable[Manifest], lists: Iterable[EndedList]) -> None:
         """Protect the files of a restore from removal.
 
-        A backup gets a mark. A list is copied, because the backup service replaces its lists.
+        A backup gets a marker file. A list is copied, because the backup service replaces lists
+        with newer ones.
         """
         for manifest in backups:
             self.storage.put(f"{self.root}/pinned/{manifest.summary.id}.backup", b"pinned\n")
@@ -231,7 +235,7 @@ class Repository:
         self.storage.sync()
 
     def is_pinned(self, backup_id: str) -> bool:
-        """Whether a restore needs the backup; asks by name, because listings may be outdated."""
+        """Whether a restore has pinned the backup. This avoids listings, which may be outdated."""
         return self.storage.size(f"{self.root}/pinned/{backup_id}.backup") is not None
 
     def _list(self, folder: str, ending: str) -> dict[str, dict[str, int]]:

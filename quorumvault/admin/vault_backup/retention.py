@@ -2,7 +2,7 @@
 
 A faulty or compromised node must not be able to displace good backups. So backups are ordered by
 their ids, which no node chooses. A node can still lie about its log indices, so a backup is removed
-only when newer backups from two nodes have at least its index in every shard.
+only when newer backups from two nodes have reached at least the same log index in every shard.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from quorumvault.admin.vault_backup.repository import Repository, VaultBackup
 
 MAX_BACKUP_S: Final = 4 * 3600
-"""A command gives up a backup within this time, so an older unfinished one is safe to remove."""
+"""No backup may take longer than this, so an older unfinished backup is safe to remove."""
 
 
 @dataclass(slots=True)
@@ -63,7 +63,7 @@ def prune(repository: Repository, keep: int | None) -> Pruned:
             elif len(_nodes_that_reach(backup, kept)) < witnesses:
                 nodes = "two nodes" if witnesses > 1 else "its node"
                 pruned.spared[backup.id] = (
-                    f"newer backups of {nodes} do not reach it in every shard"
+                    f"newer backups of {nodes} have not caught up with it in every shard"
                 )
             else:
                 repository.remove_backup(backup.id)
@@ -71,8 +71,8 @@ def prune(repository: Repository, keep: int | None) -> Pruned:
                 continue
         if backup.manifest is not None:
             kept.append(backup.manifest.summary)
-    # An old pinned backup does not keep lists alive, or no list after it could ever be removed.
-    # The restore that pinned it has copied the lists that it needs.
+    # Lists are not kept for a backup that stays only because it is pinned. Otherwise no later list
+    # could ever be removed. The restore that pinned the backup has copied the lists that it needs.
     needing = kept[:keep] + [each for each in kept[keep:] if not repository.is_pinned(each.id)]
     if needing:
         _prune_lists(repository, needing)

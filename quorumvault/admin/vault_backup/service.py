@@ -26,9 +26,10 @@ RETRY_S: Final = 5.0
 """The first pause after a failure. It doubles up to MAX_RETRY_S or the task's interval."""
 MAX_RETRY_S: Final = 300.0
 DUE_SHARE: Final = 0.95
-"""A backup is due when the newest one is older than this share of the interval.
+"""A backup is due when the newest one is older than this fraction of the interval.
 
-The share is below 1 because a backup is dated a little after the start of its turn.
+The fraction is below 1 because a backup's time is slightly later than the start of the run that
+made it. With 1, the next run would find that no backup is due yet.
 """
 STOP_S: Final = 3.0
 """How long a stopping service waits for each task to clean up."""
@@ -82,7 +83,8 @@ class BackupService:
     ) -> None:
         """Call `turn` until the service stops. Setting `wake` ends the pause between two calls.
 
-        `turn` returns the seconds from its start until the next call, and the nodes' failures.
+        `turn` returns when to call it next, in seconds after its own start, and the failures of
+        nodes.
         """
         stop, retry_s = self._job.stop, RETRY_S
         while not stop.is_set():
