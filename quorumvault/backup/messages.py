@@ -1,4 +1,4 @@
-"""Messages that carry their next step as data, so that each application can word it itself.
+"""Messages whose advice is also available as data, so that an application can reword it.
 
 The library does not know which buttons or commands an application has. Where a message advises a
 step that the application offers, that part of the message is a `Remedy` with a code and fields
@@ -22,7 +22,8 @@ class Remedy:
 
     Attributes:
         code: names the step, and is stable.
-        text: the words that it adds to the message; empty if the rest of the message says enough.
+        text: the default wording of the step in the message; empty if the rest of the message says
+            enough.
         fields: what the application needs to offer the step.
 
     """
@@ -36,7 +37,7 @@ class Message(str):
     """A string that remembers the texts and remedies from which it was joined.
 
     Formatting it into another string loses the remedies. To keep them, pass the message, or the
-    error that has it, as a part of a new `Message`.
+    error that carries the message, as a part of a new `Message`.
     """
 
     __slots__ = ("parts",)
@@ -83,7 +84,7 @@ class Advising:
 
 
 def message_of(owner: object, value: T) -> T | Message:
-    """The `Message` of an error or a result, if `value` is its text; otherwise `value` itself."""
+    """Return the `Message` that `owner` keeps for the plain text `value`, or else `value`."""
     message = getattr(owner, "_message", None)
     return message if isinstance(message, Message) and message == value else value
 

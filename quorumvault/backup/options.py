@@ -1,4 +1,4 @@
-"""The arguments of `Backup`'s calls, as values that are passed down whole.
+"""The arguments of `Backup`'s calls, grouped so that they can be passed on together.
 
 The help of the command line imports this module, so it must not import a slow package.
 """
@@ -55,7 +55,7 @@ class RestoreOptions:
 
 @dataclass(frozen=True)
 class Controls:
-    """How a long call runs: in how many threads, who gets its progress, and what cancels it."""
+    """The thread count, the progress receiver and the cancel event of a long call."""
 
     threads: int | None = None
     progress: Progress = SILENT

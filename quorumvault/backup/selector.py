@@ -6,7 +6,7 @@ from msgspec import Struct
 
 
 class Selector(Struct, frozen=True, forbid_unknown_fields=True):
-    """Which backup to read; by default the newest. A restore saves it in order to resume later.
+    """Which backup to read; by default the newest. A restore saves its selector to resume.
 
     Attributes:
         generation: the backup with this number.
@@ -21,5 +21,5 @@ class Selector(Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def is_newest(self) -> bool:
-        """Whether it asks for the newest backup, not for a number or a time."""
+        """Whether the newest backup is selected, because no number and no time is given."""
         return self.generation is None and self.at_s is None

@@ -25,9 +25,10 @@ Job = TypeVar("Job")
 
 
 def default_threads(storage: Storage) -> int:
-    """One thread per processor, and two more for a remote provider, to cover its latency; 2 to 8.
+    """Return one thread per processor, but at least 2 and at most 8.
 
-    For a folder on a disk more threads only use more memory.
+    A remote storage gets two extra threads, which hide its latency. For a local folder, extra
+    threads would only use more memory.
     """
     extra = 0 if storage.folder is not None else 2
     return max(2, min(8, (os.cpu_count() or 1) + extra))
@@ -56,8 +57,9 @@ def run_all(jobs: Iterable[Job], work: Callable[[Job], None], size: int) -> None
 class ThreadPool(Generic[Job]):
     """Runs jobs in any order; a context manager that waits for the last one.
 
-    An error, also one raised in the `with` block, drops the queued jobs. Whatever ends the block,
-    even Ctrl-C, no job is running afterwards, so what the jobs use may be closed.
+    An error, also one raised in the `with` block, drops the queued jobs. No job is still running
+    after the block, even after Ctrl-C, so the caller may then close the resources that the jobs
+    use.
 
     Raises:
         BaseException: the first error of a job, from `put` or at the end of the block.
@@ -108,8 +110,8 @@ class ThreadPool(Generic[Job]):
             try:
                 self._close(failed=error is not None or interrupt is not None)
                 with self._changed:
-                    # After Ctrl-C interrupts a join, Python considers the thread ended, so count
-                    # the threads here.
+                    # Wait on our own count of running threads. `join` alone is not enough: if
+                    # Ctrl-C interrupts it, Python treats the thread as ended.
                     self._changed.wait_for(lambda: not self._running)
                 for thread in self._threads:
                     thread.join()

@@ -30,7 +30,7 @@ UNKNOWN_DEVICE: Final = "(a device whose backups this one can't open)"
 
 @dataclass(frozen=True, slots=True)
 class Owners:
-    """The manifests of this device, oldest first, and the names of all other devices."""
+    """The names of this device's manifests, oldest first, and of the other devices with backups."""
 
     own: tuple[str, ...]
     others: tuple[str, ...]
@@ -45,7 +45,7 @@ class Copies:
         self._storage = storage
 
     def catalog(self, keys: Keys, former: Sequence[Keys] = ()) -> Catalog:
-        """The backups that these keys open."""
+        """Return the catalog of the backups that `keys` or the `former` keys can decrypt."""
         expected = Series(self._device.folder).expected
         return Catalog(self._storage.open(), keys, former=former, expected=expected)
 
@@ -55,7 +55,11 @@ class Copies:
         return any(each.keys == keys and each.manifest.finished for each in backups)
 
     def names_registration(self, profile: Profile, registration: bytes, *, or_former: bool) -> bool:
-        """Whether a backup says that this registration locks the current key; False if unknown."""
+        """Whether a backup under the current key records this vault registration as its key's lock.
+
+        With `or_former`, backups under former keys count too. If the key or the storage is not
+        available, the result is False.
+        """
         keys = self.current_keys(profile)
         with contextlib.suppress(BackupError):
             if keys is not None and profile.storage is not None:
@@ -66,7 +70,7 @@ class Copies:
         return False
 
     def current_keys(self, profile: Profile) -> Keys | None:
-        """The keys that the profile names, if the key store has them."""
+        """Return the profile's current keys, or None if the key store does not have them."""
         return self.held_keys().get(str(profile.key_id))
 
     def held_keys(self) -> dict[str, Keys]:
@@ -81,7 +85,7 @@ class Copies:
     # ------------------------------------------------------------ turning off
 
     def owners(self, profile: Profile, key_ids: Sequence[str], device: str | None) -> Owners:
-        """Which devices have backups under these keys, or under the keys that they replaced."""
+        """Find the devices that have backups under the keys `key_ids` or their former keys."""
         held, series = self.held_keys(), Series(self._device.folder)
         known = [held[key_id] for key_id in key_ids if key_id in held]
         own: list[str] = []
@@ -98,7 +102,7 @@ class Copies:
                 isinstance(each.error, FutureVersion) for each in catalog.unreadable
             ):
                 others.append(UNKNOWN_DEVICE)
-        for key_id in set(key_ids) - held.keys():  # without the key, only the names can be read
+        for key_id in set(key_ids) - held.keys():  # Without the key, only file names are readable.
             for name, generation in self._manifests(*folders_of(key_id)):
                 is_v1 = not name.startswith(folder_of(key_id))
                 wrote_v1 = is_v1 and profile.last_created_s and generation <= profile.generation
@@ -111,7 +115,7 @@ class Copies:
     # ------------------------------------------------------------ keys that nobody needs
 
     def abandon(self, profile: Profile, change: NewKey, *, vault_changed: bool) -> None:
-        """Delete the backups under an unfinished new key, unless it may be in use already.
+        """Delete the backups of an unfinished key change, unless its new key may be in use.
 
         An outdated copy of the profile may still list a key as new long after it became the current
         one.
@@ -143,10 +147,10 @@ class Copies:
             delete_key_folder(self._storage.open(), folder)
 
     def discard(self, folders: Sequence[str]) -> int:
-        """Delete the folders of keys that this device has given up, unless others write there."""
+        """Delete the folders of keys that this device has given up, unless backups need them."""
         deleted, held = 0, self.held_keys()
         for folder in filter(None, map(KeyFolder.parse, folders)):
-            if folder.version == 1:  # backups of format 2 use its chunks
+            if folder.version == 1:  # Format 2 backups may use chunks in a format 1 folder.
                 needed = any(self._manifests(folder_of(folder.key_id)))
             else:
                 needed = self._has_foreign(folder.key_id)

@@ -35,13 +35,13 @@ class KeyHistory:
         return [] if keys is None else follow(profile.former, keys)
 
     def keys_for_reading(self) -> tuple[Profile, Keys]:
-        """The profile, and the newest of its keys that has backups in the storage."""
+        """Return the profile, and the newest current or former key with backups in the storage."""
         profile = self.device.load()
         if is_replacing_key(profile.change):
             with self.device.locked():
                 profile = self.manager.finish_pending()
         keys = Keys.of(self.manager.key(profile))
-        if former := self.former(profile):  # a second disk may not have the new key yet
+        if former := self.former(profile):  # A second disk may have only older backups.
             stored = {folder.key_id for folder in list_folders(self.storage.open())}
             if keys.key_id.hex() not in stored and not self.copies.has_backup(keys):
                 keys = next((one.keys for one in former if one.keys.key_id.hex() in stored), keys)
@@ -57,7 +57,7 @@ class KeyHistory:
         return storage
 
     def learn_links(self, keys: Keys) -> Profile:
-        """Save in the profile which former keys the storage records for these keys."""
+        """Read the links from `keys` to its former keys from the storage, and save them locally."""
         profile = self.device.load()
         links = replaced_keys.read_links(self.storage.open(), keys, profile.former)
         if links != profile.former:
@@ -65,7 +65,10 @@ class KeyHistory:
         return self.device.load()
 
     def learn_moved(self, keys: Keys) -> Profile:
-        """Save whether the current key was replaced. The mark of a leak is never removed."""
+        """Read from the storage whether `keys` was replaced, and save the answer in the profile.
+
+        Once the profile says that the key has leaked, that is never changed back.
+        """
         profile = self.device.load()
         note = replaced_keys.read_moved(self.storage.open(), keys)
         moved = note and ("leaked" if note.leaked else "replaced")
@@ -74,7 +77,10 @@ class KeyHistory:
         return self.device.load()
 
     def retire_former(self) -> Erased:
-        """Retire the former keys. The current key must already have a backup in the storage."""
+        """Mark the former keys as replaced in the storage, and erase the backups under leaked ones.
+
+        The current key must already have a backup in the storage.
+        """
         profile = self.device.load()
         erased = replaced_keys.retire(self.storage.open(), self.former(profile))
         if profile.retiring or profile.old_folders:

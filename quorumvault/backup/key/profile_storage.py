@@ -1,4 +1,4 @@
-"""The storage of a profile: the one that the application names, or else the saved one."""
+"""Opens the storage that the application names or, by default, the one saved in the profile."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 class ProfileStorage:
-    """Opens the storage at its first use. A URL or options of None stand for the saved ones."""
+    """Opens the storage at its first use. If `url` or `options` is None, the profile's is used."""
 
     def __init__(
         self, device: DeviceProfile, url: str | None, options: Mapping[str, object] | None
@@ -64,5 +64,5 @@ class ProfileStorage:
         return same_storage(url, profile.storage, options, profile.storage_options)
 
     def known_generation(self, profile: Profile) -> int:
-        """The newest backup that this device knows of in this storage; 0 for a new storage."""
+        """The number of the newest backup known to be in this storage; 0 for a new storage."""
         return profile.generation if self.is_saved(profile) else 0

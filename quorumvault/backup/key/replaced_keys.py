@@ -1,7 +1,10 @@
-"""Records key changes in the storage: `former/` under the new key, `moved` under the old one.
+"""Records in the storage that a new key has replaced an old one.
 
-Every backup repeats these steps. That updates a second disk too, and repairs what a kill or an
-outdated listing has left undone.
+The new key's folder gets a link in `former/`, which is the old key encrypted with the new one. The
+old key's folder gets a note called `moved`, which tells other devices about the change.
+
+Every backup writes these files if they are missing. That also updates a second disk, and completes
+the work of a run that was killed or saw an outdated listing.
 """
 
 from __future__ import annotations
@@ -31,7 +34,7 @@ TAKE_NEW_KEY: Final = Message(
 
 
 def read_moved(storage: Storage, keys: Keys) -> Moved | None:
-    """The note that another key has replaced this one; None if it is missing or damaged."""
+    """Read the note that says that `keys` was replaced; None if it is missing or damaged."""
     try:
         return read_document(storage, keys, _moved_name(keys), Moved)
     except (NotThere, Damaged):
@@ -39,7 +42,7 @@ def read_moved(storage: Storage, keys: Keys) -> Moved | None:
 
 
 def read_links(storage: Storage, keys: Keys, known: Sequence[Link]) -> tuple[Link, ...]:
-    """The known links, and those that the storage has for this key and its former ones."""
+    """Return the `known` links, plus the stored links of `keys` and of all its former keys."""
     links = {link.name: link for link in known}
     waiting = [keys]
     for each in waiting:  # the loop appends to this list
@@ -62,7 +65,10 @@ def in_storage(storage: Storage, former: Sequence[Former]) -> list[Former]:
 
 
 def store_links(storage: Storage, former: Sequence[Former]) -> None:
-    """Let the new key open the backups under its former keys, unless those leaked."""
+    """Store each former key encrypted with its successor, so that older backups stay readable.
+
+    A leaked key is not stored, because the backups under it are going to be erased.
+    """
     for each in former:
         if each.leaked:
             continue
@@ -75,7 +81,8 @@ def store_links(storage: Storage, former: Sequence[Former]) -> None:
 def retire(storage: Storage, former: Sequence[Former]) -> Erased:
     """Store a `moved` note under each former key, and erase the backups under leaked keys.
 
-    Call it only when the current key is locked, and has a complete backup in this storage.
+    Call this only when a password or digits lock the current key, and that key has a complete
+    backup in this storage. Otherwise the user could be left without a backup that they can restore.
     """
     folders = {folder.name for folder in list_folders(storage)} if former else set()
     for each in former:
@@ -90,7 +97,7 @@ def retire(storage: Storage, former: Sequence[Former]) -> Erased:
             # Erase manifests first, so that a partly erased backup never looks complete.
             results += [storage.erase(f"{folder}/{part}", keep=keep) for part in ("manifests/", "")]
             storage.remove_partial(folder)
-        # An earlier attempt without `leaked` may have stored this link.
+        # Delete the link to the leaked key, in case it was stored before the leak was reported.
         storage.delete([each.name])
     held = next((each.held for each in reversed(results) if each.held), "")
     return Erased(sum(each.objects for each in results), held)

@@ -1,1 +1,1 @@
-"""The calls of `Backup` that take several steps, as functions over its `Parts`."""
+"""Implements the longer methods of `Backup` as functions that take its `Parts`."""

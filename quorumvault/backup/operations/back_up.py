@@ -79,7 +79,8 @@ def under_current_key(parts: Parts, options: CreateOptions, controls: Controls) 
         generation=made.generation, last_created_s=made.created_s, **parts.storage.settings()
     )
     if (change := new_key_in_vault(profile.change)) is not None:
-        # The vault may hold either the current key or the new one, so both need a backup.
+        # A key change was interrupted, and the vault may hold either the current key or the new
+        # one. So both keys need a backup.
         next_keys = Keys.of(parts.manager.next_key(change))
         if not follow(profile.former, next_keys):  # a format 1 client began the change
             parts.manager.link(next_keys, leaked=False)
@@ -109,7 +110,7 @@ def under_new_key(
     if old is not None and not leaked:
         _check_not_replaced(parts, profile, old)
     elif leaked:
-        # The old key is needed to write the note for the other devices.
+        # Fail now if the old key is missing: it is needed to tell the other devices about the leak.
         parts.manager.key(profile)
     change = parts.manager.begin_new_key(profile)
     key = parts.manager.next_key(change)
@@ -129,7 +130,7 @@ def under_new_key(
 
 
 def _under_key(parts: Parts, keys: Keys, options: CreateOptions, controls: Controls) -> Made:
-    """Make one backup under these keys, which are the current or the new ones."""
+    """Make one backup under `keys`, which is either the current key or the pending new key."""
     profile = parts.history.learn_links(keys)
     storage, former = parts.storage.open(), follow(profile.former, keys)
     is_current = keys.key_id.hex() == profile.key_id
@@ -146,7 +147,8 @@ def _under_key(parts: Parts, keys: Keys, options: CreateOptions, controls: Contr
     )
     made = make_backup(storage, keys, options, state, controls)
     if not is_current and isinstance(change := profile.change, NewKey) and change.generation:
-        # An unfinished backup of format 1 belongs to no series, so it would never expire.
+        # Delete the backup that a format 1 client made when it began this key change. That backup
+        # belongs to no series, so it would never expire.
         catalog = parts.copies.catalog(keys)
         attempts = (each for each in catalog.backups if each.is_v1 and each.keys == keys)
         catalog.delete(
@@ -165,7 +167,7 @@ def _check_not_leaked(parts: Parts, keys: Keys) -> None:
 
 
 def _check_not_replaced(parts: Parts, profile: Profile, keys: Keys) -> None:
-    """Refuse to replace a key twice, because the devices would end up with different keys."""
+    """Fail if another device has replaced the key, or the devices would get different keys."""
     moved = replaced_keys.read_moved(parts.storage.open(), keys)
     own = profile.change.key_id if isinstance(profile.change, NewKey) else None
     if profile.moved == "leaked" or (moved is not None and moved.key_id.hex() != own):

@@ -25,7 +25,8 @@ if TYPE_CHECKING:
     from quorumvault.backup.operations.parts import Parts
 
 LOOK_AGAIN_S: Final = 60.0
-"""The delay before a second listing, in case the first missed another device's first backup."""
+"""How long to wait before listing a remote storage again, prior to deleting a key's folder. The
+first listing may have been outdated, and missed another device's first backup."""
 COPIES_ELSEWHERE: Final = Notice(
     "copies-elsewhere",
     "Some backups of this device were not in this storage. On another disk or at a former provider"
@@ -105,10 +106,12 @@ def forget(parts: Parts, device: str) -> Device:
                 " the copies"
             )
         if profile.last_created_s is None and parts.storage.is_saved(profile):
-            # Lower the known generation, or the storage would look rolled back.
+            # Lower the newest backup number that this device remembers. Otherwise the storage would
+            # look rolled back once these backups are gone.
             rest = (each.generation for each in catalog.backups if each not in backups)
             parts.manager.update(generation=min(profile.generation, max(rest, default=0)))
-        # Delete the newest last, so that the device is still listed by its name after a kill.
+        # Delete the newest backup last. It has the device's current name, so an interrupted call
+        # can be repeated with that name.
         for part in (backups[1:], backups[:1]):
             catalog.delete([each.name for each in part])
         return found
@@ -150,7 +153,7 @@ def disable(parts: Parts, *, delete_copies: bool, stop: threading.Event | None) 
 
 
 def _lacks_own(parts: Parts, owners: Owners, change: Disable) -> bool:
-    """Whether the storage lacks backups that this device has made and not removed."""
+    """Whether some of this device's backups are missing here, and so may be in another storage."""
     profile = parts.device.load()
     folders = _folders(parts, profile, change)
     return profile.last_created_s is not None and any(

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Parts:
-    """What the operations work with. `device_name` is None unless the application gave one."""
+    """The objects that operations use. `device_name` is None unless the application gave one."""
 
     device: DeviceProfile
     key_store: KeyStore

@@ -68,13 +68,13 @@ def _known(parts: Parts, profile: Profile) -> Known:
 
 
 def _remember(parts: Parts, profile: Profile, generation: int) -> None:
-    """Save the generation of a backup that was read, so that an older one is refused later.
+    """Save the generation of a backup that was read, to detect a later rollback of the storage.
 
     A device that has made a backup remembers only its own backups, because other devices may
     remove theirs at any time.
     """
     if profile.last_created_s is not None or not parts.storage.is_saved(profile):
         return
-    with contextlib.suppress(DeviceStateError):  # the call itself has succeeded
+    with contextlib.suppress(DeviceStateError):  # A failure to save must not fail the read.
         if generation > parts.device.load().generation:
             parts.manager.update(generation=generation)

@@ -1,4 +1,4 @@
-"""Brings the key to a new device, or to one whose key was lost or replaced.
+"""Recovers the key on a new device, or on a device whose key was lost or replaced.
 
 The caller holds the lock of the profile.
 """
@@ -33,7 +33,7 @@ def with_password(parts: Parts, password: str | bytes, secret: bytes) -> None:
     profile = parts.manager.finish_pending()
     if profile.mode == "digits" and not _needs_key(parts, profile):
         raise AlreadyEnabled("digits lock the key on this device: it has no password")
-    list_folders(parts.storage.open())  # use no guess if the storage is unreachable
+    list_folders(parts.storage.open())  # Fail before using a guess if the storage is down.
     vault = parts.vault.open()
     record = vault.status()
     key = vault.recover(password)
@@ -62,7 +62,7 @@ def with_digits(parts: Parts, text: str) -> None:
 
 
 def _locate(storage: Storage, text: str) -> bytes:
-    """The key with these digits, if the storage has a backup of it."""
+    """Return the key that the digits in `text` encode; the storage must have a folder for it."""
     folders = list_folders(storage)
     key_ids = {folder.key_id for folder in folders if folder.version <= FORMAT_VERSION}
     if not key_ids:
@@ -81,7 +81,7 @@ def _locate(storage: Storage, text: str) -> bytes:
 
 
 def _needs_key(parts: Parts, profile: Profile) -> bool:
-    """Whether this device has lost its key, or has a replaced one."""
+    """Whether this device has lost its key, or another device has replaced that key."""
     keys = parts.copies.current_keys(profile)
     return keys is None or parts.history.learn_moved(keys).moved is not None
 
@@ -126,7 +126,7 @@ def _adopt(
 
 
 def _follows(parts: Parts, keys: Keys) -> bool:
-    """Whether these keys have replaced those of this device; if so, keep a link to them."""
+    """Whether `keys` succeeds this device's key. If so, the profile gets a link between them."""
     profile = parts.history.learn_links(keys)
     former = [each.keys for each in follow(profile.former, keys)]
     if any(each.key_id.hex() == profile.key_id for each in former):
@@ -143,10 +143,10 @@ def _follows(parts: Parts, keys: Keys) -> bool:
 
 
 def _check_other_key(parts: Parts, profile: Profile, keys: Keys) -> None:
-    """Refuse to overwrite another key on this device if the storage has a backup of it.
+    """Refuse to overwrite this device's key if the storage has backups that need that key.
 
     This device may have the only copy of that key, if another device has replaced it in the
-    vault. A key that digits lock may be overwritten: the user has the digits.
+    vault. A key in digits mode may be overwritten, because the user has written it down.
     """
     if profile.mode == "digits":
         return

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 def _quote(text: str) -> str:
-    """Quote a path for a shell: a stranger may have named the file, and the user may paste it."""
+    """Quote a path, so that a hostile file name is harmless if the user pastes the command."""
     return "'" + text.replace("'", "'\\''") + "'"
 
 
@@ -67,11 +67,11 @@ ADVICE: Final[dict[str, Callable[..., str]]] = {
     "give-credentials": lambda: "credentials=@FILE",
     "allow-plain-http": lambda: "plain_http:=true",
 }
-"""For each code, the words that replace `Remedy.text`; the arguments are `Remedy.fields`."""
+"""Maps a remedy's code to a function that turns its fields into the command line's wording."""
 
 
 def with_advice(message: str | BaseException | Notice | Kept) -> str:
-    """A message, error or notice of the backup library, with the commands and flags to type."""
+    """Word a message, error or notice of the backup library with the commands to type."""
     if not isinstance(message, str | BaseException):
         message = message_of(message, message.message)
     return "".join(

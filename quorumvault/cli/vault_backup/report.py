@@ -1,4 +1,4 @@
-"""Prints the results and warnings of `cluster backup`, which are also the log of the service."""
+"""Prints the results and warnings of `cluster backup`, which also form the backup service's log."""
 
 from __future__ import annotations
 

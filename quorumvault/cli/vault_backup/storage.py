@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 def option_values(url: str, options: list[str] | None, what: str = "URL") -> dict[str, object]:
-    """Check the URL, and return the values of the storage options. `what` names the URL."""
+    """Check the URL, and return the values of the storage options. Errors call the URL `what`."""
     saved_settings.check_url(url, what)
     return saved_settings.option_values(saved_settings.storage_options(options))
 
@@ -35,7 +35,7 @@ def open_storage(url: str, options: list[str] | None, what: str = "URL") -> Iter
 
 @contextmanager
 def storage_errors() -> Iterator[None]:
-    """End the command on an error of the storage, with the same exit code as `backup` has."""
+    """Turn a storage error into a failure with the exit code that `quorumvault backup` uses."""
     try:
         yield
     except BackupError as error:
