@@ -161,7 +161,3 @@ def main() -> None:
         where = f"{error.filename}: " if error.filename else ""
         sys.stderr.write(f"quorumvault: {where}{error.strerror}\n")
         sys.exit(Exit.UNEXPECTED)
-
-
-if __name__ == "__main__":
-    main()

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from functools import partial
 from typing import Annotated
 
 import typer
 
 from quorumvault.cli.exits import Exit, failing
 from quorumvault.cli.options import TenantConnection
+from quorumvault.cli.output import print_message
 
 
 def bench(
@@ -39,11 +39,10 @@ def bench(
 
     if connection.is_fifo():
         raise typer.BadParameter("every client process reads --connection: give a file, not a pipe")
-    say = partial(typer.echo, err=True)
     with failing(
         {VaultError: Exit.CONNECTION, ConnectionFileError: Exit.USAGE, BenchError: Exit.UNEXPECTED}
     ):
         report = measure(
-            connection, Load(clients, seconds, processes), accounts, runs=runs, say=say
+            connection, Load(clients, seconds, processes), accounts, runs=runs, say=print_message
         )
     typer.echo(msgspec.json.format(msgspec.json.encode(report), indent=2).decode())

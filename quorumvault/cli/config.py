@@ -14,7 +14,7 @@ import typer
 
 from quorumvault.cli.exits import Exit, Failure, failing
 from quorumvault.cli.options import NodeConfig
-from quorumvault.cli.output import print_json
+from quorumvault.cli.output import print_json, print_message
 
 if TYPE_CHECKING:
     from node.config.effective import Loaded, Setting
@@ -54,9 +54,9 @@ def validate(
     if strict and problems:
         raise Failure(f"configuration {config}: {problems[0]}", Exit.USAGE)
     for each in problems:
-        typer.echo(f"warning: {each}", err=True)
+        print_message(f"warning: {each}")
     result = "is well-formed, but the node may not serve with it" if problems else "is valid"
-    typer.echo(f"{config}: the configuration of node {loaded.node_id} {result}", err=True)
+    print_message(f"{config}: the configuration of node {loaded.node_id} {result}")
 
 
 @app.command("show")

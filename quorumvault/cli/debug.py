@@ -8,6 +8,7 @@ from typing import Annotated
 import typer
 
 from quorumvault.cli.options import AdminConnection
+from quorumvault.cli.output import print_message
 
 app = typer.Typer(no_args_is_help=True)
 
@@ -37,12 +38,11 @@ def bundle(
     path, parts = write_bundle(client, output)
     for part in parts:
         if part.missing:
-            typer.echo(f"{part.file}: {part.missing}", err=True)
+            print_message(f"{part.file}: {part.missing}")
     complete = sum(not part.missing for part in parts)
-    typer.echo(
+    print_message(
         f"{complete} of {len(parts)} parts. Included: status, checks, metrics, events, "
         "configuration and cluster file of every node, with the names of hosts, paths, tenants and "
-        "operators. Not included: PINs, keys, tokens, passwords, accounts, records, logs.",
-        err=True,
+        "operators. Not included: PINs, keys, tokens, passwords, accounts, records, logs."
     )
     typer.echo(str(path))

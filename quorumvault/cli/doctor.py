@@ -40,6 +40,8 @@ def doctor(
     machine. --online: listeners, certificates, clocks, versions, links, hashes, leaders, disks,
     HSMs. Both may be given. Exit code 0 when all is well, 4 with warnings, 2 with failures.
     """
+    from msgspec.structs import asdict
+
     findings: list[Finding] = []
     if config is not None:
         from quorumvault.admin.doctor.examine import examine_node
@@ -54,16 +56,7 @@ def doctor(
             Exit.USAGE,
         )
     if output is Format.JSON:
-        lines = [
-            {
-                "level": str(each.level),
-                "check": each.check,
-                "found": each.found,
-                "next_step": each.next_step,
-            }
-            for each in findings
-        ]
-        print_json({"findings": lines}, indent=2)
+        print_json({"findings": [asdict(each) for each in findings]}, indent=2)
     else:
         typer.echo("\n".join(map(line, findings)))
     levels = {str(finding.level) for finding in findings}

@@ -16,6 +16,7 @@ import typer
 from quorumvault.admin.errors import translating
 from quorumvault.cli.exits import Exit, Failure, failing
 from quorumvault.cli.options import Yes
+from quorumvault.cli.output import print_message
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.files import place, read_bytes, read_pin, read_text
 
@@ -188,10 +189,9 @@ def provision(
     step = "start the node with 'quorumvault node run'"
     if cluster.epoch and node in cluster.founders():
         step = "load the backup with 'quorumvault node restore'"
-    typer.echo(
+    print_message(
         f"token {token_label!r} has the keys of seat {entry.seat} and is enrolled for node {node}: "
-        f"{step}",
-        err=True,
+        f"{step}"
     )
 
 
@@ -219,10 +219,9 @@ def _check_words(cluster: ClusterFile, seat: Seat, package: bytes, files: list[P
     with translating(HSM_ERRORS):
         keys = open_seat(package, _words(files), cluster.cluster_id, seat)
     _show_restore(cluster, backup_key(keys[IDENTITY]), ask=False)
-    typer.echo(
+    print_message(
         f"the words open the package of seat {seat.seat}, and its {len(keys)} keys are those of "
-        f"vault {cluster.name}; no token was touched",
-        err=True,
+        f"vault {cluster.name}; no token was touched"
     )
 
 
@@ -243,11 +242,10 @@ def _show_restore(cluster: ClusterFile, key: bytes, *, ask: bool) -> None:
     from quorumvault.cli.vault_restore.report import describe
 
     backups = restored_backups(key, cluster, restore)
-    typer.echo(
+    print_message(
         f"The token is for restore {restore.epoch} of vault {cluster.name} (life "
         f"{cluster.life_id}), which begins with:\n\n"
-        f"{describe(cluster, backups, restore.ended_until)}\n",
-        err=True,
+        f"{describe(cluster, backups, restore.ended_until)}\n"
     )
     if ask:
         confirm_or_cancel("Do all three custodians agree?")
@@ -282,13 +280,12 @@ def repack(
         files = RepackFiles(out, shares_dir, seat)
         files.check()  # Check before the custodians type their words.
         files.write(*repacking.repack(old, _words(words_file or [])))
-    typer.echo(
+    print_message(
         f"{out} has the keys of seat {seat}; its words are in {shares_dir}. Next steps:\n"
         "  1. Give each of five custodians one file of words, and wipe these files here.\n"
         "  2. Let them try their words: 'quorumvault hsm provision --check' with the new package.\n"
         f"  3. Replace every copy of the old package, also seats/seat-{seat}.package and those in "
-        "nodes/: the old words still open it.",
-        err=True,
+        "nodes/: the old words still open it."
     )
 
 
@@ -319,10 +316,9 @@ def change_pin(
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
             handlers.callback(signal.signal, number, signal.signal(number, signal.SIG_IGN))
         changed = pin_change.change_pin(settings, new)
-    typer.echo(
+    print_message(
         f"token {token_label!r} {'now' if changed else 'already'} has the new PIN: write it to the "
-        "node's PIN file; restart the node if it reads a copy, such as a systemd credential",
-        err=True,
+        "node's PIN file; restart the node if it reads a copy, such as a systemd credential"
     )
 
 
@@ -346,4 +342,4 @@ def destroy(
         )
     with translating(HSM_ERRORS):
         count = provisioning.destroy(_settings(module, token_label, pin_file, init_args))
-    typer.echo(f"{count} objects destroyed on token {token_label!r}", err=True)
+    print_message(f"{count} objects destroyed on token {token_label!r}")

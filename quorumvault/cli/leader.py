@@ -10,7 +10,7 @@ import typer
 from quorumvault.cli.completion import node_ids
 from quorumvault.cli.exits import Exit, Failure, exit_code_of_nodes
 from quorumvault.cli.options import AdminConnection, Format, Output
-from quorumvault.cli.output import print_json
+from quorumvault.cli.output import print_json, print_message
 
 if TYPE_CHECKING:
     from quorumvault.admin.client import AdminClient
@@ -95,5 +95,5 @@ def balance(connection: AdminConnection, output: Output = Format.TABLE) -> None:
             what = f"hands over shard {numbers}" if shards else "nothing to hand over"
             typer.echo(f"{client.label(node)}: {what}")
     for problem in failed.values():
-        typer.echo(str(problem), err=True)
+        print_message(str(problem))
     raise typer.Exit(exit_code_of_nodes(failed.values(), len(client.nodes)))

@@ -10,7 +10,7 @@ import typer
 from quorumvault.cli import vault_restore
 from quorumvault.cli.exits import require_linux
 from quorumvault.cli.options import AdminConnection, Format, NodeConfig, NodeId, Output
-from quorumvault.cli.output import print_json
+from quorumvault.cli.output import print_json, print_message
 
 app = typer.Typer(no_args_is_help=True)
 
@@ -45,17 +45,14 @@ def drain(
     client.ask(node, "POST", "/v1/drain", Drained)
     back = f"'quorumvault node undrain {node}' brings it back"
     if wait is None:
-        typer.echo(
-            f"node {node}: drained; it hands over its shards and stays up ({back})", err=True
-        )
+        print_message(f"node {node}: drained; it hands over its shards and stays up ({back})")
         return
     began = time.monotonic()
     maintenance.wait_until_it_leads_nothing(client, node, wait)
     seconds = time.monotonic() - began
-    typer.echo(
+    print_message(
         f"node {node}: drained, and leads nothing after {seconds:.1f} s; it may be stopped now "
-        f"({back})",
-        err=True,
+        f"({back})"
     )
 
 
@@ -66,9 +63,8 @@ def undrain(node: NodeId, connection: AdminConnection) -> None:
     from quorumvault.admin.client import AdminClient
 
     AdminClient.from_connection(connection).ask(node, "POST", "/v1/undrain", Drained)
-    typer.echo(
-        f"node {node}: in service again; 'quorumvault leader balance' lets it lead shards at once",
-        err=True,
+    print_message(
+        f"node {node}: in service again; 'quorumvault leader balance' lets it lead shards at once"
     )
 
 

@@ -105,6 +105,17 @@ class VaultOptions:
     ] = DEFAULT_TIMEOUT_S
 
 
+@dataclass(frozen=True, kw_only=True)
+class RecordOptions(VaultOptions):
+    """The options of `quorumvault record`: the vault, the account, and its state file."""
+
+    state: Annotated[
+        Path | None,
+        typer.Option(help="State file.", show_default="one per account under XDG_STATE_HOME"),
+    ] = None
+    output: TextOutput = TextFormat.TEXT
+
+
 def with_options(command: Callable[..., None]) -> Callable[..., None]:
     """Give a command the options that are the fields of its first parameter's class."""
     first, *others = inspect.signature(command, eval_str=True).parameters.values()

@@ -1,8 +1,10 @@
-"""Results on stdout: JSON and tables."""
+"""Results on stdout, as JSON or tables, and plain messages on stderr."""
 
 from __future__ import annotations
 
 import json
+import os
+from datetime import datetime
 from typing import TYPE_CHECKING
 
 import typer
@@ -10,17 +12,28 @@ import typer
 from quorumvault_engines.text import printable
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterable, Sequence
 
 
 def print_json(value: object, indent: int | None = None) -> None:
-    """Print a value as JSON, by default on one line."""
-    typer.echo(json.dumps(value, indent=indent))
+    """Print a value as JSON, by default on one line. It may contain paths and times."""
+    typer.echo(json.dumps(value, indent=indent, default=_json_text))
+
+
+def _json_text(value: datetime | os.PathLike[str]) -> str:
+    return value.isoformat() if isinstance(value, datetime) else os.fspath(value)
 
 
 def print_message(text: str) -> None:
     """Print a line on stderr."""
     typer.echo(text, err=True)
+
+
+def print_steps(heading: str, steps: Iterable[str]) -> None:
+    """Print a numbered list on stderr."""
+    print_message(heading)
+    for number, step in enumerate(steps, start=1):
+        print_message(f"  {number}. {step}")
 
 
 def table(

@@ -12,7 +12,7 @@ from cluster.membership.cluster_file import ClusterFile, NodeEntry, encode, next
 from node.monitoring.verdict import Silent
 from quorumvault.admin.members import overview
 from quorumvault.cli import app
-from quorumvault.cli.cluster.members import render
+from quorumvault.cli.cluster import render_members
 from quorumvault.cli.exits import Exit, Failure
 from tests.support.admin.admin_servers import AdminServers
 from tests.support.node.five_reports import DCS, changed, five, with_groups
@@ -58,7 +58,7 @@ def test_a_complete_cluster_has_no_remarks():
     assert [(m.seat, m.node, m.voter, m.ledger, m.revision) for m in found.members] == [
         (n, n, [0, 1, 2], 3, 0) for n in DCS
     ]
-    assert max(map(len, render(found))) <= 80
+    assert max(map(len, render_members(found))) <= 80
 
 
 def test_a_joining_node_is_shown_shard_by_shard():

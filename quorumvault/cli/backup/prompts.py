@@ -15,7 +15,9 @@ from typing import TYPE_CHECKING, Final
 import typer
 
 from quorumvault.backup.errors import MistypedDigits, WeakPassword
+from quorumvault.backup.key import digits, strength
 from quorumvault.cli.backup.errors import Refused
+from quorumvault.cli.backup.qr import qr_lines
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.output import one_line
 from quorumvault.cli.terminal import (
@@ -34,8 +36,6 @@ from quorumvault_engines.inputs.files import decode_text, read_bytes, read_passw
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
-
-    from quorumvault.backup.key.strength import Strength
 
 MAX_GROUPS: Final = 4
 """If more groups are wrong, all digits are typed again."""
@@ -66,8 +66,6 @@ def new_password(source: str | None, hints: Sequence[str] = ()) -> str | bytes:
         typer.BadParameter, InputError: nobody can be asked, or the file is unusable.
 
     """
-    from quorumvault.backup.key import strength
-
     if source is not None:
         password = _password_of(source)
         strength.require(password, hints)
@@ -90,7 +88,7 @@ def new_password(source: str | None, hints: Sequence[str] = ()) -> str | bytes:
         say("The passwords differ. Start again:")
 
 
-def _show_strength(found: Strength) -> None:
+def _show_strength(found: strength.Strength) -> None:
     filled = found.score + 1
     bar = "#" * (4 * filled) + "-" * (4 * (5 - filled))
     say(f"[{bar}] {found.word}", style=STRENGTH_STYLES[found.score])
@@ -160,9 +158,6 @@ def verify_digits(shown: str, file: Path | None) -> str:
     """
     if file is not None:
         return _write_digits(file, shown)
-    from quorumvault.backup.key import digits
-    from quorumvault.cli.backup.qr import qr_lines
-
     say("These 64 digits are the key. Write them down, or scan them:")
     for row in ("", *shown.splitlines(), ""):
         say(row)
@@ -180,8 +175,6 @@ def verify_digits(shown: str, file: Path | None) -> str:
 
 
 def _write_digits(file: Path, shown: str) -> str:
-    from quorumvault.backup.key import digits
-
     if not os.path.lexists(file):
         try:
             write_new(file, shown.rstrip("\n").encode("ascii") + b"\n")
@@ -214,8 +207,6 @@ def check_digits_file(file: Path | None, storage: Path | None, *, new: bool = Fa
         new: no interrupted command can have written the file.
 
     """
-    from quorumvault.backup.key.digits import read_digits
-
     if file is None:
         require_terminal("the digits back", "--digits-file FILE")
         return
@@ -228,7 +219,7 @@ def check_digits_file(file: Path | None, storage: Path | None, *, new: bool = Fa
         raise typer.BadParameter(f"--digits-file {file}: give a new name, in a writable folder")
     if os.path.lexists(file):
         try:
-            read_digits(_digits_of(str(file)))
+            digits.read_digits(_digits_of(str(file)))
         except MistypedDigits:
             raise typer.BadParameter(
                 f"--digits-file {file} exists and has other contents; give a new name"
@@ -270,11 +261,11 @@ def read_digits(source: str | None, accept: Callable[[str], object]) -> None:
 
 def _ask_digits() -> str:
     """Read lines until there are 64 digits, or until an empty line."""
-    from quorumvault.backup.key.digits import is_complete, normalize
-
     text = ""
-    while not is_complete(text):
-        question = f"  {len(normalize(text))} so far; the rest, or Return" if text else "Digits"
+    while not digits.is_complete(text):
+        question = (
+            f"  {len(digits.normalize(text))} so far; the rest, or Return" if text else "Digits"
+        )
         typed = ask(question).strip()
         if typed:
             text += f"{typed}\n"
@@ -285,18 +276,16 @@ def _ask_digits() -> str:
 
 def _ask_again(typed: str, wrong: MistypedDigits) -> str:
     """Ask only for the wrong groups, if they are known; returns all digits."""
-    from quorumvault.backup.key.digits import groups_to_retype, is_complete, retype
-
-    groups = groups_to_retype(typed, wrong)
+    groups = digits.groups_to_retype(typed, wrong)
     if not 0 < len(groups) <= MAX_GROUPS:
         return _ask_digits()
     new: dict[int, str] = {}
     for group in groups:
         while not new.get(group):
             new[group] = ask(f"Group {group} again").strip()
-        if is_complete(new[group]):
+        if digits.is_complete(new[group]):
             return new[group]  # all digits were typed again
-    return retype(typed, new)
+    return digits.retype(typed, new)
 
 
 def _show_mistakes(shown: str, wrong: MistypedDigits) -> None:

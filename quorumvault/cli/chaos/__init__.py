@@ -16,7 +16,7 @@ from quorumvault.cli.chaos import run
 from quorumvault.cli.chaos.run import check_writable
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.options import TextFormat, TextOutput
-from quorumvault_engines.inputs import InputError
+from quorumvault.cli.output import print_message
 from quorumvault_engines.inputs.files import read_text
 
 if TYPE_CHECKING:
@@ -96,7 +96,7 @@ def sim(
                 Exit.USAGE,
             )
         verdict = run_plan(_read_plan(schedule))
-        _say(f"plan of seed {verdict.plan.seed}, trace {verdict.trace_hash}")
+        print_message(f"plan of seed {verdict.plan.seed}, trace {verdict.trace_hash}")
         _finish(verdict.totals, [verdict] if verdict.broken else [], report, output)
         return
     if workers is not None and workers > shards:
@@ -109,7 +109,7 @@ def sim(
         seconds=seconds, shards=shards, kinds=_kinds(faults), restores=restores, workers=workers
     )
     numbers = _seeds(seeds)
-    _say(f"seeds {seeds}, {seconds:g} virtual seconds of load each, {shards} shards")
+    print_message(f"seeds {seeds}, {seconds:g} virtual seconds of load each, {shards} shards")
     with _Progress() as progress:
         try:
             with _signals_raise():
@@ -121,11 +121,13 @@ def sim(
                     told=progress.update,
                 )
         except _Signal as signalled:
-            _say("stopped; results so far:")
+            print_message("stopped; results so far:")
             _finish(progress.totals, [], report, output)
             raise typer.Exit(128 + signalled.number) from None
     for failure in failures:
-        _say(f"seed {failure.plan.seed} broke a rule: {failure.broken[0]}; minimising its plan")
+        print_message(
+            f"seed {failure.plan.seed} broke a rule: {failure.broken[0]}; minimising its plan"
+        )
     _finish(totals, [shrink(failure) for failure in failures], report, output, keep)
 
 
@@ -174,8 +176,6 @@ def _read_plan(path: Path) -> Plan:
 
     try:
         plan = from_json(read_text(path, "--schedule", MAX_PLAN_BYTES).encode())
-    except InputError as error:
-        raise Failure(str(error), Exit.USAGE) from error
     except msgspec.DecodeError as error:
         raise Failure(
             f"--schedule {path}: not a plan of this version of `chaos sim`: {error}", Exit.USAGE
@@ -234,7 +234,7 @@ class _Progress:
             self._status.update(text)
         elif time.monotonic() - self._logged_at >= LOG_INTERVAL_S:
             self._logged_at = time.monotonic()
-            _say(text)
+            print_message(text)
 
 
 def _finish(
@@ -262,12 +262,14 @@ def _finish(
         if keep is not None:
             path = keep / f"chaos-sim-{plan.seed}.json"
             path.write_bytes(to_json(plan))
-            _say(f"the minimised plan: quorumvault chaos sim --schedule {path}")
-        _say(f"{len(plan.faults)} faults, {len(plan.jobs)} client jobs; the end of the trace:")
+            print_message(f"the minimised plan: quorumvault chaos sim --schedule {path}")
+        print_message(
+            f"{len(plan.faults)} faults, {len(plan.jobs)} client jobs; the end of the trace:"
+        )
         for line in failure.trace[-TRACE_LINES:]:
-            _say(line)
+            print_message(line)
         for broken in failure.broken:
-            _say(f"seed {plan.seed}: {broken}")
+            print_message(f"seed {plan.seed}: {broken}")
     if failures:
         raise typer.Exit(Exit.UNEXPECTED)
 
@@ -283,7 +285,3 @@ def _text(facts: dict[str, Any]) -> str:
         else:
             lines.append(f"{title}: {round(value):,}")
     return "\n".join(lines)
-
-
-def _say(text: str) -> None:
-    typer.echo(text, err=True)

@@ -18,6 +18,7 @@ from quorumvault.admin.errors import AdminError
 from quorumvault.cli.demo import WanProfile
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.options import TextFormat, TextOutput
+from quorumvault.cli.output import print_message
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -118,7 +119,7 @@ def run(
             scenario, seed, duration or DURATION_S, possible(nodes), profile, clients, shards
         )
         plan = replace(plan, workers=numbers)
-        _say(f"chaos on {driver.value}: {plan.name}, seed {plan.seed}")
+        print_message(f"chaos on {driver.value}: {plan.name}, seed {plan.seed}")
         found = asyncio.run(_run(nodes, plan, folder, history, unwritten))
         delete = found.good
     except (Failure, FaultRefusedError) as error:  # before any node was started
@@ -131,7 +132,9 @@ def run(
         raise Failure(f"{error} (files: {folder})", Exit.UNEXPECTED) from error
     except (KeyboardInterrupt, asyncio.CancelledError) as error:
         delete = True
-        _say("; ".join(["interrupted, without a result; all nodes are stopped", *unwritten]))
+        print_message(
+            "; ".join(["interrupted, without a result; all nodes are stopped", *unwritten])
+        )
         number = signal.SIGINT if isinstance(error, KeyboardInterrupt) else signal.SIGTERM
         raise typer.Exit(128 + number) from error
     finally:
@@ -203,10 +206,14 @@ def _driver(
     if driver is DriverName.DOCKER:
         from chaos.docker.driver import DockerDriver
 
-        return DockerDriver(folder, shards=shards, grace_s=grace, workers=workers, say=_say)
+        return DockerDriver(
+            folder, shards=shards, grace_s=grace, workers=workers, say=print_message
+        )
     from chaos.process.driver import ProcessDriver
 
-    return ProcessDriver(folder, wan=wan, shards=shards, grace_s=grace, workers=workers, say=_say)
+    return ProcessDriver(
+        folder, wan=wan, shards=shards, grace_s=grace, workers=workers, say=print_message
+    )
 
 
 def _plan(
@@ -245,7 +252,7 @@ async def _run(
     if task is not None:  # SIGTERM stops the nodes, too, as Ctrl-C does
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
     try:
-        found = await Run.on(driver, plan, _say)
+        found = await Run.on(driver, plan, print_message)
         try:
             return await found.go()
         finally:
@@ -254,7 +261,3 @@ async def _run(
                 _write(history, found.write_history, unwritten)
     finally:
         await driver.stop()
-
-
-def _say(text: str) -> None:
-    typer.echo(text, err=True)

@@ -2,18 +2,25 @@
 
 from __future__ import annotations
 
+import json
+import os
+from dataclasses import asdict
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorumvault.cli import deploy, vault_backup, vault_restore
-from quorumvault.cli.cluster import finalize, members, status, succession
-from quorumvault.cli.exits import Exit, Failure
+from quorumvault.cli import vault_backup, vault_restore
+from quorumvault.cli.cluster import status
+from quorumvault.cli.exits import Exit, Failure, failing
+from quorumvault.cli.options import AdminConnection, ClusterDirectory, Format, Output
+from quorumvault.cli.output import print_json, print_message, table
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
+
+    from quorumvault.admin.members.overview import Members
 
 app = typer.Typer(no_args_is_help=True)
 
@@ -64,7 +71,7 @@ def create(
 
     nodes = parse_nodes(name, node)
     if len({each.dc.casefold() for each in nodes}) < len(nodes):
-        typer.echo("Warning: --node names a data center twice; its nodes fail together.", err=True)
+        print_message("Warning: --node names a data center twice; its nodes fail together.")
     try:
         created = create_cluster(
             directory,
@@ -87,20 +94,191 @@ def create(
             f"{error.filename or 'stdout'}: {error.strerror}; no cluster was created",
             Exit.UNEXPECTED,
         ) from error
-    typer.echo(
+    print_message(
         f"Cluster {created.cluster.cluster_id} is written to {directory}. Each data center gets "
         "cluster.json, ca.pem, its own nodes/<id> and its own seat package; operators get "
         "operator/; each custodian gets one share per seat, any three of which open that package. "
-        "Then move offline/ca.key to offline storage and wipe this machine.",
-        err=True,
+        "Then move offline/ca.key to offline storage and wipe this machine."
     )
 
 
-app.command("deploy")(deploy.deploy)
+@app.command("deploy")
+def deploy(
+    inventory: Annotated[Path, typer.Argument(help="A TOML file; see docs/install.md.")],
+    seat: Annotated[
+        list[int] | None,
+        typer.Option(min=1, max=5, help="Only this seat's machine.", show_default="all five"),
+    ] = None,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Show what would change; change nothing.")
+    ] = False,
+    force: Annotated[
+        bool, typer.Option("--force", help="Restart a node although another one is not ready.")
+    ] = False,
+    wait: Annotated[
+        int, typer.Option(min=1, help="Seconds to wait until a node serves clients.")
+    ] = 300,
+) -> None:
+    """Install the package, configuration and certificates on the machines, one at a time.
+
+    It changes only what differs, and stops at the first failure. Exit code 2 when a file is
+    invalid, 3 when a machine is unreachable, 4 when a node is not ready or serves no client, 8 when
+    a machine belongs to another node.
+    """
+    from quorumvault.admin.deploy import rollout
+
+    rollout.deploy(
+        inventory,
+        seats=seat or (),
+        dry_run=dry_run,
+        force=force,
+        wait_s=wait,
+        show_plan=lambda changes: typer.echo("\n".join(f"{one.machine}: {one}" for one in changes)),
+        report=lambda machine, text: print_message(f"{machine}: {text}"),
+    )
+
+
 app.command("status")(status.status)
-app.command("members")(members.members)
-app.command("finalize")(finalize.finalize)
-app.command("succession")(succession.succession)
+
+
+@app.command("members")
+def members(connection: AdminConnection, output: Output = Format.TABLE) -> None:
+    """Show seats and nodes, voters and learners per shard, and the cluster file of each node.
+
+    Exit code 4 when a membership change is in progress, or a node does not answer or has an old
+    cluster file; 3 when no node answers.
+    """
+    from quorumvault.admin.client import AdminClient
+    from quorumvault.admin.members import overview
+
+    client = AdminClient.from_connection(connection)
+    cluster = overview.newest_file(client)
+    found = overview.judge(cluster, client.nodes, client.statuses())
+    if output is Format.JSON:
+        print_json(asdict(found), indent=2)
+    else:
+        typer.echo("\n".join(render_members(found)))
+    raise typer.Exit(Exit.DEGRADED if found.remarks else Exit.OK)
+
+
+def render_members(found: Members) -> list[str]:
+    """Return the lines of the table and the remarks."""
+    head = ("seat", "node", "DC", "votes in", "learns in", "ledgers", "revision")
+    rows = [
+        (m.seat, m.node, m.dc[:12], len(m.voter), len(m.learner), m.ledger, m.revision)
+        for m in found.members
+    ]
+    lines = [
+        f"{found.name} ({found.cluster_id}): revision {found.revision}",
+        f"{found.shards} shards, {found.limit} guesses, {found.grace_s} s of grace",
+        f"{found.threshold} seats are needed to evaluate a guess",
+        "",
+        *table(head, rows),
+    ]
+    lines += [
+        f"node {each.node} had seat {each.seat} until revision {each.revision}; "
+        f"{'no node' if each.successor is None else f'node {each.successor}'} has it now"
+        for each in found.gone
+    ]
+    if found.remarks:
+        lines += ["", *(f"  - {remark}" for remark in found.remarks)]
+    return lines
+
+
+@app.command("finalize")
+def finalize(
+    directory: ClusterDirectory,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Ask every node; change nothing.")
+    ] = False,
+    output: Output = Format.TABLE,
+) -> None:
+    """End an upgrade: raise the vault to the level of this release. There is no way back.
+
+    Exit code 3 when no node answers, 4 when a node is away or runs an older release, 8 when the
+    directory is older than the nodes' cluster file.
+    """
+    from quorumvault.admin.finalize import raise_level
+
+    done = raise_level(directory, dry_run=dry_run, report=print_message)
+    if output is Format.JSON:
+        print_json(
+            {"level": done.level, "dry_run": dry_run, "changed": done.changed, "away": done.away}
+        )
+    if done.away:
+        raise Failure(
+            f"finalizing has begun, but level {done.level} is not confirmed by "
+            f"{_nodes(done.away)}: run this again when every node is up with this release",
+            Exit.DEGRADED,
+        )
+    if output is Format.TABLE:
+        typer.echo(_finalize_summary(done.level, done.changed, dry_run=dry_run))
+
+
+def _nodes(nodes: Sequence[int]) -> str:
+    return f"node{'s' if len(nodes) > 1 else ''} {', '.join(map(str, nodes))}"
+
+
+def _finalize_summary(level: int, changed: Sequence[int], *, dry_run: bool) -> str:
+    if not changed:
+        return f"The vault is already at level {level}."
+    if dry_run:
+        return (
+            f"Every node knows level {level}. Without --dry-run, {_nodes(changed)} would take it, "
+            "and older releases would no longer start. Nothing was changed."
+        )
+    return (
+        f"The vault is at level {level}; older releases no longer start. Update every copy of "
+        "cluster.json that you keep."
+    )
+
+
+@app.command("succession")
+def succession(
+    file: Annotated[Path, typer.Argument(help="The file to write; it must not exist.")],
+    current: Annotated[Path, typer.Option(help="Connection file of the vault that keys move to.")],
+    previous: Annotated[Path, typer.Option(help="Connection file of the vault that they leave.")],
+    retired: Annotated[
+        bool, typer.Option("--retired", help="The previous vault is switched off: never ask it.")
+    ] = False,
+    output: Output = Format.TABLE,
+) -> None:
+    """Write a connection file with which clients move their keys to a new vault.
+
+    Exit code 2 when a connection file cannot be used, 8 when FILE exists.
+    """
+    from quorumvault import connection
+    from quorumvault_engines.durable_file import write_new
+
+    def relative(path: Path) -> str:
+        if not path.is_file():
+            raise Failure(f"clients read {path} again; give a file, not a pipe", Exit.USAGE)
+        return os.path.relpath(path.resolve(), file.resolve().parent)
+
+    with failing({connection.ConnectionFileError: Exit.USAGE}):
+        new, old = connection.read(current), connection.read(previous)
+    if new.cluster_id == old.cluster_id:
+        raise Failure("--current and --previous are the same vault; correct one", Exit.USAGE)
+    content = {"current": relative(current)}
+    content |= {"retired": str(old.cluster_id)} if retired else {"previous": relative(previous)}
+    try:
+        write_new(file, f"{json.dumps(content, indent=2)}\n".encode(), 0o644)
+    except OSError as error:
+        code = Exit.CONFLICT if isinstance(error, FileExistsError) else Exit.USAGE
+        raise Failure(
+            f"cannot write {file}: {error.strerror}; choose another path", code
+        ) from error
+    if new.name == old.name and not retired:
+        print_message(
+            f"Warning: both vaults are named {new.name!r}. Make sure that the new one refuses the"
+            " tokens of the old one."
+        )
+    if output is Format.JSON:
+        print_json(content)
+    else:
+        print_message(f"Wrote {file}. Give it to `record` and `backup` as --connection.")
+
+
 app.command("backup")(vault_backup.backup)
 app.command("backups")(vault_backup.backups)
 app.command("restore")(vault_restore.cluster_restore)

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from quorumvault.cli.exits import Exit, Failure, require_linux
+from quorumvault.cli.output import print_message
 from quorumvault_engines.durable_file import replace_file
 
 if TYPE_CHECKING:
@@ -136,7 +137,7 @@ async def _demo(
             if continues
             else folder.create(root, wishes, keep_words=keep_words)
         )
-        _say("  starting five nodes")
+        print_message("  starting five nodes")
         await cluster.start()
         if connection_file is not None:
             replace_file(connection_file, cluster.connection_file.read_bytes(), mode=None)
@@ -151,7 +152,7 @@ async def _demo(
         if stay or sys.stdout.isatty():
             story.say_where(cluster)
             await asyncio.Event().wait()
-        _say(
+        print_message(
             "The five nodes stop now, because stdout is not a terminal. --stay keeps them running; "
             "--exec 'CMD' runs a command against them."
         )
@@ -181,10 +182,6 @@ def _signals_cancel() -> list[int]:
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, cancel, number)
     return signals
-
-
-def _say(text: str) -> None:
-    typer.echo(text, err=True)
 
 
 async def _exec(command: str, cluster: ProcessCluster, connection_file: Path | None) -> int:

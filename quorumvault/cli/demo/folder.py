@@ -7,18 +7,16 @@ import shutil
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-import typer
-
 from chaos.process import reopening
 from chaos.process.cluster import ProcessCluster
 from chaos.process.workers import parse_workers
 from cluster.levels import WORKERS_LEVEL
 from cluster.membership.cluster_file import ClusterFileError, load
 from quorumvault.admin.certs import key_pair
-from quorumvault.admin.create import DEFAULT_GRACE_S, DEFAULT_SHARDS, words_file, write_private
+from quorumvault.admin.create import DEFAULT_GRACE_S, DEFAULT_SHARDS, write_words
 from quorumvault.cli import certs
-from quorumvault.cli.certs.renewal import renew
 from quorumvault.cli.exits import Exit, Failure, failing
+from quorumvault.cli.output import print_message
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -71,10 +69,7 @@ async def create(root: Path, wishes: Wishes, *, keep_words: bool) -> ProcessClus
         say=_say,
     )
     if keep_words:
-        for seat, words in cluster.words.items():
-            for custodian, mnemonic in enumerate(words, start=1):
-                path = words_file(root / "custodians", seat, custodian)
-                write_private(path, mnemonic.encode() + b"\n")
+        write_words(root / "custodians", cluster.words)
     (root / UNFINISHED).unlink()
     return cluster
 
@@ -126,9 +121,9 @@ def _renew_certificates(directory: Path, file: ClusterFile) -> None:
         path = directory / name / key_pair.CERT_NAME
         if path.exists() and key_pair.certificate(path).not_valid_after_utc < soon:
             _say("renewing its certificates")
-            renew(directory, every=True)
+            certs.renew(directory, every=True)
             return
 
 
 def _say(text: str) -> None:
-    typer.echo(f"  {text}", err=True)
+    print_message(f"  {text}")

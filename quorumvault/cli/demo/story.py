@@ -12,7 +12,7 @@ import time
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING
 
-import typer
+from typer import echo
 
 from quorumvault import AsyncVault, Endpoint, Exhausted, VaultError, WrongPassword
 from quorumvault.cli.exits import Exit, Failure
@@ -26,10 +26,6 @@ if TYPE_CHECKING:
 ACCOUNT = "alice"
 PASSWORD = "correct horse battery staple"  # noqa: S105 - shown on the screen
 LIMIT = 10
-
-
-def _say(text: str = "") -> None:
-    typer.echo(text)
 
 
 def _name(node: ProcessNode) -> str:
@@ -72,50 +68,50 @@ async def tell(cluster: ProcessCluster) -> None:
 
 
 async def _register(cluster: ProcessCluster) -> bytes:
-    _say()
-    _say("1. Alice's phone makes a random 32-byte backup key and stores it in the vault,")
-    _say(f"   protected by her password: {PASSWORD!r}.")
+    echo()
+    echo("1. Alice's phone makes a random 32-byte backup key and stores it in the vault,")
+    echo(f"   protected by her password: {PASSWORD!r}.")
     key = secrets.token_bytes(32)
     async with _phone(cluster, *cluster.nodes) as phone:
         began = time.monotonic()
         await phone.register(PASSWORD, key)
         took = time.monotonic() - began
-    _say(f"   Stored in {took:.1f} s. The key begins with {key.hex()[:8]}… The vault never saw it,")
-    _say("   nor the password: three data centers evaluated a blinded form of it together.")
+    echo(f"   Stored in {took:.1f} s. The key begins with {key.hex()[:8]}… The vault never saw it,")
+    echo("   nor the password: three data centers evaluated a blinded form of it together.")
     return key
 
 
 async def _restore(cluster: ProcessCluster, key: bytes) -> None:
     node = cluster.nodes[3]
-    _say()
-    _say(f"2. The phone is lost. A new phone asks {_name(node)} with the password alone.")
+    echo()
+    echo(f"2. The phone is lost. A new phone asks {_name(node)} with the password alone.")
     async with _phone(cluster, node.id) as phone:
         began = time.monotonic()
         found = await phone.recover(PASSWORD)
         took = time.monotonic() - began
     _expect(found == key, "the new phone got another key")
-    _say(f"   The same key is back after {took:.1f} s.")
+    echo(f"   The same key is back after {took:.1f} s.")
 
 
 async def _lose_two(cluster: ProcessCluster, key: bytes) -> None:
     first, second, other = cluster.nodes[1], cluster.nodes[2], cluster.nodes[5]
-    _say()
-    _say(f"3. Two data centers die: SIGKILL to {_name(first)} and {_name(second)}.")
+    echo()
+    echo(f"3. Two data centers die: SIGKILL to {_name(first)} and {_name(second)}.")
     await cluster.kill(first.id, second.id)
-    _say(f"   Another new phone asks {_name(other)} at once.")
+    echo(f"   Another new phone asks {_name(other)} at once.")
     async with _phone(cluster, other.id) as phone:
         began = time.monotonic()
         found = await phone.recover(PASSWORD)
         took = time.monotonic() - began
     _expect(found == key, "a phone got another key after two data centers died")
-    _say(f"   The key is back after {took:.1f} s, from the three remaining data centers.")
+    echo(f"   The key is back after {took:.1f} s, from the three remaining data centers.")
     await cluster.start([first.id, second.id])
-    _say("   The two come back and catch up.")
+    echo("   The two come back and catch up.")
 
 
 async def _guess(cluster: ProcessCluster) -> None:
-    _say()
-    _say("4. A thief with access to Alice's account guesses, each time at another data center:")
+    echo()
+    echo("4. A thief with access to Alice's account guesses, each time at another data center:")
     order = list(cluster.nodes)
     for guess in range(LIMIT):
         node = cluster.nodes[order[guess % len(order)]]
@@ -125,31 +121,31 @@ async def _guess(cluster: ProcessCluster) -> None:
                 await phone.recover(f"password{guess + 1}")
             except WrongPassword as wrong:
                 _expect(wrong.remaining == LIMIT - 1 - guess, "the vault miscounted")
-                _say(f"   {_name(node):24} password{guess + 1}: wrong, {wrong.remaining} left")
+                echo(f"   {_name(node):24} password{guess + 1}: wrong, {wrong.remaining} left")
                 continue
         _expect(condition=False, what="a wrong password was accepted")
-    _say()
-    _say("5. Ten wrong guesses. Now even the right password is refused, at every data center:")
+    echo()
+    echo("5. Ten wrong guesses. Now even the right password is refused, at every data center:")
     for node in cluster.nodes.values():
         async with _phone(cluster, node.id) as phone:
             try:
                 await phone.recover(PASSWORD)
             except Exhausted:
-                _say(f"   {_name(node):24} refused: all guesses are used")
+                echo(f"   {_name(node):24} refused: all guesses are used")
                 continue
         _expect(condition=False, what=f"{_name(node)} still accepts guesses")
-    _say()
-    _say("   After two minutes of grace the record is deleted on every node. No administrator")
-    _say("   can undo this, and one or two nodes alone could never have tried a guess.")
+    echo()
+    echo("   After two minutes of grace the record is deleted on every node. No administrator")
+    echo("   can undo this, and one or two nodes alone could never have tried a guess.")
 
 
 def say_where(cluster: ProcessCluster) -> None:
     """Print addresses and commands for the running nodes."""
-    _say()
-    _say("The five nodes stay up until you press Ctrl-C.")
+    echo()
+    echo("The five nodes stay up until you press Ctrl-C.")
     for node in cluster.nodes.values():
         ready = f"http://{node.entry.ops}/readyz?verbose"
-        _say(f"   {_name(node):24} {ready}  metrics at /metrics")
+        echo(f"   {_name(node):24} {ready}  metrics at /metrics")
     command = "quorumvault" if shutil.which("quorumvault") else sys.argv[0]
-    _say(f"   {command} cluster status --connection {cluster.connection_file}")
-    _say(f"   {command} record register --account bob --connection {cluster.connection_file}")
+    echo(f"   {command} cluster status --connection {cluster.connection_file}")
+    echo(f"   {command} record register --account bob --connection {cluster.connection_file}")

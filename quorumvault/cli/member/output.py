@@ -9,7 +9,7 @@ import typer
 
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.options import Format
-from quorumvault.cli.output import print_json, table
+from quorumvault.cli.output import print_json, print_message, print_steps, table
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -34,14 +34,12 @@ def show_next_steps(directory: Path, change: Change, folder: Path) -> None:
     """Print what the operator has to do, on stderr."""
     from quorumvault.admin.members import new_node
 
-    typer.echo(
+    steps = new_node.steps(change.after.node(change.new), change.old)
+    print_steps(
         f"Node {change.new} takes the seat of node {change.old}; its files are in {folder}. "
         "Next steps:",
-        err=True,
+        (step.replace("DIR", str(directory)) for step in steps),
     )
-    entry = change.after.node(change.new)
-    for number, step in enumerate(new_node.steps(entry, change.old), start=1):
-        typer.echo(f"  {number}. {step.replace('DIR', str(directory))}", err=True)
 
 
 def show_plan(change: Change, statuses: Mapping[int, StatusReport], output: Format) -> None:
@@ -78,13 +76,12 @@ def show_plan(change: Change, statuses: Mapping[int, StatusReport], output: Form
     typer.echo("\n".join(table(("step", "voters", "quorum", "up", "more may fail"), rows)))
     entry, old = change.after.node(change.new), change.old_entry
     if old is not None and old.client == entry.client and entry.public_id == entry.id:
-        typer.echo(
+        print_message(
             f"Clients that pin node ids (SDK 0.1.0) will refuse node {entry.id}, unless you add "
-            "--keep-client-id (docs/rotation.md).",
-            err=True,
+            "--keep-client-id (docs/rotation.md)."
         )
     begun = f"Node {change.old} is already being replaced by node {change.new}. "
-    typer.echo(f"{begun if change.begun else ''}Nothing was changed.", err=True)
+    print_message(f"{begun if change.begun else ''}Nothing was changed.")
 
 
 def wait(directory: Path, change: Change, timeout_s: float) -> None:
@@ -107,10 +104,9 @@ def wait(directory: Path, change: Change, timeout_s: float) -> None:
             if seen.shards:
                 for name, task in tasks.items():
                     shown.update(task, completed=getattr(seen, name))
-    typer.echo(
+    print_message(
         f"Node {change.new} has replaced node {change.old} in every shard; two nodes may fail"
-        f" again. Give the new {directory}/operator/connection.json to all operators.",
-        err=True,
+        f" again. Give the new {directory}/operator/connection.json to all operators."
     )
 
 
@@ -137,6 +133,4 @@ def show_update_steps(directory: Path, node: int, *, informed: bool, certificate
         "Correct [listen] in its node.toml, and restart it.",
         f"Give {directory}/operator/connection.json to operators, and a new client URL to apps.",
     ]
-    typer.echo("Next steps:", err=True)
-    for number, step in enumerate(steps, start=1):
-        typer.echo(f"  {number}. {step}", err=True)
+    print_steps("Next steps:", steps)

@@ -7,18 +7,14 @@ counted, a right one, and a deletion. It uses an account of its own, which it de
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
 from quorumvault.admin.probe import ISSUER
 from quorumvault.cli.exits import Exit, failing
 from quorumvault.cli.options import Format, OutputLines, TenantConnection
-from quorumvault.cli.output import print_json, print_message
-
-if TYPE_CHECKING:
-    from quorumvault.admin.probe.rounds import Probe
-    from quorumvault.cli.probe.output import ProbeTotals
+from quorumvault.cli.output import print_message
 
 
 def probe(
@@ -65,6 +61,7 @@ def probe(
     import asyncio
 
     from quorumvault.admin.probe.rounds import Probe, account_name, load_connection
+    from quorumvault.cli.probe.output import ChangePrinter, print_rounds
     from quorumvault.errors import VaultError
     from quorumvault_engines.inputs.keys import read_private_key
     from quorumvault_engines.inputs.values import parse_address
@@ -76,56 +73,12 @@ def probe(
     with failing({VaultError: Exit.USAGE}):
         one = Probe(load_connection(connection, key, node), name, timeout, node)
     if address is None:
-        raise typer.Exit(_print_rounds(one, every if forever else None, output))
+        raise typer.Exit(print_rounds(one, every if forever else None, output))
     from node.log_writer import unblocked_output
     from quorumvault.admin.probe.exporter import export
-    from quorumvault.cli.probe.output import ChangePrinter
 
     work = export(
         one, lambda: load_connection(connection, key, node), address, every, ChangePrinter()
     )
     with unblocked_output():
         asyncio.run(one.run_until_signal(work, print_message))
-
-
-def _print_rounds(one: Probe, every: float | None, output: Format) -> int:
-    """Run one round, or rounds until a signal, and return the exit code."""
-    import asyncio
-
-    from quorumvault.cli.probe import output as show
-
-    totals = show.ProbeTotals()
-    signal = asyncio.run(one.run_until_signal(_rounds(one, every, output, totals), print_message))
-    if every is None:
-        return 128 + signal if signal else totals.exit_code
-    if output is Format.JSON:
-        print_json(show.summary_json(totals))
-    else:
-        typer.echo(show.summary(totals))
-    return totals.exit_code
-
-
-async def _rounds(one: Probe, every: float | None, output: Format, totals: ProbeTotals) -> None:
-    import asyncio
-    import datetime as dt
-    import time
-
-    from quorumvault.cli.probe import output as show
-
-    table = output is Format.TABLE and every is None
-    if table:
-        typer.echo(show.head())
-    while True:
-        began, at, results = time.monotonic(), dt.datetime.now(dt.UTC), []
-        async for result in one.round():
-            results.append(result)
-            if table:
-                typer.echo(show.row(result))
-        totals.add(results)
-        if output is Format.JSON:
-            print_json(show.round_json(results, at, one.account))
-        elif every is not None:
-            typer.echo(show.round_line(results, at))
-        if every is None:
-            return
-        await asyncio.sleep(max(0.0, began + every - time.monotonic()))

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
 import datetime as dt
 import math
+import time
 from collections import Counter, deque
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
 import typer
 
-from quorumvault.admin.probe.rounds import ProbeResult, ProbeStep
+from quorumvault.admin.probe.rounds import Probe, ProbeResult, ProbeStep
 from quorumvault.cli.exits import Exit
-from quorumvault.cli.output import table
+from quorumvault.cli.options import Format
+from quorumvault.cli.output import print_json, print_message, table
 from quorumvault.cli.vault_errors import exit_code
 from quorumvault.errors import VaultError
 
@@ -24,6 +27,39 @@ MAX_TIMES: Final = 50_000
 QUANTILES: Final = {"p50": 0.5, "p90": 0.9, "p99": 0.99, "max": 1.0}
 WIDTH: Final = 10
 """The width of a column of times, in characters."""
+
+
+def print_rounds(one: Probe, every: float | None, output: Format) -> int:
+    """Run one round, or rounds until a signal, and return the exit code."""
+    totals = ProbeTotals()
+    signal = asyncio.run(one.run_until_signal(_rounds(one, every, output, totals), print_message))
+    if every is None:
+        return 128 + signal if signal else totals.exit_code
+    if output is Format.JSON:
+        print_json(summary_json(totals))
+    else:
+        typer.echo(summary(totals))
+    return totals.exit_code
+
+
+async def _rounds(one: Probe, every: float | None, output: Format, totals: ProbeTotals) -> None:
+    as_table = output is Format.TABLE and every is None
+    if as_table:
+        typer.echo(head())
+    while True:
+        began, at, results = time.monotonic(), dt.datetime.now(dt.UTC), []
+        async for result in one.round():
+            results.append(result)
+            if as_table:
+                typer.echo(row(result))
+        totals.add(results)
+        if output is Format.JSON:
+            print_json(round_json(results, at, one.account))
+        elif every is not None:
+            typer.echo(round_line(results, at))
+        if every is None:
+            return
+        await asyncio.sleep(max(0.0, began + every - time.monotonic()))
 
 
 def result_code(result: ProbeResult) -> Exit:

@@ -12,8 +12,7 @@ from typing import Annotated
 
 import typer
 
-from quorumvault.cli.options import PasswordFile, Yes, with_options
-from quorumvault.cli.record.options import RecordOptions
+from quorumvault.cli.options import PasswordFile, RecordOptions, Yes, with_options
 
 app = typer.Typer(no_args_is_help=True)
 

@@ -27,32 +27,33 @@ from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.files import place, read_password, read_text
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Iterator
     from pathlib import Path
 
     from quorumvault._record import RecordStatus
     from quorumvault._registration import Registered
-    from quorumvault.cli.record.options import RecordOptions
+    from quorumvault.cli.options import RecordOptions
     from quorumvault.vault import Vault
 
 _HAS_KEY = "the account has a key already, and registering destroys it: confirm with --replace"
 
 
-@failing({InputError: Exit.USAGE})
-def _run(options: RecordOptions, work: Callable[[Vault], None], *, guess: bool = False) -> None:
-    """Open the vault and do `work`; an error of the SDK ends the command with its exit code."""
+@contextlib.contextmanager
+def _open_vault(options: RecordOptions, *, guess: bool = False) -> Iterator[Vault]:
+    """Open the vault. An error of the SDK in the block ends the command with its exit code."""
     disable_core_dumps()
     try:
-        access = vault_access(options)
+        with failing({InputError: Exit.USAGE}):
+            access = vault_access(options)
     except VaultError as error:
         raise Failure(str(error), exit_code(error)) from error
     try:
         with access.open_vault(options.state or access.default_state) as vault:
-            work(vault)
+            yield vault
     except VaultError as error:
         _fail(error, options.output, guess=guess)
-    except InputError:
-        raise
+    except InputError as error:
+        raise Failure(str(error), Exit.USAGE) from error
     except ValueError as error:  # the length of a password or key
         raise typer.BadParameter(str(error)) from error
 
@@ -76,8 +77,7 @@ def register(
     replace: bool,
 ) -> None:
     """Register a key, or complete an interrupted registration."""
-
-    def work(vault: Vault) -> None:
+    with _open_vault(options) as vault:
         if resume:
             registered = vault.resume_registration()
             if registered is None:
@@ -93,13 +93,10 @@ def register(
         say("Registering at three data centers …")
         _print_registered(vault.register(password, key, replace=replacing), options.output)
 
-    _run(options, work)
-
 
 def recover(options: RecordOptions, password_file: str | None) -> None:
     """Recover the key with one guess."""
-
-    def work(vault: Vault) -> None:
+    with _open_vault(options, guess=True) as vault:
         password = _read_password(password_file, "--password-file") or _ask_password("Password")
         key = b64u_encode(vault.recover(password))
         if options.output is TextFormat.JSON:
@@ -107,13 +104,10 @@ def recover(options: RecordOptions, password_file: str | None) -> None:
         else:
             typer.echo(key)
 
-    _run(options, work, guess=True)
-
 
 def change_password(options: RecordOptions, old_file: str | None, new_file: str | None) -> None:
     """Register the same key under another password; the key is not shown."""
-
-    def work(vault: Vault) -> None:
+    with _open_vault(options, guess=True) as vault:
         old = _read_password(old_file, "--password-file")
         new = _read_password(new_file, "--new-password-file")
         registered = vault.change_password(
@@ -124,25 +118,21 @@ def change_password(options: RecordOptions, old_file: str | None, new_file: str 
         if options.output is TextFormat.JSON:
             print_json(_registration_json(registered))
 
-    _run(options, work, guess=True)
-
 
 def status(options: RecordOptions) -> None:
     """Print the account's status."""
-    _run(options, lambda vault: _print_status(vault.status(), options.output))
+    with _open_vault(options) as vault:
+        _print_status(vault.status(), options.output)
 
 
 def delete(options: RecordOptions) -> None:
     """Delete the key; the user has confirmed it."""
-
-    def work(vault: Vault) -> None:
+    with _open_vault(options) as vault:
         vault.delete()
         if options.output is TextFormat.JSON:
             print_json({"state": "none"})
         else:
             say("Deleted.")
-
-    _run(options, work)
 
 
 def _confirm_replacement(vault: Vault) -> bool:

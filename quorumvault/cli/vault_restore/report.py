@@ -10,7 +10,7 @@ import typer
 
 from cluster.state_machine.restore import guesses_after_restore
 from quorumvault.cli.options import Format
-from quorumvault.cli.output import duration, one_line, print_json, table
+from quorumvault.cli.output import duration, one_line, print_json, print_message, table
 from quorumvault_engines.api import RecordState
 from quorumvault_engines.text import size
 
@@ -71,20 +71,18 @@ def show_next_steps(directory: Path, plan: RestorePlan) -> None:
     """Print what each data center must do after `cluster restore`."""
     after = plan.after
     if after == plan.before:
-        typer.echo(
+        print_message(
             f"\nRestore {after.epoch} was prepared before, and its files stay valid. If it has "
-            "served clients and was lost too, run this with --again: never load one restore twice.",
-            err=True,
+            "served clients and was lost too, run this with --again: never load one restore twice."
         )
-    typer.echo(
+    print_message(
         f"\nSwitch off all old nodes. Then in each data center ({after.threshold} are enough to "
         "serve):\n"
         f"  1. Copy cluster.json, ca.pem and nodes/<id>/{{cert,key}}.pem from {directory}.\n"
         "  2. 'quorumvault hsm provision' on a new token, with three custodians.\n"
         "  3. 'quorumvault node restore --config FILE --from URL' with a new data_dir.\n"
         "  4. 'quorumvault node run --config FILE'.\n"
-        "Once the vault serves: 'quorumvault hsm destroy' on every old token, and a new backup.",
-        err=True,
+        "Once the vault serves: 'quorumvault hsm destroy' on every old token, and a new backup."
     )
 
 
@@ -114,7 +112,7 @@ def show_loaded(
 def warn(*warnings: str) -> None:
     """Print each warning as a sentence on stderr."""
     for warning in warnings:
-        typer.echo(f"Warning: {one_line(warning)}.", err=True)
+        print_message(f"Warning: {one_line(warning)}.")
 
 
 def _facts(cluster: ClusterFile, chosen: Choice) -> dict[str, Any]:

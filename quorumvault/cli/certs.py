@@ -1,0 +1,254 @@
+"""``quorumvault certs``: issue, renew, list and show certificates; rotate the authority."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Final
+
+import typer
+
+from quorumvault.cli.exits import Exit, Failure
+from quorumvault.cli.options import AuthorityKey, Format, Output, Yes
+from quorumvault.cli.output import print_json, print_message, print_steps, table
+
+if TYPE_CHECKING:
+    from quorumvault.admin.certs.renewal import Outcome
+    from quorumvault.admin.certs.rotation import Step
+
+app = typer.Typer(no_args_is_help=True)
+
+ENDS_SOON_DAYS: Final = 30
+
+Days = Annotated[
+    int | None,
+    typer.Option(
+        min=1,
+        max=3650,
+        help="Days until the certificate expires.",
+        show_default="398, and 7 less for each seat after the first",
+    ),
+]
+Directory = Annotated[
+    Path, typer.Argument(help="The directory of 'cluster create', with offline/ca.key.")
+]
+
+
+@app.command("issue")
+def issue(
+    directory: Directory,
+    out: Annotated[Path, typer.Option(help="A new folder for cert.pem and key.pem.")],
+    node: Annotated[int | None, typer.Option(help="For this node.")] = None,
+    operator: Annotated[str | None, typer.Option(help="For an operator of this name.")] = None,
+    days: Days = None,
+) -> None:
+    """Issue a certificate for a node or for an operator."""
+    from quorumvault.admin.certs import issuing
+
+    uri, days = issuing.issue(directory, out, node=node, operator=operator, days=days)
+    print_message(f"{uri}: {out}/cert.pem and {out}/key.pem, valid for {days} days")
+
+
+@app.command("renew")
+def renew(
+    directory: Annotated[
+        Path | None, typer.Argument(help="The directory of 'cluster create'.")
+    ] = None,
+    node: Annotated[int | None, typer.Option(help="The certificate of this node.")] = None,
+    operator: Annotated[
+        str | None, typer.Option(help="The certificate in operator/; its operator has this name.")
+    ] = None,
+    every: Annotated[
+        bool, typer.Option("--all", help="The certificates of all nodes and in operator/.")
+    ] = False,
+    folder: Annotated[
+        Path | None,
+        typer.Option(
+            help="The pair of --node or --operator is in this folder.", exists=True, file_okay=False
+        ),
+    ] = None,
+    config: Annotated[
+        Path | None, typer.Option(help="Without a directory: the pair that this node.toml names.")
+    ] = None,
+    connection: Annotated[
+        Path | None,
+        typer.Option(help="Without a directory: the admin pair of this connection file."),
+    ] = None,
+    if_due: Annotated[
+        bool,
+        typer.Option("--if-due", help="Only in the last third of its validity, or if unusable."),
+    ] = False,
+    sign_command: Annotated[
+        str | None,
+        typer.Option(help="Signs instead of the CA's key: reads a request, prints a PEM chain."),
+    ] = None,
+    authority_key: AuthorityKey = None,
+    days: Days = None,
+    output: Output = Format.TABLE,
+) -> None:
+    """Replace certificates and their keys; the previous ones are kept as *.old until the next time.
+
+    A node whose certificate is due loads new files by itself; earlier, run 'quorumvault node
+    reload'. Exit code 3 when --sign-command fails, 124 when it takes over 60 s.
+    """
+    from quorumvault.admin.certs.renewal import Renewal
+
+    chosen = [node is not None, operator is not None, every].count(True)
+    sources = [each for each in (directory, config, connection) if each is not None]
+    if len(sources) != 1:
+        raise Failure("give one of DIRECTORY, --config and --connection", Exit.USAGE)
+    if directory is None and (chosen or folder):
+        raise Failure("--node, --operator, --all and --folder need DIRECTORY", Exit.USAGE)
+    if directory is not None and chosen != 1:
+        raise Failure("give one of --node, --operator and --all", Exit.USAGE)
+    if folder and every:
+        raise Failure("--folder has one pair: give --node or --operator, not --all", Exit.USAGE)
+    renewal = Renewal(
+        authority_key=authority_key,
+        sign_command=sign_command,
+        days=days,
+        if_due=if_due,
+        report=_report_renewal,
+    )
+    if directory is not None:
+        outcomes = renewal.in_directory(directory, node, operator, folder)
+    else:
+        outcomes = (renewal.of_config if config else renewal.of_connection)(sources[0])
+    if output is Format.JSON:
+        rows = [
+            {
+                "uri": each.holder.uri,
+                "file": str(each.holder.cert),
+                "renewed": each.renewed,
+                "not_after": each.not_after.isoformat(),
+            }
+            for each in outcomes
+        ]
+        print_json({"certificates": rows}, indent=2)
+
+
+def _report_renewal(outcome: Outcome) -> None:
+    holder, state = outcome.holder, "was renewed" if outcome.renewed else "is not due"
+    print_message(
+        f"{holder.name}: {holder.cert} {state}; valid until {outcome.not_after:%Y-%m-%d}, "
+        f"due from {outcome.due_at:%Y-%m-%d}"
+    )
+
+
+_RELOAD: Final = "then 'quorumvault node reload N', one node after the other"
+_INSTRUCTIONS: Final = {
+    "next": (
+        "{dir}/ca.pem has the old and a new authority. Keep the new key {next_key} offline.",
+        f"Copy ca.pem to every node, {_RELOAD}.",
+        "Give ca.pem to every app, operator and service, and wait until all of them use it.",
+        "Run 'quorumvault certs authority {dir} --switch'.",
+    ),
+    "switch": (
+        "The new authority has issued the certificates in {dir}. Its key is now {key}.",
+        (
+            f"Copy nodes/N/cert.pem and key.pem to each node N, {_RELOAD}. From then on, clients "
+            "with the old ca.pem refuse that node; the files *.old are the way back."
+        ),
+        (
+            "Hand out operator/ again. Replace the certificates of all other operators and of the "
+            "backup service with 'quorumvault certs issue {dir} --operator NAME --out FOLDER'."
+        ),
+        "Run 'quorumvault certs authority {dir} --finish'.",
+    ),
+    "finish": (
+        "{dir}/ca.pem has only the new authority. Keep former-ca.pem to restore older backups.",
+        f"Copy ca.pem to every node, {_RELOAD}. From then on it refuses the old authority.",
+        "Give ca.pem to every app, operator and service.",
+        "Destroy all copies of the old key, and keep {key} offline.",
+    ),
+}
+_QUESTIONS: Final = {
+    "switch": "Clients with the old ca.pem will lose the vault. Do all have the new one?",
+    "finish": "Operators and services with old certificates will be refused. Do all have new ones?",
+}
+
+
+@app.command("authority")
+def authority(
+    directory: Annotated[Path, typer.Argument(help="The directory of 'cluster create'.")],
+    publish: Annotated[
+        bool, typer.Option("--next", help="Step 1: add a new authority to ca.pem.")
+    ] = False,
+    switch: Annotated[
+        bool, typer.Option("--switch", help="Step 2: issue all certificates from the new one.")
+    ] = False,
+    finish: Annotated[
+        bool, typer.Option("--finish", help="Step 3: remove the old one from ca.pem.")
+    ] = False,
+    authority_key: Annotated[
+        Path | None,
+        typer.Option(
+            help="The CA's key; the new one is written beside it.",
+            show_default="DIR/offline/ca.key",
+            dir_okay=False,
+        ),
+    ] = None,
+    offline: Annotated[
+        bool,
+        typer.Option("--offline", help="Do not check that the nodes have the last step's files."),
+    ] = False,
+    yes: Yes = False,
+    output: Output = Format.TABLE,
+) -> None:
+    """Replace the certificate authority in three steps; without a step, show which one is due.
+
+    Exit code 8 when the step is out of order or a node lacks the files of the last one, 4 when a
+    node does not answer, 3 when none does.
+    """
+    from quorumvault.admin.certs.rotation import STATES, rotate
+    from quorumvault.cli.terminal import can_ask, confirm_or_cancel
+
+    def confirm(step: Step) -> None:
+        if not yes and can_ask():
+            confirm_or_cancel(_QUESTIONS[step])
+
+    flags: dict[Step, bool] = {"next": publish, "switch": switch, "finish": finish}
+    if sum(flags.values()) > 1:
+        raise Failure("give only one of --next, --switch and --finish", Exit.USAGE)
+    step = next((name for name, given in flags.items() if given), None)
+    state = rotate(directory, step, authority_key, offline=offline, confirm=confirm)
+    if step is not None:
+        done, *todo = (
+            line.format(dir=directory, key=state.key_file, next_key=state.next_key_file)
+            for line in _INSTRUCTIONS[step]
+        )
+        print_steps(f"{done} Next steps:", todo)
+    if output is Format.JSON:
+        print_json({"done": step, "due": state.due})
+    elif step is None:
+        typer.echo(f"{STATES[state.due]}; the next step is --{state.due}")
+
+
+@app.command("list")
+def list_all(
+    directory: Annotated[Path, typer.Argument(help="The directory of 'cluster create'.")],
+    output: Output = Format.TABLE,
+) -> None:
+    """List the certificates of the CA, of all nodes and in operator/, with the days left.
+
+    Exit code 4 when one of them expires within 30 days.
+    """
+    from quorumvault.admin.certs import listing
+
+    found = listing.expiries(directory)
+    if output is Format.JSON:
+        print_json({"certificates": [asdict(each) for each in found]}, indent=2)
+    else:
+        cells = [(each.name, each.days_left, str(each.file)) for each in found]
+        typer.echo("\n".join(table(("certificate", "days left", "file"), cells)))
+    soonest = min((each.days_left for each in found if each.days_left is not None), default=0)
+    raise typer.Exit(Exit.DEGRADED if soonest < ENDS_SOON_DAYS else Exit.OK)
+
+
+@app.command("show")
+def show(files: Annotated[list[Path], typer.Argument(help="PEM files.")]) -> None:
+    """Print subject, names and days left of certificates, one JSON object per line."""
+    from quorumvault.admin.certs import listing
+
+    for path in files:
+        print_json({"file": path, **asdict(listing.describe(path))})
