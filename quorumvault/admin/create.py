@@ -64,6 +64,7 @@ CLIENT_PORT: Final = 8443
 ADMIN_PORT: Final = 9443
 OPS_PORT: Final = 9090
 SEATS: Final = 5
+THRESHOLD: Final = 3
 
 
 @dataclass(frozen=True)
@@ -207,7 +208,6 @@ def create_cluster(
     shards: int = DEFAULT_SHARDS,
     limit: int = DEFAULT_LIMIT,
     grace_s: int = DEFAULT_GRACE_S,
-    threshold: int = 3,
     hand_out: Callable[[Mapping[int, Sequence[str]]], None] = lambda _words: None,
 ) -> Created:
     """Generate all keys, hand out the mnemonics, issue certificates, and write the directory.
@@ -226,7 +226,7 @@ def create_cluster(
             "choose an empty directory for another one"
         )
     cluster_id = uuid.uuid4()
-    ceremony_result = ceremony.run_ceremony(cluster_id, seats=len(nodes), threshold=threshold)
+    ceremony_result = ceremony.run_ceremony(cluster_id, seats=len(nodes), threshold=THRESHOLD)
     cluster = ClusterFile(
         version=1,
         cluster_id=cluster_id,
@@ -234,7 +234,7 @@ def create_cluster(
         shards=shards,
         limit=limit,
         grace_s=grace_s,
-        threshold=threshold,
+        threshold=THRESHOLD,
         nodes=tuple(nodes),
         check_values={key: value.hex() for key, value in ceremony_result.check_values.items()},
         opaque_public_key=b64u_encode(ceremony_result.opaque_public_key),

@@ -7,7 +7,7 @@ import fcntl
 import json
 import os
 from concurrent.futures import ThreadPoolExecutor
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from cluster.membership import cluster_file
 from cluster.membership.cluster_file import (
@@ -17,6 +17,7 @@ from cluster.membership.cluster_file import (
     extends,
     parse,
 )
+from cluster.transport.certificates import CertificateError
 from quorumvault.admin.client import CALL_TIMEOUT_S, AdminClient, CallRefused
 from quorumvault.admin.create import connection
 from quorumvault.admin.errors import ConflictError, DegradedError, InvalidInputError, translating
@@ -28,6 +29,9 @@ if TYPE_CHECKING:
 
     from cluster.membership.cluster_file import ClusterFile
     from node.monitoring.status_report import StatusReport
+
+FILE_ERRORS: Final = dict.fromkeys((ClusterFileError, CertificateError), InvalidInputError)
+"""Pass this to `translating` around code that reads or writes a cluster file and certificates."""
 
 
 @contextlib.contextmanager

@@ -13,7 +13,7 @@ from quorumvault.cli.options import AuthorityKey, Format, Output, Yes
 from quorumvault.cli.output import print_json, print_message, print_steps, table
 
 if TYPE_CHECKING:
-    from quorumvault.admin.certs.renewal import Outcome
+    from quorumvault.admin.certs.issuing import Outcome
     from quorumvault.admin.certs.rotation import Step
 
 app = typer.Typer(no_args_is_help=True)
@@ -91,7 +91,7 @@ def renew(
     A node whose certificate is due loads new files by itself; earlier, run 'quorumvault node
     reload'. Exit code 3 when --sign-command fails, 124 when it takes over 60 s.
     """
-    from quorumvault.admin.certs.renewal import Renewal
+    from quorumvault.admin.certs.issuing import Renewal
 
     chosen = [node is not None, operator is not None, every].count(True)
     sources = [each for each in (directory, config, connection) if each is not None]

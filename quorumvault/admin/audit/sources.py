@@ -10,10 +10,7 @@ from msgspec import Struct
 
 from node.audit.lines import Line, parse_line
 from quorumvault.admin.client import NodeDiskError
-from quorumvault.admin.errors import (
-    AdminError,
-    InvalidInputError,
-)
+from quorumvault.admin.errors import AdminError, InvalidInputError
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

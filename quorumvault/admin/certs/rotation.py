@@ -16,9 +16,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
-from cluster.membership.cluster_file import ClusterFileError, load
+from cluster.membership.cluster_file import load
 from cluster.transport.certificates import (
-    CertificateError,
     client_context,
     create_authority,
     files_in_memory,
@@ -32,14 +31,8 @@ from quorumvault.admin import https
 from quorumvault.admin.audit.commands import record_command
 from quorumvault.admin.certs import key_pair
 from quorumvault.admin.create import issue_for_node, issue_for_operator
-from quorumvault.admin.directory import exclusive
-from quorumvault.admin.errors import (
-    ConflictError,
-    DegradedError,
-    InvalidInputError,
-    UnreachableError,
-    translating,
-)
+from quorumvault.admin.directory import FILE_ERRORS, exclusive
+from quorumvault.admin.errors import ConflictError, DegradedError, UnreachableError, translating
 from quorumvault_engines.durable_file import replace_file, sync_directory
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.keys import read_certificates, read_private_key
@@ -71,7 +64,7 @@ class RotationState(NamedTuple):
     next_key_file: Path
 
 
-@translating({ClusterFileError: InvalidInputError, CertificateError: InvalidInputError})
+@translating(FILE_ERRORS)
 def rotate(
     directory: Path,
     step: Step | None,

@@ -26,12 +26,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from cluster.membership.cluster_file import split_address
-from cluster.transport.certificates import (
-    CertificateError,
-    Issued,
-    create_authority,
-    to_pem,
-)
+from cluster.transport.certificates import CertificateError, Issued, create_authority, to_pem
 from cluster.transport.chains import MAX_INTERMEDIATES, intermediates_of
 from node.config.tls_files import try_handshake
 from node.monitoring.untrusted import cut

@@ -13,12 +13,12 @@ from contextlib import nullcontext
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from cluster.membership.cluster_file import ClusterFile, ClusterFileError, NodeEntry, encode
-from cluster.transport.certificates import CertificateError
+from cluster.membership.cluster_file import ClusterFile, NodeEntry, encode
 from quorumvault.admin.audit.commands import record_command
 from quorumvault.admin.certs import key_pair
 from quorumvault.admin.client import AdminClient
 from quorumvault.admin.directory import (
+    FILE_ERRORS,
     check_files,
     check_level,
     exclusive,
@@ -28,7 +28,6 @@ from quorumvault.admin.directory import (
 )
 from quorumvault.admin.errors import (
     ConflictError,
-    InvalidInputError,
     NoQuorumError,
     TimedOutError,
     UnreachableError,
@@ -158,7 +157,7 @@ def _check(
 def _write(directory: Path, change: Change, authority_key: Path | None) -> None:
     authority = key_pair.authority(directory, authority_key)
     record_command(directory, "member replace", old=change.old, new=change.new)
-    with translating({CertificateError: InvalidInputError, ClusterFileError: InvalidInputError}):
+    with translating(FILE_ERRORS):
         new_node.write_folder(directory, change.after, change.old, authority)
         save_directory(directory, change.after)
 

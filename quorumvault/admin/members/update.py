@@ -20,12 +20,12 @@ from cluster.membership.cluster_file import (
     save,
     split_address,
 )
-from cluster.transport.certificates import Authority, CertificateError
 from quorumvault.admin.audit.commands import record_command
 from quorumvault.admin.certs import key_pair
 from quorumvault.admin.client import AdminClient
 from quorumvault.admin.create import hosts_of, issue_for_node
 from quorumvault.admin.directory import (
+    FILE_ERRORS,
     check_files,
     check_level,
     exclusive,
@@ -45,6 +45,8 @@ from quorumvault_engines.inputs.values import join_address, parse_host
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
     from pathlib import Path
+
+    from cluster.transport.certificates import Authority
 
 
 @dataclass(frozen=True)
@@ -146,7 +148,7 @@ def _check_others(directory: Path, cluster: ClusterFile, node: int, *, force: bo
 def _write(
     directory: Path, cluster: ClusterFile, old: NodeEntry, authority: Authority | None
 ) -> None:
-    with translating({ClusterFileError: InvalidInputError, CertificateError: InvalidInputError}):
+    with translating(FILE_ERRORS):
         if authority is not None:
             # The certificate keeps the old host names, so that it works before the node moves.
             issued = issue_for_node(authority, cluster, cluster.node(old.id), also=hosts_of(old))

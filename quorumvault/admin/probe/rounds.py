@@ -255,11 +255,8 @@ class Probe:
                 reason="no-quorum",
                 charged="no",
             )
-        phone = self._vault(*nodes)
-        try:
+        async with self._vault(*nodes) as phone:
             await phone.register(password, key, replace=True)
-        finally:
-            await phone.close()
 
     async def clean(self) -> str | None:
         """Delete the record that a failed round may have left. Return why that failed, or None."""

@@ -5,13 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from cluster.membership.cluster_file import ClusterFileError, encode, save
-from cluster.transport.certificates import CertificateError
-from quorumvault.admin import directory as cluster_directory
+from cluster.membership.cluster_file import encode, save
 from quorumvault.admin.audit.commands import record_command
 from quorumvault.admin.certs import key_pair
-from quorumvault.admin.directory import save_directory
-from quorumvault.admin.errors import InvalidInputError, translating
+from quorumvault.admin.directory import FILE_ERRORS, exclusive, load, save_directory
+from quorumvault.admin.errors import translating
 from quorumvault.admin.restore import next_life, old_life
 from quorumvault.admin.restore.choice import Choice, Trust, choose
 from quorumvault.admin.vault_backup.repository import Repository
@@ -73,10 +71,10 @@ def prepare_restore(
     If `dry_run` is given, nothing is written. `dry_run` is called with the plan before the check
     that refuses a vault with a quorum, so that an operator can also rehearse with a healthy vault.
     """
-    with cluster_directory.exclusive(directory):
+    with exclusive(directory):
         # 1. Read the operator's files and options, to find mistakes before the slow steps. The
         #    lock keeps other commands from changing the directory until the restore is written.
-        before = cluster_directory.load(directory)
+        before = load(directory)
         nodes = next_life.move_seats(before, options.hosts)
         trust = Trust.of_directory(directory, before, options.without)
         authority = None if dry_run else key_pair.authority(directory, options.authority_key)
@@ -115,7 +113,7 @@ def prepare_restore(
         # 7. Record the command in the audit trail, and issue new certificates. They carry the
         #    epoch, so the restored nodes can refuse old nodes that are switched on again.
         record_command(directory, "cluster restore", epoch=after.epoch, life=str(after.life_id))
-        with translating(dict.fromkeys((CertificateError, ClusterFileError), InvalidInputError)):
+        with translating(FILE_ERRORS):
             next_life.write_node_folders(directory, authority, after)
 
             # 8. Keep a copy of the old cluster file, and replace it as the very last write.
