@@ -1,7 +1,7 @@
 """Why a node refuses a sign-in, a share or a backup call.
 
-These names lie below the packages that refuse, because the metrics count the reasons and the calls
-between workers pass the exception on.
+These names have a module of their own because lower layers need them too: `node.monitoring` counts
+the reasons, and `node.workers` passes BackupRefused from one process to another.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ class Reason(StrEnum):
     NOT_A_GIVER = "not-a-giver"
     HSM_AWAY = "hsm-away"
     REFUSED = "refused"
-    """Invalid request; no node will answer it."""
+    """The request is invalid, so no other node would answer it either."""
     TIMEOUT = "timeout"
-    """The charge was not applied on that node in time."""
+    """The node that was asked did not apply the attempt's Charge command in time."""
     BUSY = "busy"
     UNREACHABLE = "unreachable"
     """The link is down; the requesting node itself produces this answer."""

@@ -1,4 +1,4 @@
-"""Reads the shards of one worker for a backup; records leave it only sealed (I11).
+"""Reads the shards of one worker for a backup; records leave the worker only encrypted (I11).
 
 The store cannot reuse pages while a read transaction is open, and its file never shrinks. So a
 thread seals a shard into a temporary file at full speed. Throttling and network waits happen
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 DURABLE_S: Final = 5.0
-"""Applied records reach the store within 100 ms, unless the disk is slow."""
+"""How long `durable` waits. Applied records reach the store within 100 ms on a healthy disk."""
 POLL_S: Final = 0.02
 
 
@@ -52,7 +52,7 @@ class Endings(NamedTuple):
 
 @dataclass(kw_only=True)
 class ShardReader:
-    """Has one sealed shard at a time. The methods raise BackupRefused."""
+    """Seals and reads one shard at a time. The methods raise BackupRefused."""
 
     host: Host
     replica: Replica
@@ -65,7 +65,7 @@ class ShardReader:
     def __post_init__(self) -> None:
         self._thread = ThreadPoolExecutor(1, "backup")
         self._open = ExitStack()
-        """The read transaction and the temporary file; used only on that thread."""
+        """The read transaction and the temporary file; only `_thread` uses them."""
 
     def close(self) -> None:
         """End the read transaction; call it before the store is closed."""
@@ -73,7 +73,10 @@ class ShardReader:
         self._thread.shutdown()
 
     async def seal(self, backup_id: str, shard: ShardId) -> tuple[ShardFile, float]:
-        """Seal a shard for `read`; also returns the CPU seconds. Always `discard` it afterwards."""
+        """Seal a shard into a temporary file, and return its description and the CPU seconds used.
+
+        Get the file with `read`. Always call `discard` afterwards, even if this method fails.
+        """
         self.require_room()
         steps = seal_shard(self.store, self.key(), backup_id, shard)
 
@@ -99,7 +102,11 @@ class ShardReader:
             self._thread.submit(self._open.close)
 
     def endings(self, since: Sequence[int], room: int) -> list[Endings]:
-        """For each shard; once there are `room` bytes, the remaining shards stay at `since`."""
+        """Return the endings of each shard after its index in `since`.
+
+        Once the entries take `room` bytes, the remaining shards are returned without entries and
+        with their index unchanged, so that the next list covers them.
+        """
         found, journals = [], self.host.endings()
         for group in self.host.status().groups:
             journal, start = journals[group.shard], since[group.shard]
@@ -109,7 +116,12 @@ class ShardReader:
         return found
 
     def require_room(self) -> None:
-        """Require enough free space to leave level SHORT, so that a backup never causes it."""
+        """Refuse to go on well before the disk is short of space.
+
+        This requires as much free space as a node needs to recover from SpaceLevel.SHORT, which is
+        more than the amount at which it becomes SHORT. The margin keeps the backup's temporary file
+        from making the node short of space.
+        """
         if space_level(SpaceLevel.SHORT, self.space()) is not SpaceLevel.ENOUGH:
             raise BackupRefused(
                 503, "disk", "it is short of disk space; free some, or ask another node"
@@ -141,7 +153,7 @@ class ShardReader:
         try:
             return await asyncio.wrap_future(self._thread.submit(work))
         except (StoreError, BackupDamagedError) as error:
-            self.fatal(str(error))  # I9
+            self.fatal(str(error))  # A node with a damaged store must stop (I9).
             raise
         except OSError as error:
             raise BackupRefused(

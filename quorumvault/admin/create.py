@@ -1,7 +1,7 @@
 """Creates a cluster, once, on an air-gapped machine (crypto.md, Ceremony).
 
-It writes the files for the data centers and returns the SLIP-39 shares for the custodians, which
-it never writes::
+It returns the custodians' SLIP-39 shares without writing them, and writes these files for the data
+centers::
 
     DIR/cluster.json              the same file for every node
     DIR/ca.pem                    the authority's certificate, for nodes and clients
@@ -16,6 +16,7 @@ from __future__ import annotations
 import json
 import unicodedata
 import uuid
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
@@ -38,7 +39,7 @@ from hsm import ceremony
 from quorumvault.admin.errors import ConflictError, InvalidInputError
 from quorumvault.connection import ConnectionFileError
 from quorumvault.connection import read as read_connection
-from quorumvault_engines.durable_file import write_new
+from quorumvault_engines.durable_file import replace_file, sync_directory, write_new
 from quorumvault_engines.encoding import b64u_encode
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.values import join_address, parse_host
@@ -59,14 +60,13 @@ a year.
 DEFAULT_SHARDS: Final = 16
 DEFAULT_LIMIT: Final = 10
 DEFAULT_GRACE_S: Final = 120
-PUBLIC_MODE: Final = 0o666
-"""The permissions of a file without secrets, before the umask is applied."""
 LOCAL_HOSTS: Final = ("127.0.0.1", "::1", "localhost")
 PEER_PORT: Final = 7443
 CLIENT_PORT: Final = 8443
 ADMIN_PORT: Final = 9443
 OPS_PORT: Final = 9090
 SEATS: Final = 5
+THRESHOLD: Final = 3
 
 
 @dataclass(frozen=True)
@@ -110,7 +110,7 @@ def _entry(number: int, text: str) -> NodeEntry:
             " encoding of the locale"
         )
     host = parse_host(host, what)
-    if host in {"0.0.0.0", "::"}:  # noqa: S104 - it is refused, not bound
+    if host in {"0.0.0.0", "::"}:  # noqa: S104 - this compares, and binds no socket
         raise InputError(f"{what}: give the address at which the other nodes reach this one")
     return NodeEntry(
         id=NodeId(number),
@@ -139,6 +139,14 @@ def write_words(folder: Path, words: Mapping[int, Sequence[str]]) -> None:
     for seat, mnemonics in sorted(words.items()):
         for custodian, mnemonic in enumerate(mnemonics, start=1):
             write_private(words_file(folder, seat, custodian), mnemonic.encode() + b"\n")
+    _sync_folders(folder)
+
+
+def _sync_folders(root: Path, *inside: Path) -> None:
+    """Make the names of new files durable, and the name of `root`, which may be new too."""
+    for folder in (*inside, root, root.absolute().parent):
+        with suppress(PermissionError):  # We may lack read permission for the parent.
+            sync_directory(folder)
 
 
 def hosts_of(entry: NodeEntry) -> list[str]:
@@ -189,9 +197,9 @@ def issue_for_operator(
 
 
 def write_pair(folder: Path, issued: Issued) -> None:
-    """Write cert.pem and key.pem."""
+    """Write key.pem, which must not exist yet, and then cert.pem."""
     write_private(folder / "key.pem", issued.key_pem)
-    write_new(folder / "cert.pem", issued.cert_pem, PUBLIC_MODE)
+    replace_file(folder / "cert.pem", issued.cert_pem, mode=None)
 
 
 def create_cluster(
@@ -202,13 +210,12 @@ def create_cluster(
     shards: int = DEFAULT_SHARDS,
     limit: int = DEFAULT_LIMIT,
     grace_s: int = DEFAULT_GRACE_S,
-    threshold: int = 3,
     hand_out: Callable[[Mapping[int, Sequence[str]]], None] = lambda _words: None,
 ) -> Created:
     """Generate all keys, hand out the mnemonics, issue certificates, and write the directory.
 
-    `hand_out` gets the mnemonics by seat before anything is written, because a cluster without
-    them can never be provisioned. If it raises, nothing was created.
+    `hand_out` gets the mnemonics by seat before anything is written, because no HSM can be
+    provisioned without them. If `hand_out` raises, no file is created.
 
     Raises:
         ConflictError: `directory` already holds a cluster.json.
@@ -221,7 +228,7 @@ def create_cluster(
             "choose an empty directory for another one"
         )
     cluster_id = uuid.uuid4()
-    ceremony_result = ceremony.run_ceremony(cluster_id, seats=len(nodes), threshold=threshold)
+    ceremony_result = ceremony.run_ceremony(cluster_id, seats=len(nodes), threshold=THRESHOLD)
     cluster = ClusterFile(
         version=1,
         cluster_id=cluster_id,
@@ -229,7 +236,7 @@ def create_cluster(
         shards=shards,
         limit=limit,
         grace_s=grace_s,
-        threshold=threshold,
+        threshold=THRESHOLD,
         nodes=tuple(nodes),
         check_values={key: value.hex() for key, value in ceremony_result.check_values.items()},
         opaque_public_key=b64u_encode(ceremony_result.opaque_public_key),
@@ -240,14 +247,16 @@ def create_cluster(
     authority = certificates.create_authority(name)
     directory.mkdir(parents=True, exist_ok=True)
     write_private(directory / "offline" / "ca.key", authority.key_pem)
-    (directory / "ca.pem").write_bytes(authority.cert_pem)
+    replace_file(directory / "ca.pem", authority.cert_pem, mode=None)
     for entry in nodes:
         write_pair(directory / "nodes" / str(entry.id), issue_for_node(authority, cluster, entry))
         package = directory / "seats" / f"seat-{entry.seat}.package"
         write_private(package, ceremony_result.packages[entry.seat])
     write_pair(directory / "operator", issue_for_operator(authority, cluster_id, "operator"))
     content = json.dumps(connection(cluster, nfd_guess=False), indent=2) + "\n"
-    (directory / "operator" / "connection.json").write_text(content)
+    replace_file(directory / "operator" / "connection.json", content.encode(), mode=None)
+    folders = ("offline", "seats", "nodes", *(f"nodes/{entry.id}" for entry in nodes))
+    _sync_folders(directory, *(directory / name for name in folders))
     save(directory / "cluster.json", cluster)  # This last file marks the directory as complete.
     return Created(cluster, ceremony_result.shares)
 

@@ -7,7 +7,7 @@ import fcntl
 import json
 import os
 from concurrent.futures import ThreadPoolExecutor
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from cluster.membership import cluster_file
 from cluster.membership.cluster_file import (
@@ -17,6 +17,7 @@ from cluster.membership.cluster_file import (
     extends,
     parse,
 )
+from cluster.transport.certificates import CertificateError
 from quorumvault.admin.client import CALL_TIMEOUT_S, AdminClient, CallRefused
 from quorumvault.admin.create import connection, has_nfd_guess
 from quorumvault.admin.errors import ConflictError, DegradedError, InvalidInputError, translating
@@ -28,6 +29,9 @@ if TYPE_CHECKING:
 
     from cluster.membership.cluster_file import ClusterFile
     from node.monitoring.status_report import StatusReport
+
+FILE_ERRORS: Final = dict.fromkeys((ClusterFileError, CertificateError), InvalidInputError)
+"""Pass this to `translating` around code that reads or writes a cluster file and certificates."""
 
 
 @contextlib.contextmanager
@@ -77,7 +81,7 @@ def save_directory(directory: Path, cluster: ClusterFile) -> None:
 
 
 def check_files(cluster: ClusterFile, client: AdminClient, nodes: Iterable[int]) -> None:
-    """Refuse when a node has a cluster file that is not an ancestor of the directory's."""
+    """Fail unless each node's cluster file is the directory's file or an earlier version of it."""
     for node in nodes:
         answer = client.call(node, "GET", "/v1/cluster")
         if not isinstance(answer, bytes):
@@ -115,9 +119,10 @@ def _difference(ours: ClusterFile, theirs: ClusterFile) -> str:
 def check_level(
     directory: Path, cluster: ClusterFile, statuses: Mapping[int, StatusReport]
 ) -> None:
-    """Refuse to send out a level that no node has yet, if a node's release does not know it.
+    """Refuse to send a cluster file that would raise the level beyond what a node supports.
 
-    This happens when `cluster finalize` was interrupted, and a node was downgraded afterwards.
+    The directory has such a file if `cluster finalize` was interrupted before any node received
+    it, and a node was downgraded afterwards.
     """
     members = [statuses[each.id] for each in cluster.nodes if each.id in statuses]
     older = [each for each in members if cluster.level not in each.levels]

@@ -1,14 +1,19 @@
-"""Messages that carry their next step as data, so that each application can word it itself.
+"""Messages whose advice is also available as data, so that an application can reword it.
 
 The library does not know which buttons or commands an application has. Where a message advises a
 step that the application offers, that part of the message is a `Remedy` with a code and fields
 (docs/backup-sdk.md).
+
+An application never gets a `Message`, because serializers refuse subclasses of `str`. Errors and
+results show its text as a plain `str`, and keep the `Message` in a private attribute.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
-from typing import Self
+from dataclasses import dataclass, field, fields
+from typing import Self, TypeVar
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -17,7 +22,8 @@ class Remedy:
 
     Attributes:
         code: names the step, and is stable.
-        text: the words that it adds to the message; empty if the rest of the message says enough.
+        text: the default wording of the step in the message; empty if the rest of the message says
+            enough.
         fields: what the application needs to offer the step.
 
     """
@@ -31,7 +37,7 @@ class Message(str):
     """A string that remembers the texts and remedies from which it was joined.
 
     Formatting it into another string loses the remedies. To keep them, pass the message, or the
-    error that has it, as a part of a new `Message`.
+    error that carries the message, as a part of a new `Message`.
     """
 
     __slots__ = ("parts",)
@@ -41,7 +47,9 @@ class Message(str):
         """Join the parts, without a separator."""
         parts: list[str | Remedy] = []
         for each in given:
-            part = each.args[0] if isinstance(each, BaseException) and each.args else each
+            part: object = each
+            if isinstance(each, BaseException) and each.args:
+                part = message_of(each, each.args[0])
             if isinstance(part, Message):
                 parts += part.parts
             else:
@@ -53,6 +61,38 @@ class Message(str):
 
     def __reduce__(self) -> tuple[object, ...]:
         return Message, self.parts
+
+
+class Advising:
+    """Base class of the frozen dataclasses that may be given a `Message` as one of their fields."""
+
+    __slots__ = ("_message",)
+
+    def __post_init__(self) -> None:
+        for name, value in field_values(self).items():
+            if isinstance(value, Message):
+                object.__setattr__(self, "_message", value)
+                object.__setattr__(self, name, str(value))
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return type(self), tuple(field_values(self).values())
+
+    @property
+    def remedies(self) -> tuple[Remedy, ...]:
+        """The steps that the message advises, each with a code and fields."""
+        return remedies_of(getattr(self, "_message", ""))
+
+
+def message_of(owner: object, value: T) -> T | Message:
+    """Return the `Message` that `owner` keeps for the plain text `value`, or else `value`."""
+    message = getattr(owner, "_message", None)
+    return message if isinstance(message, Message) and message == value else value
+
+
+def field_values(result: object) -> dict[str, object]:
+    """The fields of a dataclass by name, with the `Message` in place of its plain text."""
+    names = (each.name for each in fields(result))  # type: ignore[arg-type]
+    return {name: message_of(result, getattr(result, name)) for name in names}
 
 
 def remedies_of(message: str | BaseException) -> tuple[Remedy, ...]:

@@ -17,15 +17,8 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from quorumvault.backup.catalog import Catalog, Known
-from quorumvault.backup.errors import (
-    Cancelled,
-    Damaged,
-    NotThere,
-    StorageError,
-    TargetRefused,
-)
+from quorumvault.backup.errors import Cancelled, Damaged, NotThere, StorageError, TargetRefused
 from quorumvault.backup.file_list import temporary_lists
-from quorumvault.backup.options import Controls, RestoreOptions, Selector
 from quorumvault.backup.restorer.damage import explain_damage
 from quorumvault.backup.restorer.fetch import Fetcher
 from quorumvault.backup.restorer.leftovers import (
@@ -47,6 +40,7 @@ from quorumvault.backup.restorer.staging import Staging
 from quorumvault.backup.restorer.tickets import Ticket, Totals
 from quorumvault.backup.restorer.tree import Tree
 from quorumvault.backup.results import Notice
+from quorumvault.backup.selector import Selector
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -56,6 +50,7 @@ if TYPE_CHECKING:
     from quorumvault.backup.file_list import FileLists
     from quorumvault.backup.format.entries import Entry
     from quorumvault.backup.format.keys import Keys
+    from quorumvault.backup.options import Controls, RestoreOptions
     from quorumvault.backup.storage import Storage
 
 _INTERRUPTIONS: Final = (StorageError, Cancelled, KeyboardInterrupt, SystemExit, GeneratorExit)
@@ -152,7 +147,9 @@ class _Run:
     def complete_earlier(
         self, keys: Sequence[Keys], backup: StoredBackup | None = None
     ) -> Restored | None:
-        """Finish restores that were killed while moving files; returns this call's, if any.
+        """Finish restores that were killed while they moved files into the target.
+
+        If one of them is the restore that this call asks for, its result is returned.
 
         Raises:
             TargetExists, TargetRefused: the moves are no longer possible. Files that were already

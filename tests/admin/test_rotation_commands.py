@@ -20,9 +20,9 @@ from node.config import tls_files
 from node.config.files import ConfigError
 from quorumvault.admin.certs import key_pair
 from quorumvault.admin.directory import save_directory
+from quorumvault.admin.errors import ConflictError
 from quorumvault.admin.members import new_node
 from quorumvault.admin.members.plan import change_of
-from quorumvault.cli.exits import Failure
 from quorumvault.cli.vault_access import _default_state
 from quorumvault_engines.inputs.keys import read_certificates
 from tests.support.admin.directory_commands import (
@@ -135,6 +135,16 @@ def test_the_record_commands_keep_their_state_file_through_two_rotations(directo
     assert len(read_certificates(directory / "former-ca.pem", "former")) == 2
 
 
+def test_issuing_replaces_a_leftover_certificate_but_never_a_key(directory):
+    command = ("certs", "issue", directory, "--node", 1, "--out", directory / "nodes/1")
+    pair = [path.read_bytes() for path in key_pair.files(directory / "nodes/1")]
+    assert run(*command)[0] == 8
+    assert [path.read_bytes() for path in key_pair.files(directory / "nodes/1")] == pair
+    (directory / "nodes/1/key.pem").unlink()
+    assert run(*command)[0] == 0
+    tls_files.check_key(read_tls_files(directory, "nodes/1"))
+
+
 def test_every_certificate_of_a_restored_vault_must_name_the_restore(directory):
     before = cluster_file.load(directory / "cluster.json")
     point = Restore(epoch=7, revision=0, guesses=3, nonce="0" * 32, files=(), backups=(), ended=())
@@ -168,7 +178,7 @@ def test_the_client_facing_node_id_is_kept_only_on_request_and_needs_its_certifi
 
 def test_the_client_facing_node_id_must_be_of_the_same_seat_and_needs_a_finalized_vault(created):
     cluster = created[1].cluster
-    with pytest.raises(Failure, match="finalize"):
+    with pytest.raises(ConflictError, match="finalize"):
         change_of(cluster_file.at_level(cluster, 1), 3, None, {}, keep_client_id=True)
     other_seat = msgspec.structs.replace(cluster.node(3), id=6, known_as=2)
     with pytest.raises(cluster_file.ClusterFileError, match="a retired node of seat 3"):

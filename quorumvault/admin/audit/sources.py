@@ -10,10 +10,7 @@ from msgspec import Struct
 
 from node.audit.lines import Line, parse_line
 from quorumvault.admin.client import NodeDiskError
-from quorumvault.admin.errors import (
-    AdminError,
-    InvalidInputError,
-)
+from quorumvault.admin.errors import AdminError, InvalidInputError
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -22,7 +19,7 @@ if TYPE_CHECKING:
     from quorumvault.admin.client import AdminClient
 
 PAGE_LINES: Final = 400
-"""Even a page of the longest lines stays below the size limit of an HTTP answer."""
+"""Lines per request. Even this many of the longest lines fit into one HTTP answer."""
 MAX_LINE: Final = 1 << 16
 
 
@@ -59,7 +56,7 @@ def parsed(rows: list[bytes]) -> list[Line]:
 
 
 def read_node(client: AdminClient, node: int, after: int = 0) -> Iterator[bytes]:
-    """Have a node sign its trail, and yield the lines up to that checkpoint."""
+    """Ask a node to add a signed checkpoint to its trail, and yield the lines up to it."""
     try:
         end = client.ask(node, "POST", "/v1/audit/checkpoint", _Signed).seq
     except NodeDiskError:  # a node with a full disk cannot sign, but it can still be read

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import signal
 import time
 from typing import TYPE_CHECKING, Final
 
@@ -39,7 +40,7 @@ def deploy(
     show_plan: Callable[[Sequence[Change]], None],
     report: Callable[[Machine, str], None],
 ) -> None:
-    """Bring the machines of these seats, or all if none is given, up to the inventory in `path`.
+    """Update machines to match the inventory in `path`: those of `seats`, or all if it is empty.
 
     `show_plan` is called before anything changes, and `report` with each machine's progress.
     """
@@ -63,7 +64,11 @@ class Rollout:
         force: bool,
         report: Callable[[Machine, str], None],
     ) -> None:
-        """A node has `wait_s` to serve a client. `force` restarts it even if others are down."""
+        """Set up the rollout.
+
+        After its change, a node must serve a client within `wait_s` seconds. With `force`, a node
+        is restarted even if other nodes are down.
+        """
         self._inventory = wanted
         self._admin = AdminClient.from_directory(wanted.directory, wanted.cluster.nodes)
         self._wait_s = wait_s
@@ -114,7 +119,7 @@ class Rollout:
     def _require_files(self, change: Change) -> None:
         """Refuse to restart a node whose open files were deleted, even with `force`.
 
-        Its process then holds the only copy of their data.
+        The running process then holds the only copy of the data in those files.
         """
         if change.action != "restart":
             return
@@ -161,20 +166,22 @@ class Rollout:
     def _probe(self, node: int) -> str:
         """Use the vault as a client through this node. Return the problem, or an empty string."""
         path = self._inventory.directory / "operator" / "connection.json"
+        results: list[ProbeResult] = []
+
+        async def one_round() -> None:
+            results.extend([result async for result in probe.round()])
+
         try:
             connection = load_connection(path, self._inventory.probe_key, node)
             probe = Probe(connection, account_name(None), PROBE_STEP_S, node)
-            (result,) = asyncio.run(_one_round(probe))
+            # A failed deletion is not reported, because the probe's key protects nothing.
+            stopped_by = asyncio.run(probe.run_until_signal(one_round(), report=lambda _: None))
         except VaultError as error:
             return f"the probe failed ({error})"
+        if stopped_by:
+            signal.raise_signal(stopped_by)  # The probe has cleaned up, so the process may end now.
+        (result,) = results
         return "" if result.well else f"the probe failed (step '{result.failed}': {result.why})"
-
-
-async def _one_round(probe: Probe) -> list[ProbeResult]:
-    try:
-        return [result async for result in probe.round()]
-    finally:
-        await probe.clean()  # if this fails, the key that is left behind protects nothing
 
 
 def _wait(check: Callable[[], str], seconds: float) -> str:

@@ -1,9 +1,9 @@
 """Replaces a node that is lost permanently.
 
 `replace` writes the next revision of the cluster file and sends it to the nodes. The leaders of the
-shards then change the members one at a time. An interrupted replacement can be repeated. It resets
-no attempt counter and shows no secret: the seat's keys in the new node's folder are encrypted with
-the words of three custodians (I6, I11).
+shards then change the members one at a time. An interrupted replacement can be repeated. A
+replacement resets no attempt counter and shows no secret: the seat's keys in the new node's folder
+are encrypted with the words of three custodians (I6, I11).
 """
 
 from __future__ import annotations
@@ -13,12 +13,12 @@ from contextlib import nullcontext
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from cluster.membership.cluster_file import ClusterFile, ClusterFileError, NodeEntry, encode
-from cluster.transport.certificates import CertificateError
+from cluster.membership.cluster_file import ClusterFile, NodeEntry, encode
 from quorumvault.admin.audit.commands import record_command
 from quorumvault.admin.certs import key_pair
 from quorumvault.admin.client import AdminClient
 from quorumvault.admin.directory import (
+    FILE_ERRORS,
     check_files,
     check_level,
     exclusive,
@@ -28,7 +28,6 @@ from quorumvault.admin.directory import (
 )
 from quorumvault.admin.errors import (
     ConflictError,
-    InvalidInputError,
     NoQuorumError,
     TimedOutError,
     UnreachableError,
@@ -158,7 +157,7 @@ def _check(
 def _write(directory: Path, change: Change, authority_key: Path | None) -> None:
     authority = key_pair.authority(directory, authority_key)
     record_command(directory, "member replace", old=change.old, new=change.new)
-    with translating({CertificateError: InvalidInputError, ClusterFileError: InvalidInputError}):
+    with translating(FILE_ERRORS):
         new_node.write_folder(directory, change.after, change.old, authority)
         save_directory(directory, change.after)
 
@@ -170,8 +169,12 @@ def _distribute(
     old: NodeEntry | None,
     report: Callable[[str], None],
 ) -> list[int]:
-    """Send the cluster file to the members, then to the old node; return members that lack it."""
-    # Skip the newest member if it is silent: it may not have started, and its folder has the file.
+    """Send the cluster file to the members, and then to the old node.
+
+    Return the members that did not receive it.
+    """
+    # Skip a newly added member that does not answer. It may not have been started yet, and its
+    # folder already contains the new cluster file.
     members = [
         each.id
         for each in cluster.nodes

@@ -20,12 +20,12 @@ from cluster.membership.cluster_file import (
     save,
     split_address,
 )
-from cluster.transport.certificates import Authority, CertificateError
 from quorumvault.admin.audit.commands import record_command
 from quorumvault.admin.certs import key_pair
 from quorumvault.admin.client import AdminClient
 from quorumvault.admin.create import hosts_of, issue_for_node
 from quorumvault.admin.directory import (
+    FILE_ERRORS,
     check_files,
     check_level,
     exclusive,
@@ -45,6 +45,8 @@ from quorumvault_engines.inputs.values import join_address, parse_host
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
     from pathlib import Path
+
+    from cluster.transport.certificates import Authority
 
 
 @dataclass(frozen=True)
@@ -71,9 +73,10 @@ def update(
 ) -> Update:
     """Give a node new addresses, and send the new cluster file to all nodes.
 
-    `host` replaces the host of every listener, and `addresses` replaces those of single listeners.
-    With `certificate`, a node that gets a new host also gets a new certificate. `force` accepts
-    names that do not resolve here, and too few answering nodes. A dry run makes only the checks.
+    `host` replaces the host of every listener, and `addresses` sets the address of single
+    listeners. With `certificate`, a node that gets a new host also gets a new certificate. With
+    `force`, the update proceeds even if a host name does not resolve on this machine or too few
+    nodes answer. A dry run makes only the checks.
     """
     with exclusive(directory):
         before = load(directory)
@@ -115,7 +118,7 @@ def _moved(
 def _check_hosts(old: NodeEntry, new: NodeEntry, *, force: bool) -> None:
     changed = set(new.addresses.values()) - set(old.addresses.values())
     for host in sorted({split_address(each)[0] for each in changed}):
-        if host in {"0.0.0.0", "::"}:  # noqa: S104 - it is refused, not bound
+        if host in {"0.0.0.0", "::"}:  # noqa: S104 - this compares, and binds no socket
             raise InvalidInputError(f"{host}: give the address at which others reach the node")
         if force:
             continue
@@ -145,7 +148,7 @@ def _check_others(directory: Path, cluster: ClusterFile, node: int, *, force: bo
 def _write(
     directory: Path, cluster: ClusterFile, old: NodeEntry, authority: Authority | None
 ) -> None:
-    with translating({ClusterFileError: InvalidInputError, CertificateError: InvalidInputError}):
+    with translating(FILE_ERRORS):
         if authority is not None:
             # The certificate keeps the old host names, so that it works before the node moves.
             issued = issue_for_node(authority, cluster, cluster.node(old.id), also=hosts_of(old))
@@ -160,12 +163,13 @@ def _distribute(
 ) -> list[int]:
     """Send the cluster file to all nodes, and return those that did not receive it.
 
-    The moved node gets it at its old address if it still answers there, otherwise at its new one.
+    The moved node is contacted at its old address if it still answers there, otherwise at its new
+    address.
     """
     stayed = AdminClient.from_directory(directory, [old]).answering()
     nodes = [old if each.id in stayed else each for each in cluster.nodes]
     client = AdminClient.from_directory(directory, nodes)
-    # The moved node's certificate may still have only the old host names. Skipping this check is
-    # safe, because every call checks the node id in the certificate.
+    # The moved node's certificate may still have only the old host names. Skipping the host name
+    # check is safe, because every call checks the node id in the certificate.
     client.context.check_hostname = False
     return hand_out(client, cluster, list(client.nodes), f"the addresses of node {old.id}", report)

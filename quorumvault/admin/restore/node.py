@@ -129,11 +129,14 @@ def restore_node(
         backups = open_pinned(keys.backup_key, cluster, restore)
 
         # 3. Read the lists of endings. The custodians saw only the time until which the lists are
-        #    complete, so check that time. An ending counts only if two seats name it.
+        #    complete, so check that the lists really cover that time.
+        #    An ending counts only if two seats name it.
         require_storage(repository)
         lists = [_pinned_list(repository, pin) for pin in restore.ended]
         if complete_until(cluster, lists, backups.indices) != restore.ended_until:
-            raise RestoreMismatchError("misstates until when its lists name locks and deletions")
+            raise RestoreMismatchError(
+                "misstates the time until which its lists of locks and deletions are complete"
+            )
         endings = agreed_endings(keys.backup_key, cluster, lists)
 
         # 4. Lock the data directory, so that the node cannot start. Then read the stamp again,

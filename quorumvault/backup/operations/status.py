@@ -7,13 +7,8 @@ from typing import TYPE_CHECKING, Literal
 
 from quorumvault.backup.format.keys import Keys
 from quorumvault.backup.key import replaced_keys
-from quorumvault.backup.key.changes import (
-    Disable,
-    Enable,
-    NewKey,
-    describe,
-    is_replacing_key,
-)
+from quorumvault.backup.key.changes import Disable, Enable, NewKey, describe, is_replacing_key
+from quorumvault.backup.messages import Advising
 from quorumvault.backup.series import KEEP_DAYS, Series
 from quorumvault.backup.storage.urls import parse_url
 
@@ -24,7 +19,7 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, slots=True)
-class Status:
+class Status(Advising):
     """What this device knows of its backups.
 
     Attributes:

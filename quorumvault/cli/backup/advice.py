@@ -5,14 +5,16 @@ from __future__ import annotations
 import shlex
 from typing import TYPE_CHECKING, Final
 
-from quorumvault.backup.messages import Message, Remedy
+from quorumvault.backup.messages import Message, Remedy, message_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from quorumvault.backup.results import Kept, Notice
+
 
 def _quote(text: str) -> str:
-    """Quote a path for a shell: a stranger may have named the file, and the user may paste it."""
+    """Quote a path, so that a hostile file name is harmless if the user pastes the command."""
     return "'" + text.replace("'", "'\\''") + "'"
 
 
@@ -65,11 +67,13 @@ ADVICE: Final[dict[str, Callable[..., str]]] = {
     "give-credentials": lambda: "credentials=@FILE",
     "allow-plain-http": lambda: "plain_http:=true",
 }
-"""For each code, the words that replace `Remedy.text`; the arguments are `Remedy.fields`."""
+"""Maps a remedy's code to a function that turns its fields into the command line's wording."""
 
 
-def with_advice(message: str | BaseException) -> str:
-    """A message or an error of the backup library, with the commands and flags to type."""
+def with_advice(message: str | BaseException | Notice | Kept) -> str:
+    """Word a message, error or notice of the backup library with the commands to type."""
+    if not isinstance(message, str | BaseException):
+        message = message_of(message, message.message)
     return "".join(
         ADVICE[part.code](**part.fields) if isinstance(part, Remedy) else part
         for part in Message(message).parts

@@ -7,20 +7,14 @@ counted, a right one, and a deletion. It uses an account of its own, which it de
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
 from quorumvault.admin.probe import ISSUER
 from quorumvault.cli.exits import Exit, failing
 from quorumvault.cli.options import Format, OutputLines, TenantConnection
-from quorumvault.cli.output import print_json
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable
-
-    from quorumvault.admin.probe.rounds import Probe
-    from quorumvault.cli.probe.output import ProbeTotals
+from quorumvault.cli.output import print_message
 
 
 def probe(
@@ -67,6 +61,7 @@ def probe(
     import asyncio
 
     from quorumvault.admin.probe.rounds import Probe, account_name, load_connection
+    from quorumvault.cli.probe.output import ChangePrinter, print_rounds
     from quorumvault.errors import VaultError
     from quorumvault_engines.inputs.keys import read_private_key
     from quorumvault_engines.inputs.values import parse_address
@@ -78,92 +73,12 @@ def probe(
     with failing({VaultError: Exit.USAGE}):
         one = Probe(load_connection(connection, key, node), name, timeout, node)
     if address is None:
-        raise typer.Exit(_print_rounds(one, every if forever else None, output))
+        raise typer.Exit(print_rounds(one, every if forever else None, output))
     from node.log_writer import unblocked_output
     from quorumvault.admin.probe.exporter import export
-    from quorumvault.cli.probe.output import ChangePrinter
 
     work = export(
         one, lambda: load_connection(connection, key, node), address, every, ChangePrinter()
     )
     with unblocked_output():
-        asyncio.run(_until_signal(one, work))
-
-
-def _print_rounds(one: Probe, every: float | None, output: Format) -> int:
-    """Run one round, or rounds until a signal, and return the exit code."""
-    import asyncio
-
-    from quorumvault.cli.probe import output as show
-
-    totals = show.ProbeTotals()
-    signal = asyncio.run(_until_signal(one, _rounds(one, every, output, totals)))
-    if every is None:
-        return 128 + signal if signal else totals.exit_code
-    if output is Format.JSON:
-        print_json(show.summary_json(totals))
-    else:
-        typer.echo(show.summary(totals))
-    return totals.exit_code
-
-
-async def _until_signal(one: Probe, rounds: Awaitable[None]) -> int:
-    """Run the rounds and clean up; return the signal that ended them, or 0."""
-    import asyncio
-    import signal
-
-    work = asyncio.ensure_future(rounds)
-    signals: list[int] = []
-
-    def stop(number: int) -> None:
-        if not signals:  # a second Ctrl-C does not interrupt the cleanup, which has a time limit
-            work.cancel()
-        signals.append(number)
-
-    for number in (signal.SIGINT, signal.SIGTERM):
-        asyncio.get_running_loop().add_signal_handler(number, stop, number)
-    try:
-        await work
-    except asyncio.CancelledError:
-        if not signals:
-            raise
-    finally:
-        await _clean(one)
-    return signals[0] if signals else 0
-
-
-async def _rounds(one: Probe, every: float | None, output: Format, totals: ProbeTotals) -> None:
-    import asyncio
-    import datetime as dt
-    import time
-
-    from quorumvault.cli.probe import output as show
-
-    table = output is Format.TABLE and every is None
-    if table:
-        typer.echo(show.head())
-    while True:
-        began, at, results = time.monotonic(), dt.datetime.now(dt.UTC), []
-        async for result in one.round():
-            results.append(result)
-            if table:
-                typer.echo(show.row(result))
-        totals.add(results)
-        if output is Format.JSON:
-            print_json(show.round_json(results, at, one.account))
-        elif every is not None:
-            typer.echo(show.round_line(results, at))
-        if every is None:
-            return
-        await asyncio.sleep(max(0.0, began + every - time.monotonic()))
-
-
-async def _clean(one: Probe) -> None:
-    """Delete the account's key if a failed round has left one."""
-    problem = await one.clean()
-    if problem is not None:
-        typer.echo(
-            f"The probe's key could not be deleted ({problem}). It protects nothing; to delete it: "
-            f"quorumvault record delete --yes --account {one.account}",
-            err=True,
-        )
+        asyncio.run(one.run_until_signal(work, print_message))
