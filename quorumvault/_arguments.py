@@ -7,9 +7,14 @@ because a misplaced argument may be a secret (I11).
 from __future__ import annotations
 
 import os
+from collections.abc import Callable, Iterable, Mapping
 from datetime import timedelta
+from numbers import Integral
 from pathlib import Path
+from typing import TypeVar
 from uuid import UUID
+
+T = TypeVar("T")
 
 
 def wrong_type(value: object, name: str, expected: str) -> TypeError:
@@ -25,17 +30,31 @@ def path(value: object, name: str) -> Path:
     if not isinstance(value, str | bytes | os.PathLike):
         raise wrong_type(value, name, "a path")
     written = os.fsdecode(value)
-    if not written or "\0" in written or "-----BEGIN" in written:
+    if not written or "\0" in written or written.lstrip().startswith("-----BEGIN"):
         raise ValueError(f"{name} must be a path; it is empty, or it is the content of a file")
     return Path(written if os.path.lexists(written) else os.path.expanduser(written))  # noqa: PTH111 - never raises
 
 
+def several(value: object, name: str, convert: Callable[[object, str], T]) -> tuple[T, ...]:
+    """The items of a collection; None has none, and a single text is one item, not its letters."""
+    if isinstance(value, str | bytes | Mapping) or not isinstance(value, Iterable):
+        value = () if value is None else (value,)
+    return tuple(convert(each, f"{name}[{number}]") for number, each in enumerate(value))
+
+
+def whole(value: object, name: str) -> int | None:
+    """A whole number, or None."""
+    if not isinstance(value, Integral | None):
+        raise wrong_type(value, name, "a whole number")
+    return None if value is None else int(value)
+
+
 def text(value: object, name: str) -> str:
-    """Text that is not empty."""
+    """Text, or the text of a path."""
+    if isinstance(value, os.PathLike):
+        return os.fsdecode(value)
     if not isinstance(value, str):
         raise wrong_type(value, name, "text")
-    if not value:
-        raise ValueError(f"{name} must not be empty")
     return value
 
 

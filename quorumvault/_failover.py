@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, TypeVar
+from urllib.parse import urlsplit
 
 from quorumvault._effects import Begin, Flow, Join, Reply, Request, Send, Sleep
 from quorumvault._refusals import ABOUT_THE_TOKEN
@@ -143,6 +144,8 @@ def _discover_more(session: Session, seats: int) -> Flow[None]:
         if any(each.distrusted and each.wrong_node for each in session.endpoints):
             raise session.unavailable()
         for index, each in enumerate(session.endpoints):
+            if each.distrusted and urlsplit(each.endpoint.url).path:
+                raise Refused(f"no node answers at {each.endpoint.url}; leave out the URL's path")
             if each.distrusted:
                 raise Tampered(
                     f"{session.name_of(index)}: {each.last_error}; check the endpoint list, and ask"

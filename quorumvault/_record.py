@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final, Literal
 
 from msgspec import UNSET
 
 from quorumvault._agreement import confirm_restore
-from quorumvault._effects import Answer, Flow, Join, Reply, Request
-from quorumvault._failover import GET_RECORD, Sent, ask, discover
+from quorumvault._effects import Answer, Flow, Join, Reply, Request, Send
+from quorumvault._failover import GET_RECORD, Sent, ask, discover, ready
 from quorumvault._state import Restore
 from quorumvault.errors import Conflict, Refused, Unavailable, extend
 from quorumvault_engines.api import MOVED, DeletionAnswer, RecordAnswer
@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 
 ERAS_PER_EPOCH: Final = 2**40
 """A restore adds a multiple of this to every era, also to that of an account without a record."""
+QUICK_READ: Final = replace(GET_RECORD, timeout_s=2.0, deadline_part=0.1)
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +69,7 @@ def status(session: Session) -> Flow[RecordStatus]:
     """Read the record at the nearest node."""
     yield from discover(session, 1)
     record = (yield from ask(session, GET_RECORD, RecordAnswer)).value
+    session.has_read_record = True
     yield from confirm_restore(session)
     return describe(session, record)
 
@@ -85,6 +87,21 @@ def status_since(session: Session, era: int, ahead: Sent) -> Flow[RecordStatus]:
                 yield from confirm_restore(session)
                 return describe(session, record)
     return (yield from status(session))
+
+
+def check_state(session: Session) -> Flow[None]:
+    """Find another account's state or a rollback by a read, before a guess would pay for that.
+
+    A new device has nothing to compare. Silence and refusals are left for the attempt to handle.
+    """
+    pinned, receipt = session.state.pins.record_id, session.state.receipt
+    if not (pinned or (receipt and not session.has_read_record)):
+        return
+    for endpoint in ready(session)[:2]:
+        (reply,) = yield Send(QUICK_READ, (endpoint,))
+        if isinstance(answer := session.record_reply(reply, QUICK_READ), Answer):
+            session.check(answer, RecordAnswer, None, receipt)
+            return
 
 
 def describe(session: Session, record: RecordAnswer) -> RecordStatus:

@@ -132,6 +132,8 @@ def _resume_or_begin(session: Session, guess: Guess) -> Flow[bytes]:
         session.update(attempt=attempt)
         session.charged = attempt.charged
         return form
+    if record is None:
+        yield from _record.check_state(session)
     session.update(attempt=None)
     if guess.hasty and not session.durable:
         record = record or (yield from _record.status(session))

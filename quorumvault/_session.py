@@ -114,6 +114,7 @@ class Session:
 
     Attributes:
         durable: the state outlives the process.
+        has_read_record: in any call of this client, the record has passed the state's checks.
         nfd_guess: clients of version 0.1.0 may have registered in this vault.
         registration_id: the last one that a node named during a recovery.
         refused_by: the number of data centers that gave the last refusal.
@@ -135,6 +136,7 @@ class Session:
     ) -> None:
         self.durable = durable
         self.nfd_guess = nfd_guess
+        self.has_read_record = False
         self.previous = previous
         self.registration_id: bytes | None = None
         self.endpoints = [EndpointState(each, seat=each.seat) for each in endpoints]
@@ -353,6 +355,8 @@ class Session:
         new = getattr(value, "receipt", None)
         if new is not None:
             self._check_receipt(new, receipt, who)
+        if record_id := getattr(value, "record_id", None):
+            self.check_record(record_id, who)
         return self.from_node(value, answer)
 
     def from_node(self, value: T, answer: Answer) -> Checked[T]:

@@ -143,6 +143,11 @@ class State(Struct, frozen=True, forbid_unknown_fields=True):
         """Whether an attempt is unfinished, in either vault."""
         return any(each and each.attempt for each in (self, self.previous))
 
+    @property
+    def has_only_looked(self) -> bool:
+        """Whether no key was registered or opened with this state, and no guess is open."""
+        return not any(e and (e.pins.record_id or e.attempt) for e in (self, self.previous))
+
     def for_vaults(self, current: UUID | None, previous: UUID | None, *, retired: bool) -> State:
         """This state for a client of these vaults; the last client may have had others."""
         has_moved = self.pins.record_id or self.attempt

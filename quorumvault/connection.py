@@ -230,7 +230,8 @@ class SignedToken:
     account: str
 
     def __post_init__(self) -> None:
-        _arguments.text(self.account, "account")
+        if not _arguments.text(self.account, "account"):
+            raise ValueError("account must not be empty")
 
     def __call__(self) -> str:
         """Sign a new token."""

@@ -11,11 +11,10 @@ import re
 import time
 from dataclasses import dataclass
 from http import HTTPStatus
-from pathlib import Path
 from typing import TYPE_CHECKING, Final, Self, TypeVar
 from urllib.parse import urlencode
 
-from quorumvault import _background, connection
+from quorumvault import _arguments, _background, connection
 from quorumvault._effects import Answer, Request
 from quorumvault._wire import decode_answer, decode_problem
 from quorumvault.errors import Denied, Refused, Unavailable, VaultError
@@ -46,16 +45,24 @@ class InvalidWebhook(VaultError):  # noqa: N818 - like the other errors of the S
     """The request is not signed with the secret, or its timestamp is not current."""
 
 
-def verify_webhook(secret: str, headers: Mapping[str, str], body: bytes) -> Event:
-    """Return the event in a request; `body` must be the bytes as they were received.
+def verify_webhook(secret: str, headers: Mapping[str, str], body: bytes | str) -> Event:
+    """Return the event in a request; `body` must be as it was received, not parsed.
 
     Raises:
         InvalidWebhook: answer with status 401.
         ValueError: `secret` is malformed.
 
     """
-    key = parse_secret(secret)
-    found = {name.lower(): value for name, value in headers.items() if value.isascii()}
+    key = parse_secret(_text(secret, "secret"))
+    body = body.encode() if isinstance(body, str) else _arguments.binary(body, "body")
+    if not hasattr(headers, "items"):
+        raise _arguments.wrong_type(headers, "headers", "a mapping")
+    found = {
+        name: value
+        for header, given in headers.items()
+        if (name := _text(header, "headers").lower()).startswith("webhook-")
+        and (value := _text(given, "headers")).isascii()
+    }
     sent = found.get("webhook-timestamp", "")
     if not re.fullmatch(r"[0-9]{1,12}", sent) or abs(time.time() - int(sent)) > TOLERANCE_S:
         raise InvalidWebhook(f"webhook-timestamp is not within {TOLERANCE_S} s; check the clocks")
@@ -67,9 +74,15 @@ def verify_webhook(secret: str, headers: Mapping[str, str], body: bytes) -> Even
     return decode_answer(Event, body, "the webhook's sender")
 
 
+def _text(value: object, name: str) -> str:
+    """Files and ASGI servers give bytes."""
+    return value.decode("latin-1") if isinstance(value, bytes) else _arguments.text(value, name)
+
+
 def account_hash(account_key: bytes, account: str) -> str:
     """The `data.account` of a user's events; `account` is the account claim of a token."""
-    return identifiers.account_hash(account_key, account).hex()
+    key = _arguments.bytes32(account_key, "account_key")
+    return identifiers.account_hash(key, _arguments.text(account, "account")).hex()
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,20 +113,21 @@ class EventReader:
         token: str,
         timeout_s: float = 5.0,
     ) -> None:
+        token = _text(token, "token")
         if not re.fullmatch(r"[!-~]+", token.strip()):
             raise ValueError("the token must be one line of the subscription's token_file")
         pool = _connect(
             endpoints, ca_file, None, None, timeout_s=timeout_s, hazmat_identity_ksf=False
         )
         self._transport = pool.transport
-        self._order = list(range(len(endpoints)))
+        self._order = list(range(len(pool.endpoints)))
         self._authorization = f"Bearer {token.strip()}"
-        self._timeout_s = timeout_s
+        self._timeout_s = pool.timeout_s
 
     @classmethod
     def from_connection(cls, path: str | os.PathLike[str], *, token: str) -> Self:
         """A reader for the vault of a connection file; raises VaultError."""
-        file = connection.Located(connection.read(Path(path)), Path(path))
+        file = connection.Located(connection.read(path), _arguments.path(path, "path"))
         try:
             return cls(file.connection.listeners(), ca_file=file.authority(), token=token)
         except InputError as error:
@@ -146,7 +160,7 @@ class EventReader:
             Unavailable: no node answers.
 
         """
-        query = {"cursor": cursor, "skip": "none"}
+        query = {"cursor": _text(cursor, "cursor"), "skip": "none"}
         events: list[Event] = []
         gaps: dict[int, dict[tuple[int, int], int]] = {}
         for node, answer in self._answers(EventsAnswer, "/v1/events", query):

@@ -9,7 +9,6 @@ from __future__ import annotations
 import copy
 import dataclasses
 import re
-from collections.abc import Iterable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Self, TypeVar
 
@@ -43,26 +42,16 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-def _listeners(endpoints: object) -> tuple[Endpoint, ...]:
-    """From one or several URLs, Endpoints or `endpoints` of a connection file."""
-    if isinstance(endpoints, str | bytes | Mapping) or not isinstance(endpoints, Iterable):
-        endpoints = [endpoints]
-    listeners = []
-    for number, each in enumerate(endpoints):
-        name, fields = f"endpoints[{number}]", {"url": each} if isinstance(each, str) else each
-        if isinstance(fields, Endpoint):
-            fields = dataclasses.asdict(fields)
-        try:
-            found = msgspec.convert(fields, Endpoint, strict=False, from_attributes=True)
-        except msgspec.ValidationError as error:
-            raise TypeError(
-                f"{name} must be a URL or have the fields of Endpoint: {error}"
-            ) from None
-        url = re.sub(r"(?<!/)/v1$", "", parse_url(found.url, name))  # the requests add it
-        listeners.append(dataclasses.replace(found, url=url))
-    if not listeners:
-        raise ValueError("a vault needs at least one endpoint")
-    return tuple(listeners)
+def _listener(given: object, name: str) -> Endpoint:
+    """From a URL, an Endpoint, or one of the `endpoints` of a connection file."""
+    fields = dataclasses.asdict(given) if isinstance(given, Endpoint) else given
+    fields = {"url": fields} if isinstance(fields, str) else fields
+    try:
+        found = msgspec.convert(fields, Endpoint, strict=False, from_attributes=True)
+    except msgspec.ValidationError as error:
+        raise TypeError(f"{name} must be a URL or have the fields of Endpoint: {error}") from None
+    url = re.sub(r"(?<!/)/v1(/.*)?$", "", parse_url(found.url, name))  # the requests add it
+    return dataclasses.replace(found, url=url)
 
 
 def _connect(
@@ -76,7 +65,9 @@ def _connect(
     hazmat_identity_ksf: bool,
     nfd_guess: bool = True,
 ) -> Pool:
-    listeners = _listeners(endpoints)
+    listeners = _arguments.several(endpoints, "endpoints", _listener)
+    if not listeners:
+        raise ValueError("a vault needs at least one endpoint: `endpoints` is empty")
     cluster_id = None if cluster_id is None else _arguments.uuid(cluster_id, "cluster_id")
     try:
         transport = Transport(listeners, _arguments.path(ca_file, "ca_file"), cluster_id)

@@ -277,6 +277,7 @@ class RecordAnswer(Struct, frozen=True):
     registration_id: Bytes32 | UnsetType = UNSET
     content: Bytes32 | UnsetType = UNSET
     guesses_remaining: Counter | UnsetType = UNSET
+    record_id: Bytes32 | UnsetType = UNSET
 
 
 class EraAnswer(Struct, frozen=True):

@@ -346,6 +346,7 @@ class HonestVault:
             "state": standing.state.value,
             "era": self.era,
             "limit": self.limit,
+            "record_id": self.record_id,
         }
         if standing.guesses_remaining is not None:
             fields["guesses_remaining"] = standing.guesses_remaining

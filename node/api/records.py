@@ -61,6 +61,7 @@ async def look(context: CallContext, caller: Caller) -> RecordAnswer:
         registration_id=UNSET if active is None else Bytes32(active.registration_id),
         content=UNSET if active is None else await _content(context, record_id, active),
         guesses_remaining=UNSET if remaining is None else remaining,
+        record_id=Bytes32(record_id),
     )
 
 

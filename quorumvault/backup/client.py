@@ -7,9 +7,10 @@ or to a function in `operations`. `AsyncBackup` has the same methods for an even
 from __future__ import annotations
 
 import threading
-from pathlib import Path
+from datetime import datetime
 from typing import TYPE_CHECKING, Self
 
+from quorumvault import _arguments
 from quorumvault._password import password_bytes
 from quorumvault.backup.errors import AlreadyEnabled, NotEnabled
 from quorumvault.backup.key.copies import Copies
@@ -32,8 +33,8 @@ from quorumvault.backup.series import check_device_name
 if TYPE_CHECKING:
     import builtins
     from collections.abc import Iterator, Mapping, Sequence
-    from datetime import datetime
     from os import PathLike
+    from pathlib import Path
 
     from quorumvault.backup.key.key_store import KeyStore
     from quorumvault.backup.key.lazy_vault import VaultMaker
@@ -80,11 +81,18 @@ class Backup:
         storage_options: Mapping[str, object] | None = None,
         device_name: str | None = None,
     ) -> None:
-        name = None if device_name is None else check_device_name(device_name)
-        profile = DeviceProfile(Path(device))
+        name = (
+            None
+            if device_name is None
+            else check_device_name(_arguments.text(device_name, "device_name"))
+        )
+        if vault is not None and not callable(vault):
+            raise _arguments.wrong_type(vault, "vault", "a function from a state file to a Vault")
+        storage = None if storage is None else _arguments.text(storage, "storage")
+        profile = DeviceProfile(_arguments.path(device, "device"))
         place = ProfileStorage(profile, storage, storage_options)
         store = FileKeyStore(profile.folder) if key_store is None else key_store
-        lazy_vault = LazyVault(vault, profile.vault_file)
+        lazy_vault = LazyVault(vault, profile.vault_file, profile.forget_unused_vault)
         copies = Copies(profile, store, place)
         manager = KeyManager(profile, store, lazy_vault, copies)
         history = KeyHistory(profile, place, copies, manager)
@@ -196,7 +204,9 @@ class Backup:
         secret = _new_secret(password, hints, check_strength=check_strength)
         with self._parts.device.locked():
             return self._parts.manager.enable_password(
-                secret, replace_record=replace, **self._parts.storage.settings()
+                secret,
+                replace_record=_arguments.flag(replace, "replace"),
+                **self._parts.storage.settings(),
             )
 
     def make_digits(self) -> str:
@@ -224,7 +234,7 @@ class Backup:
 
         """
         with self._parts.device.locked():
-            return self._parts.manager.confirm_new_digits(typed)
+            return self._parts.manager.confirm_new_digits(_arguments.text(typed, "typed"))
 
     def change_password(
         self,
@@ -249,7 +259,9 @@ class Backup:
         with self._parts.device.locked():
             if self._parts.device.load().mode == "digits":
                 raise NotEnabled("the key is locked by digits: switch to a password instead")
-            return self._parts.manager.change_password(secret, replace_record=replace)
+            return self._parts.manager.change_password(
+                secret, replace_record=_arguments.flag(replace, "replace")
+            )
 
     def switch_to_password(
         self,
@@ -272,7 +284,9 @@ class Backup:
         with self._parts.device.locked():
             if self._parts.device.load().mode == "password":
                 raise AlreadyEnabled("a password locks the key already: change it instead")
-            return self._parts.manager.change_password(secret, replace_record=replace)
+            return self._parts.manager.change_password(
+                secret, replace_record=_arguments.flag(replace, "replace")
+            )
 
     def switch_to_digits(self) -> str:
         """The 64 digits of the key, for the user to write down; see `confirm_digits`.
@@ -295,7 +309,7 @@ class Backup:
 
         """
         with self._parts.device.locked():
-            return self._parts.manager.confirm_digits(typed)
+            return self._parts.manager.confirm_digits(_arguments.text(typed, "typed"))
 
     def show_digits(self) -> str:
         """The key's 64 digits, as a fallback for the password; valid until `new_key`.
@@ -363,7 +377,7 @@ class Backup:
 
         """
         with self._parts.device.locked():
-            recover.with_digits(self._parts, text)
+            recover.with_digits(self._parts, _arguments.text(text, "text"))
         return self.status()
 
     # ------------------------------------------------------------ backups
@@ -468,7 +482,12 @@ class Backup:
         controls = Controls(workers, progress, stop or threading.Event())
         with self._parts.device.locked():
             return back_up.under_new_key(
-                self._parts, options, controls, secret=secret, digits=digits, leaked=leaked
+                self._parts,
+                options,
+                controls,
+                secret=secret,
+                digits=digits,
+                leaked=_arguments.flag(leaked, "leaked"),
             )
 
     def list(self) -> builtins.list[Summary]:
@@ -549,7 +568,12 @@ class Backup:
             RolledBack, Cancelled, InUse, and as `list`.
 
         """
-        options = RestoreOptions(Path(target), only, missing, _selector(generation, at, device))
+        options = RestoreOptions(
+            _arguments.path(target, "target"),
+            _arguments.several(only, "only", _arguments.text),
+            _arguments.flag(missing, "missing"),
+            _selector(generation, at, device),
+        )
         controls = Controls(workers, progress, stop or threading.Event())
         return read.restore_backup(self._parts, options, controls)
 
@@ -576,7 +600,7 @@ class Backup:
             NotEnabled, KeyUnknown, FutureVersion, StorageError, InUse, DeviceStateError.
 
         """
-        return devices.forget(self._parts, device)
+        return devices.forget(self._parts, _arguments.text(device, "device"))
 
     def disable(self, *, delete_copies: bool, stop: threading.Event | None = None) -> Disabled:
         """Turn backups off: delete this device's key for ever.
@@ -596,6 +620,7 @@ class Backup:
             FutureVersion, InUse, DeviceStateError.
 
         """
+        delete_copies = _arguments.flag(delete_copies, "delete_copies")
         with self._parts.device.locked():
             disabled = devices.disable(self._parts, delete_copies=delete_copies, stop=stop)
         for notice in disabled.notices:
@@ -607,11 +632,16 @@ def _new_secret(password: str | bytes, hints: Sequence[str], *, check_strength: 
     """Check a new password and encode it for the vault; raises ValueError or WeakPassword."""
     secret = password_bytes(password)
     if check_strength:
-        require(password, hints)
+        require(password if isinstance(password, str) else secret, hints)
     return secret
 
 
 def _selector(generation: int | None, at: datetime | None, device: str | None) -> Selector:
     if generation is not None and at is not None:
         raise ValueError("give either the number of a backup or a time")
-    return Selector(generation, None if at is None else at.timestamp(), device)
+    if not isinstance(at, datetime | None):
+        raise _arguments.wrong_type(at, "at", "a datetime")
+    device = None if device is None else _arguments.text(device, "device")
+    return Selector(
+        _arguments.whole(generation, "generation"), None if at is None else at.timestamp(), device
+    )

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import TYPE_CHECKING
 
+from quorumvault import _arguments
 from quorumvault.backup.progress import SILENT
 
 if TYPE_CHECKING:
@@ -42,6 +43,17 @@ class CreateOptions:
     new_disk: bool = False
     check: Check = Check.NEW
 
+    def __post_init__(self) -> None:
+        vars(self).update(
+            paths=_arguments.several(self.paths, "paths", _arguments.path),
+            exclude=_arguments.several(self.exclude, "exclude", _arguments.text),
+            skip_unreadable=_arguments.flag(self.skip_unreadable, "skip_unreadable"),
+            keep_days=_arguments.whole(self.keep_days, "keep_days"),
+            drop=_arguments.several(self.drop, "drop", _arguments.path),
+            new_disk=_arguments.flag(self.new_disk, "new_disk"),
+            check=Check(self.check),
+        )
+
 
 @dataclass(frozen=True)
 class RestoreOptions:
@@ -60,3 +72,10 @@ class Controls:
     threads: int | None = None
     progress: Progress = SILENT
     stop: threading.Event = field(default_factory=threading.Event)
+
+    def __post_init__(self) -> None:
+        _arguments.whole(self.threads, "workers")
+        if not hasattr(self.progress, "advance"):
+            raise _arguments.wrong_type(self.progress, "progress", "a Progress")
+        if not hasattr(self.stop, "is_set"):
+            raise _arguments.wrong_type(self.stop, "stop", "a threading.Event")

@@ -138,3 +138,16 @@ async def test_a_changed_or_old_request_does_not_verify(app, nodes):
     ):
         with pytest.raises(events.InvalidWebhook):
             events.verify_webhook(SECRET, *request)
+
+
+async def test_a_request_verifies_in_the_forms_that_web_frameworks_give(app, nodes):
+    await append(nodes, event(2))
+    await until(lambda: app.accepted)
+    headers, body = app.accepted[0]
+    expected = events.verify_webhook(SECRET, headers, body)
+    as_bytes = {name.encode(): value.encode() for name, value in headers.items()}
+    assert events.verify_webhook(SECRET, headers | {"length": 5}, body.decode()) == expected
+    assert events.verify_webhook(SECRET.encode(), as_bytes, bytearray(body)) == expected
+    for name, arguments in (("body", (SECRET, headers, {})), ("secret", (None, headers, body))):
+        with pytest.raises(TypeError, match=name):
+            events.verify_webhook(*arguments)

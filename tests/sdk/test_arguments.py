@@ -115,3 +115,11 @@ def test_an_async_vault_in_a_second_event_loop_says_what_to_do(served):
         first.run(vault.close())
         assert second.run(vault.recover("right")) == KEY
         second.run(vault.close())
+
+
+def test_a_url_with_another_path_is_not_called_tampering(served):
+    with (
+        open_vault(served, endpoints=[f"{url}/api" for url in served.urls.values()]) as vault,
+        pytest.raises(errors.Refused, match="path"),
+    ):
+        vault.status()

@@ -449,12 +449,9 @@ def test_a_receipt_of_another_cluster_raises_tampered(vault, phone):
         phone.status()
 
 
-@pytest.mark.parametrize(
-    ("call", "charged"),
-    [("status", "no"), ("delete", "no"), ("register", "no"), ("recover", "yes")],
-)
+@pytest.mark.parametrize("call", ["status", "delete", "register", "recover"])
 def test_a_state_file_of_another_account_is_reported_as_such(
-    vault, phone, tmp_path, monkeypatch, call, charged
+    vault, phone, tmp_path, monkeypatch, call
 ):
     phone.recover()
     monkeypatch.setattr("chaos.conformance.vault.SHARD", 3)
@@ -462,7 +459,7 @@ def test_a_state_file_of_another_account_is_reported_as_such(
     Client(vault, tmp_path / "of-this-account").register()
     with pytest.raises(errors.Tampered, match="belongs to another account; use one") as caught:
         getattr(phone, call)()
-    assert caught.value.charged == charged
+    assert caught.value.charged == "no"
     if call == "status":
         assert re.search("from shard 3, but .* in shard 7", str(caught.value))
 

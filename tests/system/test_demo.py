@@ -104,8 +104,9 @@ def test_a_killed_demo_continues_with_its_keys_counts_and_settings(tmp_path):
     (root / "node-1").mkdir(parents=True)
     (root / folder.UNFINISHED).touch()  # an even earlier one was killed while it created its vault
     config = root / "node-1" / "node.toml"
-    with demo(root, "--shards", "1") as first:
+    with demo(root, "--shards", "1", "--name", "second") as first:
         file = connection.load(root / "connection.json")
+        assert connection.read(root / "connection.json").name == "second"
         with phone(file) as vault:
             key = vault.register("right").backup_key
             with pytest.raises(errors.WrongPassword):
@@ -114,6 +115,7 @@ def test_a_killed_demo_continues_with_its_keys_counts_and_settings(tmp_path):
         first.kill()
         first.wait()
         assert "was created with 1" in refusal(root, "--shards", "2")
+        assert "was created with second" in refusal(root, "--name", "third")
         config.write_text(config.read_text() + '[log]\nlevel = "warning"\n')
         authority, uri = key_pair.authority(root / "cluster"), node_uri(file.cluster_id, 2)
         expired = reissue(authority, uri, ["127.0.0.1"], begins_in=-2 * DAY, ends_in=-DAY)

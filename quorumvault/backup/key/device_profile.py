@@ -22,11 +22,13 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from quorumvault import _files
+from quorumvault._state import StateFile
 from quorumvault.backup.errors import DeviceStateError, InUse
 from quorumvault.backup.key.changes import Change, Mode  # noqa: TC001 - msgspec reads annotations
 from quorumvault.backup.key.former_keys import Link  # noqa: TC001 - the same
 from quorumvault.backup.key.lock_state import LastAnswer  # noqa: TC001 - the same
 from quorumvault.backup.key.verifier import Verifier  # noqa: TC001 - the same
+from quorumvault.errors import StateFileError
 from quorumvault_engines import durable_file
 
 if TYPE_CHECKING:
@@ -93,6 +95,15 @@ class DeviceProfile:
         self.folder = folder
         self.vault_file = folder / VAULT_FILE
         self._profile = folder / "profile.json"
+
+    def forget_unused_vault(self) -> None:
+        """Remove the state of a vault that was only looked at, so that another may be chosen."""
+        file = StateFile(self.vault_file)
+        with contextlib.suppress(StateFileError, OSError):  # the SDK reports what matters
+            if self.vault_file.exists() and self.load().mode != "password":
+                with file.locked():
+                    if file.load().has_only_looked:
+                        self.vault_file.unlink()
 
     def load(self) -> Profile:
         """The profile as it is on disk; one of an older format is upgraded by the next `save`.

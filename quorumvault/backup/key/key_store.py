@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, Literal, Protocol, TypeAlias
 
-from quorumvault import _files
+from quorumvault import _arguments, _files
 from quorumvault.backup.errors import DeviceStateError
 from quorumvault_engines import durable_file
 
@@ -52,7 +52,7 @@ class FileKeyStore:
     """
 
     def __init__(self, folder: Path) -> None:
-        self._folder = folder
+        self._folder = _arguments.path(folder, "folder")
 
     def load(self, slot: Slot) -> bytes | None:
         """See `KeyStore`."""

@@ -19,8 +19,14 @@ if TYPE_CHECKING:
 class LazyVault:
     """Calls `make(state_file)` at the first `open`; `make` is None if there is no vault."""
 
-    def __init__(self, make: VaultMaker | None, state_file: Path) -> None:
+    def __init__(
+        self,
+        make: VaultMaker | None,
+        state_file: Path,
+        before_open: Callable[[], None] = lambda: None,
+    ) -> None:
         self._make = make
+        self._before_open = before_open
         self._state_file = state_file
         self._vault: Vault | None = None
         self._lock = threading.Lock()
@@ -42,6 +48,7 @@ class LazyVault:
             if self._vault is None:
                 if self._make is None:
                     raise ValueError("this call needs the vault: make the Backup with vault=…")
+                self._before_open()
                 self._vault = self._make(self._state_file)
             return self._vault
 

@@ -195,8 +195,9 @@ class KeySteps:
         key = self.key(profile) if isinstance(change, ChangePassword) else self.next_key(change)
         profile = self._save(profile, change=change)
         try:
-            # `active_registration` has checked whose key this replaces.
-            done = self._vault.open().register(password, key, replace=True)
+            # `active_registration` has checked whose key this replaces, or that there is none.
+            first = change.before is None
+            done = self._vault.open().register(password, key, replace=not first, if_absent=first)
         except (VaultError, ValueError):
             if not self._vault.has_pending_registration():  # the vault stored nothing
                 self._undo(profile)

@@ -10,6 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, Literal
 
+from quorumvault import _arguments
 from quorumvault.backup.errors import WeakPassword
 
 if TYPE_CHECKING:
@@ -78,6 +79,7 @@ def rate(password: str | bytes, hints: Sequence[str] = ()) -> Strength:
 
     from zxcvbn import zxcvbn  # noqa: PLC0415 - its word lists take a fifth of a second to load
 
+    hints = _arguments.several(hints, "hints", lambda hint, name: _arguments.text(hint or "", name))
     known = [hint[:MAX_RATED] for hint in hints[:MAX_HINTS] if hint]
     parts = {text[:MAX_RATED], text[-MAX_RATED:]}
     best = max((zxcvbn(part, user_inputs=known) for part in parts), key=lambda r: r["guesses"])

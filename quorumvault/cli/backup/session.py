@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 import os
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -20,7 +20,7 @@ from quorumvault._constants import DEFAULT_TIMEOUT_S
 from quorumvault._state import StateFile
 from quorumvault.backup.client import Backup
 from quorumvault.backup.errors import BackupError, Cancelled, Damaged, NotEnabled
-from quorumvault.backup.key.device_profile import VAULT_FILE
+from quorumvault.backup.key.device_profile import VAULT_FILE, DeviceProfile
 from quorumvault.backup.operations.back_up import log
 from quorumvault.backup.storage import Storage, urls
 from quorumvault.cli.backup import saved_settings
@@ -137,10 +137,26 @@ def open_session(
             device_name=device_name,
             storage_options=saved_settings.option_values(settings.storage_options),
         )
-        with backup:
+        with backup, _undone_if_refused(DeviceProfile(profile), former):
             _check_account(backup, former, settings)
             vault = partial(open_vault, profile / VAULT_FILE)
             yield Session(backup, profile, settings, former, options.output, vault)
+
+
+@contextmanager
+def _undone_if_refused(device: DeviceProfile, former: Settings) -> Iterator[None]:
+    """A command that fails before it has begun a key ties the profile to no vault or storage."""
+    device.forget_unused_vault()  # an earlier command may have been killed
+    try:
+        yield
+    except Exception:
+        device.forget_unused_vault()
+        with suppress(BackupError):
+            if not device.vault_file.exists() and saved_settings.load(device.folder) != former:
+                with device.locked():
+                    if device.load().mode == "off" and device.load().change is None:
+                        saved_settings.save(device.folder, former)
+        raise
 
 
 @contextmanager

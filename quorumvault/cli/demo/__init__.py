@@ -58,6 +58,10 @@ def demo(
         Path | None,
         typer.Option(help="Keep all files in this folder; continue with its vault if it has one."),
     ] = None,
+    name: Annotated[
+        str | None,
+        typer.Option(help="The vault's name, which tokens have as audience.", show_default="demo"),
+    ] = None,
     shards: Annotated[
         int | None, typer.Option(min=1, max=256, help="Raft groups.", show_default="16")
     ] = None,
@@ -83,11 +87,14 @@ def demo(
     its vault.
     """
     require_linux()
+    from cluster.membership.cluster_file import NAME, NAME_RULE
     from quorumvault.admin.directory import exclusive
     from quorumvault.cli.demo.folder import Wishes
 
     if stay and command is not None:
         raise Failure("--exec ends with its command: leave out --stay", Exit.USAGE)
+    if name is not None and not NAME.fullmatch(name):
+        raise Failure(f"--name {name!r}: use {NAME_RULE}", Exit.USAGE)
     if root is not None and root.exists() and not root.is_dir():
         raise Failure(f"{root} is a file: --root needs a folder", Exit.USAGE)
     if connection_file is not None and not connection_file.absolute().parent.is_dir():
@@ -102,7 +109,7 @@ def demo(
             code = asyncio.run(
                 _demo(
                     folder.resolve(),
-                    Wishes(wan, shards, grace, witness, workers),
+                    Wishes(wan, shards, grace, witness, workers, name),
                     command=command,
                     connection_file=connection_file,
                     keep_words=root is not None,

@@ -36,6 +36,7 @@ class Wishes:
     grace: int | None
     witness: bool
     workers: str | None = None
+    name: str | None = None
 
     def worker_counts(self, shards: int) -> tuple[int, ...]:
         """The number for each seat, if the user gave any; raises InputError."""
@@ -61,6 +62,7 @@ async def create(root: Path, wishes: Wishes, *, keep_words: bool) -> ProcessClus
     _begin(root)
     cluster = await ProcessCluster.create(
         root,
+        name=wishes.name or "demo",
         wan=wishes.wan or "europe",
         shards=shards,
         workers=workers,
@@ -85,7 +87,11 @@ async def reopen(root: Path, wishes: Wishes) -> ProcessCluster:
     """Prepare the vault of an earlier demo."""
     with failing({ClusterFileError: Exit.USAGE}):
         file = load(root / "cluster" / "cluster.json")
-    fixed = (("--shards", wishes.shards, file.shards), ("--grace", wishes.grace, file.grace_s))
+    fixed = (
+        ("--name", wishes.name, file.name),
+        ("--shards", wishes.shards, file.shards),
+        ("--grace", wishes.grace, file.grace_s),
+    )
     for option, wish, value in fixed:
         if wish not in {None, value}:
             raise Failure(

@@ -18,6 +18,7 @@ import pytest
 from chaos.conformance.vault import HonestVault
 from quorumvault._effects import Begin, Save, Send
 from quorumvault._password import other_form, password_bytes
+from quorumvault._succession import register_if_absent
 from quorumvault.backup.client import Backup
 from quorumvault.backup.key import copies, replaced_keys
 from quorumvault.backup.key.key_store import FileKeyStore
@@ -88,7 +89,9 @@ class FlowVault:
         self._client = MortalClient(vault, path, previous=previous)
         self._client.reaper = reaper
 
-    def register(self, password, backup_key=None, *, replace=False):
+    def register(self, password, backup_key=None, *, replace=False, if_absent=False):
+        if if_absent:
+            return self._client.run(lambda s: register_if_absent(s, password, backup_key))
         return self._client.register(password, backup_key, replace=replace)
 
     def resume_registration(self):

@@ -377,6 +377,7 @@ def exchanges() -> dict[str, Exchange]:
                 "registration_id": registration,
                 "content": text["content"],
                 "guesses_remaining": 10,
+                "record_id": text["record_id"],
             },
         ),
         "EraSeen": Exchange(
