@@ -18,7 +18,11 @@ MESSAGES = {
     "account.replaced": "Your backup password or key was changed.",
     "account.deleted": "Your backup key was deleted.",
 }
-MOVED = "Your backup key has moved to our new vault."
+# Only the client says that the key has moved, and a thief of a token can say so too.
+MOVED = (
+    "Your backup key has moved to our new vault. If you have not just entered your backup password,"
+    " somebody else may have deleted it: check your backup."
+)
 
 
 def catch_up(reader: EventReader, users: dict[str, str], cursor_file: Path) -> None:
