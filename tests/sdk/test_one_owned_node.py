@@ -167,7 +167,7 @@ def test_a_witness_that_goes_on_to_answer_the_attempt_does_not_confirm_itself(
             return answer().but(era=vault.era + 1)
         if call.node == 1 and call.step == "attempt":
             return None if cause == "failover" else answer().but(ke2=bytes(320))
-        return answer()
+        return problem(404, "not-found") if call.step == "era" else answer()
 
     vault.interfere = interfere
     with pytest.raises(errors.Tampered, match="era"):
