@@ -105,7 +105,7 @@ def test_a_client_with_a_known_mistake_fails_its_scenario(row, listeners, monkey
     for edit in edits:
         client_mistakes.apply(monkeypatch, *edit)
     verdict = play(name, listeners)
-    assert verdict.result == "failed"
+    assert verdict.result == "failed", "\n".join(verdict.trace)
     assert says in verdict.mistake
 
 

@@ -5,6 +5,7 @@ from typing import Final
 from chaos.conformance.scenarios import (
     dishonest,
     honest,
+    order,
     passwords,
     restored,
     succession,
@@ -18,6 +19,7 @@ SCENARIOS: Final = (
     *unreliable.SCENARIOS,
     *tokens.SCENARIOS,
     *dishonest.SCENARIOS,
+    *order.SCENARIOS,
     *restored.SCENARIOS,
     *succession.SCENARIOS,
 )

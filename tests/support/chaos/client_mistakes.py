@@ -81,6 +81,12 @@ COMPARES_AT_ONE = (
     ("_registration._compare", "THRESHOLD_SEATS", "1"),
     ("_registration._confirm", "THRESHOLD_SEATS", "1"),
 )
+NO_CONTENT_CHECK = never("_registration._confirm", "each.value.content != new.content")
+OWN_WITNESS = (
+    ("_era_check.EraCheck.ask_ahead", "endpoint in self._questions", "self._questions"),
+    ("_era_check.EraCheck._applied", "answer.node != attempted.node", "True"),
+    ("_session.Checked.is_independent_of", "return known", "return True or known"),
+)
 LOST = (
     "vault",
     "start",
@@ -311,6 +317,49 @@ MISTAKES = [
         "2 new KE1",
         ("_password.other_form", "if nfd_guess or", "if True or"),
     ),
+    (
+        "witness-behind",
+        "`tampered`",
+        ("_era_check.EraCheck._applied", "return None", "return each"),
+    ),
+    (
+        "witness-old-nodes",
+        "/proof",
+        ("_era_check.EraCheck.confirm", "(yield from self._read(attempted))", "None"),
+    ),
+    (
+        "witness-away",
+        "`unavailable`",
+        ("_era_check.EraCheck.confirm", "session.state.attempt.disputed", "True"),
+    ),
+    (
+        "witness-falls-silent",
+        "/proof",
+        never("_era_check.EraCheck.confirm", "session.state.attempt.disputed"),
+    ),
+    (
+        "witness-falls-silent",
+        "/proof",
+        (
+            "_session.Session.begin",
+            "self.state = ",
+            (
+                "state = msgspec.structs.replace(state, attempt=state.attempt and"
+                " msgspec.structs.replace(state.attempt, disputed=msgspec.UNSET)); self.state = "
+            ),
+        ),
+    ),
+    ("witness-after-failover", "/proof", *OWN_WITNESS),
+    ("witness-after-verify", "/proof", *OWN_WITNESS),
+    ("witness-other-registration", "/proof", ("_era_check._agree", "theirs.reg", "ours.reg")),
+    ("overtaken-status", "PUT", ("_record.status_since", "record.era == era", "True")),
+    (
+        "content-of-one-node",
+        "/activation",
+        ("_registration._confirm", "len(shown)", "len(answers)"),
+    ),
+    ("content-after-put", "/activation", NO_CONTENT_CHECK),
+    ("content-after-activation", "expected `tampered`", NO_CONTENT_CHECK),
     ("rollback", "expected `rollback`", forgets("receipt")),
     ("other-suite", "POST", ("_session.Session.learn", "(SUITE, KSF)", "(SUITE, info.ksf)")),
     (
