@@ -24,8 +24,10 @@ from cluster.host import Host
 from cluster.membership.cluster_file import VERSION, ClusterFile
 from cluster.membership.restore_point import Restore
 from cluster.state_machine.commands import Barrier, encode_command
+from cluster.state_machine.record import Rules
 from cluster.state_machine.restore import guesses_after_restore
 from cluster.types import AttemptId, Era, NodeId, RegistrationId
+from node.api import records
 from node.api.context import CallContext
 from node.api.fields import decode_body
 from node.api.replica import Replica
@@ -346,6 +348,22 @@ class SimApi:
         request = SimRequest(self, node, done)
         self.world.machines[at].soon(self.latency_ns(), partial(request.begin, call))
         return request
+
+    def check_witnesses(self, record_id: RecordId) -> None:
+        """Ask every node for its applied era: none may name one that the log has not reached."""
+        absent = Rules(CLUSTER, self.cluster.limit, self.cluster.epoch).absent()
+        for worker, node in self._workers.items():
+            if not worker.slot.has(shard := shard_of(record_id, self.world.shards)):
+                continue
+            try:  # the handler never waits, so the run goes on as it would without this question
+                records.applied_era(node.context, caller_of(record_id)).send(None)
+            except Problem:
+                continue
+            except StopIteration as done:
+                self.invariants.check(worker)
+                agreed, _ = self.reference.records[shard].get(record_id, (None, b""))
+                if done.value.era > (agreed or absent).era:
+                    self._broken(f"future-era: node {worker.id} names era {done.value.era}")
 
     def share(self, node: SimNode, record_id: RecordId, era: Era, attempt: AttemptId) -> None:
         """Ask a node for its share, as a malicious peer can do at any time."""

@@ -334,8 +334,9 @@ class _Client:
         await self._guess(job, self._clients.new_attempt(job))
 
     async def login(self, job: Job, *, forged: bool = False) -> None:
-        """Send an attempt and its proof."""
+        """Ask the witnesses of the era, and send an attempt and its proof."""
         guess = self._clients.new_attempt(job)
+        self._clients.api.check_witnesses(self._account(job).record_id)
         reply = await self._guess(job, guess)
         if reply.ok:
             await self._until_answered(job, self._proof(job, guess, reply, forged=forged))
