@@ -54,12 +54,20 @@ class EraCheck:
         """By the endpoint whose answer they are meant to confirm."""
         self._ask_first: int | None = None
 
+    @property
+    def _disputed(self) -> bool:
+        attempt = self._session.state.attempt
+        return attempt is not None and bool(attempt.disputed)
+
     def ask_ahead(self, endpoint: int) -> Flow[None]:
         """Ask the nearest data center other than that of this endpoint, and do not wait.
 
-        If it is not known which one that is, all are asked, and the first answer counts.
+        If it is not known which one that is, all are asked, and the first answer counts. After a
+        difference nobody is: the fastest node may have lied, and must not decide a second time.
         """
         session = self._session
+        if self._disputed:
+            return
         # To confirm a registration, `seat_is_certain` may need the witness's table of nodes.
         if endpoint in self._questions or session.state.unconfirmed is not None:
             return
@@ -86,7 +94,7 @@ class EraCheck:
             yield from self._dispute()
             raise
         if witness is None:
-            if session.state.attempt is not None and session.state.attempt.disputed:
+            if self._disputed:
                 raise session.unavailable(
                     "has no second data center that confirms the era, after one has named another;"
                     " no proof was signed"
@@ -157,11 +165,14 @@ class EraCheck:
         if self._ask_first in others:
             others = [self._ask_first]
         endpoints = session.endpoints
-        if known := [i for i in others if None not in {endpoints[i].node, endpoints[i].seat}]:
-            chosen = known if asked else known[:1]
-            asked.update(chosen)
-            return Send(GET_RECORD, tuple(chosen))
-        return Send(GET_INFO, tuple(others)) if others else None
+        unknown = [i for i in others if None in {endpoints[i].node, endpoints[i].seat}]
+        known = [i for i in others if i not in unknown]
+        only_the_suspect = self._disputed and known == session.order[-1:]
+        if unknown and (not known or only_the_suspect):
+            return Send(GET_INFO, tuple(unknown))
+        chosen = known if asked else known[:1]
+        asked.update(chosen)
+        return Send(GET_RECORD, tuple(chosen)) if chosen else None
 
 
 def _others(

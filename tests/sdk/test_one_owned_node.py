@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import json
 from uuid import uuid4
 
@@ -187,6 +188,28 @@ def test_a_second_node_of_the_same_data_center_is_no_witness(vault, tmp_path):
     with pytest.raises(errors.Tampered, match="era"):
         Client(vault, tmp_path / "s").recover(b"right")
     assert proofs(vault) == []
+
+
+class NearNode2(Client):
+    """Of the requests that leave together, those to nodes 1 and 2 are answered first."""
+
+    def _send_all(self, send):
+        return super()._send_all(dataclasses.replace(send, endpoints=sorted(send.endpoints)))
+
+
+@pytest.mark.parametrize("pinned", [True, False])
+@pytest.mark.parametrize("old_nodes", [set(), {1, 2, 3, 4, 5}])
+def test_the_fastest_witness_cannot_keep_the_key_back_by_naming_a_later_era(
+    vault, tmp_path, pinned, old_nodes
+):
+    def interfere(call, answer):
+        reply = answer()
+        lies = call.node == 2 and call.step in {"era", "record"} and reply.status == 200
+        return reply.but(era=vault.era + 1) if lies else reply
+
+    vault.interfere, vault.old_nodes = interfere, old_nodes
+    assert NearNode2(vault, tmp_path / "s", pinned=pinned).recover(b"right") == KEY
+    assert len({c.body["ke1"] for c in vault.calls if c.step == "attempt"}) == 1
 
 
 def cut_off_after_one_read(vault, *, kill=False):

@@ -330,12 +330,12 @@ MISTAKES = [
     (
         "witness-away",
         "`unavailable`",
-        ("_era_check.EraCheck.confirm", "session.state.attempt.disputed", "True"),
+        ("_era_check.EraCheck.confirm", "self._disputed", "True"),
     ),
     (
         "witness-falls-silent",
         "/proof",
-        never("_era_check.EraCheck.confirm", "session.state.attempt.disputed"),
+        never("_era_check.EraCheck.confirm", "self._disputed"),
     ),
     (
         "witness-falls-silent",
