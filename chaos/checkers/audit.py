@@ -1,13 +1,13 @@
 """The audit trail tells what the clients saw: completely, in order, and the same on every node.
 
 A guess that was proven may be in a trail or not, depending on when its proof reached that node. So
-may a guess whose era and the next one were both ended by a proof.
+may the newest guesses that a proof has overtaken: one for each login that followed that proof.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections import defaultdict
+from collections import Counter, defaultdict
 from itertools import pairwise
 from typing import TYPE_CHECKING, Final
 
@@ -78,15 +78,24 @@ def _version(line: Line) -> int:
 
 
 def _wrong_guesses(operations: Sequence[Operation]) -> dict[int, Operation]:
-    """By record version: the acknowledged charges that no proof can have followed."""
+    """By record version: the acknowledged charges that no proof can have explained."""
     proofs = [each for each in operations if each.op == "prove" and not each.call.forged]
     proven, eras = {each.attempt_id for each in proofs}, {each.call.era for each in proofs}
-    return {
+    unproven = {
         each.receipt.version: each
         for each in operations
         if each.op == "attempt" and each.ok and each.charged == "yes" and each.receipt
-        if each.attempt_id not in proven and not {each.era, (each.era or 0) + 1} <= eras
+        if each.attempt_id not in proven
     }
+    wrong: dict[int, Operation] = {}
+    newer: Counter[int] = Counter()
+    for version in sorted(unproven, reverse=True):
+        era = unproven[version].era or 0
+        newer[era] += 1
+        # It takes the proof of its own era, and one more for itself and for each newer guess.
+        if not eras.issuperset(range(era, era + newer[era] + 1)):
+            wrong[version] = unproven[version]
+    return wrong
 
 
 def _sequence(lines: Sequence[Line], limit: int) -> Iterator[str]:

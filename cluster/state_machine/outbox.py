@@ -8,8 +8,8 @@ The vault cannot see that a guess is wrong, only that its proof does not come. S
 stored as a wrong guess and held back, and a proof that comes in time withdraws it.
 
 A proof also ends the era of the account's other guesses, so that they cannot be proven. They were
-wrong, or came from devices that will now log in again. So they stay held back, and the account's
-next proof withdraws them if it comes in time.
+wrong, or came from devices that will now log in again. So they stay held back. A device makes one
+guess in an era, so each later proof that comes in time withdraws only one guess of that era.
 """
 
 from __future__ import annotations
@@ -101,16 +101,25 @@ _decoder: Decoder[AccountEvent | Gap] = Decoder(AccountEvent | Gap)  # type: ign
 decode_event = _decoder.decode
 
 
+class _Overtaken(NamedTuple):
+    """The keys of the guesses whose era one proof has ended, oldest first."""
+
+    guesses: list[bytes]
+    recovered: bytes | None
+    """The event of that proof, if these guesses are the only reason for it."""
+
+
 @dataclass(slots=True)
 class _Open:
     """The keys of one record's events that a proof may yet withdraw."""
 
     guesses: dict[int | None, bytes] = field(default_factory=dict)
     """Of the present era, by the number of guesses that each left."""
-    overtaken: list[bytes] = field(default_factory=list)
-    """The guesses that the last proof has overtaken."""
-    recovered: bytes | None = None
-    """The event of that proof, if these guesses are the only reason for it."""
+    overtaken: list[_Overtaken] = field(default_factory=list)
+    """Of earlier eras."""
+
+    def all_guesses(self) -> list[bytes]:
+        return [*(key for era in self.overtaken for key in era.guesses), *self.guesses.values()]
 
 
 class Outbox:
@@ -167,20 +176,24 @@ class Outbox:
         """Withdraw what a proof explains; return whether it follows any other guess."""
         shard, index, number = place
         held, known = self._held[shard], self._open.pop(record_id, _Open())
-        self._withdraw_overtaken(shard, known)
+        eras = self._explain_one_guess_each(shard, known.overtaken)
         left = outcome.guesses_remaining - 1 - before.attempts.index(outcome.attempt_id)
         withdrawn = self._withdraw(shard, known.guesses.get(left))
         unexplained = sum(not is_made_up(each) for each in before.attempts) - withdrawn
         if overtaken := [key for key in known.guesses.values() if key in held]:
             own = outbox_key(shard, index, 2 * number) if len(overtaken) == unexplained else None
-            self._open[record_id] = _Open(overtaken=overtaken, recovered=own)
+            eras.append(_Overtaken(overtaken, own))
+        if eras:
+            self._open[record_id] = _Open(overtaken=eras)
         return unexplained > 0
 
     def note_snapshot(self, shard: int, after: int, index: int) -> None:
         """Add a gap. It includes the held charges, because their proofs may be in the snapshot."""
         for key, (record_id, _) in list(self._held[shard].items()):
             after = min(after, outbox_index(key) - 1)
-            self._withdraw_overtaken(shard, self._open.pop(record_id, _Open()))
+            eras = self._open.pop(record_id, _Open()).overtaken
+            while eras:
+                eras = self._explain_one_guess_each(shard, eras)
             self._withdraw(shard, key)
         self._add(Gap(shard, index, END_OF_ENTRY, after))
 
@@ -200,15 +213,14 @@ class Outbox:
             held[key] = event.record_id, self._ticks[event.shard] + PROOF_WAIT_TICKS
             self._open.setdefault(event.record_id, _Open()).guesses[event.guesses_remaining] = key
         elif known := self._open.pop(event.record_id, None):
-            for each in (*known.overtaken, *known.guesses.values()):
+            for each in known.all_guesses():
                 held.pop(each, None)
 
     def _let_oldest_go(self, shard: int) -> None:
         held = self._held[shard]
         record_id, _ = held.pop(next(iter(held)))
         known = self._open.setdefault(record_id, _Open())
-        known.recovered = None  # a guess that is reported needs it
-        if held.keys().isdisjoint((*known.overtaken, *known.guesses.values())):
+        if held.keys().isdisjoint(known.all_guesses()):
             del self._open[record_id]
 
     def _withdraw(self, shard: int, key: bytes | None) -> bool:
@@ -217,11 +229,12 @@ class Outbox:
         self._changed[key] = None
         return True
 
-    def _withdraw_overtaken(self, shard: int, known: _Open) -> None:
-        for key in known.overtaken:
-            self._withdraw(shard, key)
-        if known.recovered is not None:
-            self._changed[known.recovered] = None
+    def _explain_one_guess_each(self, shard: int, eras: list[_Overtaken]) -> list[_Overtaken]:
+        """Withdraw the newest guess of each era; return the eras that still have a held one."""
+        for guesses, recovered in eras:
+            if self._withdraw(shard, guesses.pop()) and not guesses and recovered is not None:
+                self._changed[recovered] = None
+        return [era for era in eras if era.guesses and era.guesses[-1] in self._held[shard]]
 
     def waiting(self) -> list[int]:
         """The shards in which a charge is held back."""

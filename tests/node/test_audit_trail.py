@@ -91,6 +91,15 @@ async def test_another_devices_login_does_not_hide_a_wrong_guess(world, node, ri
     assert not world.nodes[1].host._core.overlay.outbox._open
 
 
+async def test_a_second_login_explains_only_one_of_the_guesses_before_the_first(world, node):
+    apply(world, *map(USER.charge, range(3)), USER.prove(2))
+    apply(world, USER.charge(3, era=2), USER.prove(3, era=2))
+    world.run(3)
+    told = [(line.kind, line.guesses_remaining) for line in (await node.lines())[1:]]
+    assert told == [("wrong-guess", 2), ("recovered", 3)]
+    assert not world.nodes[1].host._core.overlay.outbox._open
+
+
 async def test_a_reported_guess_is_followed_by_recovered_when_two_devices_log_in(world, node):
     apply(world, USER.charge(0))
     world.run(2)
