@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import socket
 from contextlib import AsyncExitStack
 from uuid import UUID
 
 import aiohttp
 import pytest
+from aiohttp import web
 
 from node.listeners import Listeners
 from quorumvault import Denied
@@ -49,3 +51,20 @@ async def test_a_token_that_no_vault_takes_is_not_sent():
     assert len(await get_token("T" * 16_384)) == 16_384
     with pytest.raises(Denied, match="16385 bytes, and no vault takes over 16384"):
         await get_token("T" * 16_385)
+
+
+@pytest.mark.parametrize(("headers", "status"), [(128, 204), (129, 400)])
+async def test_the_client_listener_takes_as_many_headers_as_release_0_2_0(headers, status):
+    async def accept(_):
+        return web.Response(status=204)
+
+    bound = socket.create_server(("127.0.0.1", 0))
+    lines = ["GET / HTTP/1.1", "Host: node", *(f"X-{n}: y" for n in range(headers - 1)), "", ""]
+    async with AsyncExitStack() as closing:
+        await Listeners({"client": bound}, 8).listen(closing, "client", accept, None)
+        reader, writer = await asyncio.open_connection(*bound.getsockname())
+        writer.write("\r\n".join(lines).encode())
+        answer = await reader.readline()
+        writer.close()
+        await writer.wait_closed()
+    assert int(answer.split()[1]) == status
