@@ -253,8 +253,7 @@ class Transport:
                     total=timeout_s, sock_connect=CONNECT_TIMEOUT_S, ceil_threshold=math.inf
                 ),
             ) as response:
-                body = await _read(response)
-                return self._answer(endpoint, response, body)
+                return self._answer(endpoint, response, await _read(response))
         except aiohttp.ClientConnectorCertificateError as error:
             detail = f"its certificate was refused ({error.certificate_error})"
             return no_answer(detail, wrong_node=True)
@@ -271,9 +270,13 @@ class Transport:
         except (aiohttp.ClientError, OSError, ValueError) as error:
             return no_answer(f"connection lost ({type(error).__name__})", sent=True)
 
-    def _answer(self, endpoint: int, response: aiohttp.ClientResponse, body: bytes) -> Reply:
+    def _answer(self, endpoint: int, response: aiohttp.ClientResponse, body: bytes | None) -> Reply:
         holder = response.holder if isinstance(response, _Response) else None
         now = time.monotonic()
+        if body is None:
+            return NoAnswer(
+                endpoint, f"its answer has over {MAX_ANSWER_BYTES:,} bytes", now, sent=True
+            )
         if holder is None:
             return NoAnswer(endpoint, "no certificate was seen", now, sent=True)
         return Answer(
@@ -353,14 +356,14 @@ def _proxy_for(url: str) -> str | None:
     return proxy if "://" in proxy else f"http://{proxy}"
 
 
-async def _read(response: aiohttp.ClientResponse) -> bytes:
-    """The body, refused beyond MAX_ANSWER_BYTES."""
+async def _read(response: aiohttp.ClientResponse) -> bytes | None:
+    """The body; None if it is longer than MAX_ANSWER_BYTES."""
     body = bytearray()
     async for chunk in response.content.iter_any():
         body += chunk
         if len(body) > MAX_ANSWER_BYTES:
             response.close()
-            raise ValueError("the answer is too large")
+            return None
     return bytes(body)
 
 

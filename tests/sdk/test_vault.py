@@ -159,7 +159,7 @@ def test_an_endless_answer_is_cut_off(served, monkeypatch):
     served.bodies = dict.fromkeys(range(1, 6), b"x" * 1_000_000)
     with (
         open_vault(served, nodes=(1,)) as vault,
-        pytest.raises(errors.Unavailable, match="connection lost"),
+        pytest.raises(errors.Unavailable, match="its answer has over 65,536 bytes"),
     ):
         vault.status()
 
