@@ -270,11 +270,11 @@ services:
       - --storage.tsdb.retention.time=15d
       - --storage.tsdb.retention.size=2GB
       - --web.listen-address=0.0.0.0:9090
-      - --web.external-url=http://127.0.0.1:${QUORUMVAULT_PORTS:-1}9090/
+      - --web.external-url=http://127.0.0.1:${QUORUMVAULT_MONITORING_PORTS:-1}9090/
     volumes:
       - ./prometheus:/etc/prometheus:ro
       - prometheus:/data
-    ports: ["127.0.0.1:${QUORUMVAULT_PORTS:-1}9090:9090"]
+    ports: ["127.0.0.1:${QUORUMVAULT_MONITORING_PORTS:-1}9090:9090"]
     networks: [frankfurt, amsterdam, paris, dublin, stockholm, monitoring]
     healthcheck: {test: [CMD, answers, "9090"], interval: 10s, timeout: 3s}
 
@@ -288,13 +288,13 @@ services:
       - --config.file=/etc/alertmanager/alertmanager.yml
       - --storage.path=/data
       - --web.listen-address=0.0.0.0:9093
-      - --web.external-url=http://127.0.0.1:${QUORUMVAULT_PORTS:-1}9093/
+      - --web.external-url=http://127.0.0.1:${QUORUMVAULT_MONITORING_PORTS:-1}9093/
       - --cluster.listen-address=
     volumes:
       - ./alertmanager:/etc/alertmanager:ro
       - ${QUORUMVAULT_ALERTING_FOLDER:-/dev/null}:/run/alerting:ro
       - alertmanager:/data
-    ports: ["127.0.0.1:${QUORUMVAULT_PORTS:-1}9093:9093"]
+    ports: ["127.0.0.1:${QUORUMVAULT_MONITORING_PORTS:-1}9093:9093"]
     networks: [monitoring]
     healthcheck: {test: [CMD, answers, "9093"], interval: 10s, timeout: 3s}
 
@@ -315,7 +315,7 @@ services:
       - ./grafana/provisioning:/etc/grafana/provisioning:ro
       - ./grafana/dashboards:/etc/grafana/dashboards:ro
       - grafana:/var/lib/grafana
-    ports: ["127.0.0.1:${QUORUMVAULT_PORTS:-1}3000:3000"]
+    ports: ["127.0.0.1:${QUORUMVAULT_MONITORING_PORTS:-1}3000:3000"]
     networks: [monitoring]
 
 networks:

@@ -31,6 +31,7 @@ def to_variables(wanted: Settings) -> dict[str, str]:
     return {
         **{f"QUORUMVAULT_{key.upper()}": changed.get(key, "") for key in _UNCHANGED},
         **storage_variables(wanted.backup_url),
+        "QUORUMVAULT_MONITORING_PORTS": wanted.monitoring_ports if "ports" in changed else "",
         "QUORUMVAULT_WAN": changed.get("wan", ""),
         "QUORUMVAULT_RENEW_REPLICAS": "0" if wanted.renew == "no" else "",
         "COMPOSE_PROFILES": ",".join(profiles),

@@ -34,11 +34,16 @@ class Settings:
     ready_s: str = "120"
 
     @property
+    def monitoring_ports(self) -> str:
+        """The first digit of the monitoring's ports. It is never 6, because 69090 is no port."""
+        return min(self.ports, "5")
+
+    @property
     def monitors(self) -> dict[str, int]:
         """The monitoring services that publish a port, with that port."""
         ports = {"prometheus": 9090, "alertmanager": 9093} if self.monitoring == "yes" else {}
         ports |= {"grafana": 3000} if self.grafana == "yes" else {}
-        return {name: int(f"{self.ports}{port}") for name, port in ports.items()}
+        return {name: int(f"{self.monitoring_ports}{port}") for name, port in ports.items()}
 
     def node_ports(self, seat: int) -> list[int]:
         """The published client, admin and ops port."""

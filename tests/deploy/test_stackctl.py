@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from stackctl import StackError, env_file, folder
 from stackctl.health import next_to_restart
 from stackctl.rollout import entries
 from stackctl.settings import VARIABLES, Settings, check_change, chosen_seats, merge
+from tests.support import ROOT
 
 
 def test_a_setting_is_kept_until_it_is_changed(tmp_path):
@@ -133,3 +136,16 @@ def test_common_spellings_in_an_env_file_are_understood(tmp_path):
     path = tmp_path / ".env"
     path.write_bytes(b'\xef\xbb\xbfA=1\r\n#B=2\r\nexport C = "x y" # why\r\nD=3 # why\r\nE=\r\n')
     assert env_file.read(path) == {"A": "1", "C": "x y", "D": "3", "E": ""}
+
+
+@pytest.mark.parametrize("digit", "123456")
+def test_every_port_of_the_compose_file_is_valid(digit):
+    """Compose refuses the whole file for one invalid port, even in a profile that is off."""
+    wanted = Settings(ports=digit, grafana="yes")
+    variables = env_file.to_variables(wanted)
+    text = (ROOT / "deploy/docker-compose.yml").read_text()
+    published = re.findall(r'"127\.0\.0\.1:\$\{(\w+):-1\}(\d{4}):', text)
+    ports = {int((variables[name] or "1") + rest) for name, rest in published}
+    assert max(ports) <= 65535
+    nodes = {port for seat in range(1, 6) for port in wanted.node_ports(seat)}
+    assert ports == nodes | set(wanted.monitors.values())
