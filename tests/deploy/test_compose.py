@@ -2,8 +2,8 @@
 
 The tests share one stack and run in the order of its life: created and used with plain Compose,
 taken over by `make`, given a new node and authority, lost and restored twice, stopped, destroyed.
-Each leaves it healthy for the next. Only `make test-release` replaces, rotates and restores, and
-test_compose_release.py has the upgrades.
+Each leaves it healthy for the next. Only `make test-release` replaces, rotates, restores and moves
+to a new clone, and test_compose_release.py has the upgrades.
 """
 
 from __future__ import annotations
@@ -363,14 +363,21 @@ def unhealthy(container: str) -> bool:
     return health.returncode == 1 and health.stdout.startswith("[-] ")
 
 
-def test_stop_drains_and_up_in_a_new_clone_brings_everything_back(stack):
-    cluster = stack.connection["cluster_id"]
+def test_stop_drains_the_nodes_and_start_brings_the_keys_back(stack):
     told = stack.must("stop")
     assert "ended with" not in told
     for name in stack.containers:
         state = json.loads(docker("inspect", name))[0]["State"]
         assert (state["Status"], state["ExitCode"], state["OOMKilled"]) == ("exited", 0, False)
     refused_with_a_taken_port(stack)
+    stack.compose("start")
+    kept(stack)
+
+
+@pytest.mark.release
+def test_up_in_a_new_clone_brings_a_stopped_vault_back(stack):
+    cluster = stack.connection["cluster_id"]
+    stack.must("stop")
     shutil.rmtree(stack.deploy.parent)
     stack.deploy = stack.deploy.parent.with_name("new clone") / "deploy"
     stack.check_out()
