@@ -12,12 +12,11 @@ import pytest
 
 from chaos.conformance import contract
 from chaos.conformance.listeners import Listeners
-from chaos.conformance.scenarios import SCENARIOS, unreliable
+from chaos.conformance.scenarios import SCENARIOS
 from chaos.conformance.trial import Trial, ask_for_features
 from chaos.conformance.vault import HonestVault
 from cluster.transport.certificates import create_authority
 from quorumvault import Vault
-from quorumvault._transport import Transport
 from tests.support import ROOT
 from tests.support.chaos import client_mistakes
 from tests.support.sdk.client import Client
@@ -29,6 +28,10 @@ NEED_SOCKETS = re.compile(
     "status|other-opaque-key|(certificate|unsaved)-.*|token-renewal|oversized-answer"
     "|slow-(answer|body)|overtaken-status|password-no-nfd-guess"
 )
+PASS_NEEDS_REAL_TIME = ("slow-answer", "slow-body")
+"""These verdicts depend on durations, so they run at full length, and only before a release."""
+FAILURE_NEEDS_REAL_TIME = (*PASS_NEEDS_REAL_TIME, "overtaken-status")
+"""A read that comes late gets a true answer there, so load can only hide a mistake."""
 
 
 class Sdk:
@@ -62,16 +65,8 @@ def play(name, listeners, features=FEATURES):
     return Trial(BY_NAME[name], listeners, Sdk(), hazmat_identity_ksf=True).run(lambda: features)
 
 
-@pytest.fixture(autouse=True)
-def _slow_answers_in_a_tenth_of_the_time(request, monkeypatch):
-    send = Transport.send
-
-    def hasty(transport, endpoint, sent, timeout_s, headers):
-        return send(transport, endpoint, sent, timeout_s / (10 if sent.charges else 1), headers)
-
-    if re.search("slow-(answer|body)", request.node.name):
-        monkeypatch.setattr(unreliable, "SLOW_S", unreliable.SLOW_S / 10)
-        monkeypatch.setattr(Transport, "send", hasty)
+def case(name, value, for_release):
+    return pytest.param(value, id=name, marks=pytest.mark.release if name in for_release else ())
 
 
 def use_virtual_time(monkeypatch, listeners):
@@ -85,18 +80,22 @@ def use_virtual_time(monkeypatch, listeners):
     monkeypatch.setattr("quorumvault._account.Account.call", call)
     serve = HonestVault.serve
     monkeypatch.setattr(
-        HonestVault, "serve", lambda vault, *call: serve(vault, *call, f"Bearer {vault.tokens[0]}")
+        HonestVault,
+        "serve",
+        lambda vault, *call: serve(vault, *call, f"Bearer {vault.tokens[0]}"),
     )
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", BY_NAME)
+@pytest.mark.parametrize("name", [case(name, name, PASS_NEEDS_REAL_TIME) for name in BY_NAME])
 def test_the_sdk_passes(name, listeners):
     verdict = play(name, listeners)
     assert verdict.result == "passed", "\n".join([verdict.mistake, *verdict.trace])
 
 
-@pytest.mark.parametrize("row", client_mistakes.MISTAKES, ids=lambda row: row[0])
+@pytest.mark.parametrize(
+    "row", [case(row[0], row, FAILURE_NEEDS_REAL_TIME) for row in client_mistakes.MISTAKES]
+)
 def test_a_client_with_a_known_mistake_fails_its_scenario(row, listeners, monkeypatch):
     name, says, *edits = row
     if not NEED_SOCKETS.fullmatch(name):
