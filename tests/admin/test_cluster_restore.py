@@ -321,4 +321,4 @@ def test_a_shard_that_the_restore_would_make_too_large_causes_a_warning(lost, mo
     lost.backup()
     monkeypatch.setattr(choice, "MAX_SNAPSHOT_BYTES", 1400)  # the backup's file has 1,100 bytes
     (warning,) = lost.prepare()["warnings"]
-    assert warning.startswith("shard 0 grows")
+    assert warning.startswith("shard 0 may grow")
