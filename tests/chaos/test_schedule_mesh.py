@@ -65,7 +65,12 @@ def supported(stage, edges):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("mesh", "leader"), [(mesh, leader) for mesh in MESHES for leader in LEADERS[mesh]]
+    ("mesh", "leader"),
+    [
+        pytest.param(mesh, leader, marks=pytest.mark.release if place else ())
+        for mesh in MESHES
+        for place, leader in enumerate(LEADERS[mesh])
+    ],
 )
 def test_a_partly_connected_network_elects_a_stable_leader_in_bounded_time(mesh, leader):
     edges = MESHES[mesh]

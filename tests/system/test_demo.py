@@ -99,6 +99,7 @@ def phone(file):
     )
 
 
+@pytest.mark.release
 def test_a_killed_demo_continues_with_its_keys_counts_and_settings(tmp_path):
     root = tmp_path / "root"
     (root / "node-1").mkdir(parents=True)
