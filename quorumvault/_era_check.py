@@ -139,9 +139,14 @@ class EraCheck:
             yield from session.save("The guess was counted, and no proof was signed")
 
     def _read(self, attempted: Attempted) -> Flow[Witness | None]:
-        """The record at another data center. Refusals are ignored: they do not show the era."""
+        """The record at another data center. Refusals are ignored: they do not show the era.
+
+        A claim that the key was replaced ends the attempt, and costs its guess. So it counts only
+        if a further data center makes it too, or if none answers.
+        """
         session, receipt = self._session, self._session.state.receipt
         asked: set[int] = set()
+        claim: Witness | None = None
         for _ in range(ROUNDS):
             if (send := self._next(attempted, asked)) is None:
                 break
@@ -154,9 +159,14 @@ class EraCheck:
                     session.learn(answer)
                 else:
                     record = session.check(answer, RecordAnswer, None, receipt)
-                    if record.is_independent_of(attempted):
+                    if not all(record.is_independent_of(x) for x in (attempted, claim) if x):
+                        continue
+                    if claim is not None or not _was_replaced(attempted, record):
                         return record
-        return None
+                    claim = record
+                    session.ask_last(record.endpoint)
+                    yield from self._dispute()
+        return claim
 
     def _next(self, attempted: Attempted, asked: set[int]) -> Send | None:
         """Ask the earlier witness or the nearest known node, then the others, then unknown ones."""
@@ -192,6 +202,11 @@ def _others(
 def _agree(attempted: Attempted, witness: Witness) -> bool:
     ours, theirs = attempted.value, witness.value
     return (theirs.era, theirs.registration_id) == (ours.era, ours.registration_id)
+
+
+def _was_replaced(attempted: Attempted, witness: Witness) -> bool:
+    ours, theirs = attempted.value, witness.value
+    return bool(theirs.era > ours.era and theirs.registration_id != ours.registration_id)
 
 
 def _difference(session: Session, attempted: Attempted, witness: Witness) -> Exception:

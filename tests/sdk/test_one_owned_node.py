@@ -199,13 +199,14 @@ class NearNode2(Client):
 
 @pytest.mark.parametrize("pinned", [True, False])
 @pytest.mark.parametrize("old_nodes", [set(), {1, 2, 3, 4, 5}])
+@pytest.mark.parametrize("claim", [{}, {"registration_id": "A" * 43}], ids=["proved", "replaced"])
 def test_the_fastest_witness_cannot_keep_the_key_back_by_naming_a_later_era(
-    vault, tmp_path, pinned, old_nodes
+    vault, tmp_path, pinned, old_nodes, claim
 ):
     def interfere(call, answer):
         reply = answer()
         lies = call.node == 2 and call.step in {"era", "record"} and reply.status == 200
-        return reply.but(era=vault.era + 1) if lies else reply
+        return reply.but(era=vault.era + 1, **claim) if lies else reply
 
     vault.interfere, vault.old_nodes = interfere, old_nodes
     assert NearNode2(vault, tmp_path / "s", pinned=pinned).recover(b"right") == KEY
