@@ -35,6 +35,11 @@ def path(value: object, name: str) -> Path:
     return Path(written if os.path.lexists(written) else os.path.expanduser(written))  # noqa: PTH111 - never raises
 
 
+def folder(value: object, name: str) -> Path:
+    """As `path`. Empty text is the current folder, as `os.path.dirname` gives it."""
+    return path("." if value == "" else value, name)
+
+
 def several(value: object, name: str, convert: Callable[[object, str], T]) -> tuple[T, ...]:
     """The items of a collection; None has none, and a single text is one item, not its letters."""
     if isinstance(value, str | bytes | Mapping) or not isinstance(value, Iterable):

@@ -50,7 +50,9 @@ def _listener(given: object, name: str) -> Endpoint:
         found = msgspec.convert(fields, Endpoint, strict=False, from_attributes=True)
     except msgspec.ValidationError as error:
         raise TypeError(f"{name} must be a URL or have the fields of Endpoint: {error}") from None
-    url = re.sub(r"(?<!/)/v1(/.*)?$", "", parse_url(found.url, name))  # the requests add it
+    url = re.sub(
+        r"(?<!/)/v1(/(vault|record|attempts|registrations)?)?$", "", parse_url(found.url, name)
+    )  # the requests add it
     return dataclasses.replace(found, url=url)
 
 

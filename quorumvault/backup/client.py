@@ -89,7 +89,7 @@ class Backup:
         if vault is not None and not callable(vault):
             raise _arguments.wrong_type(vault, "vault", "a function from a state file to a Vault")
         storage = None if storage is None else _arguments.text(storage, "storage")
-        profile = DeviceProfile(_arguments.path(device, "device"))
+        profile = DeviceProfile(_arguments.folder(device, "device"))
         place = ProfileStorage(profile, storage, storage_options)
         store = FileKeyStore(profile.folder) if key_store is None else key_store
         lazy_vault = LazyVault(vault, profile.vault_file, profile.forget_unused_vault)
@@ -569,7 +569,7 @@ class Backup:
 
         """
         options = RestoreOptions(
-            _arguments.path(target, "target"),
+            _arguments.folder(target, "target"),
             _arguments.several(only, "only", _arguments.text),
             _arguments.flag(missing, "missing"),
             _selector(generation, at, device),

@@ -49,9 +49,10 @@ class CreateOptions:
             exclude=_arguments.several(self.exclude, "exclude", _arguments.text),
             skip_unreadable=_arguments.flag(self.skip_unreadable, "skip_unreadable"),
             keep_days=_arguments.whole(self.keep_days, "keep_days"),
-            drop=_arguments.several(self.drop, "drop", _arguments.path),
+            # Not expanded: `~` may be the name of a folder in the backup.
+            drop=_arguments.several(self.drop, "drop", _arguments.text),
             new_disk=_arguments.flag(self.new_disk, "new_disk"),
-            check=Check(self.check),
+            check=Check(self.check or Check.NEW),
         )
 
 
