@@ -153,7 +153,7 @@ class Outbox:
         match outcome:
             case ChargeOutcome():
                 kind, remaining = "wrong-guess", outcome.guesses_remaining
-            case ProveOutcome():
+            case ProveOutcome() if outcome.attempt_id in before.attempts:
                 if not self._note_proof(place, command.record_id, before, outcome):
                     return
                 kind, remaining = "recovered", outcome.guesses_remaining
