@@ -164,6 +164,8 @@ class EraCheck:
                     if claim is not None or not _was_replaced(attempted, record):
                         return record
                     claim = record
+                    # This answer has cancelled the slower requests, so those nodes are asked again.
+                    asked -= set(send.endpoints) - {each.endpoint for each in replies}
                     session.ask_last(record.endpoint)
                     yield from self._dispute()
         return claim

@@ -213,6 +213,19 @@ def test_the_fastest_witness_cannot_keep_the_key_back_by_naming_a_later_era(
     assert len({c.body["ke1"] for c in vault.calls if c.step == "attempt"}) == 1
 
 
+def test_witnesses_that_were_slower_than_a_false_claim_are_asked_again(vault, tmp_path):
+    def interfere(call, answer):
+        reply = answer()
+        if call.step == "record" and call.node == 2:
+            return dataclasses.replace(reply, status=503)
+        if call.step == "record" and call.node == 3:
+            return reply.but(era=vault.era + 1, registration_id="A" * 43)
+        return reply
+
+    vault.interfere, vault.old_nodes = interfere, {1, 2, 3, 4, 5}
+    assert NearNode2(vault, tmp_path / "s", pinned=True).recover(b"right") == KEY
+
+
 def cut_off_after_one_read(vault, *, kill=False):
     """Node 1 names a future era, and the others are silent once one of them has named the era."""
 
