@@ -11,7 +11,7 @@ import hashlib
 import re
 import time
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Annotated, Final, NamedTuple
+from typing import TYPE_CHECKING, Annotated, Final, NamedTuple, TypedDict
 from uuid import UUID  # noqa: TC003 - msgspec reads the annotations
 
 import msgspec
@@ -62,6 +62,14 @@ class TenantSigner(Struct, frozen=True):
     kid: str | None = None
 
 
+class VaultSettings(TypedDict, total=False):
+    """The arguments that every client of a vault takes from the connection file."""
+
+    cluster_id: UUID
+    opaque_public_key: bytes | None
+    nfd_guess: bool
+
+
 class Connection(Struct, frozen=True):
     """The fields of the connection file that a client uses."""
 
@@ -78,6 +86,14 @@ class Connection(Struct, frozen=True):
         return tuple(
             Endpoint(parse_url(e.url, f"endpoints[{n}].url"), node=e.node, seat=e.seat, dc=e.dc)
             for n, e in enumerate(self.endpoints)
+        )
+
+    def settings(self) -> VaultSettings:
+        """The keyword arguments for `Vault`, `AsyncVault` and `PreviousVault`."""
+        return VaultSettings(
+            cluster_id=self.cluster_id,
+            opaque_public_key=self.opaque_public_key,
+            nfd_guess=self.nfd_guess,
         )
 
 
@@ -180,8 +196,7 @@ class ConnectionFile:
         vault_map: VaultMap | None,
     ) -> None:
         self.cluster_id = connection.cluster_id
-        self.nfd_guess = connection.nfd_guess
-        self.opaque_public_key = connection.opaque_public_key
+        self.settings = connection.settings()
         self.issuer = tenant.iss
         self._tenant = tenant
         self.ca_file = folder / connection.ca_file
@@ -216,14 +231,7 @@ class ConnectionFile:
         if not isinstance(old, ConnectionFile):
             return old
         token = SignedToken(old, account)
-        return PreviousVault(
-            old.endpoints,
-            ca_file=old.ca_file,
-            token=token,
-            cluster_id=old.cluster_id,
-            opaque_public_key=old.opaque_public_key,
-            nfd_guess=old.nfd_guess,
-        )
+        return PreviousVault(old.endpoints, ca_file=old.ca_file, token=token, **old.settings)
 
 
 @dataclass(frozen=True, slots=True)

@@ -194,12 +194,10 @@ class AsyncVault:
             ca_file=file.ca_file,
             token=SignedToken(file, account),
             state_file=state_file,
-            cluster_id=file.cluster_id,
-            opaque_public_key=file.opaque_public_key,
             previous=file.previous_for(account),
-            nfd_guess=file.nfd_guess,
             timeout_s=timeout_s,
             hazmat_identity_ksf=hazmat_identity_ksf,
+            **file.settings,
         )
 
     def for_account(
@@ -222,12 +220,7 @@ class AsyncVault:
             token, previous_token = SignedToken(file, account), _token_of(previous)
             if file not in self._pools:
                 pool = self._connect(
-                    file.endpoints,
-                    file.ca_file,
-                    file.cluster_id,
-                    file.opaque_public_key,
-                    previous,
-                    nfd_guess=file.nfd_guess,
+                    file.endpoints, file.ca_file, previous=previous, **file.settings
                 )
                 self._pools.setdefault(file, pool)  # another thread may have been faster
         elif account is not None or token is None:
@@ -421,12 +414,10 @@ class Vault:
             ca_file=file.ca_file,
             token=SignedToken(file, account),
             state_file=state_file,
-            cluster_id=file.cluster_id,
-            opaque_public_key=file.opaque_public_key,
             previous=file.previous_for(account),
-            nfd_guess=file.nfd_guess,
             timeout_s=timeout_s,
             hazmat_identity_ksf=hazmat_identity_ksf,
+            **file.settings,
         )
 
     def for_account(

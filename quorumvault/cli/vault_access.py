@@ -20,11 +20,11 @@ from quorumvault_engines.inputs.values import parse_url
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
-    from uuid import UUID
 
     from quorumvault import Endpoint, PreviousVault, RetiredVault
     from quorumvault._token import Token
     from quorumvault.cli.options import VaultOptions
+    from quorumvault.connection import VaultSettings
     from quorumvault.vault import Vault
 
 
@@ -37,11 +37,9 @@ class VaultAccess:
     ca: Path
     token: Token = field(repr=False)
     timeout_s: float
-    cluster_id: UUID | None = None
+    settings: VaultSettings
     previous: PreviousVault | RetiredVault | None = None
     previous_state: Path | None = None
-    nfd_guess: bool = True
-    opaque_public_key: bytes | None = None
 
     def open_vault(self, state: Path) -> Vault:
         """The client; the default state file continues that of the previous vault."""
@@ -55,11 +53,9 @@ class VaultAccess:
             ca_file=self.ca,
             token=self.token,
             state_file=state,
-            cluster_id=self.cluster_id,
-            opaque_public_key=self.opaque_public_key,
             previous=self.previous,
             timeout_s=self.timeout_s,
-            nfd_guess=self.nfd_guess,
+            **self.settings,
         )
 
 
@@ -107,11 +103,9 @@ def _by_connection(options: VaultOptions, path: Path, account: str) -> VaultAcce
         loaded.ca_file,
         connection.SignedToken(loaded, account),
         options.timeout,
-        loaded.cluster_id,
+        loaded.settings,
         loaded.previous_for(account),
         old_state,
-        loaded.nfd_guess,
-        loaded.opaque_public_key,
     )
 
 
@@ -126,22 +120,14 @@ def _by_tokens(options: VaultOptions, path: Path, token_file: Path) -> VaultAcce
     current, old = vaults.vaults(claims.sub)
     ca, vault = current.authority(), current.connection
     state = _default_state(ca, claims.iss, claims.sub)
-    access = VaultAccess(state, vault.listeners(), ca, token, options.timeout, vault.cluster_id)
-    access = replace(access, nfd_guess=vault.nfd_guess, opaque_public_key=vault.opaque_public_key)
+    access = VaultAccess(state, vault.listeners(), ca, token, options.timeout, vault.settings())
     if not isinstance(old, connection.Located):
         return replace(access, previous=old)
     if options.previous_token_file is None:
         raise typer.BadParameter(f"{path} names two vaults: give --previous-token-file too")
     ca, vault = old.authority(), old.connection
     token, state = _token_and_state(ca, options.previous_token_file, "--previous-token-file")
-    previous = PreviousVault(
-        vault.listeners(),
-        ca_file=ca,
-        token=token,
-        cluster_id=vault.cluster_id,
-        opaque_public_key=vault.opaque_public_key,
-        nfd_guess=vault.nfd_guess,
-    )
+    previous = PreviousVault(vault.listeners(), ca_file=ca, token=token, **vault.settings())
     return replace(access, previous=previous, previous_state=state)
 
 
@@ -155,7 +141,7 @@ def _by_endpoints(
     endpoints = [parse_url(each, f"--endpoint {each!r}") for each in endpoints]
     check_authority(ca, "--ca")
     token, state = _token_and_state(ca, token_file, "--token-file")
-    return VaultAccess(state, endpoints, ca, token, options.timeout)
+    return VaultAccess(state, endpoints, ca, token, options.timeout, settings={})
 
 
 def _token_and_state(ca: Path, token_file: Path, option: str) -> tuple[str, Path]:

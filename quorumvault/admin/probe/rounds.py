@@ -143,10 +143,9 @@ class Probe:
             ca_file=self.connection.ca_file,
             token=lambda: self.connection.token(self.account),
             state_file=None,
-            cluster_id=self.connection.cluster_id,
-            opaque_public_key=self.connection.opaque_public_key,
             timeout_s=timeout_s or self._timeout_s,
             hazmat_identity_ksf=True,  # Skip Argon2id, so that only the vault is timed.
+            **self.connection.settings,
         )
 
     async def run_until_signal(self, rounds: Awaitable[None], report: Callable[[str], None]) -> int:
