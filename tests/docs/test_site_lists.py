@@ -21,3 +21,15 @@ from tests.support.docs.lists import indent_lists
 )
 def test_the_content_of_an_item_is_indented_by_four_spaces(written, for_mkdocs):
     assert indent_lists(written) == for_mkdocs
+
+
+@pytest.mark.parametrize(
+    ("written", "for_mkdocs"),
+    [
+        ("1. It is\n   0. Stop.\n2. b\n", "1. It is 0. Stop.\n2. b\n"),
+        ("The code is\n70. Stop.\n", "The code is 70. Stop.\n"),
+        ("1. a\n   1. b\n   2. c\n", "1. a\n    1. b\n    2. c\n"),
+    ],
+)
+def test_a_number_that_ends_a_sentence_begins_no_list(written, for_mkdocs):
+    assert indent_lists(written) == for_mkdocs

@@ -27,6 +27,9 @@ def indent_lists(text: str) -> str:
             continue
         mark = FENCE.match(line)
         item = None if fence else ITEM.match(words)
+        if item and lines and lines[-1] and _continues_a_sentence(item, indent, columns):
+            lines[-1] += f" {words}"
+            continue
         depth = len(columns)
         if not fence and (item or mark or not (lines and lines[-1])):
             columns = [column for column in columns if column <= indent]
@@ -39,3 +42,9 @@ def indent_lists(text: str) -> str:
         if mark and (not fence or words.startswith(fence)):
             fence, had_block = "" if fence else mark[1], True
     return "\n".join(lines) + "\n"
+
+
+def _continues_a_sentence(item: re.Match[str], indent: int, columns: list[int]) -> bool:
+    """On GitHub, a numbered list can interrupt a paragraph only if it begins with 1."""
+    begins_a_list = not columns or indent >= columns[-1]
+    return begins_a_list and item[0][0].isdigit() and not item[0].startswith("1.")
