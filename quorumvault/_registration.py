@@ -104,7 +104,7 @@ class Registered:
         confirmed: whether three data centers hold exactly what this client sent, and at least four
             gave shares when the registration started.
         doubts: sentences that say why the registration is not confirmed. To confirm it, recover the
-            key once through other data centers.
+            key once on this device, when all data centers are back.
 
     """
 

@@ -77,8 +77,8 @@ class Secured:
     Attributes:
         mode: by password or by digits.
         warning: tells the user that losing both device and password (or digits) loses the backup.
-        doubts: sentences that say why the registration is not confirmed. Recovering the key once,
-            on any device, confirms it.
+        doubts: sentences that say why the registration is not confirmed. To confirm it, recover the
+            key once on this device, when all data centers are back.
         others: True if this device uses digits, but another device has stored a key (perhaps the
             same one) in the vault. That registration's password still works.
 
