@@ -109,6 +109,10 @@ fn check_entries(message: &Message) -> Result<(), String> {
     let mut previous = (message.index, message.log_term);
     for entry in &message.entries {
         check_follows(previous, entry)?;
+        if entry.term == 0 {
+            // For the same reason, raft-rs would assume that the log already has this entry.
+            return Err(format!("entry {} has no term", entry.index));
+        }
         previous = (entry.index, entry.term);
     }
     if previous.1 > message.term {
