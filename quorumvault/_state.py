@@ -187,9 +187,12 @@ def _decode_state(text: bytes) -> State:
     def with_dispute(state: State, fields: dict[str, Any]) -> State:
         if state.previous:
             state = replace(state, previous=with_dispute(state.previous, fields["previous"]))
-        if state.attempt and state.receipt and fields["receipt"].get(_DISPUTED):
-            return replace(state, attempt=replace(state.attempt, disputed=True))
-        return state
+        if state.attempt is None:
+            return state
+        disputed = state.attempt.disputed or (state.receipt and fields["receipt"].get(_DISPUTED))
+        if disputed and state.receipt is None:
+            raise ValueError("a disputed attempt has no receipt")
+        return replace(state, attempt=replace(state.attempt, disputed=bool(disputed) or UNSET))
 
     return with_dispute(decode(State, text), decode(dict[str, Any], text))
 
