@@ -25,6 +25,7 @@ from quorumvault_engines.api import Bytes32, decode_binary
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.files import folder_of, place, read_json
 from quorumvault_engines.inputs.values import parse_url
+from quorumvault_engines.text import printable
 
 if TYPE_CHECKING:
     from os import PathLike
@@ -327,7 +328,8 @@ def _decode(path: Path) -> Connection | Succession | Ranges:
     except InputError as error:
         raise ConnectionFileError(str(error)) from error
     except ValueError as error:
-        raise ConnectionFileError(f"the connection file {path} is malformed: {error}") from error
+        cause = printable(str(error))
+        raise ConnectionFileError(f"the connection file {path} is malformed: {cause}") from error
 
 
 def _with_key(

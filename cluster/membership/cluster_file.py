@@ -31,6 +31,7 @@ from quorumvault_engines.durable_file import replace_file
 from quorumvault_engines.encoding import b64u_decode
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.files import decode_text, parse_json, read_bytes
+from quorumvault_engines.text import printable
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -378,7 +379,7 @@ def parse(data: bytes, source: str = "cluster.json") -> ClusterFile:
     """
 
     def refuse(what: str) -> NoReturn:
-        raise ClusterFileError(f"cluster file {source}: {what}: {NEXT_STEP}")
+        raise ClusterFileError(f"cluster file {source}: {printable(what)}: {NEXT_STEP}")
 
     name = f"cluster file {source}"
     try:

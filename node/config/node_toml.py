@@ -28,6 +28,7 @@ from node.config.tenants import Tenant, TenantTable, check_level, resolve_tenant
 from node.hardening import MIN_CLIENTS
 from quorumvault_engines.inputs.files import read_toml
 from quorumvault_engines.inputs.values import parse_address
+from quorumvault_engines.text import printable
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -199,7 +200,8 @@ def resolve(path: Path, raw: dict[str, Any], environment: Mapping[str, str]) -> 
     try:
         parsed = msgspec.convert(raw, _File)
     except msgspec.ValidationError as error:
-        raise ConfigError(f"configuration {path}: {error}; correct that key") from None
+        cause = printable(str(error))
+        raise ConfigError(f"configuration {path}: {cause}; correct that key") from None
     for section in ("", "hsm", "listen", "peers", "clients"):
         for key, value in (raw.get(section, {}) if section else raw).items():
             try:

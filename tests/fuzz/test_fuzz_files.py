@@ -21,6 +21,7 @@ from hsm.key_names import KEY_BYTES, held_names
 from hsm.package import Header, close_package, open_package, read_header
 from node.config import node_toml
 from quorumvault import _state, connection
+from quorumvault.admin.deploy import inventory
 from quorumvault_engines import api
 from tests.support.cluster.cluster_files import VALID_DOCUMENT
 from tests.support.fuzz.fuzz_kit import decoded, foreign_json, fuzz, judged, spoiled, twisted, valid
@@ -211,6 +212,26 @@ def test_a_state_file_is_refused_without_quoting_it_or_saved_as_it_was_read(fold
     if state is not None:
         file.save(state)
         assert file.load() == state
+
+
+ODD_KEY = "a\n\x1b[2Jb"
+
+
+@pytest.mark.parametrize(
+    ("load", "content"),
+    [
+        (cluster_file.load, json.dumps(VALID_DOCUMENT | {ODD_KEY: 1}).encode()),
+        (lambda path: node_toml.load(path, {}), toml_file(NODE | {ODD_KEY: 1})),
+        (connection.load, json.dumps({"current": "a.json", ODD_KEY: 1}).encode()),
+        (inventory.load, toml_file({ODD_KEY: 1})),
+    ],
+    ids=["cluster file", "node.toml", "connection file", "inventory"],
+)
+def test_an_unknown_key_is_quoted_without_its_control_characters(tmp_path, load, content):
+    (tmp_path / "file").write_bytes(content)
+    with pytest.raises(Exception, match=r"a\?\?\[2Jb") as refusal:
+        load(tmp_path / "file")
+    assert str(refusal.value).isprintable()
 
 
 # ------------------------------------------------------------------ seat packages

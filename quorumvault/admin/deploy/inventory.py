@@ -13,6 +13,7 @@ from cluster.membership.cluster_file import ClusterFile, NodeEntry, split_addres
 from quorumvault.admin import directory as cluster_directory
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.files import read_bytes, read_text, read_toml
+from quorumvault_engines.text import printable
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -88,7 +89,7 @@ def load(path: Path) -> Inventory:
     try:
         file = msgspec.convert(read_toml(path, "inventory"), _File)
     except msgspec.ValidationError as error:
-        raise InputError(f"inventory {path}: {error}; correct that key") from None
+        raise InputError(f"inventory {path}: {printable(str(error))}; correct that key") from None
     base = path.parent
     cluster = cluster_directory.load(base / file.cluster)
     entries = {int(entry.seat): entry for entry in cluster.nodes}
