@@ -24,6 +24,7 @@ from cluster.next_step import replace_node
 from cluster.storage.layout import STORE_NAME
 from cluster.storage.snapshot_dir import SnapshotDirectory
 from quorumvault_engines.durable_file import replace_file
+from quorumvault_engines.text import printable
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -169,7 +170,7 @@ def _check_identity(path: Path, wanted: DirectoryIdentity) -> None:
         found = msgspec.json.decode(data, type=DirectoryIdentity)
     except msgspec.DecodeError as error:
         raise DataDirForeignError(
-            f"{file} is damaged or was written by another program ({error}): "
+            f"{file} is damaged or was written by another program ({printable(str(error))}): "
             f"keep the directory for inspection and {replace_node(wanted.node_id)}",
         ) from error
     if found.format not in FORMATS:

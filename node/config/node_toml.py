@@ -263,7 +263,7 @@ def _check(section: str, key: str, value: Any) -> None:
     if section == "peers":
         digits = key.isascii() and key.isdigit() and len(key) <= MAX_ID_DIGITS
         if not (digits and str(int(key)) == key):
-            raise ValueError(f"peers.{key[:40]} must be a node id")
+            raise ValueError(f"peers.{printable(key[:40])} must be a node id")
     if section in ("listen", "peers"):
         _check_address(f"{section}.{key}", value)
     elif key == "self_check_address" and value:

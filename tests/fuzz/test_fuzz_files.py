@@ -16,6 +16,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.membership import cluster_file
+from cluster.storage import data_dir
 from hsm.errors import PackageBroken, WordsWrong
 from hsm.key_names import KEY_BYTES, held_names
 from hsm.package import Header, close_package, open_package, read_header
@@ -217,15 +218,23 @@ def test_a_state_file_is_refused_without_quoting_it_or_saved_as_it_was_read(fold
 ODD_KEY = "a\n\x1b[2Jb"
 
 
+def _open_as_identity(path: Path) -> None:
+    path.rename(path.with_name(data_dir.IDENTITY_NAME))
+    wanted = data_dir.DirectoryIdentity(1, UUID(VALID_DOCUMENT["cluster_id"]), 1)
+    data_dir._check_identity(path.parent, wanted)
+
+
 @pytest.mark.parametrize(
     ("load", "content"),
     [
         (cluster_file.load, json.dumps(VALID_DOCUMENT | {ODD_KEY: 1}).encode()),
         (lambda path: node_toml.load(path, {}), toml_file(NODE | {ODD_KEY: 1})),
+        (lambda path: node_toml.load(path, {}), toml_file(NODE | {"peers": {ODD_KEY: "a:1"}})),
+        (_open_as_identity, json.dumps({ODD_KEY: 1}).encode()),
         (connection.load, json.dumps({"current": "a.json", ODD_KEY: 1}).encode()),
         (inventory.load, toml_file({ODD_KEY: 1})),
     ],
-    ids=["cluster file", "node.toml", "connection file", "inventory"],
+    ids=["cluster file", "node.toml", "peers", "identity", "connection file", "inventory"],
 )
 def test_an_unknown_key_is_quoted_without_its_control_characters(tmp_path, load, content):
     (tmp_path / "file").write_bytes(content)
