@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import functools
-import os
 import threading
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 import pytest
-from playwright.sync_api import sync_playwright
 
+from tests.support.browser import chromium
 from tests.support.system.harness import vault5
 from tests.support.system.membership import until_linked
 
@@ -21,8 +20,6 @@ if TYPE_CHECKING:
     from playwright.sync_api import Browser
 
     from tests.support.system.harness import Vault5
-
-CHROMIUM = Path("/usr/bin/chromium")
 
 
 class Site(NamedTuple):
@@ -57,13 +54,7 @@ def vault(tmp_path_factory: pytest.TempPathFactory, site: Site) -> Iterator[Vaul
 
 
 @pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
-    """Chromium. While it is open, Playwright runs an event loop in this thread."""
-    if not CHROMIUM.exists():
-        pytest.fail(f"{CHROMIUM} is missing: run deploy/system-packages.sh --test-all")
-    arguments = ["--no-sandbox"] if os.geteuid() == 0 else []
-    with (
-        sync_playwright() as playwright,
-        playwright.chromium.launch(executable_path=CHROMIUM, args=arguments) as running,
-    ):
+def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
+    """Chromium, which is closed after the last test of the module."""
+    with chromium(tmp_path_factory.mktemp("browser")) as running:
         yield running

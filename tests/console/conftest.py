@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import os
 import threading
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
-from playwright.sync_api import sync_playwright
 
+from tests.support.browser import chromium
 from tests.support.console.console_page import ConsolePage
 from tests.support.system.accounts import Account
 from tests.support.system.harness import vault5
@@ -22,7 +21,6 @@ if TYPE_CHECKING:
 
     from tests.support.system.harness import Vault5
 
-CHROMIUM = Path("/usr/bin/chromium")
 SERVING_NODE = 1
 """The node whose console is open; no test stops it."""
 PAUSE_S = 0.5
@@ -59,18 +57,9 @@ class _Client:
 
 
 @pytest.fixture(scope="package")
-def browser() -> Iterator[Browser]:
-    """Chromium, which is closed after the last test of this package.
-
-    Playwright keeps an event loop running in this thread, so later tests could not run their own.
-    """
-    if not CHROMIUM.exists():
-        pytest.fail(f"{CHROMIUM} is missing: run deploy/system-packages.sh --test-all")
-    arguments = ["--no-sandbox"] if os.geteuid() == 0 else []
-    with (
-        sync_playwright() as playwright,
-        playwright.chromium.launch(executable_path=CHROMIUM, args=arguments) as running,
-    ):
+def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
+    """Chromium, which is closed after the last test of this package."""
+    with chromium(tmp_path_factory.mktemp("browser")) as running:
         yield running
 
 

@@ -8,7 +8,7 @@ from copy import deepcopy
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from playwright.sync_api import Error, expect
+from playwright.sync_api import expect
 
 from tests.support import ROOT
 from tests.support.waiting import wait_until
@@ -19,8 +19,6 @@ if TYPE_CHECKING:
     from playwright.sync_api import Browser, ConsoleMessage, Page, Request, Route
 
 POLL_MS = 2000
-NETWORK_CHANGED = "ERR_NETWORK_CHANGED"
-TRIES = 5
 IMAGES = ROOT / "docs" / "images"
 WRITES_DOCS = os.environ.get("QUORUMVAULT_WRITE_DOCS") == "1"
 MAX_IMAGE_BYTES = 200 * 1024
@@ -58,9 +56,8 @@ class ConsolePage:
     def __init__(self, page: Page, origin: str) -> None:
         self.page = page
         self.origin = origin
-        self.allowed_messages = [NETWORK_CHANGED]
-        """Parts of browser messages that a test causes, or the machine: when its networks change,
-        the browser drops requests and the page repeats them."""
+        self.allowed_messages: list[str] = []
+        """Parts of browser messages that a test causes on purpose."""
         self._messages: list[str] = []
         self._requests: list[str] = []
         page.on("console", self._on_console)
@@ -84,25 +81,12 @@ class ConsolePage:
             context.close()
 
     def open(self) -> None:
-        self._go()
+        self.page.goto(f"{self.origin}/")  # redirects to the console
         try:
             expect(self.page.locator("#nodes tbody tr")).to_have_count(5)
         except AssertionError as error:
             error.add_note(f"messages: {self._messages}; requests: {self._requests}")
             raise
-
-    def _go(self) -> None:
-        for _ in range(TRIES):
-            try:
-                self.page.goto(f"{self.origin}/")  # redirects to the console
-            except Error as error:
-                if NETWORK_CHANGED not in error.message:
-                    raise
-                # The browser's error page is still loading and would interrupt the next try.
-                self.page.wait_for_url("chrome-error://**", wait_until="commit")
-            else:
-                return
-        raise AssertionError(f"this machine's networks changed at each of {TRIES} tries")
 
     def _on_console(self, message: ConsoleMessage) -> None:
         self._messages.append(f"{message.type}: {message.text}")
