@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import logging
 import uuid
 
 import pytest
@@ -15,6 +16,7 @@ from quorumvault import Vault
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
+log = logging.getLogger(__name__)
 
 PAGE = """<!doctype html>
 <meta http-equiv="Content-Security-Policy" content="script-src 'self' 'wasm-unsafe-eval'">
@@ -47,6 +49,9 @@ def url(site):
 def page(browser, url):
     """A new device. It accepts the nodes' certificates, as if they were public ones."""
     with browser.new_context(ignore_https_errors=True) as context:
+        # A page opens even if its modules fail to load. The log of a failed test shows the cause.
+        context.on("console", lambda message: log.warning("%s %s", message.text, message.location))
+        context.on("weberror", lambda event: log.warning("%s", event.error))
         page = context.new_page()
         page.goto(url)
         yield page

@@ -6,6 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.waiting import wait_until
+
 pytestmark = pytest.mark.slow
 
 
@@ -15,15 +17,18 @@ def open_files(pid):
             yield str(descriptor.readlink())
 
 
-def test_the_browser_does_not_subscribe_to_changes_of_the_machines_networks(browser):
-    with browser.new_page():
-        processes = browser.new_browser_cdp_session().send("SystemInfo.getProcessInfo")
-        (main,) = (each["id"] for each in processes["processInfo"] if each["type"] == "browser")
-        files = set(open_files(main))
-        header, *rows = map(str.split, Path("/proc/net/netlink").read_text().splitlines())
-    groups = {
+def routing_groups(pid):
+    """The multicast groups of each routing socket of the process, as bit masks."""
+    files = set(open_files(pid))
+    header, *rows = map(str.split, Path("/proc/net/netlink").read_text().splitlines())
+    return {
         int(each["Groups"], 16)
         for each in (dict(zip(header, row, strict=True)) for row in rows)
         if int(each["Eth"]) == socket.NETLINK_ROUTE and f"socket:[{each['Inode']}]" in files
     }
-    assert groups == {0}
+
+
+def test_the_browser_does_not_subscribe_to_changes_of_the_machines_networks(browser):
+    processes = browser.new_browser_cdp_session().send("SystemInfo.getProcessInfo")
+    (main,) = (each["id"] for each in processes["processInfo"] if each["type"] == "browser")
+    assert wait_until(lambda: routing_groups(main), "the browser has a routing socket") == {0}

@@ -25,17 +25,14 @@ STEADY_NETWORK = Path(__file__).with_name("steady_network.c")
 def chromium(folder: Path) -> Iterator[Browser]:
     """Run a Chromium that does not notice when other tests start or stop containers.
 
-    The library that does this is compiled into `folder`. While the browser is open, Playwright runs
+    It preloads steady_network.c, compiled into `folder`. While the browser is open, Playwright runs
     an event loop in this thread, so a test in the same thread cannot run its own.
     """
     if not CHROMIUM.exists():
         pytest.fail(f"{CHROMIUM} is missing: run deploy/system-packages.sh --test-all")
-    arguments = ["--no-sandbox"] if os.geteuid() == 0 else []
     variables = os.environ | {"LD_PRELOAD": str(build(folder, STEADY_NETWORK))}
     with (
         sync_playwright() as playwright,
-        playwright.chromium.launch(
-            executable_path=CHROMIUM, args=arguments, env=variables
-        ) as running,
+        playwright.chromium.launch(executable_path=CHROMIUM, env=variables) as running,
     ):
         yield running

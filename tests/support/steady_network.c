@@ -3,8 +3,8 @@
  * Whenever an interface gains or loses an address, Chromium fails every request that still waits for
  * a connection with ERR_NETWORK_CHANGED, even a request to localhost. Docker changes addresses each
  * time it starts or stops a container. Chromium learns of a change through the multicast groups of a
- * routing socket (net/base/address_tracker_linux.cc), so this library binds netlink sockets to no
- * group. The process can still ask for the current addresses.
+ * routing socket (net/base/address_tracker_linux.cc), so this library clears the groups whenever a
+ * netlink socket is bound. The process can still ask for the current addresses.
  */
 #include <linux/netlink.h>
 #include <sys/socket.h>
