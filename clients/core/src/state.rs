@@ -151,7 +151,7 @@ impl State {
             format: Format,
         }
         // The decoder's message is left out, because it may name what is in the state.
-        let damaged = |_| {
+        let damaged = || {
             ErrorKind::State.error(
                 "the state is damaged; remove it to start afresh (rollback detection then starts \
                  afresh, too)",
@@ -160,7 +160,7 @@ impl State {
         if text.len() > MAX_STATE_BYTES {
             return Err(ErrorKind::State.error("the stored value is too large to be a state"));
         }
-        let Version { format } = json::decode(text.as_bytes()).map_err(damaged)?;
+        let Version { format } = json::decode(text.as_bytes()).map_err(|_| damaged())?;
         if format != Format::default() {
             return Err(ErrorKind::State.error(format!(
                 "the state has format {}, and this version knows {}: update the app",
@@ -168,7 +168,10 @@ impl State {
                 Format::default().0
             )));
         }
-        let mut state: Self = json::decode(text.as_bytes()).map_err(damaged)?;
+        let mut state: Self = json::decode(text.as_bytes()).map_err(|_| damaged())?;
+        if state.has_dispute_without_receipt() {
+            return Err(damaged());
+        }
         state.with_each_dispute(|stored, disputed| *disputed |= std::mem::take(stored));
         Ok(state)
     }
@@ -177,6 +180,14 @@ impl State {
         let mut state = self.clone();
         state.with_each_dispute(|stored, disputed| *stored = *disputed);
         json::encode(&state)
+    }
+
+    /// Such a dispute has no place to be stored, so it would be lost with the next save.
+    fn has_dispute_without_receipt(&self) -> bool {
+        let is_disputed = self.attempt.as_ref().is_some_and(|each| each.disputed);
+        let previous = self.previous.as_deref();
+        (is_disputed && self.receipt.is_none())
+            || previous.is_some_and(Self::has_dispute_without_receipt)
     }
 
     /// Visits the stored and the working place of [`OpenAttempt::disputed`], in both vaults.

@@ -45,6 +45,20 @@ fn a_dispute_ends_with_its_attempt() {
 }
 
 #[test]
+fn a_disputed_attempt_without_a_receipt_is_refused_because_saving_would_lose_the_dispute() {
+    for vault in ["", "/previous"] {
+        let mut fields: Value = serde_json::from_str(FULL).unwrap();
+        let damaged = fields.pointer_mut(vault).unwrap();
+        damaged["receipt"] = Value::Null;
+        assert!(State::decode(&fields.to_string()).is_ok());
+
+        fields.pointer_mut(vault).unwrap()["attempt"]["disputed"] = true.into();
+        let error = State::decode(&fields.to_string()).err().unwrap();
+        assert!(error.message.contains("damaged"), "{error}");
+    }
+}
+
+#[test]
 fn a_state_that_cannot_be_kept_whole_is_refused() {
     let deep = r#"{"format":1,"previous":"#.repeat(2000);
     for (text, cause) in [
