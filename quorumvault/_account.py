@@ -173,6 +173,7 @@ class _Access:
         self.session: Session = Session(
             pool.endpoints,
             State(),
+            state_name=store.name,
             durable=store.durable,
             nfd_guess=pool.nfd_guess,
             hazmat_identity_ksf=pool.hazmat_identity_ksf,

@@ -38,8 +38,6 @@ if TYPE_CHECKING:
 
 log: Final = logging.getLogger("quorumvault")
 
-_OTHER_ACCOUNT: Final = "the file belongs to another account; use one state file for each account"
-
 T = TypeVar("T")
 
 
@@ -129,11 +127,16 @@ class Session:
         endpoints: tuple[Endpoint, ...],
         state: State,
         *,
+        state_name: str = "the state",
         durable: bool = True,
         nfd_guess: bool = True,
         hazmat_identity_ksf: bool = False,
         previous: Session | None = None,
     ) -> None:
+        self._other_account = (
+            f"{state_name} belongs to another account than the token; check the token, and use"
+            " a separate state for each account"
+        )
         self.durable = durable
         self.nfd_guess = nfd_guess
         self.has_read_record = False
@@ -223,9 +226,7 @@ class Session:
     def check_record(self, record_id: Bytes32, who: str) -> None:
         """Raises Tampered for another record than the pinned one."""
         if self.state.pins.record_id not in {None, record_id}:
-            raise Tampered(
-                f"{who} answered for another record than this state file's: {_OTHER_ACCOUNT}"
-            )
+            raise Tampered(f"{who} answered for another record: {self._other_account}")
 
     def learn(self, answer: Answer) -> None:
         """Store a node's answer to GET /v1/vault, or mark the endpoint as distrusted.
@@ -373,14 +374,14 @@ class Session:
             raise Tampered(f"{who} gave a receipt of another cluster")
         if old is not None and new.shard != old.shard:  # an account's record never moves
             raise Tampered(
-                f"{who} answered from shard {new.shard}, but the account of this state file is in"
-                f" shard {old.shard}: {_OTHER_ACCOUNT}; if this file is of this account, do"
-                " not rely on the vault until its operator explains it"
+                f"{who} answered from shard {new.shard}, but the saved account is in shard"
+                f" {old.shard}: {self._other_account}; if both are of the same account, do not"
+                " rely on the vault until its operator explains it"
             )
         for name in ("restore_epoch", "index", "version"):
             if old is not None and getattr(new, name) < getattr(old, name):
                 # A receipt's version belongs to one record; its other fields belong to the shard.
-                other = f" (or: {_OTHER_ACCOUNT})" if name == "version" else ""
+                other = f" (or: {self._other_account})" if name == "version" else ""
                 raise RollbackDetected(
                     f"{who} shows {name} {getattr(new, name)} after {getattr(old, name)} was"
                     f" seen: the vault went back in time; tell its operator before going on{other}"

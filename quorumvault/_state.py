@@ -212,7 +212,7 @@ class StateFile:
 
     def __init__(self, path: Path | None) -> None:
         self.path = path
-        self.name = f"the state file {path}"
+        self.name = "the state in memory" if path is None else f"the state file {path}"
         self.durable, self.may_block = path is not None, False
         self._memory = State()
 

@@ -101,3 +101,20 @@ def test_a_store_with_async_methods_is_refused(served, row):
 
     with pytest.raises(TypeError, match=r"state_file.*not async"):
         open_vault(served, state_file=row(type("Async", (StateRow,), {"save": save})))
+
+
+@pytest.mark.parametrize("place", ["file", "store", "memory"])
+def test_a_token_of_another_account_is_named_as_a_cause_together_with_the_state(
+    served, row, tmp_path, place
+):
+    state_file, name = {
+        "file": (tmp_path / "alice.json", f"the state file {tmp_path / 'alice.json'}"),
+        "store": (row(), "the state in StateRow"),
+        "memory": (None, "the state in memory"),
+    }[place]
+    with open_vault(served, state_file=state_file) as vault:
+        vault.register("right", KEY)
+        served.vault.record_id = b"\x01" * 32
+        with pytest.raises(errors.Tampered) as caught:
+            vault.status()
+    assert f"{name} belongs to another account than the token; check the token" in str(caught.value)
