@@ -259,6 +259,12 @@ def test_a_token_for_restoring_cannot_delete_and_the_page_cannot_choose_the_acco
     assert (status, "unknown field `account`" in text) == (400, True)
 
 
+@pytest.mark.release
+def test_the_page_gets_the_pins_of_the_vault_and_no_private_key(origin):
+    shipped = json.loads(call(origin, "GET", "/connection.json")[1])
+    assert shipped.keys() == {"cluster_id", "name", "opaque_public_key", "nfd_guess", "endpoints"}
+
+
 def test_a_port_in_use_gets_one_line():
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = str(taken.getsockname()[1])

@@ -48,23 +48,23 @@ def app(site):
 
 
 @pytest.fixture
-def alice(vault):
+def ivan(vault):
     """The account of the example; it has no key before and after a test."""
-    with Vault.from_connection(vault.connection_file, "alice", state_file=None) as account:
+    with Vault.from_connection(vault.connection_file, "ivan", state_file=None) as account:
         yield account
         account.delete()
 
 
-def test_the_example_runs_in_node(app, vault, alice, tmp_path):
-    variables = {"TOKEN": vault.token("alice"), "XDG_STATE_HOME": str(tmp_path)}
+def test_the_example_runs_in_node(app, vault, ivan, tmp_path):
+    variables = {"TOKEN": vault.token("ivan"), "XDG_STATE_HOME": str(tmp_path)}
     (app / "connection.json").write_text(json.dumps(vault.connection | {"ca_file": vault.ca_file}))
     assert run(app, "node", "app.js", **variables) == "the chat"
-    assert alice.status().state == "active"
+    assert ivan.status().state == "active"
 
 
-def test_the_example_runs_in_chromium_after_the_bundler(app, vault, alice, site, browser):
+def test_the_example_runs_in_chromium_after_the_bundler(app, vault, ivan, site, browser):
     command = next(line for line in PAGE.read_text().splitlines() if line.startswith("esbuild "))
-    token = f"--define:process.env.TOKEN={json.dumps(vault.token('alice'))}"
+    token = f"--define:process.env.TOKEN={json.dumps(vault.token('ivan'))}"
     run_tool(app, *shlex.split(command), "--minify", token)
     shutil.copy(vault.connection_file, app / "public/connection.json")
     (app / "public/index.html").write_text("<!doctype html>")
@@ -75,7 +75,7 @@ def test_the_example_runs_in_chromium_after_the_bundler(app, vault, alice, site,
         with page.expect_console_message(lambda message: message.type == "log") as logged:
             page.evaluate("import('./app.js')")
         assert logged.value.text == "the chat"
-    assert alice.status().state == "active"
+    assert ivan.status().state == "active"
 
 
 def test_the_types_of_both_platforms_fit_the_example(app):

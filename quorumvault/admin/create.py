@@ -286,6 +286,7 @@ def connection(cluster: ClusterFile, *, nfd_guess: bool = True) -> dict[str, Any
             for entry in nodes
         ],
         "ca_file": "../ca.pem",
+        "opaque_public_key": cluster.opaque_public_key,
         "tenant": None,
         "nfd_guess": nfd_guess,
         "nodes": [

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import json
 import subprocess
 from pathlib import Path
@@ -10,6 +11,7 @@ import pytest
 from typer.testing import CliRunner
 
 from quorumvault.cli import app
+from quorumvault.connection import read
 from tests.support import forked
 
 pytestmark = pytest.mark.slow
@@ -41,6 +43,13 @@ def test_private_keys_are_readable_only_by_their_owner_and_no_mnemonics_are_stor
     for path in (tmp_path / "c").rglob("*"):
         if path.is_file():
             assert len(words & set(path.read_text(errors="replace").split())) < 3, path
+
+
+def test_the_connection_file_pins_the_public_key_of_the_vault(tmp_path: Path):
+    assert create(str(tmp_path / "c")).returncode == 0
+    cluster = json.loads((tmp_path / "c/cluster.json").read_text())
+    pinned = read(tmp_path / "c/operator/connection.json").opaque_public_key
+    assert pinned == base64.urlsafe_b64decode(cluster["opaque_public_key"] + "=")
 
 
 def test_a_cluster_is_created_once(tmp_path: Path):

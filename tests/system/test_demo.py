@@ -40,7 +40,8 @@ def running_nodes() -> list[str]:
 CHECK_CONNECTION = """
 import json, os, pathlib, signal, subprocess, sys, time, urllib.request
 c = json.loads(pathlib.Path(os.environ["QUORUMVAULT_CONNECTION"]).read_text())
-assert list(c) == ["cluster_id","name","endpoints","ca_file","tenant","nfd_guess","nodes","admin"]
+assert list(c)[:5] == ["cluster_id","name","endpoints","ca_file","opaque_public_key"]
+assert list(c)[5:] == ["tenant","nfd_guess","nodes","admin"]
 assert c["nfd_guess"] is False
 assert [sorted(e) for e in c["endpoints"]] == [["dc","node","ops_url","seat","url"]] * 5
 assert [e["node"] for e in c["endpoints"]] == [n["id"] for n in c["nodes"]]

@@ -96,7 +96,8 @@ async def _application(
 
     async def public_connection(_: web.Request) -> web.Response:
         """What an app ships of the connection file; never the tenant's or an operator's key."""
-        public = {name: connection[name] for name in ("cluster_id", "name", "nfd_guess")}
+        names = "cluster_id", "name", "opaque_public_key", "nfd_guess"
+        public = {name: connection[name] for name in names}
         return web.json_response(public | {"endpoints": endpoints})
 
     tenant = connection["tenant"]
