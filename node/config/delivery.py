@@ -1,4 +1,4 @@
-"""The `[[sinks]]` and `[[subscriptions]]` of a configuration (docs/apps/events.md).
+"""The `[[sinks]]` and `[[subscriptions]]` of a configuration (audit.md, events.md).
 
 Secrets are in files of their own, and appear in no message and no `repr` (I11).
 """

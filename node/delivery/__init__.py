@@ -1,1 +1,1 @@
-"""Delivers the audit trail to sinks, and account events to tenants (docs/apps/events.md)."""
+"""Delivers the audit trail to sinks (audit.md), and account events to tenants (events.md)."""

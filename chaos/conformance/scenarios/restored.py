@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from chaos.conformance.trial import Answer
     from chaos.conformance.wire import Call, Reply
 
-SCENARIOS: Final = Group("a-restored-vault-a-new-vault")
+SCENARIOS: Final = Group("a-restored-vault")
 
 
 @SCENARIOS.add(

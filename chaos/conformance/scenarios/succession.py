@@ -16,7 +16,7 @@ from chaos.conformance.wire import Call, Reply, ok
 if TYPE_CHECKING:
     from chaos.conformance.trial import Answer
 
-SCENARIOS: Final = Group("operate/new-vault.md#the-steps", feature="succession")
+SCENARIOS: Final = Group("moving-a-key", feature="succession")
 
 
 @SCENARIOS.add(

@@ -85,7 +85,7 @@ INTRODUCTIONS: Final = {
     "witness": "",
     "store": "",
     "audit": "",
-    "sinks": "A sink receives every line of the node's [audit trail](../operate/audit.md). A node has up to 8 sinks, each with exactly one of `file`, `syslog` and `url`.",
+    "sinks": "A [sink](../operate/audit.md#sinks) receives every line of the node's audit trail. A node has up to 8 sinks, each with exactly one of `file`, `syslog` and `url`.",
     "subscriptions": "A subscription gives a tenant the [events](../apps/events.md) of its accounts.",
 }
 MEANINGS: Final = {

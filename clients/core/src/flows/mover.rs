@@ -1,4 +1,4 @@
-//! The steps that move a key from the previous vault to the current one (docs/operate/new-vault.md).
+//! The steps that move a key from the previous vault to the current one (client.md, Moving a key).
 //!
 //! 1. The registration for the current vault is saved, with the id of the one that it replaces.
 //! 2. It is stored as pending, and activated only if the previous vault still has that one.
