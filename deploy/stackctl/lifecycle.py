@@ -142,6 +142,17 @@ def reload(stack: Stack, _options: Sequence[str]) -> None:
             rollout.reload(seat)
 
 
+def _missing_services(stack: Stack) -> list[str]:
+    """Notes on removed containers that a running vault needs, which `docker ps` does not show."""
+    renew = env_file.to_settings(env_file.read(stack.env_file))["RENEW"] or stack.settings.renew
+    wanted = ["backup", "probe", *(["renew"] if renew == "yes" else [])]
+    return [
+        f"The container {stack.project}-{each} is missing: 'make up' starts it."
+        for each in wanted
+        if stack.running_seats() and each not in stack.containers
+    ]
+
+
 def status(stack: Stack, _options: Sequence[str]) -> None:
     """Show containers and settings; ends with the exit code of `cluster status`."""
     preflight.need_vault(stack)
@@ -154,7 +165,7 @@ def status(stack: Stack, _options: Sequence[str]) -> None:
         f"--filter=name={stack.project}-(node-|backup|renew|probe)",
         "--format={{.Names}}  {{.Status}}  {{.Image}}",
     )  # fmt: skip
-    notes = [*health.memory_kills(stack).values(), *_remembered(stack)]
+    notes = [*health.memory_kills(stack).values(), *_missing_services(stack), *_remembered(stack)]
     if not stack.cluster:
         notes.append(f"The volume {stack.project}_ceremony is gone: put it back.")
     sys.stdout.write("\n".join([*sorted(rows.splitlines()), *notes, ""]))

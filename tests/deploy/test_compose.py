@@ -128,12 +128,30 @@ def test_status_writes_nothing(stack):
     def files() -> dict[Path, int]:
         return {each: each.stat().st_mtime_ns for each in stack.deploy.parents[1].rglob("*.*[nmv]")}
 
+    stack.must("up")  # which makes the folder
     stack.connection_file.rename(aside := stack.run_dir / "aside.json")
     before = files()
     shown = stack.script("status").stdout
     assert files() == before
     aside.rename(stack.run_dir / "connection.json")
     assert "more nodes may fail" in shown
+
+
+@pytest.mark.release
+def test_status_names_a_service_whose_container_was_removed(stack):
+    assert "is missing" not in stack.script("status").stdout
+    stack.compose("rm", "--stop", "--force", "renew", "probe")
+    shown = stack.script("status").stdout
+    env_file = stack.deploy / ".env"
+    variables = env_file.read_text()
+    env_file.write_text(variables + "QUORUMVAULT_RENEW_REPLICAS=0\n")
+    turned_off = stack.script("status").stdout
+    env_file.write_text(variables)
+    stack.must("up")
+    assert "renew is missing" not in turned_off
+    for service in ("renew", "probe"):
+        assert f"The container {PROJECT}-{service} is missing: 'make up' starts it." in shown
+    assert "is missing" not in stack.script("status").stdout
 
 
 @pytest.mark.parametrize("listener", [8443, 7443], ids=["clients", "peers"])
