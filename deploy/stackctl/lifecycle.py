@@ -147,7 +147,8 @@ def _missing_services(stack: Stack) -> list[str]:
     renew = env_file.to_settings(env_file.read(stack.env_file))["RENEW"] or stack.settings.renew
     wanted = ["backup", "probe", *(["renew"] if renew == "yes" else [])]
     return [
-        f"The container {stack.project}-{each} is missing: 'make up' starts it."
+        f"The container {stack.project}-{each} is missing: run 'make up', or 'make replace' if a "
+        "node is lost."
         for each in wanted
         if stack.running_seats() and each not in stack.containers
     ]

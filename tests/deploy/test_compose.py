@@ -150,7 +150,7 @@ def test_status_names_a_service_whose_container_was_removed(stack):
     stack.must("up")
     assert "renew is missing" not in turned_off
     for service in ("renew", "probe"):
-        assert f"The container {PROJECT}-{service} is missing: 'make up' starts it." in shown
+        assert f"The container {PROJECT}-{service} is missing: run 'make up'" in shown
     assert "is missing" not in stack.script("status").stdout
 
 
