@@ -134,8 +134,8 @@ class Session:
         previous: Session | None = None,
     ) -> None:
         self._other_account = (
-            f"{state_name} belongs to another account than the token; check the token, and use"
-            " a separate state for each account"
+            f"{state_name} belongs to another account, or the token does; check the token, and"
+            " use a separate state for each account"
         )
         self.durable = durable
         self.nfd_guess = nfd_guess
@@ -375,8 +375,8 @@ class Session:
         if old is not None and new.shard != old.shard:  # an account's record never moves
             raise Tampered(
                 f"{who} answered from shard {new.shard}, but the saved account is in shard"
-                f" {old.shard}: {self._other_account}; if both are of the same account, do not"
-                " rely on the vault until its operator explains it"
+                f" {old.shard}: {self._other_account}; if token and state are for the same"
+                " account, do not rely on the vault until its operator explains it"
             )
         for name in ("restore_epoch", "index", "version"):
             if old is not None and getattr(new, name) < getattr(old, name):

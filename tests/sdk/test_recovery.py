@@ -457,9 +457,7 @@ def test_a_state_file_of_another_account_is_reported_as_such(
     monkeypatch.setattr("chaos.conformance.vault.SHARD", 3)
     vault.record_id, vault.record = b"\x01" * 32, None
     Client(vault, tmp_path / "of-this-account").register()
-    with pytest.raises(
-        errors.Tampered, match="belongs to another account than the token"
-    ) as caught:
+    with pytest.raises(errors.Tampered, match="belongs to another account, or the token") as caught:
         getattr(phone, call)()
     assert caught.value.charged == "no"
     if call == "status":

@@ -117,4 +117,4 @@ def test_a_token_of_another_account_is_named_as_a_cause_together_with_the_state(
         served.vault.record_id = b"\x01" * 32
         with pytest.raises(errors.Tampered) as caught:
             vault.status()
-    assert f"{name} belongs to another account than the token; check the token" in str(caught.value)
+    assert f"{name} belongs to another account, or the token does" in str(caught.value)

@@ -13,9 +13,8 @@ use crate::state::State;
 use crate::transport::{Flight, Reply, Request, Response, Silence, Transport};
 use crate::wire::{Message, Problem, Receipt, VaultAnswer, KSF, SUITE};
 
-const OTHER_ACCOUNT: &str =
-    "the state belongs to another account than the token; check the token, \
-                             and use a separate state for each account";
+const OTHER_ACCOUNT: &str = "the state belongs to another account, or the token does; check the \
+    token, and use a separate state for each account";
 
 /// A response of status 200 that has not been decoded.
 pub(crate) struct Answer {
@@ -398,8 +397,8 @@ fn refuse_going_back(who: &str, old: &Receipt, new: &Receipt) -> Result<()> {
     if new.shard != old.shard {
         return Err(ErrorKind::Tampered.error(format!(
             "{who} answered from shard {}, but the saved account is in shard {}: \
-             {OTHER_ACCOUNT}; if both are of the same account, do not rely on the vault until its \
-             operator explains it",
+             {OTHER_ACCOUNT}; if token and state are for the same account, do not rely on the vault \
+             until its operator explains it",
             new.shard, old.shard
         )));
     }
