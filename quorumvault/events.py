@@ -140,7 +140,10 @@ class EventReader:
         _background.run(self._transport.close())
 
     def account_key(self) -> bytes:
-        """Return the key for `account_hash`. The key never changes. The errors are as in `read`."""
+        """Return the key that you pass to the function `account_hash`.
+
+        The key never changes. The errors are those of `read`.
+        """
         _, answer = next(self._answers(AccountKeyAnswer, "/v1/events/account-key", {}))
         return bytes(answer.account_key)
 

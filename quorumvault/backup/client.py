@@ -204,8 +204,8 @@ class Backup:
     def make_digits(self) -> str:
         """Make a key, and return its 64 digits, for the user to write down.
 
-        Pass the digits that the user types back to `enable_with_digits`, or to `new_key` if backups
-        already use digits. Until you do, calling `make_digits` again returns the same digits.
+        Have the user type the digits back. Pass that input to `enable_with_digits`, or to `new_key`
+        if backups already use digits. Until you do, `make_digits` returns the same digits again.
 
         Raises:
             AlreadyEnabled: a password protects the key; use `switch_to_digits`.

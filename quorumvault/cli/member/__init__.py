@@ -19,9 +19,10 @@ if TYPE_CHECKING:
 app = typer.Typer(no_args_is_help=True)
 
 Address = Annotated[
-    str | None, typer.Option(help="This listener's host:port.", show_default="unchanged")
+    str | None,
+    typer.Option(help="The new node's host:port for this listener.", show_default="unchanged"),
 ]
-NewAddress = Annotated[str | None, typer.Option(help="This listener's new host:port.")]
+NewAddress = Annotated[str | None, typer.Option(help="The new host:port of this listener.")]
 
 
 def _addresses(**options: str | None) -> dict[str, str]:
