@@ -231,7 +231,7 @@ def down(stack: Stack, _options: Sequence[str]) -> None:
     say(f"Deleted: containers, networks, volumes with their backups, {stack.folder}.")
     if (DEPLOY / "exported").exists():
         say("deploy/exported still has the keys that you exported.")
-    say(f"The images are still there (docker rmi {stack.settings.image}).")
+    say("The images are still there: 'docker images' lists them, and 'docker rmi' deletes them.")
 
 
 def _confirm_down(stack: Stack, *, keep: bool) -> None:

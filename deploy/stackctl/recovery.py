@@ -64,6 +64,7 @@ def replace(stack: Stack, options: Sequence[str]) -> None:
         if done.returncode != EXIT_NODE_AWAY:
             must(done, "the replacement is not complete: 'make status' shows its progress")
     say(f"Node {stack.node_id(seat)} has replaced node {old} in seat {seat}, and serves clients.")
+    say("Export the keys again, in deploy/: docker compose run --rm export ceremony")
 
 
 def _check_replacement(stack: Stack, seat: int) -> None:
