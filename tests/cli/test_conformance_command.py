@@ -45,6 +45,7 @@ def test_the_example_client_continues_after_it_is_killed(run):
 
 
 @pytest.mark.release
+@pytest.mark.timeout(1800)
 def test_the_example_client_passes_every_scenario_in_real_time(run):
     code, out, _ = run("--exec", SDK)
     assert code == 0, out
