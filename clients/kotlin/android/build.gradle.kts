@@ -9,7 +9,7 @@ plugins {
 }
 
 group = "quorumvault"
-version = "0.3.0"
+version = "0.4.0"
 
 repositories {
     google()
