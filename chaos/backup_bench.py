@@ -24,13 +24,14 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from chaos import python_process
 from chaos.phone_data import MIB, a_day_later, files_below, make_phone
 from quorumvault.backup.page_cache import drop_cache
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
-QUORUMVAULT: Final = (sys.executable, "-m", "quorumvault.cli", "backup")
+QUORUMVAULT: Final = (*python_process.QUORUMVAULT, "backup")
 UNCHANGED: Final = "create, unchanged"
 MAX_UNCHANGED_KIB: Final = 1_200
 """Eight pages of 64 KiB and a manifest, each stored twice."""

@@ -8,4 +8,4 @@ python=${PYTHON:-$(command -v python3.11 || echo python3)}
     echo "Python 3.11 or newer is needed: install it, or name it with PYTHON=/path/to/python3.11" >&2
     exit 1
 }
-PYTHONPATH=$(cd "$(dirname "$0")" && pwd) exec "$python" -Sm stackctl "$@"
+PYTHONPATH=$(cd "$(dirname "$0")" && pwd) exec "$python" -SPm stackctl "$@"

@@ -8,7 +8,7 @@ services:
     container_name: ${COMPOSE_PROJECT_NAME}-wan
     pull_policy: never
     depends_on: [create]
-    entrypoint: [tini, --, python, -m, chaos.wan_service]
+    entrypoint: [tini, --, python, -P, -m, chaos.wan_service]
     command: [--profile, "${QUORUMVAULT_WAN:-europe}", --net, "${QUORUMVAULT_NET:-172.30}"]
     read_only: true
     cap_drop: [ALL]

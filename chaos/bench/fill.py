@@ -8,7 +8,6 @@ a start and of a snapshot, but their sealed bytes do not open.
 from __future__ import annotations
 
 import hashlib
-import multiprocessing
 import os
 import struct
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
@@ -19,6 +18,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from chaos.bench.load import KEY, PASSWORD, Accounts, BenchError
+from chaos.python_process import spawn_context
 from cluster import schema, state_hash
 from cluster.membership import cluster_file
 from cluster.membership.config import ClusterConfig
@@ -113,7 +113,7 @@ def fill(cluster: ProcessCluster, accounts: Accounts, records: int) -> None:
         if node.data_dir.exists():
             raise BenchError(f"{node.data_dir} exists: fill only a new vault")
     with ExitStack() as stack:
-        spawn = multiprocessing.get_context("spawn")
+        spawn = stack.enter_context(spawn_context())
         pools = [stack.enter_context(ProcessPoolExecutor(1, spawn)) for _ in nodes]
         asked = [pool.submit(_state_key, node) for pool, node in zip(pools, nodes, strict=True)]
         state_keys = [each.result() for each in asked]

@@ -18,6 +18,7 @@ from typing import Final
 
 from chaos.bench.load import BenchError
 from chaos.bench.nodes import has_pgo
+from chaos.python_process import PYTHON
 
 BASELINES: Final = Path(__file__).with_name("instructions.json")
 TOLERANCE: Final = 0.10
@@ -38,7 +39,7 @@ def count() -> dict[str, int]:
     valgrind = shutil.which("valgrind")
     if valgrind is None:
         raise BenchError("valgrind is not installed: on Debian, apt-get install valgrind")
-    workloads = [sys.executable, "-m", "chaos.bench.workloads"]
+    workloads = [*PYTHON, "-m", "chaos.bench.workloads"]
     _run(workloads)  # compiles the modules, which is slow under valgrind
     with tempfile.TemporaryDirectory() as folder:
         options = [

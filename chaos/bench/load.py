@@ -12,7 +12,6 @@ import asyncio
 import contextlib
 import gc
 import itertools
-import multiprocessing
 import secrets
 import signal
 import time
@@ -26,6 +25,7 @@ import jwt
 
 from chaos.plain_phone import PlainPhone, session_for
 from chaos.plain_session import RequestFailedError
+from chaos.python_process import spawn_context
 from node.hardening import TLS_BUFFER_BYTES
 from quorumvault import connection
 from quorumvault.vault import AsyncVault
@@ -162,7 +162,6 @@ def warm_clients(
     connection_file: Path, accounts: Accounts, load: Load
 ) -> Iterator[Callable[[], Tally]]:
     """Start the client processes and let them warm up; yields a function that makes the run."""
-    context = multiprocessing.get_context("spawn")
     pipes: list[Connection] = []
 
     def run() -> Tally:
@@ -176,7 +175,7 @@ def warm_clients(
             accounts.turn = max(accounts.turn, turn)
         return total
 
-    with contextlib.ExitStack() as stack:
+    with spawn_context() as context, contextlib.ExitStack() as stack:
         for number in range(min(load.processes, load.clients)):
             ours, theirs = context.Pipe()
             pipes.append(stack.enter_context(ours))

@@ -17,7 +17,6 @@ import secrets
 import shutil
 import signal
 import socket
-import sys
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -32,6 +31,7 @@ from cryptography.hazmat.primitives.serialization import (
 )
 
 from chaos.process.workers import processes_of, with_workers
+from chaos.python_process import QUORUMVAULT
 from chaos.wan import DATA_CENTERS, Wan
 from cluster.membership.cluster_file import NodeEntry, split_address
 from cluster.types import NodeId, Seat
@@ -125,15 +125,7 @@ class ProcessNode:
     @property
     def argv(self) -> list[str]:
         """The command that starts the node."""
-        return [
-            sys.executable,
-            "-m",
-            "quorumvault.cli",
-            "node",
-            "run",
-            "--config",
-            str(self.config),
-        ]
+        return [*QUORUMVAULT, "node", "run", "--config", str(self.config)]
 
     @property
     def log(self) -> Path:
@@ -373,7 +365,7 @@ class ProcessCluster:
             custodians.append(path)
         cluster = self.root / "cluster"
         argv = [
-            sys.executable, "-m", "quorumvault.cli", "hsm", "provision",
+            *QUORUMVAULT, "hsm", "provision",
             "--cluster-file", str(cluster_file), "--node", str(node.id),
             "--package", str(cluster / "seats" / f"seat-{node.entry.seat}.package"),
             "--module", str(module), "--token-label", f"seat-{node.entry.seat}",

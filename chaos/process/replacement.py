@@ -10,10 +10,10 @@ from __future__ import annotations
 import json
 import os
 import shutil
-import sys
 from typing import TYPE_CHECKING, Final
 
 from chaos.process.cluster import ProcessNode, run, softhsm_module
+from chaos.python_process import QUORUMVAULT
 from cluster.membership.cluster_file import load
 
 if TYPE_CHECKING:
@@ -112,7 +112,7 @@ async def _destroy_keys(old: ProcessNode) -> None:
     if old.process is not None:
         await old.process.wait()
     argv = [
-        sys.executable, "-m", "quorumvault.cli", "hsm", "destroy", "--yes",
+        *QUORUMVAULT, "hsm", "destroy", "--yes",
         "--module", str(softhsm_module()), "--token-label", f"seat-{old.entry.seat}",
         "--pin-file", str(old.folder / "pin"),
     ]  # fmt: skip
@@ -120,8 +120,5 @@ async def _destroy_keys(old: ProcessNode) -> None:
 
 
 async def _member(cluster: ProcessCluster, *arguments: str) -> str:
-    argv = [
-        sys.executable, "-m", "quorumvault.cli", "member", *arguments,
-        "--cluster", str(cluster.root / "cluster"),
-    ]  # fmt: skip
-    return await run(argv, dict(os.environ), " ".join(argv[2:5]), (0, DEGRADED))
+    argv = [*QUORUMVAULT, "member", *arguments, "--cluster", str(cluster.root / "cluster")]
+    return await run(argv, dict(os.environ), f"member {arguments[0]}", (0, DEGRADED))

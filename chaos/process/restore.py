@@ -16,6 +16,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from chaos.process.cluster import ClusterError, ProcessNode, run, softhsm_module
+from chaos.python_process import QUORUMVAULT
 from quorumvault.admin.errors import AdminError
 from quorumvault.admin.restore.vault import RestoreOptions, RestorePlan, prepare_restore
 from quorumvault.admin.vault_backup import KEEP
@@ -32,9 +33,9 @@ if TYPE_CHECKING:
 
 async def command(*words: object, node: ProcessNode | None = None) -> Any:
     """Run a command, on the machine of `node` if given; returns its JSON."""
-    argv = [sys.executable, "-m", "quorumvault.cli", *map(str, words), "-o", "json"]
+    argv = [*QUORUMVAULT, *map(str, words), "-o", "json"]
     environment = dict(os.environ) if node is None else node.environment
-    return json.loads(await run(argv, environment, " ".join(argv[3:5])))
+    return json.loads(await run(argv, environment, " ".join(map(str, words[:2]))))
 
 
 def back_up(connection_file: Path, storage: Path, node: int | None = None) -> None:

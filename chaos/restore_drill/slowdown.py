@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import math
-import multiprocessing
 import statistics
 import time
 from concurrent.futures import ProcessPoolExecutor
@@ -12,6 +11,7 @@ from itertools import pairwise
 from typing import TYPE_CHECKING, Final
 
 from chaos.process import restore
+from chaos.python_process import spawn_context
 from chaos.restore_drill.users import Load
 
 if TYPE_CHECKING:
@@ -31,7 +31,7 @@ async def measure(drill: Drill, seconds: float) -> None:
     with drill.timed(f"register {len(drill.accounts):,} accounts"):
         await drill.users.register_many(drill.accounts)
     # One process for all backups, as in the service: the start of Python is not measured.
-    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as process:
+    with spawn_context() as context, ProcessPoolExecutor(1, context) as process:
 
         async def back_up() -> tuple[float, float]:
             began = time.monotonic()

@@ -7,7 +7,6 @@ and the shares that were given. A plan with disasters has several lives, each in
 from __future__ import annotations
 
 import math
-import multiprocessing
 import time
 from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
 from contextlib import contextmanager
@@ -20,6 +19,7 @@ from msgspec.structs import replace
 
 from chaos.checkers import Final as FinalState
 from chaos.checkers import NodeState, judge
+from chaos.python_process import spawn_context
 from chaos.sim.api import SimApi
 from chaos.sim.backups import BackupService, BackupStorage
 from chaos.sim.clients import Clients
@@ -470,8 +470,7 @@ def _one(seeds: Iterator[int], settings: Settings) -> Iterator[Verdict]:
 
 def _several(seeds: Iterator[int], settings: Settings, jobs: int) -> Iterator[Verdict]:
     """Yield each verdict when its run ends; at most `jobs` seeds run at a time."""
-    context = multiprocessing.get_context("spawn")
-    with ProcessPoolExecutor(jobs, mp_context=context) as pool:
+    with spawn_context() as context, ProcessPoolExecutor(jobs, mp_context=context) as pool:
         open_runs: set[Future[Verdict]] = set()
         try:
             while True:

@@ -66,7 +66,7 @@ def highest_level(name: str) -> int:
 @cache
 def _ask_level(image: str) -> CompletedProcess[str]:
     options = ("--rm", "--network=none", "--entrypoint=python")
-    return run("docker", "run", *options, image, "-c", HIGHEST_LEVEL)
+    return run("docker", "run", *options, image, "-Pc", HIGHEST_LEVEL)
 
 
 def drop_untagged() -> None:

@@ -9,11 +9,11 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
-import sys
 from contextlib import ExitStack
 from pathlib import Path
 from tempfile import TemporaryFile
 
+from chaos.python_process import QUORUMVAULT
 from tests.support import forked
 
 _start_interpreter = asyncio.create_subprocess_exec
@@ -75,9 +75,11 @@ async def create_subprocess_exec(*argv, **options):
     """Takes the place of asyncio's function of this name."""
     environment = options.get("env") or os.environ
     if (
-        argv[:3] == (sys.executable, "-m", forked.PROGRAM)
+        argv[: len(QUORUMVAULT)] == QUORUMVAULT
         and options.get("start_new_session")
         and _for_the_interpreter(environment) == _for_the_interpreter(os.environ)
     ):
-        return ForkedProcess(argv[3:], environment, options["stdout"], options["stderr"])
+        return ForkedProcess(
+            argv[len(QUORUMVAULT) :], environment, options["stdout"], options["stderr"]
+        )
     return await _start_interpreter(*argv, **options)

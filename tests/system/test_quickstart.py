@@ -9,6 +9,8 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
+import subprocess
 import sys
 from contextlib import ExitStack, suppress
 from pathlib import Path
@@ -16,6 +18,7 @@ from pathlib import Path
 import psutil
 import pytest
 
+from chaos.python_process import QUORUMVAULT
 from tests.support import ROOT
 from tests.support.docs.pages import blocks
 from tests.support.terminal import CTRL_C, Terminal
@@ -66,7 +69,6 @@ def test_every_step_works_as_written_and_ctrl_c_leaves_nothing_behind(tmp_path: 
     written = [each for section in blocks(PAGE).values() for each in section if each not in shown]
     watch, start, try_it, break_it, python, back_up, containers = written
     assert (watch, containers) == ("make demo\n", "cd deploy && docker compose up -d\n")
-    assert python in blocks("README.md")["Use it"]
     home, temporary = tmp_path / "home", tmp_path / "tmp"
     (home / "Documents").mkdir(parents=True)
     (home / "Documents" / "letter.txt").write_text("Dear Bob")
@@ -108,3 +110,13 @@ def test_every_step_works_as_written_and_ctrl_c_leaves_nothing_behind(tmp_path: 
     assert keys == [keys[0]] * 3
     assert (home / "Restored" / "Documents" / "letter.txt").read_text() == "Dear Bob"
     assert list(temporary.iterdir()) == []
+
+
+@pytest.mark.release
+def test_the_python_example_works_in_a_new_demo_after_that_of_the_readme(tmp_path: Path):
+    (first,) = [each for each in blocks("README.md")["Use it"] if "import Vault" in each]
+    (second,) = blocks(PAGE)["4. Use it from Python"]
+    demo = [*QUORUMVAULT, "demo", "--wan=none", "--shards=1", "--connection-file=connection.json"]
+    for example in (first, second):
+        python = shlex.join([sys.executable, "-c", example])
+        subprocess.run([*demo, "--exec", python], cwd=tmp_path, check=True)

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import json
-import sys
 
 import pytest
 
 from chaos.process import replacement, restore
 from chaos.process.cluster import ClusterError, run
+from chaos.python_process import QUORUMVAULT
 from chaos.restore_drill.drill import running
 
 pytestmark = pytest.mark.slow
@@ -19,7 +19,7 @@ async def operate(drill):
     cluster, node = drill.cluster, drill.cluster.nodes[1]
 
     def command(*words):
-        argv = [sys.executable, "-m", "quorumvault.cli", *map(str, words)]
+        argv = [*QUORUMVAULT, *map(str, words)]
         return run(argv, node.environment, words[0], accept=range(6))
 
     with pytest.raises(ClusterError, match=r"\(8\).*still has a quorum"):

@@ -48,7 +48,7 @@ found() {
 }
 
 # field NAME FOLDER: a value of the folder's cluster file.
-field() { python3 -Sc 'import json, sys; print(json.load(sys.stdin).get(sys.argv[1], 0))' "$1" <"$2/cluster.json"; }
+field() { python3 -SPc 'import json, sys; print(json.load(sys.stdin).get(sys.argv[1], 0))' "$1" <"$2/cluster.json"; }
 
 why_refused() {
     local home=/seats/node-$1 token=/seats/token-$1 replace="run 'make replace SEAT=$1'"

@@ -20,7 +20,7 @@ put() {
 
 # node_id SEAT CLUSTER_DIRECTORY: it differs from the seat after a replacement.
 node_id() {
-    python3 -Sc 'import json, sys
+    python3 -SPc 'import json, sys
 print(*(node["id"] for node in json.load(sys.stdin)["nodes"] if node["seat"] == int(sys.argv[1])))' "$1" <"$2/cluster.json"
 }
 
@@ -52,7 +52,7 @@ check_ceremony() {
     # shellcheck disable=SC2086 # a list of files
     grep -qFf <(sed -n '/BEGIN/{n;p}' "$ceremony/cluster/ca.pem") $trusted ||
         fail "no node trusts the authority in the volume ${PROJECT}_ceremony, $advice"
-    python3 -Sc 'import glob, json, sys
+    python3 -SPc 'import glob, json, sys
 def epoch(path): return (json.load(open(path)).get("restore") or {}).get("epoch", 0)
 sys.exit(any(epoch(each) > epoch(sys.argv[1]) for each in glob.glob("/seats/node-?/etc/cluster.json")))' "$ceremony/cluster/cluster.json" ||
         fail "the volume ${PROJECT}_ceremony is from before the vault's last restore, $advice"

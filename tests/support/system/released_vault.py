@@ -23,13 +23,14 @@ from cryptography.hazmat.primitives.serialization import Encoding, load_pem_priv
 from typer.testing import CliRunner
 
 from chaos.process.cluster import PORT_BLOCK, PortBlock, ProcessCluster, ProcessNode, softhsm_module
+from chaos.python_process import QUORUMVAULT
 from cluster.membership.cluster_file import load
 from cluster.storage.layout import data_files
 from cluster.storage.scan import has_unsharded_ledger
 from quorumvault.cli import app
 
 HERE = Path(__file__).parent
-PROGRAM = (sys.executable, "-m", "quorumvault.cli")
+PROGRAM = QUORUMVAULT
 
 
 def facts_of(level: int) -> dict:
