@@ -292,13 +292,16 @@ class Runtime:
             self._call_host(done)
 
     def _halt_without_store(self) -> bool:
-        """The process must go on: it may have the only way left to the data."""
+        """The process must go on while it may have the only way left to the data."""
         if gone := self._store.file.is_gone():
             self._call_host(self._host.halt)
         return gone
 
     def _check_disk_space(self) -> None:
-        """Runs in every tick, because another process may fill the disk at any time."""
+        """Runs in every tick, because another process may fill the disk at any time.
+
+        It reads the store, so an idle node also stops within a tick if the store is overwritten.
+        """
         room = space_level(self._room, self._store.space())
         if room is not self._room:
             _log.warning("disk space: %s, was %s", room.value, self._room.value)

@@ -60,7 +60,11 @@ class StoreFile:
         """
 
 class StoreEnv:
-    """An open LMDB environment, for any thread. Reads check the MAC and remove it."""
+    """An open LMDB environment, for any thread. Reads check the MAC and remove it.
+
+    Once another state is written over data.mdb, reads, `commit` and `space` raise StoreDamage. If
+    only lock.mdb is older, they raise OSError.
+    """
 
     def __init__(self, path: Path, state_key: bytes, map_bytes: int, *, new: bool) -> None:
         """The caller has locked the directory, and scanned the store unless it is `new`."""

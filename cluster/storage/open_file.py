@@ -13,20 +13,20 @@ if TYPE_CHECKING:
 
 
 class OpenFile:
-    """The file that is at `path` now, and that the caller keeps open."""
+    """The file that is at `path` now, and that the caller keeps open. Raises OSError if none is."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
         self._identity = _identity(path)
 
     def is_gone(self) -> bool:
-        """Whether the path leads to no file, or to another one."""
-        return _identity(self.path) != self._identity
+        """Whether the path leads to no file, or to another one. Any error counts as no file."""
+        try:
+            return _identity(self.path) != self._identity
+        except OSError:
+            return True
 
 
-def _identity(path: Path) -> tuple[int, int] | None:
-    try:
-        found = path.stat()
-    except OSError:
-        return None
+def _identity(path: Path) -> tuple[int, int]:
+    found = path.stat()
     return found.st_dev, found.st_ino

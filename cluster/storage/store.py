@@ -2,7 +2,8 @@
 
 - A batch is written completely or not at all. It survives a power failure once `commit` returns;
   fsync cannot be switched off.
-- A read returns what was written, or raises.
+- A read returns what was written, or raises. Reads, commits and `space` also raise once an older
+  copy is written over the open files.
 - One thread commits: in a node, the disk thread (`cluster.storage.disk_thread`).
 - `get` and `items` keep the interpreter lock, which is cheapest for the event loop. Other threads
   use `reading`, so that they do not stop the loop while they wait for the disk.
@@ -98,9 +99,9 @@ class LmdbStore:
     Every read raises StoreDamagedError for a value that is not the one that was written.
     """
 
-    def __init__(self, path: Path, env: StoreEnv, lock: int, scanned: Scanned) -> None:
-        self._path = path
-        self.file = OpenFile(path / DATA_FILE)
+    def __init__(self, file: OpenFile, env: StoreEnv, lock: int, scanned: Scanned) -> None:
+        self._path = file.path.parent
+        self.file = file
         self._env = env
         self._lock = lock
         self._level, self._tallies = scanned
@@ -132,10 +133,11 @@ class LmdbStore:
             undo.callback(os.close, lock)
             if _is_absent(path):
                 _create(path, state_key, map_bytes)
+            file = _data_file(path)
             scanned = scan(path, state_key, workers)
             env = _environment(path, state_key, map_bytes)
             undo.pop_all()
-        return cls(path, env, lock, scanned)
+        return cls(file, env, lock, scanned)
 
     def take_tally(self, table: Table, prefix: bytes) -> Tally | None:
         """See `Store`."""
@@ -183,6 +185,7 @@ class LmdbStore:
         Raises:
             CommitFailedError: the batch may or may not be on disk; the process must end. Every
                 further commit fails too.
+            StoreDamagedError: the same, because the store is not as the last commit left it.
 
         """
         with self._committing():
@@ -215,6 +218,8 @@ class LmdbStore:
             yield
         except BaseException as error:
             self._failed = True
+            if isinstance(error, StoreDamage):
+                raise damaged(self._path, error) from error
             if isinstance(error, OSError):
                 raise CommitFailedError(
                     f"store {self._path}: a batch of {self._writes} writes failed "
@@ -229,9 +234,12 @@ class LmdbStore:
         return self._level
 
     def space(self) -> Space:
-        """Return the used and free space of the map and the disk."""
+        """Return the used and free space of the map and the disk; it raises like a read."""
         try:
             used, total = self._env.space()
+        except (StoreDamage, OSError) as error:
+            raise _unreadable(self._path, error) from error
+        try:
             # Still the right disk if another one is mounted at the path.
             disk = os.fstatvfs(self._lock)
         except OSError as error:
@@ -308,6 +316,15 @@ def _create(path: Path, state_key: bytes, map_bytes: int) -> None:
     except OSError as error:
         raise StoreError(
             f"store {path} cannot be created ({str(error)[:200]}): check space and permissions",
+        ) from error
+
+
+def _data_file(path: Path) -> OpenFile:
+    try:
+        return OpenFile(path / DATA_FILE)
+    except OSError as error:
+        raise StoreError(
+            f"store {path} cannot be read ({error.strerror}): check path and permissions",
         ) from error
 
 

@@ -3,12 +3,14 @@
 //!
 //! - `format`: MACs and sums;
 //! - `tables`, with `read_ahead`: writes and reads through LMDB;
+//! - `last_commit`: the check for an older copy that is written over the open files;
 //! - `queue`: the way of a batch to the disk thread;
 //! - `scan`, with `pages` and `trees`: the check of the whole file at a start.
 //!
 //! No thread waits for the GIL while it holds one of the mutexes here.
 
 mod format;
+mod last_commit;
 mod pages;
 mod queue;
 mod read_ahead;
@@ -112,7 +114,8 @@ impl StoreEnv {
     }
 
     fn get(&self, table: &str, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
-        self.tables()?.view()?.get(table_named(table)?, key)
+        let view = self.tables()?.view()?;
+        view.checked(|view| view.get(table_named(table)?, key))
     }
 
     #[pyo3(signature = (*, release_gil))]
@@ -147,7 +150,7 @@ impl StoreView {
         py: Python<'_>,
         read: impl FnOnce(&View) -> Result<T, Error> + Send,
     ) -> Result<T, Error> {
-        let locked = || read(self.view.lock()?.as_ref().ok_or_else(closed)?);
+        let locked = || self.view.lock()?.as_ref().ok_or_else(closed)?.checked(read);
         if self.release_gil {
             py.detach(locked)
         } else {

@@ -24,6 +24,7 @@ from cluster.types import HostStopped, InvariantError
 from node.api.replica import Replica
 from quorumvault_engines._engines import ed25519_public_key
 from tests.support.cluster.link_mesh import Mesh, free_ports
+from tests.support.cluster.store_copy import StoreCopy
 from tests.support.waiting import until
 
 if TYPE_CHECKING:
@@ -411,3 +412,31 @@ async def test_a_write_to_a_deleted_store_is_not_acknowledged(
         host = vault.nodes[node].runtime.host
         assert host.status().halted
         assert node not in [server.node_id for server in host.share_servers(0)]
+
+
+async def test_a_node_stops_when_its_store_is_rolled_back_and_its_peers_then_refuse_it(
+    vault: Vault, monkeypatch
+) -> None:
+    node = vault.nodes[5]
+    monkeypatch.setattr("cluster.storage.disk_thread.end_process", node.fatal.append)
+
+    def commits(host, peer=None):
+        if peer is None:
+            return [group.commit for group in host.status().groups]
+        return [host._parts.memory.commit_of(peer, shard) for shard in range(SHARDS)]
+
+    await until(vault.led)
+    await until(lambda: not node.runtime._disk.busy_s())
+    copy = StoreCopy(node.store.file.path.parent)
+    assert done(await vault.register(5, "after the copy"))
+    reached = commits(node.runtime._host)
+    await until(lambda: commits(vault.nodes[1].runtime._host, 5) == reached)
+    await until(lambda: not node.runtime._disk.busy_s())
+    copy.write_back()
+    await until(lambda: node.fatal)
+    assert "data.mdb was overwritten while the node ran" in node.fatal[0]
+    await node.stop()
+    node.fatal.clear()
+    await node.start()
+    await until(lambda: node.fatal)
+    assert "it was rolled back; replace the node" in node.fatal.pop()

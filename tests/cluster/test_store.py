@@ -168,7 +168,7 @@ def test_a_read_detects_a_meta_page_that_points_to_the_previous_batch(
     assert store.get("ledger", b"1") == b"charged"
     with (tmp_path / "store" / DATA_FILE).open("r+b") as file:
         file.write(file.read(4096))
-    with pytest.raises(StoreDamagedError, match="transaction 3 was written by transaction 2"):
+    with pytest.raises(StoreDamagedError, match="shows transaction 2 in place of 3"):
         store.get("ledger", b"1")
 
 

@@ -12,6 +12,8 @@ use std::path::Path;
 use super::Error;
 
 pub const METAS: u64 = 2;
+/// The offset of the number of its transaction in a meta page.
+pub const META_TXN_AT: usize = 144;
 pub const NO_PAGE: u64 = u64::MAX;
 pub const MAX_DEPTH: u64 = 32;
 pub const HEADER_BYTES: usize = 16;
@@ -223,7 +225,7 @@ impl PageFile {
             return Err(damaged(page, "it is no meta page of this version"));
         }
         let (free, main) = (Tree::at(&data[40..]), Tree::plain(&data[88..136]));
-        let (last_page, txn) = (number::<8>(&data, 136), number::<8>(&data, 144));
+        let (last_page, txn) = (number::<8>(&data, 136), number::<8>(&data, META_TXN_AT));
         let (Some(main), INTEGER_KEYS) = (main, free.flags) else {
             return Err(damaged(page, "its trees have unknown flags"));
         };

@@ -11,6 +11,7 @@ use heed::types::Bytes;
 use heed::{Database, Env, EnvFlags, EnvOpenOptions, MdbError, PutFlags, RoTxn, RwTxn, WithoutTls};
 
 use super::format::{self, Macs, Row, Sum, Sums, Table, STORE, TABLES, TXN_KEY};
+use super::last_commit::{check_lock_file, LastCommit};
 use super::read_ahead::ReadAhead;
 use super::Error;
 use crate::packed::{self, Id};
@@ -38,6 +39,7 @@ pub struct Tables {
     sums: Mutex<Option<Sums>>,
     /// The latest transaction whose row under `TXN_KEY` had the right MAC.
     checked_txn: AtomicU64,
+    last_commit: LastCommit,
 }
 
 impl Tables {
@@ -56,13 +58,17 @@ impl Tables {
         let dbs: Vec<Database<Bytes, Bytes>> = dbs.collect::<Result<_, _>>()?;
         let get = |key: &[u8]| Ok(dbs[STORE].get(&txn, key)?.map(<[u8]>::to_vec));
         let sums = (!new).then(|| format::read_sums(&macs, get)).transpose()?;
+        let page_bytes = dbs[STORE].stat(&txn)?.page_size as usize;
         txn.commit()?; // It writes nothing if the tables exist.
+        let last = env.read_txn()?.id() as u64;
+        let last_commit = LastCommit::new(&env.try_clone_inner_file()?, page_bytes, last)?;
         Ok(Self {
             env,
             dbs,
             macs,
             sums: Mutex::new(sums),
             checked_txn: AtomicU64::new(u64::MAX),
+            last_commit,
         })
     }
 
@@ -73,7 +79,13 @@ impl Tables {
         }
         let mut on_disk = self.sums.lock()?;
         let mut sums = on_disk.unwrap_or_default();
+        // A commit on top of an older copy would give that copy the newest number.
+        let last = self.last_commit.check_before_commit()?;
         let mut txn = self.env.write_txn()?;
+        check_lock_file(txn.id() as u64 - 1, last)?;
+        if on_disk.is_some() {
+            self.check_writer(&txn, last)?;
+        }
         self.apply(&mut txn, batch, &mut sums)?;
         let own_rows = (0..STORE)
             .filter(|&table| on_disk.is_none_or(|old| old[table] != sums[table]))
@@ -82,6 +94,7 @@ impl Tables {
             .map(|(key, value)| (STORE, Op::Put { key, value }));
         self.apply(&mut txn, &own_rows.collect(), &mut sums)?;
         txn.commit()?;
+        self.last_commit.advance()?;
         *on_disk = Some(sums);
         Ok(())
     }
@@ -143,15 +156,11 @@ impl Tables {
 
     /// The state after the last durable batch.
     pub fn view(self: Arc<Self>) -> Result<View, Error> {
+        let last = self.last_commit.check()?;
         let txn = self.env.clone().static_read_txn()?;
         let number = txn.id() as u64;
-        let stored = self.dbs[STORE]
-            .get(&txn, TXN_KEY)
-            .map_err(unreadable(STORE))?;
-        if stored.map(format::writer) != Some(number) || self.checked_txn.load(Relaxed) != number {
-            format::check_txn(&self.macs, stored, number)?;
-            self.checked_txn.store(number, Relaxed);
-        }
+        check_lock_file(number, last)?;
+        self.check_writer(&txn, number)?;
         Ok(View {
             txn,
             tables: self,
@@ -159,15 +168,29 @@ impl Tables {
         })
     }
 
-    /// The bytes of the pages with data, and of the whole map.
-    pub fn space(&self) -> Result<(usize, usize), Error> {
-        let (txn, mut used) = (self.env.read_txn()?, 0);
-        for db in &self.dbs {
-            let stat = db.stat(&txn)?;
-            let pages = stat.branch_pages + stat.leaf_pages + stat.overflow_pages;
-            used += pages * stat.page_size as usize;
+    /// Checks that transaction `number` wrote the trees with which `txn` began.
+    fn check_writer(&self, txn: &RoTxn, number: u64) -> Result<(), Error> {
+        let stored = self.dbs[STORE]
+            .get(txn, TXN_KEY)
+            .map_err(unreadable(STORE))?;
+        if stored.map(format::writer) != Some(number) || self.checked_txn.load(Relaxed) != number {
+            format::check_txn(&self.macs, stored, number)?;
+            self.checked_txn.store(number, Relaxed);
         }
-        Ok((used, self.env.info().map_size))
+        Ok(())
+    }
+
+    /// The bytes of the pages with data, and of the whole map.
+    pub fn space(self: Arc<Self>) -> Result<(usize, usize), Error> {
+        self.view()?.checked(|view| {
+            let mut used = 0;
+            for db in &view.tables.dbs {
+                let stat = db.stat(&view.txn)?;
+                let pages = stat.branch_pages + stat.leaf_pages + stat.overflow_pages;
+                used += pages * stat.page_size as usize;
+            }
+            Ok((used, view.tables.env.info().map_size))
+        })
     }
 
     pub fn flags(&self) -> Result<u32, Error> {
@@ -211,6 +234,16 @@ pub type Chunk<T> = (T, Option<Vec<u8>>);
 pub type Items = Vec<(Vec<u8>, Vec<u8>)>;
 
 impl View {
+    /// Runs `read`, whose result counts only if the file was not overwritten before its end.
+    ///
+    /// The first check keeps LMDB away from foreign pages, which can crash it.
+    pub fn checked<T>(&self, read: impl FnOnce(&Self) -> Result<T, Error>) -> Result<T, Error> {
+        self.tables.last_commit.check()?;
+        let result = read(self);
+        self.tables.last_commit.check()?;
+        result
+    }
+
     pub fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
         let stored = self.tables.dbs[table]
             .get(&self.txn, key)
