@@ -39,6 +39,7 @@ from node.monitoring.collectors import (
 )
 from node.monitoring.events import EventLog
 from node.monitoring.transitions import Observation, transitions
+from node.open_files import FILES_ARE_BACK, RestartRule
 from node.operator_actions import OperatorActions
 from node.ops import OpsListener
 from node.reload import Reloader
@@ -273,11 +274,15 @@ class Node:
     async def _watch(self) -> None:
         """Check the node every second and record what has changed."""
         before: Observation | None = None
+        restart = RestartRule()
         while True:
             await self._overview.watch()
             inputs, checks = self._overview.health.refresh()
             if inputs.status.halted:  # the next start needs the stores of all workers
                 self._workers.tell_all(Host.halt)
+            in_place = self._overview.is_current and not inputs.lost_files
+            if restart.is_due(halted=inputs.status.halted, files_in_place=in_place):
+                end_process(f"{FILES_ARE_BACK}: start the node again")
             self._key_sets.tick()
             self._self_check.tick(self._overview.links)
             self._leaders = {group.shard: group.leader for group in inputs.status.groups}

@@ -1,11 +1,11 @@
-"""Notices when a file that a worker keeps open has been deleted, moved or replaced.
+"""Notices when a file that a worker keeps open has been deleted, moved or replaced, and is back.
 
 Event sinks and SoftHSM open their files by name for each use, so they are not listed here.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from cluster.storage.data_dir import IDENTITY_NAME, LOCK_NAME
 from cluster.storage.open_file import OpenFile
@@ -13,6 +13,12 @@ from node.audit.database import DIRECTORY_NAME, FILE_NAME
 
 if TYPE_CHECKING:
     from node.start import OpenedNode
+
+FILES_ARE_BACK: Final = "the node halted when its store was gone, and its files are back"
+"""In the last line of a node that exits in order to be started again."""
+SETTLE_ROUNDS: Final = 3
+"""The files must be back at so many checks in a row, which come once a second. Whatever moved them
+may not have finished, and a start that misses a file is refused and not repeated."""
 
 
 class OpenFiles:
@@ -47,3 +53,19 @@ class OpenFiles:
         if not gone or self.lost():
             return ()
         return tuple(f"{path} was deleted, moved or replaced: restart the node" for path in gone)
+
+
+class RestartRule:
+    """Decides when a halted node exits, so that its supervisor starts it again.
+
+    It cannot resume in place, because a halted host has dropped its callbacks. It must not exit
+    earlier, because the process may have the only copy of a file that is still missing.
+    """
+
+    def __init__(self) -> None:
+        self._rounds = 0
+
+    def is_due(self, *, halted: bool, files_in_place: bool) -> bool:
+        """Count one check of all workers' data files; return whether the node should exit."""
+        self._rounds = self._rounds + 1 if halted and files_in_place else 0
+        return self._rounds >= SETTLE_ROUNDS

@@ -180,9 +180,18 @@ class ProcessNode:
         if self.process is not None and self.running:
             with contextlib.suppress(ProcessLookupError):
                 self.process.kill()
+            await self.until_ended()
+
+    async def until_ended(self) -> None:
+        """Wait until all its workers have ended."""
+        if self.process is not None:
             await self.process.wait()
-            while self.pids:  # noqa: ASYNC110 - only their parent could wait for the other workers
-                await asyncio.sleep(POLL_S)
+        while self.pids:  # noqa: ASYNC110 - only their parent could wait for the other workers
+            await asyncio.sleep(POLL_S)
+
+    def last_line(self) -> str:
+        """The last line of its log."""
+        return (self.log.read_text(errors="replace").strip().splitlines() or ["(empty log)"])[-1]
 
 
 def _toml(value: Any) -> str:
@@ -532,8 +541,7 @@ class ProcessCluster:
 
     def _last_line(self, node: ProcessNode) -> str:
         """The end of a node's log. Errors quote it, because a temporary vault's log is deleted."""
-        last = node.log.read_text(errors="replace").strip().splitlines()[-1:] or ["(empty log)"]
-        return f"{last[0]} (log: {node.log})"
+        return f"{node.last_line()} (log: {node.log})"
 
     def signal(self, number: int, what: signal.Signals) -> None:
         """Send a signal to a node; SIGSTOP and SIGCONT go to all its workers."""

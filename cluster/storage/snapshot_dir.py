@@ -2,6 +2,9 @@
 
 The files are only copies, so losing one does no harm. Their names cannot contain a path.
 Peers can fetch those that begin with `out-`.
+
+An error in the Raft host ends the process, which must stay while its data directory is away. So
+`remove` and `free_bytes`, which the host calls as it runs, do not raise OSError.
 """
 
 from __future__ import annotations
@@ -10,6 +13,7 @@ import io
 import os
 import re
 import stat
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
@@ -90,14 +94,19 @@ class SnapshotDirectory:
         return self._path_of(name).open("rb")
 
     def remove(self, name: str) -> None:
-        """Remove a file; no error if it is absent."""
-        self._path_of(name).unlink(missing_ok=True)
+        """Remove a file; if that fails, the next start removes it."""
+        with suppress(OSError):
+            self._path_of(name).unlink()
 
     def names(self) -> Sequence[str]:
         """Return all file names, sorted."""
         return sorted(entry.name for entry in self._path.iterdir() if is_plain(entry.name))
 
     def free_bytes(self) -> int:
-        """Return the free disk space for this process."""
-        disk = os.statvfs(self._path)
+        """Return the free disk space for this process, or 0 if the directory cannot be reached."""
+        try:
+            self._path.mkdir(mode=0o700, exist_ok=True)  # An operator may have deleted it.
+            disk = os.statvfs(self._path)
+        except OSError:
+            return 0
         return disk.f_bavail * disk.f_frsize

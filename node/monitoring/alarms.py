@@ -218,6 +218,7 @@ def _of_node(node: NodeLine, report: StatusReport) -> Iterator[Alarm]:
         yield Alarm("critical", f"{node.name}: {files.detail}", "FilesGone")
     elif report.halted:
         text = f"{node.name} halted when its store was gone. The store is back: restart the node"
+        text += " unless its supervisor does so within a minute"
         yield Alarm("critical", text, "FilesGone")
     if not report.hsm.healthy:
         reason = f" ({report.hsm.reason})" if report.hsm.reason else ""

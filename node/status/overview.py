@@ -65,6 +65,11 @@ class Overview:
             if rounds >= HUNG_ROUNDS:
                 end_process(f"worker {index} has not answered for {rounds} s; start the node again")
 
+    @property
+    def is_current(self) -> bool:
+        """Whether every worker has answered the last request for the inputs of `health`."""
+        return not self._states.overdue(0)
+
     async def refresh(self) -> None:
         """Refresh the inputs of `health` and `activity`."""
         if self._workers > 1:

@@ -8,6 +8,7 @@ from importlib.metadata import PathDistribution
 
 import pytest
 
+from cluster.fatal import EXIT_FATAL
 from node.exits import EXIT_CONFIGURATION, EXIT_CONFLICT
 from quorumvault.cli import command
 from tests.support import ROOT
@@ -67,6 +68,12 @@ def test_a_unit_uses_a_command_and_options_that_exist(service):
 def test_systemd_does_not_repeat_a_start_that_the_node_refused():
     codes = setting("quorumvault.service", "RestartPreventExitStatus")
     assert codes == f"{EXIT_CONFIGURATION} {EXIT_CONFLICT}"
+
+
+def test_systemd_always_restarts_a_node_that_stopped_itself():
+    assert setting("quorumvault.service", "Restart") == "on-failure"
+    assert setting("quorumvault.service", "StartLimitIntervalSec") == "0"
+    assert str(EXIT_FATAL) not in setting("quorumvault.service", "RestartPreventExitStatus").split()
 
 
 def test_a_stamped_wheel_has_the_version_and_lists_the_commit_file(tmp_path):

@@ -7,10 +7,15 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
+import os
 import signal
 import socket
 import subprocess
 import sys
+import urllib.error
+import urllib.request
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -24,6 +29,7 @@ from quorumvault.admin.certs import key_pair
 from quorumvault.cli import app
 from quorumvault.cli.demo import _exec, folder
 from tests.support.cluster.reissue import DAY, reissue
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.system
 
@@ -154,6 +160,35 @@ def check_a_moved_folder_without_a_terminal(root):
         assert any(b"stay up until you press Ctrl-C" in line for line in staying.stdout)
         staying.send_signal(signal.SIGINT)
         assert staying.wait(timeout=30) == 0
+
+
+@pytest.mark.release
+def test_the_demo_restarts_nodes_whose_folders_were_away_but_not_a_killed_one(tmp_path):
+    root, path = tmp_path / "root", tmp_path / "here.json"
+
+    def pids():
+        return [node["pid"] for node in json.loads(path.read_text())["nodes"]]
+
+    options = ("--shards", "1", "--wan", "none", "--connection-file", path)
+    with demo(root, *options), phone(connection.load(path)) as vault:
+        key, before = vault.register("right").backup_key, pids()
+        os.kill(before[4], signal.SIGKILL)
+        for node, endpoint in enumerate(json.loads(path.read_text())["endpoints"][:3], start=1):
+            away = (root / f"node-{node}/data").rename(root / "away")
+            wait_until(partial(is_halted, endpoint["ops_url"]), f"node {node} halts")
+            away.rename(root / f"node-{node}/data")
+        wait_until(lambda: not set(pids()) & set(before[:3]), "three nodes are started again")
+        assert vault.recover("right") == key
+        assert pids()[3:] == [before[3], None]
+
+
+def is_halted(ops_url):
+    try:
+        urllib.request.urlopen(f"{ops_url}/readyz", timeout=5).close()  # noqa: S310
+    except urllib.error.HTTPError as error:
+        with error:
+            return b"halted" in error.read()
+    return False
 
 
 def test_exec_ends_with_the_exit_code_of_the_command(tmp_path: Path):

@@ -20,7 +20,6 @@ import typer
 
 from quorumvault.cli.exits import Exit, Failure, require_linux
 from quorumvault.cli.output import print_message
-from quorumvault_engines.durable_file import replace_file
 
 if TYPE_CHECKING:
     from chaos.process.cluster import ProcessCluster
@@ -133,7 +132,7 @@ async def _demo(
     stay: bool,
 ) -> int:
     from chaos.process.cluster import ClusterError
-    from quorumvault.cli.demo import folder, story
+    from quorumvault.cli.demo import folder, story, supervisor
 
     continues = folder.has_vault(root)
     signals = _signals_cancel()
@@ -147,19 +146,18 @@ async def _demo(
         )
         print_message("  starting five nodes")
         await cluster.start()
-        if connection_file is not None:
-            replace_file(connection_file, cluster.connection_file.read_bytes(), mode=None)
+        supervisor.copy_connection(cluster, connection_file)
         if command is not None:
-            return await _exec(command, cluster, connection_file)
+            async with supervisor.supervising(cluster, connection_file):
+                return await _exec(command, cluster, connection_file)
         if not continues:  # the story uses up Alice's guesses
             await story.tell(cluster)
         finished = True
-        if connection_file is not None:
-            # Two nodes were killed and have new process ids.
-            replace_file(connection_file, cluster.connection_file.read_bytes(), mode=None)
+        supervisor.copy_connection(cluster, connection_file)  # Two nodes have new process ids.
         if stay or sys.stdout.isatty():
             story.say_where(cluster)
-            await asyncio.Event().wait()
+            async with supervisor.supervising(cluster, connection_file):
+                await asyncio.Event().wait()
         print_message(
             "The five nodes stop now, because stdout is not a terminal. --stay keeps them running; "
             "--exec 'CMD' runs a command against them."

@@ -148,7 +148,7 @@ class FaultyVault(DiskVault):
             self.undo.callback(tokens.rename(tokens.with_name("tokens-away")).rename, tokens)
 
     def move_store(self, *nodes: int) -> None:
-        self.undo.callback(self.kill, *nodes)  # a node stays halted until it is restarted
+        self.undo.callback(self.kill, *nodes)  # a halted node must be started again
         for node in nodes:
             store = self.data_dir(node) / "store"
             self.undo.callback(store.rename(store.with_name("away")).rename, store)
