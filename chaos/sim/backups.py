@@ -25,10 +25,12 @@ from cluster.vault_backup.ended_list import WITNESSES, unpack, vote
 from cluster.vault_backup.manifest import read_manifest, write_manifest
 from cluster.vault_backup.shard_file import ShardFile, open_shard, seal_shard
 from quorumvault.admin.errors import AdminError
-from quorumvault.admin.restore.choice import Trust, choose
+from quorumvault.admin.restore.choice import choose
 from quorumvault.admin.restore.founder_store import RestoreSource
+from quorumvault.admin.restore.lists import Revival
 from quorumvault.admin.restore.reading import contradiction, shard_reader
 from quorumvault.admin.restore.restore_set import RestoreSet
+from quorumvault.admin.restore.trust import Trust
 from quorumvault.admin.vault_backup.repository import Repository
 from quorumvault.backup.storage import Storage
 from quorumvault_engines.identifiers import shard_of
@@ -118,7 +120,8 @@ class BackupStorage:
                 for shard, data in enumerate(files):
                     storage.put(repository.shard_name(manifest.summary.id, shard), data)
                 storage.put(repository.manifest_name(manifest.summary.id), manifest.data)
-            pairs_of = shard_reader(repository, KEY, choose(repository, cluster, trust).backups)
+            chosen = choose(repository, cluster, trust, (), Revival())
+            pairs_of = shard_reader(repository, KEY, chosen.backups)
             return [pairs_of(shard) for shard in cluster.shard_ids()]
 
 

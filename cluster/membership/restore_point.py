@@ -35,6 +35,8 @@ class Restore(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
         ended: the lists of ended registrations to apply.
         ended_until: the Unix time until which those lists have no gap; None if unknown.
         moved_keys: keys that moved to a new vault after the backup come back; from level 5 on.
+        left_out: the lists that `--ended-until` excludes. No node reads them: the custodians are
+            shown how many keys that revives.
 
     """
 
@@ -47,3 +49,4 @@ class Restore(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     ended: tuple[PinnedFile, ...]
     ended_until: Annotated[int, Meta(ge=0, le=2**37)] | None = None
     moved_keys: bool | UnsetType = UNSET
+    left_out: tuple[PinnedFile, ...] | UnsetType = UNSET

@@ -76,6 +76,7 @@ EXAMPLES: Final[dict[str, tuple[str, ...]]] = {
     "cluster restore": (
         "quorumvault cluster restore vault --from s3://backups/vault --dry-run",
         "quorumvault cluster restore vault --from /mnt/backups --without 3 --host 2=10.6.0.1",
+        "quorumvault cluster restore vault --from /mnt/backups --ended-until 2026-12-24T18:30:00Z",
     ),
     "member replace": (
         "quorumvault member replace 4 --cluster vault --dry-run",

@@ -15,7 +15,7 @@ import typer
 
 from quorumvault.admin.errors import translating
 from quorumvault.cli.exits import Exit, Failure, failing
-from quorumvault.cli.options import Yes
+from quorumvault.cli.options import StorageOption, Yes
 from quorumvault.cli.output import print_message
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.files import place, read_bytes, read_pin, read_text
@@ -134,6 +134,15 @@ def provision(
         Literal["auto", "data-object", "key-ids"],
         typer.Option(help="How the token stores the stamp, which detects an old copy of the disk."),
     ] = "auto",
+    url: Annotated[
+        str | None,
+        typer.Option(
+            "--from",
+            metavar="URL",
+            help="The storage of the backups, to count the keys that --ended-until revives.",
+        ),
+    ] = None,
+    storage_option: StorageOption = None,
     check: Annotated[
         bool, typer.Option("--check", help="Only test that the recovery words open the package.")
     ] = False,
@@ -142,8 +151,9 @@ def provision(
     """Import a seat's keys into an HSM token, and create the node's own key there.
 
     It needs the recovery words of three custodians. During a restore, it first shows the chosen
-    backup and asks the custodians to consent, unless you give --yes. The exit code is 8 if the
-    token is already provisioned, or if cluster.json does not match the backup.
+    backup and asks the custodians to consent, unless you give --yes. A restore with --ended-until
+    also needs --from. The exit code is 8 if the token is already provisioned, or if cluster.json
+    does not match the backup.
     """
     from cluster.limits import MAX_STAMP_MS
     from cluster.membership.cluster_file import ClusterFileError, load
@@ -152,6 +162,7 @@ def provision(
     from quorumvault.admin.seats import HSM_ERRORS, read_package, seat_of
     from quorumvault.cli.terminal import require_terminal
     from quorumvault.cli.vault_access import disable_core_dumps
+    from quorumvault.cli.vault_restore.consent import showing_restore
 
     disable_core_dumps()
     with failing({ClusterFileError: Exit.USAGE}):
@@ -159,7 +170,10 @@ def provision(
         entry = cluster.node(node)
     seat = seat_of(cluster, node)
     if check:
-        _check_words(cluster, seat, read_package(package, cluster, seat), words_file or [])
+        with showing_restore(cluster, url, storage_option, ask=False, must_count=False) as show:
+            _check_words(
+                cluster, seat, read_package(package, cluster, seat), words_file or [], show
+            )
         return
     if module is None or token_label is None or pin_file is None:
         raise Failure("give --module, --token-label and --pin-file, or --check", Exit.USAGE)
@@ -172,7 +186,11 @@ def provision(
     make_token = _token_maker(settings, so_pin_file) if init_token else None
     if cluster.epoch and not yes:
         require_terminal("the custodians' consent to a restore", "--check to see it, then --yes")
-    with translating(HSM_ERRORS):
+    loads = bool(cluster.epoch) and node in cluster.founders()
+    with (
+        showing_restore(cluster, url, storage_option, ask=not yes, must_count=loads) as approve,
+        translating(HSM_ERRORS),
+    ):
         stamp_ms = provisioning.provision(
             settings,
             package=read_package(package, cluster, seat),
@@ -185,7 +203,7 @@ def provision(
             threshold=seat.threshold,
             seats=seat.seats,
             shards=cluster.shards,
-            approve=partial(_show_restore, cluster, ask=not yes),
+            approve=approve,
             create_token=make_token,
         )
     print_message(f"a stamp takes {stamp_ms:.0f} ms")
@@ -194,7 +212,7 @@ def provision(
             f"warning: elections allow for {MAX_STAMP_MS} ms: check the device and its network"
         )
     step = "start the node with 'quorumvault node run'"
-    if cluster.epoch and node in cluster.founders():
+    if loads:
         step = "load the backup with 'quorumvault node restore'"
     print_message(
         f"token {token_label!r} has the keys of seat {entry.seat} and is enrolled for node {node}: "
@@ -217,7 +235,13 @@ def _token_maker(settings: HsmSettings, so_pin_file: Path | None) -> Callable[[]
     )
 
 
-def _check_words(cluster: ClusterFile, seat: Seat, package: bytes, files: list[Path]) -> None:
+def _check_words(
+    cluster: ClusterFile,
+    seat: Seat,
+    package: bytes,
+    files: list[Path],
+    show: Callable[[bytes], None],
+) -> None:
     from hsm.key_names import IDENTITY
     from hsm.prf import backup_key
     from hsm.provisioning import open_seat
@@ -225,37 +249,11 @@ def _check_words(cluster: ClusterFile, seat: Seat, package: bytes, files: list[P
 
     with translating(HSM_ERRORS):
         keys = open_seat(package, _words(files), cluster.cluster_id, seat)
-    _show_restore(cluster, backup_key(keys[IDENTITY]), ask=False)
+    show(backup_key(keys[IDENTITY]))
     print_message(
         f"the words open the package of seat {seat.seat}, and its {len(keys)} keys are those of "
         f"vault {cluster.name}; no token was touched"
     )
-
-
-def _show_restore(cluster: ClusterFile, key: bytes, *, ask: bool) -> None:
-    """If the vault was restored, show the custodians which backups it was restored from.
-
-    They also see this when the token is for a node that joins later. A token is enrolled for a life
-    of the vault, whose id does not depend on the members. So an operator could afterwards edit the
-    cluster file, and use that token for one of the nodes that load the backup.
-    """
-    from msgspec import UNSET
-
-    restore = cluster.restore
-    if restore is UNSET:
-        return
-    from quorumvault.admin.restore.restore_set import restored_backups
-    from quorumvault.cli.terminal import confirm_or_cancel
-    from quorumvault.cli.vault_restore.report import describe
-
-    backups = restored_backups(key, cluster, restore)
-    print_message(
-        f"The token is for restore {restore.epoch} of vault {cluster.name} (life "
-        f"{cluster.life_id}), which begins with:\n\n"
-        f"{describe(cluster, backups, restore.ended_until)}\n"
-    )
-    if ask:
-        confirm_or_cancel("Do all three custodians agree?")
 
 
 @app.command("repack")

@@ -1,4 +1,4 @@
-"""Chooses the backups and the lists of ended registrations for a restore. It needs no key.
+"""Chooses the backups for a restore, and then their lists of endings. It needs no key.
 
 If the most advanced backup is damaged, an older one is used only if the operator names it. Falling
 back silently would lose keys that a second copy of the storage may still have.
@@ -6,85 +6,38 @@ back silently would lose keys that a second copy of the storage may still have.
 
 from __future__ import annotations
 
-from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Self
-
-from cryptography.hazmat.primitives.serialization import Encoding
-from msgspec import UNSET
+from typing import TYPE_CHECKING
 
 from cluster.levels import HIGHEST_LEVEL, unknown_level
 from cluster.limits import MAX_SNAPSHOT_BYTES
 from cluster.state_machine.restore import filling_bytes
-from cluster.transport.certificates import restore_mark
 from cluster.vault_backup.document import BackupDamagedError, node_of
-from cluster.vault_backup.ended_list import complete_until, outline
+from cluster.vault_backup.ended_list import complete_until
 from cluster.vault_backup.manifest import reaches
-from quorumvault.admin.certs.rotation import FORMER_NAME
 from quorumvault.admin.errors import (
     AdminError,
     ConflictError,
     DegradedError,
-    InvalidInputError,
     NotFoundError,
     UnreachableError,
 )
-from quorumvault.admin.restore.restore_set import RestoreSet, same_seats
+from quorumvault.admin.restore.lists import Revival, choose_lists, earlier_restore
+from quorumvault.admin.restore.restore_set import RestoreSet
+from quorumvault.admin.restore.trust import contradicted, outdated
 from quorumvault.admin.vault_backup.repository import BackupState, vaults_in
 from quorumvault.backup.progress import SILENT
-from quorumvault_engines.inputs.keys import read_certificates
 from quorumvault_engines.text import size
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Sequence
-    from pathlib import Path
-
-    from cryptography import x509
+    from collections.abc import Sequence
 
     from cluster.membership.cluster_file import ClusterFile
-    from cluster.vault_backup.document import Document, Summary
     from cluster.vault_backup.ended_list import EndedList
     from cluster.vault_backup.manifest import Manifest
+    from quorumvault.admin.restore.trust import Trust
     from quorumvault.admin.vault_backup.repository import Repository
     from quorumvault.backup.progress import Progress
-
-
-@dataclass(frozen=True, slots=True)
-class Trust:
-    """Decides whose backups and lists a restore accepts.
-
-    Attributes:
-        without: the nodes from which nothing is used.
-        authorities: the CAs that may have issued the certificate of a file's author. None skips
-            this check. A rehearsal on a node uses None, because a node does not have the former
-            CAs; it checks the seals instead.
-
-    """
-
-    without: Collection[int] = ()
-    authorities: Sequence[x509.Certificate] | None = None
-
-    @classmethod
-    def of_directory(cls, directory: Path, cluster: ClusterFile, without: Collection[int]) -> Self:
-        """Trust the directory's current and former CAs, but no node in the seats of `without`."""
-        known = sorted(each.id for each in cluster.all_nodes())
-        if unknown := set(without).difference(known):
-            raise InvalidInputError(
-                f"--without {min(unknown)}: name one of the nodes ({', '.join(map(str, known))})"
-            )
-        authorities = read_certificates(directory / "ca.pem", "CA certificate")
-        if (former := directory / FORMER_NAME).exists():
-            authorities += read_certificates(former, "former CA certificates")
-        return cls(same_seats(cluster, without), authorities)
-
-    def objection(self, document: Document[Any]) -> str:
-        """Why a document is rejected; empty if it is accepted."""
-        summary = document.summary
-        if self.authorities is not None and not document.issued_by(self.authorities):
-            return f"{summary.id} is signed under an authority that the directory does not have"
-        if restore_mark(document.certificate.public_bytes(Encoding.DER)) != summary.epoch:
-            return f"{summary.id} and its node's certificate have different restore epochs"
-        return ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,20 +45,23 @@ class Choice:
     """The files that a restore reads.
 
     `ended_until` is the Unix time until which the lists name every lock and deletion after the
-    backups, or None if that is unknown.
+    backups, or None if that is unknown. `left_out` has the lists that the cutoff excludes.
     """
 
     backups: RestoreSet
     lists: Sequence[EndedList]
     ended_until: int | None
     warnings: Sequence[str] = ()
+    left_out: Sequence[EndedList] = ()
 
 
 def choose(
     repository: Repository,
     cluster: ClusterFile,
     trust: Trust,
-    wanted: Sequence[str] = (),
+    wanted: Sequence[str],
+    revival: Revival,
+    *,
     progress: Progress = SILENT,
 ) -> Choice:
     """Choose and verify the most advanced backups, among the ids in `wanted` if there are any."""
@@ -126,6 +82,9 @@ def choose(
             raise _damaged(problem, whole)
     for each in whole:
         _check_not_outdated(repository, cluster, each)
+    _check_before_cutoff(best, whole, revival)
+    if revival.moved and not wanted:
+        _check_moves_not_applied(repository, best, whole)
 
     # To detect forgery, the chosen backups are later compared with other backups. Only those from
     # the same life that are not ahead of the chosen ones are suitable for that.
@@ -138,9 +97,47 @@ def choose(
     usable.sort(key=lambda each: each not in sources)
 
     backups = _verified(repository, usable, best, warnings, progress)
-    lists = _choose_lists(repository, cluster, trust, backups, warnings)
-    warnings = [f"{each}; it is not used" for each in warnings] + _size_warnings(backups)
-    return Choice(backups, lists, complete_until(cluster, lists, indices), warnings)
+    lists = choose_lists(repository, trust, backups, revival)
+    warnings = [f"{each}; it is not used" for each in warnings]
+    warnings += [*lists.warnings, *_size_warnings(backups)]
+    if revival.moved and not wanted:
+        # Only the operator knows which backup the new vault was restored from.
+        warnings.append(
+            f"check that backup {max(each.summary.id for each in sources)} finished before the new "
+            "vault's backup began, or name an older one with --backup: keys that moved between "
+            "the two backups are lost from both vaults"
+        )
+    until = complete_until(cluster, lists.applied, indices)
+    return Choice(backups, lists.applied, until, warnings, lists.left_out)
+
+
+def _check_before_cutoff(best: RestoreSet, whole: Sequence[Manifest], revival: Revival) -> None:
+    """Refuse a backup that already contains the endings which the cutoff is meant to undo."""
+    newest = max(each.summary.id for each in best.sources)
+    if revival.leaves_out(newest):
+        older = [each.summary.id for each in whole if not revival.leaves_out(each.summary.id)]
+        step = f"use --backup {older[0]}" if older else "there is no earlier one; give a later time"
+        raise ConflictError(
+            f"backup {newest} is not older than --ended-until, and the locks and deletions in a "
+            f"backup cannot be undone: {step}"
+        )
+
+
+def _check_moves_not_applied(
+    repository: Repository, best: RestoreSet, whole: Sequence[Manifest]
+) -> None:
+    """Refuse a backup that lacks moved keys because of an earlier restore that can be redone."""
+    summary = best.source(0).summary
+    earlier = earlier_restore(repository, best.cluster, summary.epoch)
+    if earlier is None or earlier.moved_keys or not earlier.ended:
+        return
+    names = sorted({pin.name for pin in earlier.files})
+    if {each.summary.id for each in whole}.issuperset(names):
+        raise ConflictError(
+            f"backup {summary.id} was made after restore {earlier.epoch}, which left moved keys "
+            f"deleted: to bring them back, use --backup {' --backup '.join(names)}; for only the "
+            f"keys that moved later, use --backup {summary.id}"
+        )
 
 
 def _size_warnings(backups: RestoreSet) -> list[str]:
@@ -233,68 +230,14 @@ def _verified(
             warnings.append(str(error))
 
 
-def _choose_lists(
-    repository: Repository,
-    cluster: ClusterFile,
-    trust: Trust,
-    backups: RestoreSet,
-    warnings: list[str],
-) -> list[EndedList]:
-    """Return the trusted lists that may name locks and deletions from after the backups."""
-    indices, last = backups.indices, cluster.restore
-    found, problems = repository.ended_after(indices, trust.without)
-    warnings += problems
-    # Also read the copies of lists that the last restore made, because the backup service may have
-    # removed the originals.
-    copies = []
-    for pin in () if last is UNSET else last.ended:
-        with suppress(BackupDamagedError):
-            copies.append(outline(repository.ended_list(pin.name, pinned=True)))
-    # Ignore lists from a life that was restored from other backups than the chosen ones. Their
-    # endings could destroy registrations that are valid in the chosen backups.
-    lives = {backups.source(0).summary.epoch}
-    if last is not UNSET and last.files == backups.files:
-        lives |= {last.epoch, *(each.summary.epoch for each in copies)}
-    lists = {}
-    for each in (*found, *copies):
-        if each.summary.node in trust.without or reaches(indices, each.summary.through):
-            continue
-        if objection := trust.objection(each):
-            warnings.append(f"list {objection}")
-        elif each.summary.epoch > cluster.epoch:
-            copy = repository.restore_name(each.summary.epoch)
-            raise _outdated(each.summary, "the vault was restored", copy)
-        elif each.summary.epoch in lives:
-            lists[each.summary.id] = each
-        else:
-            warnings.append(f"list {each.summary.id} was made after a restore from another backup")
-    # Drop the lists of nodes that the cluster file does not know. Such a list is ignored now, but a
-    # replacement node may get that id later. A founder that is loaded after that would count the
-    # list, and end up with another state than the other founders.
-    known = {each.id for each in cluster.all_nodes()}
-    return [lists[name] for name in sorted(lists) if node_of(name) in known]
-
-
 def _check_not_outdated(repository: Repository, cluster: ClusterFile, manifest: Manifest) -> None:
     """Fail if a backup shows that this release or the cluster file is older than the vault."""
     summary = manifest.summary
     if summary.level > HIGHEST_LEVEL:
-        raise _contradicted(f"backup {summary.id}: {unknown_level(summary.level)}", summary)
+        raise contradicted(f"backup {summary.id}: {unknown_level(summary.level)}", summary)
     if (summary.epoch, summary.revision) > (cluster.epoch, cluster.revision):
         since = "the vault was restored" if summary.epoch > cluster.epoch else "a node was replaced"
-        raise _outdated(summary, since, repository.cluster_file_name(summary.id))
-
-
-def _outdated(summary: Summary, since: str, copy: str) -> ConflictError:
-    return _contradicted(
-        f"cluster.json is older than {summary.id} ({since} since): replace it by the newest copy, "
-        f"from a node or from the storage's {copy}",
-        summary,
-    )
-
-
-def _contradicted(line: str, summary: Summary) -> ConflictError:
-    return ConflictError(f"{line}; if node {summary.node} is faulty, restore --without it")
+        raise outdated(summary, since, repository.cluster_file_name(summary.id))
 
 
 def _damaged(problem: str, whole: Sequence[Manifest]) -> AdminError:

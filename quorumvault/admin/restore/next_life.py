@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import secrets
 import time
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from msgspec import UNSET
@@ -80,19 +81,21 @@ def cluster_file(
     If `before` already describes a restore from the same files to the same hosts, it is returned
     unless `again` is set. So repeating the command does not invalidate tokens that are enrolled.
     """
-    backups, last = chosen.backups, before.restore
+    last = before.restore
+    pinned = partial(chosen.backups.pinned, chosen.lists, chosen.left_out, moved=moved)
     if last is not UNSET and not again:
-        repeated = backups.pinned(chosen.lists, last.epoch, last.nonce, moved=moved)
+        repeated = pinned(last.epoch, last.nonce)
         if (repeated, nodes) == (last, before.nodes):
             return before
     epoch = _free_epoch(repository, before, chosen)
-    restore = backups.pinned(chosen.lists, epoch, secrets.token_hex(16), moved=moved)
+    restore = pinned(epoch, secrets.token_hex(16))
     # A backup made during a finalize may have records of a higher level than its cluster file
     # states, so a restored vault always has the highest level (docs/spec/versions.md, Finalizing).
     after = replace(at_level(before, HIGHEST_LEVEL), nodes=nodes, restore=restore)
     if len(data := encode(after)) > MAX_FILE_BYTES:
+        count = len(chosen.lists) + len(chosen.left_out)
         raise InvalidInputError(
-            f"cluster.json cannot name the {len(chosen.lists):,} lists of locks and deletions that"
+            f"cluster.json cannot name the {count:,} lists of locks and deletions that"
             " came after this backup: use a newer backup, or leave a seat out with --without"
         )
     with translating({ClusterFileError: InvalidInputError}):

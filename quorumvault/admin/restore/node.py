@@ -46,7 +46,7 @@ from quorumvault.admin.errors import (
     translating,
 )
 from quorumvault.admin.restore import next_life
-from quorumvault.admin.restore.choice import Choice, Trust, choose, require_storage
+from quorumvault.admin.restore.choice import Choice, choose, require_storage
 from quorumvault.admin.restore.founder_store import (
     ASIDE,
     RestoreSource,
@@ -54,6 +54,7 @@ from quorumvault.admin.restore.founder_store import (
     load_stores,
     restored_records,
 )
+from quorumvault.admin.restore.lists import Revival
 from quorumvault.admin.restore.reading import shard_reader
 from quorumvault.admin.restore.restore_set import (
     RestoreMismatchError,
@@ -61,6 +62,7 @@ from quorumvault.admin.restore.restore_set import (
     open_pinned,
 )
 from quorumvault.admin.restore.room import check_room
+from quorumvault.admin.restore.trust import Trust
 from quorumvault.admin.seats import HSM_ERRORS, seat_of
 from quorumvault.admin.vault_backup.repository import Repository
 from quorumvault.backup.progress import SILENT
@@ -222,7 +224,7 @@ def rehearse(
     advice = "make a new backup with 'quorumvault cluster backup', and check the storage"
     with _admin_errors(if_damaged=advice):
         key = _open_keys(hsm_settings(node), node, cluster).backup_key
-        chosen = choose(repository, cluster, Trust(), wanted, progress)
+        chosen = choose(repository, cluster, Trust(), wanted, Revival(), progress=progress)
         for manifest in chosen.backups.backups:
             check_same_vault(key, cluster, manifest)
         warnings = check_room(node, chosen.backups, layout.data_files(node.data_dir))

@@ -91,7 +91,15 @@ class RestoreSet:
         used = [*sources, *map(self.second, range(len(sources)))]
         return RestoreSet(self.cluster, tuple(each for each in self.backups if each in used))
 
-    def pinned(self, lists: Sequence[EndedList], epoch: int, nonce: str, *, moved: bool) -> Restore:
+    def pinned(
+        self,
+        lists: Sequence[EndedList],
+        left_out: Sequence[EndedList],
+        epoch: int,
+        nonce: str,
+        *,
+        moved: bool,
+    ) -> Restore:
         """Return the next cluster file's `restore` field, which pins these backups and lists."""
         return Restore(
             epoch=epoch,
@@ -100,10 +108,15 @@ class RestoreSet:
             nonce=nonce,
             files=self.files,
             backups=tuple(each.data for each in self.backups),
-            ended=tuple(PinnedFile(each.summary.id, each.sha256) for each in lists),
+            ended=_pins(lists),
             ended_until=complete_until(self.cluster, lists, self.indices),
             moved_keys=moved or UNSET,
+            left_out=_pins(left_out) or UNSET,
         )
+
+
+def _pins(lists: Sequence[EndedList]) -> tuple[PinnedFile, ...]:
+    return tuple(PinnedFile(each.summary.id, each.sha256) for each in lists)
 
 
 def same_seats(cluster: ClusterFile, nodes: Collection[int]) -> set[int]:

@@ -12,7 +12,9 @@ from quorumvault.admin.certs import key_pair
 from quorumvault.admin.directory import FILE_ERRORS, exclusive, load, save_directory
 from quorumvault.admin.errors import DegradedError, translating
 from quorumvault.admin.restore import next_life, old_life
-from quorumvault.admin.restore.choice import Choice, Trust, choose
+from quorumvault.admin.restore.choice import Choice, choose
+from quorumvault.admin.restore.lists import Revival
+from quorumvault.admin.restore.trust import Trust
 from quorumvault.admin.vault_backup.repository import Repository
 from quorumvault.backup.progress import SILENT
 
@@ -35,6 +37,7 @@ class RestoreOptions:
         hosts: texts of the form SEAT=HOST, each of which moves a seat to another host.
         again: begin a new life, even if the directory has a restore from the same backups.
         with_moved: keys that moved to a new vault after the backup come back.
+        ended_until: the lists of endings that were stored from this Unix time on are left out.
         authority_key: the CA's key, if it is not in the directory.
 
     """
@@ -44,6 +47,7 @@ class RestoreOptions:
     hosts: Sequence[str] = ()
     again: bool = False
     with_moved: bool = False
+    ended_until: float | None = None
     authority_key: Path | None = None
 
 
@@ -91,7 +95,8 @@ def prepare_restore(
         # 3. Choose the backups and the lists of endings, and read each chosen backup completely.
         #    Damage must show now, before the custodians of five data centers are called in.
         repository = Repository(storage, before.cluster_id)
-        chosen = choose(repository, before, trust, options.backups, progress)
+        revival = Revival(options.with_moved, options.ended_until)
+        chosen = choose(repository, before, trust, options.backups, revival, progress=progress)
 
         # 4. Compute the new cluster file. It names the chosen files with their hashes, and has an
         #    epoch that no other life had, so that nothing signed in another life is valid in it.
@@ -114,7 +119,7 @@ def prepare_restore(
         #    pins keep the backup service from removing files that the nodes have yet to load.
         storage.put(repository.restore_name(after.epoch), encode(after))
         with translating({BackupDamagedError: DegradedError}):
-            repository.pin(chosen.backups.backups, chosen.lists)
+            repository.pin(chosen.backups.backups, [*chosen.lists, *chosen.left_out])
 
         # 7. Record the command in the audit trail, and issue new certificates. They carry the
         #    epoch, so the restored nodes can refuse old nodes that are switched on again.

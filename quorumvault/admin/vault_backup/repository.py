@@ -218,19 +218,29 @@ class Repository:
     def ended_after(
         self, indices: Sequence[int], without: Collection[int] = ()
     ) -> tuple[list[EndedList], list[str]]:
-        """Outline the lists with changes after `indices`; also return the errors of bad ones."""
+        """Outline the lists with changes after `indices`; also return the errors of bad ones.
+
+        The copies that restores have made count too, because the backup service removes originals.
+        """
         lists, problems = [], []
-        for list_id in self.ended_ids():
+        copies = self._list("pinned", r"\.json")
+        for list_id in sorted({*self.ended_ids(), *copies}, reverse=True):
             if node_of(list_id) in without:
                 continue
             try:
-                ended = self.ended_list(list_id)
+                ended = self._original_or_copy(list_id, copied=list_id in copies)
             except BackupDamagedError as error:
                 problems.append(str(error))
                 continue
             if not reaches(indices, ended.summary.through):
                 lists.append(outline(ended))
         return lists, problems
+
+    def _original_or_copy(self, list_id: str, *, copied: bool) -> EndedList:
+        if copied:
+            with suppress(BackupDamagedError):
+                return self.ended_list(list_id, pinned=True)
+        return self.ended_list(list_id)
 
     # ---- pins
 

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
+from datetime import datetime
 from pathlib import Path
 from typing import Annotated
 
@@ -25,6 +26,18 @@ BackupIds = Annotated[
 ]
 
 
+def _unix_time(text: str) -> float:
+    """Read `--ended-until`. A time without a zone is refused: hours of locks may depend on it."""
+    with suppress(ValueError, OverflowError):
+        if (time := datetime.fromisoformat(text.replace(" UTC", "Z"))).tzinfo:
+            return time.timestamp()
+    raise Failure(
+        f"--ended-until {text[:40]!r}: give a date and time with its zone, such as "
+        "2026-12-24T18:30:00Z",
+        Exit.USAGE,
+    )
+
+
 def cluster_restore(
     directory: Annotated[Path, typer.Argument(help="The cluster directory.", file_okay=False)],
     url: From,
@@ -45,8 +58,20 @@ def cluster_restore(
     ] = False,
     with_moved: Annotated[
         bool,
-        typer.Option("--with-moved", help="Also restore keys that had moved to a new vault."),
+        typer.Option(
+            "--with-moved",
+            help="Also restore keys that had moved to a new vault. Name a --backup that finished "
+            "before the new vault's backup began.",
+        ),
     ] = False,
+    ended_until: Annotated[
+        str | None,
+        typer.Option(
+            metavar="TIME",
+            help="Leave out the lists of locks and deletions from this time on, such as "
+            "2026-12-24T18:30:00Z. This revives locked and deleted keys.",
+        ),
+    ] = None,
     authority_key: AuthorityKey = None,
     storage_option: StorageOption = None,
     dry_run: Annotated[
@@ -60,6 +85,9 @@ def cluster_restore(
 
     It refuses, with exit code 8, if the vault still has a quorum. It also refuses if a surviving
     node has changes that no backup contains, or if cluster.json is older than the backup.
+
+    The command can be run again with other options. That begins another restore, which needs the
+    custodians again.
     """
     from quorumvault.admin.restore.vault import RestoreOptions, RestorePlan, prepare_restore
     from quorumvault.cli.backup.output import Bars
@@ -73,6 +101,7 @@ def cluster_restore(
         hosts=host or (),
         again=again,
         with_moved=with_moved,
+        ended_until=None if ended_until is None else _unix_time(ended_until),
         authority_key=authority_key,
     )
     drawing = ExitStack()

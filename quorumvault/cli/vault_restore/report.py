@@ -21,11 +21,17 @@ if TYPE_CHECKING:
     from quorumvault.admin.restore.choice import Choice
     from quorumvault.admin.restore.node import LoadedBackup
     from quorumvault.admin.restore.restore_set import RestoreSet
+    from quorumvault.admin.restore.revived import RevivedKeys
     from quorumvault.admin.restore.vault import RestorePlan
 
 
 def describe(
-    cluster: ClusterFile, backups: RestoreSet, ended_until: int | None, *, check: bool = False
+    cluster: ClusterFile,
+    backups: RestoreSet,
+    ended_until: int | None,
+    *,
+    check: bool = False,
+    revived: RevivedKeys | None = None,
 ) -> str:
     """The backups as a table, and what a restore from them loses; `check` means a rehearsal."""
     sources, rows = backups.sources, []
@@ -44,6 +50,12 @@ def describe(
     ]
     if not check and _with_moved(cluster):
         lines.append("Moved keys:          back if they left for a new vault after this backup")
+    if not check and (left_out := _left_out(cluster)):
+        count = "not counted here; 'hsm provision --from URL' counts them"
+        if revived is not None:
+            count = f"{revived.locked:,} locked and {revived.deleted:,} deleted or moved"
+        lines.append(f"Lists left out:      {left_out:,}, by --ended-until")
+        lines.append(f"Revived keys:        {count}")
     if alone := sorted({each.summary.node for each in sources if not each.summary.barrier}):
         lines.append(
             f"No quorum confirmed the backup of node {', '.join(map(str, alone))}: it ends when "
@@ -62,6 +74,7 @@ def show_plan(plan: RestorePlan, output: Format, *, dry_run: bool) -> None:
         print_json({
             "epoch": after.epoch, "life_id": None if dry_run else str(after.life_id),
             "dry_run": dry_run, "changed": after != plan.before, "running": sorted(survivors),
+            "moved_keys": _with_moved(after), "lists_left_out": _left_out(after),
             **_facts(after, chosen),
         })  # fmt: skip
         return
@@ -84,11 +97,17 @@ def show_next_steps(directory: Path, plan: RestorePlan) -> None:
             f"\nRestore {after.epoch} was prepared before, and its files stay valid. If it has "
             "served clients and was lost too, run this with --again: never load one restore twice."
         )
+    elif plan.before.epoch:
+        print_message(
+            f"\nThis replaces restore {plan.before.epoch}, whose tokens and data directories "
+            "cannot be used for it."
+        )
+    provision = "hsm provision --from URL" if _left_out(after) else "hsm provision"
     print_message(
         f"\nSwitch off all old nodes. Then in each data center ({after.threshold} are enough to "
         "serve):\n"
         f"  1. Copy cluster.json, ca.pem and nodes/<id>/{{cert,key}}.pem from {directory}.\n"
-        "  2. 'quorumvault hsm provision' on a new token, with three custodians.\n"
+        f"  2. 'quorumvault {provision}' on a new token, with three custodians.\n"
         "  3. 'quorumvault node restore --config FILE --from URL' with a new data_dir.\n"
         "  4. 'quorumvault node run --config FILE'.\n"
         "Once the vault serves: 'quorumvault hsm destroy' on every old token, and a new backup."
@@ -126,6 +145,10 @@ def warn(*warnings: str) -> None:
 
 def _with_moved(cluster: ClusterFile) -> bool:
     return bool(cluster.restore and cluster.restore.moved_keys)
+
+
+def _left_out(cluster: ClusterFile) -> int:
+    return len(cluster.restore.left_out or ()) if cluster.restore else 0
 
 
 def _facts(cluster: ClusterFile, chosen: Choice) -> dict[str, Any]:
