@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import sys
 from typing import TYPE_CHECKING, Final
 
@@ -122,17 +123,20 @@ def restore(stack: Stack, options: Sequence[str]) -> None:
             preflight.no_restore(stack)
             must(stack.operate("restore-plan", *options))
             return
-        if prepared.exists() or switched.exists():
+        asked = describe_restore(storage, options)
+        if marker := next((each for each in (prepared, switched) if each.exists()), None):
+            check_same_restore(marker.read_text(), asked)
             say("  continuing the interrupted restore, with the backups that it chose")
         else:
             _back_up_survivors(stack)
-            plan = must(stack.operate("restore-plan", *options, capture=True))
-            sys.stdout.write(plan.replace(" (dry run: nothing is changed)", ""))
+            plan = stack.operate("restore-plan", *options, capture=True)
+            sys.stdout.write(must(plan).replace(" (dry run: nothing is changed)", ""))
             sys.stdout.flush()
+            sys.stderr.write(plan.stderr)
             say("This REPLACES the tokens and records of all five nodes.")
             preflight.confirm("restore", "make restore")
             _prepare_restore(stack, options)
-            write(prepared, b"")
+            write(prepared, asked.encode())
         if prepared.exists():
             say("  replacing the old tokens and disks")
             stack.remove(*NODES)
@@ -144,6 +148,21 @@ def restore(stack: Stack, options: Sequence[str]) -> None:
         stack.read_volumes()
     converge(stack, SEATS)
     say("Restored, and all five nodes are ready. Clients keep their connection files.")
+
+
+def describe_restore(storage: str, options: Sequence[str]) -> str:
+    """The variables of `make restore` that were given, as they would be typed."""
+    given = {"FROM": storage, "ARGS": shlex.join(options)}
+    return " ".join(f"{name}={shlex.quote(value)}" for name, value in given.items() if value)
+
+
+def check_same_restore(interrupted: str, asked: str) -> None:
+    """Refuse to continue an interrupted restore in the name of one with other options."""
+    if asked and asked != interrupted:
+        raise StackError(
+            f"a restore with {interrupted or 'other options'} was interrupted, and nothing was "
+            "done: finish it with a plain 'make restore', then 'make stop' and repeat this command"
+        )
 
 
 def _back_up_survivors(stack: Stack) -> None:
@@ -172,8 +191,14 @@ def _prepare_restore(stack: Stack, options: Sequence[str]) -> None:
     stopped = stack.names(*(n for n in (*NODES, "backup", "renew") if stack.status(n) in active))
     if stopped:
         docker("stop", *stopped)
-    if code := stack.operate("restore-prepare", *options).returncode:
+    try:
+        if code := stack.operate("restore-prepare", *options).returncode:
+            raise StackError("The restore failed. The old tokens and disks are unchanged.", code)  # noqa: TRY301
+        if any(each.startswith("--ended-until") for each in options):
+            say("The restore is prepared. Check the number of revived keys, if any, above.")
+            preflight.confirm("finish", "make restore")
+    except StackError:
         stack.operate("restore-discard")
         if stopped:
             docker("start", *stopped)
-        raise StackError("The restore failed. The old tokens and disks are unchanged.", code)
+        raise

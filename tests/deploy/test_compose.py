@@ -1,7 +1,7 @@
 """Five data centers with docker-compose, as in docs/operate/containers.md.
 
 The tests share one stack and run in the order of its life: created and used with plain Compose,
-taken over by `make`, given a new node and authority, lost and restored twice, stopped, destroyed.
+taken over by `make`, given a new node and authority, lost and restored thrice, stopped, destroyed.
 Each leaves it healthy for the next. `make test-all` runs only those that leave the stack of the
 first `up` in place. test_compose_release.py has the upgrades.
 """
@@ -9,6 +9,7 @@ first `up` in place. test_compose_release.py has the upgrades.
 from __future__ import annotations
 
 import asyncio
+import datetime as dt
 import fcntl
 import json
 import re
@@ -350,6 +351,23 @@ def test_a_vault_without_any_token_or_disk_is_restored_and_never_started_empty(s
 
 
 @pytest.mark.release
+def test_a_second_restore_revives_a_deleted_key_and_shows_the_count_and_its_warnings(stack):
+    docker("stop", f"{PROJECT}-backup")
+    with vault(stack, account="victim") as client:
+        client.register(KEEPERS_PASSWORD, KEEPERS_KEY)
+        stack.must("backup")
+        attack = dt.datetime.now(dt.UTC).isoformat()
+        client.delete()
+    stack.must("backup", "--ended-only")
+    stack.must("stop")
+    told = stack.must("restore", "--with-moved", "--ended-until", attack, CONFIRM="yes")
+    assert re.search(r"Revived keys: +0 locked and 1 deleted", told)
+    assert "Warning: check that backup" in told
+    restored(stack, "victim")
+    restored(stack, KEEPER)
+
+
+@pytest.mark.release
 def test_a_ceremony_from_before_the_restore_replaces_no_key(stack):
     def certificate() -> str:
         return docker("exec", stack.container(1), "cat", "/var/lib/quorumvault/etc/cert.pem")
@@ -380,6 +398,8 @@ def test_a_lost_majority_is_restored_from_the_survivors_despite_an_interruption(
     for name in stack.containers[3:]:
         wait_until(lambda each=name: unhealthy(each), f"{name} names a failed check", READY_S)
     stack.kill_at("replacing the old", "restore", CONFIRM="yes")
+    other = stack.refused("restore", "--with-moved", CONFIRM="yes")
+    assert "finish it with a plain 'make restore'" in other
     assert "continuing the interrupted restore" in stack.must("restore", CONFIRM="yes")
     restored(stack, "latecomer")
     restored(stack, KEEPER)

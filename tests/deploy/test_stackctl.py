@@ -9,6 +9,7 @@ import pytest
 from stackctl import StackError, env_file, folder
 from stackctl.docker import Container
 from stackctl.health import next_to_restart
+from stackctl.recovery import check_same_restore, describe_restore
 from stackctl.rollout import entries
 from stackctl.settings import VARIABLES, Settings, check_change, chosen_seats, merge
 from tests.support import ROOT
@@ -159,3 +160,17 @@ def test_every_port_of_the_compose_file_is_valid(digit):
     assert max(ports) <= 65535
     nodes = {port for seat in range(1, 6) for port in wanted.node_ports(seat)}
     assert ports == nodes | set(wanted.monitors.values())
+
+
+def test_an_interrupted_restore_is_not_continued_in_the_name_of_other_options():
+    plain, *others = runs = [
+        describe_restore(storage, options)
+        for storage in ("", "/mnt/second")
+        for options in ((), ("--with-moved",), ("--backup", "older"))
+    ]
+    for interrupted in runs:
+        check_same_restore(interrupted, plain)
+        check_same_restore(interrupted, interrupted)
+        for asked in {*others} - {interrupted}:
+            with pytest.raises(StackError, match="finish it with a plain 'make restore'"):
+                check_same_restore(interrupted, asked)

@@ -114,7 +114,8 @@ restore-prepare() {
     quietly quorumvault cluster restore "$ceremony/new" --from "${storage[@]}" --again "$@"
     for seat in {1..5}; do
         echo "  node $seat: new token, records" >&2
-        provision "$seat" "$ceremony/new" new
+        provision "$seat" "$ceremony/new" new --from "${storage[@]}"
+        [ "$seat" != 5 ] || sed -n '/^Revived keys:/p' /tmp/output # only a seat's keys can count them
         as_seat "$seat" new node restore --from "${storage[@]}"
         touch "/seats/token-$seat/new/complete"
     done

@@ -61,8 +61,8 @@ sys.exit(any(epoch(each) > epoch(sys.argv[1]) for each in glob.glob("/seats/node
 # put_certificates NODE_ID CLUSTER_DIRECTORY HOME
 put_certificates() { put "$3/etc" "$2/ca.pem" "$2/nodes/$1/cert.pem" "$2/nodes/$1/key.pem"; }
 
-# provision SEAT CLUSTER_DIRECTORY [SUBFOLDER]: give a node its files, new PINs and a new token, in
-# this subfolder of its volumes. The caller marks the token as complete.
+# provision SEAT CLUSTER_DIRECTORY [SUBFOLDER [OPTION…]]: give a node its files, new PINs and a new
+# token, in this subfolder of its volumes. The caller marks the token as complete.
 provision() {
     local seat=$1 cluster=$2 node
     local home=/seats/node-$1/${3:-} token=/seats/token-$1/${3:-} pins=/seats/pin-$1/${3:-}
@@ -82,7 +82,7 @@ provision() {
         --pin-file "$pins/pin" --so-pin-file "$pins/so-pin" \
         --words-file "$ceremony/words/seat-$seat-custodian-1.words" \
         --words-file "$ceremony/words/seat-$seat-custodian-2.words" \
-        --words-file "$ceremony/words/seat-$seat-custodian-3.words"
+        --words-file "$ceremony/words/seat-$seat-custodian-3.words" "${@:4}"
     sync -f "$home" "$token" "$pins"
 }
 
