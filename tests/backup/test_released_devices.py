@@ -1,4 +1,4 @@
-"""Devices with release 0.2.0 and with this one share a storage; the old one runs its real code."""
+"""Devices with an earlier release and with this one share a storage; both run their real code."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from tests.support.backup.damage_kit import Home, files_in, harm
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(300)]
 
+RELEASES = {"0.2.0": "1d5489c", "0.3.0": "225aa137"}
 DAY_S = 86_400
 COMMAND = """
 import runpy, sys, time
@@ -25,9 +26,14 @@ runpy.run_module("quorumvault.cli", run_name="__main__")
 """
 
 
+@pytest.fixture(scope="module", params=RELEASES)
+def release(request):
+    return request.param
+
+
 @pytest.fixture(scope="module")
-def released(tmp_path_factory):
-    return Build.of("1d5489c", tmp_path_factory.mktemp("released") / "source")
+def released(release, tmp_path_factory):
+    return Build.of(RELEASES[release], tmp_path_factory.mktemp("released") / "source")
 
 
 class Both(Home):
@@ -97,13 +103,14 @@ def test_the_old_release_gets_past_a_damaged_page_and_a_repaired_chunk(both):
     assert files_in(both.target) == both.files()
 
 
-def test_a_device_that_the_old_release_forgets_disappears_with_its_data(both):
+def test_a_device_that_the_old_release_forgets_disappears_with_its_data(both, release):
     tablet = both.new_device("tablet")
     both.old("forget", "phone", "--yes")
     tablet.create([both.papers])
     both.nights(phone=False)
-    assert [each.code for each in tablet.create([both.papers]).notices] == ["removal-blocked"]
-    assert tablet.forget("phone").backups == 0  # the old release left no note that it meant it
+    if release == "0.2.0":  # it left no note that it meant it
+        assert [each.code for each in tablet.create([both.papers]).notices] == ["removal-blocked"]
+        assert tablet.forget("phone").backups == 0
     assert tablet.create([both.papers]).notices == ()
     assert {each.name for each in tablet.devices()} == {"laptop", "tablet"}
     assert tablet.status().damaged_objects == 0

@@ -158,6 +158,23 @@ def check_trails(root: Path) -> None:
     )
 
 
+async def check_vault_backups(vault: ReleasedVault) -> None:
+    backups, node = vault.root / "vault-backups", vault.nodes[1]
+    command("cluster", "backups", backups, "--verify")
+    load = ("node", "restore", "--config", node.config, "--from", backups, "--check")
+    states = (await restore.command(*load, node=node))["states"]
+    assert states == {"active": 4, "locked": 2, "none": 1, "exhausted": 0}
+
+
+async def run_build(vault: ReleasedVault, build: Build, numbers: list[int]) -> None:
+    await vault.kill(*vault.nodes)
+    for node in vault.nodes.values():
+        node.environment |= build.environment() | {
+            "SOFTHSM2_CONF": node.environment["SOFTHSM2_CONF"]
+        }
+    await vault.start(numbers)
+
+
 async def test_worker_stores_audit_trails_and_backups_of_the_second_release_open(tmp_path: Path):
     facts = facts_of(level=4)
     async with released_vault(tmp_path / "vault", level=4) as vault:
@@ -171,11 +188,19 @@ async def test_worker_stores_audit_trails_and_backups_of_the_second_release_open
         await asyncio.to_thread(check_accounts, vault.root, facts["accounts"], stage=3)
         await asyncio.to_thread(check_devices, vault.root, facts["devices"])
         await asyncio.to_thread(check_trails, vault.root)
-    backups, node = vault.root / "vault-backups", vault.nodes[1]
-    command("cluster", "backups", backups, "--verify")
-    load = ("node", "restore", "--config", node.config, "--from", backups, "--check")
-    states = (await restore.command(*load, node=node))["states"]
-    assert states == {"active": 4, "locked": 2, "none": 1, "exhausted": 0}
+    await check_vault_backups(vault)
+
+
+async def test_worker_stores_audit_trails_and_backups_of_the_third_release_open(tmp_path: Path):
+    facts = facts_of(level=5)
+    async with released_vault(tmp_path / "vault", level=5) as vault:
+        assert vault.nodes[2].stored() == (5, 7)
+        await vault.start()
+        assert [len(node.pids) for node in vault.nodes.values()] == [2, 1, 2, 1, 1]
+        await asyncio.to_thread(check_accounts, vault.root, facts["accounts"], stage=2)
+        await asyncio.to_thread(check_devices, vault.root, facts["devices"])
+        await asyncio.to_thread(check_trails, vault.root)
+    await check_vault_backups(vault)
 
 
 @pytest.mark.release
@@ -183,25 +208,26 @@ async def test_worker_stores_audit_trails_and_backups_of_the_second_release_open
 async def test_the_second_release_takes_its_data_back_until_the_vault_is_finalized(tmp_path: Path):
     accounts, former = facts_of(level=4)["accounts"], Build.of("1d5489c", tmp_path / "source")
     async with released_vault(tmp_path / "vault", level=4) as vault:
-
-        async def run(build: Build, numbers: list[int]) -> None:
-            await vault.kill(*vault.nodes)
-            for node in vault.nodes.values():
-                node.environment |= build.environment() | {
-                    "SOFTHSM2_CONF": node.environment["SOFTHSM2_CONF"]
-                }
-            await vault.start(numbers)
-
         for stage, build in enumerate((Build(source=CHECKOUT), former), start=2):
-            await run(build, list(vault.nodes))
+            await run_build(vault, build, list(vault.nodes))
             await asyncio.to_thread(check_accounts, vault.root, accounts, stage)
-        await run(Build(source=CHECKOUT), list(vault.nodes))
+        await run_build(vault, Build(source=CHECKOUT), list(vault.nodes))
         await finalize(vault)
         with pytest.raises(ClusterError, match="knows levels up to 4"):
-            await run(former, [1])
+            await run_build(vault, former, [1])
 
 
-@pytest.mark.parametrize("level", [1, 4])
+@pytest.mark.release
+@pytest.mark.timeout(600)
+async def test_the_third_release_takes_its_data_back(tmp_path: Path):
+    accounts, former = facts_of(level=5)["accounts"], Build.of("225aa137", tmp_path / "source")
+    async with released_vault(tmp_path / "vault", level=5) as vault:
+        for stage, build in enumerate((Build(source=CHECKOUT), former), start=2):
+            await run_build(vault, build, list(vault.nodes))
+            await asyncio.to_thread(check_accounts, vault.root, accounts, stage)
+
+
+@pytest.mark.parametrize("level", [1, 4, 5])
 async def test_released_mnemonics_open_their_packages_and_the_cluster_file_is_unchanged(
     tmp_path, level
 ):

@@ -1,4 +1,4 @@
-"""The SDK of release 0.2.0 and this one, against the nodes of both (docs/spec/versions.md).
+"""The SDK of an earlier release and this one, against the nodes of both (docs/spec/versions.md).
 
 In each test one SDK begins, and the other one continues with the same state file.
 """
@@ -17,13 +17,13 @@ from chaos.bench.builds import CHECKOUT, Build
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(300)]
 
-RELEASED = "1d5489c"
+RELEASES = {"0.2.0": "1d5489c", "0.3.0": "225aa137"}
 CALL = CHECKOUT / "tests/support/system/sdk_call.py"
 
 
-@pytest.fixture(scope="module")
-def builds(tmp_path_factory):
-    released = Build.of(RELEASED, tmp_path_factory.mktemp("released") / "source")
+@pytest.fixture(scope="module", params=RELEASES)
+def builds(request, tmp_path_factory):
+    released = Build.of(RELEASES[request.param], tmp_path_factory.mktemp("released") / "source")
     return {"old": released, "new": Build(source=CHECKOUT)}
 
 

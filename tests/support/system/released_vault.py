@@ -1,7 +1,7 @@
 """The vaults that released programs made, unpacked so that they run here and today.
 
-`level_1/` is from commit 1f5a4ab (0.1.0), and `level_4/` from commit 1d5489c (0.2.0).
-Only paths, ports and the dates of certificates change.
+`level_1/` is from commit 1f5a4ab (0.1.0), `level_4/` from 1d5489c (0.2.0), and `level_5/` from
+225aa137 (0.3.0). Only paths, ports and the dates of certificates change.
 """
 
 from __future__ import annotations

@@ -1,0 +1,28 @@
+// Chromium cannot export the secret of a passkey, so its recorded answer takes the passkey's place.
+
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { test } from "node:test";
+import { recoverWithPasskey } from "../dist/passkey.js";
+
+const released = JSON.parse(
+  readFileSync(new URL("../../tests/released_0_3/passkey.json", import.meta.url), "utf8"),
+);
+const hex = (bytes) => Buffer.from(bytes).toString("hex");
+const bytes = (text) => Uint8Array.from(Buffer.from(text, "hex"));
+
+async function get({ publicKey }) {
+  const ids = publicKey.allowCredentials.map(({ id }) => hex(id));
+  assert.deepEqual(ids, [released.credentialId]);
+  assert.equal(hex(publicKey.extensions.prf.eval.first), released.salt);
+  // Without verification of the user, an authenticator gives another output.
+  assert.equal(publicKey.userVerification, "required");
+  const prf = { results: { first: bytes(released.prfOutput).buffer } };
+  return { getClientExtensionResults: () => ({ prf }) };
+}
+
+test("a passkey blob of release 0.3.0 opens", async () => {
+  globalThis.PublicKeyCredential = class {};
+  Object.defineProperty(globalThis, "navigator", { value: { credentials: { get } } });
+  assert.equal(hex(await recoverWithPasskey(bytes(released.blob))), released.key);
+});

@@ -1,0 +1,126 @@
+"""Made `vault.tar.xz` and `facts.json`, once, with the program of commit 225aa137 (release 0.3.0).
+
+    CHECKOUT_OF_225aa137/.venv/bin/python -I tests/support/system/level_5/make.py
+
+It imports that commit's modules and runs with no other. Never make the data again to get a test to
+pass: vaults with these bytes exist. All its keys and passwords are for tests only.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import os
+import shutil
+import subprocess
+import sys
+import tarfile
+import time
+from pathlib import Path
+
+from chaos.process import replacement
+from chaos.process.cluster import ProcessCluster
+from quorumvault import Vault, WrongPassword
+
+HERE = Path(__file__).resolve().parent
+ROOT = Path("/tmp/quorumvault-level-5")
+CONNECTION = ("--connection", ROOT / "connection.json")
+PASSWORD = "quiet Zugspitze borrows seven umbrellas"
+WORKERS = (2, 1, 2, 1, 1)
+WRONG_GUESSES = {"three-wrong": 3, "locked": 10, "proven": 4, "locked-later": 10}
+DEVICES = {
+    "phone": {"note.txt": "third release\n", "photos/Grüße.jpg": "no picture\n" * 20},
+    "laptop": {"letter.txt": "from the laptop\n", "photos/Grüße.jpg": "no picture\n" * 20},
+}
+
+
+def command(*words: object, home: Path = ROOT) -> str:
+    return subprocess.check_output(
+        [sys.executable, "-m", "quorumvault.cli", *map(str, words)],
+        env=os.environ | {"HOME": str(home), "XDG_STATE_HOME": str(home / "state")},
+        text=True,
+    )
+
+
+def client(name: str) -> Vault:
+    state_file = ROOT / "clients" / f"{name}.json"
+    return Vault.from_connection(
+        ROOT / "connection.json", name, state_file=state_file, hazmat_identity_ksf=True
+    )
+
+
+def register(name: str) -> str:
+    with client(name) as vault:
+        return vault.register(PASSWORD).backup_key.hex()
+
+
+def use(name: str) -> dict:
+    with client(name) as vault:
+        for number in range(WRONG_GUESSES.get(name, 0)):
+            with contextlib.suppress(WrongPassword):
+                vault.recover(f"wrong {number}")
+        if name == "proven":
+            vault.recover(PASSWORD)
+        elif name == "deleted":
+            vault.delete()
+        while (status := vault.status()).state == "exhausted":
+            time.sleep(0.2)
+    return {"state": status.state, "guesses": status.guesses_remaining}
+
+
+def back_up_devices() -> None:
+    (ROOT / "password").write_text(PASSWORD)
+    by_password = (
+        "--password", "--password-file", ROOT / "password", "--storage", ROOT / "storage",
+        *CONNECTION, "--account", "devices",
+    )  # fmt: skip
+    for (device, files), first_step in zip(DEVICES.items(), ("enable", "recover"), strict=True):
+        home = ROOT / device
+        for name, text in files.items():
+            (home / "data" / name).parent.mkdir(parents=True, exist_ok=True)
+            (home / "data" / name).write_text(text)
+        command("backup", first_step, *by_password, home=home)
+        command("backup", "create", home / "data", "--device-name", device, home=home)
+
+
+def fill() -> dict:
+    """One account is locked after the vault's backup, so that only the lists know of its lock."""
+    names = ("untouched", "three-wrong", "proven", "locked", "deleted")
+    accounts = {name: {"key": register(name)} | use(name) for name in names}
+    back_up_devices()
+    key = register("locked-later")
+    command("cluster", "backup", ROOT / "vault-backups", *CONNECTION)
+    accounts["locked-later"] = {"key": key} | use("locked-later")
+    command("cluster", "backup", ROOT / "vault-backups", *CONNECTION, "--ended-only")
+    return accounts
+
+
+def needed(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
+    return None if member.name.endswith((".log", "/lock.mdb", "/node-5")) else member
+
+
+async def main() -> None:
+    os.chdir(ROOT)  # so that `python -m` finds no other checkout
+    cluster = await ProcessCluster.create(ROOT, wan="none", shards=2, grace_s=1, workers=WORKERS)
+    try:
+        await cluster.start()
+        await replacement.replace(cluster, 5)
+        accounts = await asyncio.to_thread(fill)
+        trail = await asyncio.to_thread(command, "audit", "export", *CONNECTION)
+        await cluster.kill(3)  # its files stay as a crash leaves them
+        await cluster.terminate(1, 2, 4, 6)
+    finally:
+        await cluster.stop()
+    (ROOT / "trail.jsonl").write_text(trail)
+    (ROOT / "words.json").write_text(json.dumps(cluster.words, indent=2))
+    facts = {"root": str(ROOT), "password": PASSWORD, "accounts": accounts, "devices": DEVICES}
+    (HERE / "facts.json").write_text(json.dumps(facts, indent=2) + "\n")
+    with tarfile.open(HERE / "vault.tar.xz", "w:xz") as archive:
+        archive.add(ROOT, ".", filter=needed)
+    shutil.rmtree(ROOT)
+
+
+if __name__ == "__main__":
+    ROOT.mkdir()
+    asyncio.run(main())
