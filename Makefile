@@ -45,6 +45,7 @@ can-up:
 
 # Lint, types, the tests without a node, and a short acceptance with five: for every change.
 test: lint
+	@$(MAKE) $(PARALLEL) -C clients WASM_PROFILE=quick build-jni
 	$(PYTEST) -n 2 -m "fast or acceptance" $(ARGS)
 
 test-all:

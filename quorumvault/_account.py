@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, Final, TypeVar
 import msgspec
 
 from quorumvault import _open_attempts
-from quorumvault._background import in_thread
 from quorumvault._call import run_call
 from quorumvault._runner import FlowRunner
 from quorumvault._session import Session, log
 from quorumvault._state import State, StateFile
-from quorumvault.errors import StateFileError, Tampered, Unavailable, VaultError
+from quorumvault._storage import Storage
+from quorumvault.errors import StateFileError, Tampered, Unavailable, Unfinished, VaultError
 from quorumvault.state_store import open_state
 
 if TYPE_CHECKING:
@@ -31,7 +31,6 @@ if TYPE_CHECKING:
     from quorumvault.state_store import StateStore
     from quorumvault_engines.api import Bytes32
 
-LOCK_POLL_S: Final = 0.02
 INFO_LIFE_S: Final = 300.0
 """For so long a node's description of the vault serves other accounts too."""
 
@@ -86,18 +85,18 @@ class Account:
     ) -> T:
         """Run a flow; one that is `read_only` also works where the state file can't be written."""
         deadline = time.monotonic() + (self.pool.timeout_s if timeout_s is None else timeout_s)
-        async with self._turn(deadline, read_only=read_only) as store:
-            state = (await self._run(store.load)).for_vaults(
+        async with self._turn(deadline, read_only=read_only) as storage:
+            state = (await storage.load()).for_vaults(
                 self.pool.cluster_id, self.pool.previous_id, retired=self._previous is None
             )
             session, previous = self._current.session, None
             with contextlib.ExitStack() as stack:
                 if self._previous is not None:
                     stack.enter_context(self._previous.during_call(state.previous or State()))
-                    previous = self._previous.runner(store, deadline)
+                    previous = self._previous.runner(storage, deadline)
                 stack.enter_context(self._current.during_call(state))
                 stack.callback(self._hand_over_attempts)
-                runner = self._current.runner(store, deadline, previous)
+                runner = self._current.runner(storage, deadline, previous)
                 try:
                     return await runner.run(run_call(session, flow(session)))
                 except VaultError as error:
@@ -105,21 +104,46 @@ class Account:
                     log.debug("request %s: %s: %s", runner.request_id, type(error).__name__, error)
                     raise
 
+    async def remove_state(self, *, force: bool) -> None:
+        """Remove the state, with the attempts that this process keeps in place of a state file."""
+        async with self._turn(time.monotonic() + self.pool.timeout_s) as storage:
+            self._take_back_attempts()
+            try:
+                await storage.remove(force=force)
+            except Unfinished:
+                self._hand_over_attempts()
+                raise
+            for each in self._sessions():
+                each.begin(State())
+                each.has_read_record = False
+
+    def _sessions(self) -> list[Session]:
+        return [each.session for each in (self._current, self._previous) if each is not None]
+
+    def _take_back_attempts(self) -> None:
+        if not self._store.durable:
+            for each in self._sessions():
+                for attempt in _open_attempts.take(each.registration_id):
+                    each.state = each.state.turned_to(attempt)
+            self._save_in_memory()
+
     def _hand_over_attempts(self) -> None:
-        """Without a state file, leave an interrupted attempt to any later call of this process."""
+        """Without a state file, leave interrupted attempts to any later call of this process."""
+        if not self._store.durable:
+            for each in self._sessions():
+                for attempt in each.state.attempts:
+                    _open_attempts.put(each.registration_id, attempt)
+                each.forget_attempts()
+            self._save_in_memory()
+
+    def _save_in_memory(self) -> None:
         session = self._current.session
-        if session.durable:
-            return
-        for each in filter(None, (session, session.previous)):
-            if each.state.attempt is not None:
-                _open_attempts.put(each.registration_id, each.state.attempt)
-                each.update(attempt=None)
         if session.previous is not None:
             session.update(previous=session.previous.state)
         self._store.save(session.state)
 
     @contextlib.asynccontextmanager
-    async def _turn(self, deadline: float, *, read_only: bool) -> AsyncIterator[StateFile]:
+    async def _turn(self, deadline: float, *, read_only: bool = False) -> AsyncIterator[Storage]:
         """Wait for the earlier calls of this object, and of all users of its state file."""
         lock = self._locks.setdefault(os.getpid(), asyncio.Lock())
         try:
@@ -132,35 +156,15 @@ class Account:
                 reason="timeout",
                 charged="no",
             ) from None
-        held = contextlib.ExitStack()
+        storage = Storage(self._store, deadline)
         try:
-            yield await self._lock_file(held, deadline, read_only=read_only)
+            await storage.lock(read_only=read_only)
+            yield storage
         finally:
             try:
-                await self._run(held.close)
+                await storage.unlock()
             finally:
                 lock.release()
-
-    async def _run(self, work: Callable[[], T]) -> T:
-        return await in_thread(work) if self._store.may_block else work()
-
-    async def _lock_file(
-        self, held: contextlib.ExitStack, deadline: float, *, read_only: bool
-    ) -> StateFile:
-        while True:
-            try:
-                await self._run(lambda: held.enter_context(self._store.locked()))
-            except StateFileError as error:
-                in_use = isinstance(error.__cause__, BlockingIOError)
-                if in_use and time.monotonic() + LOCK_POLL_S < deadline:
-                    await asyncio.sleep(LOCK_POLL_S)
-                    continue
-                if in_use or not read_only:
-                    raise
-                copy = StateFile(None)
-                copy.save(await self._run(self._store.load))
-                return copy
-            return self._store
 
 
 class _Access:
@@ -181,9 +185,9 @@ class _Access:
         )
 
     def runner(
-        self, store: StateFile, deadline: float, previous: FlowRunner | None = None
+        self, storage: Storage, deadline: float, previous: FlowRunner | None = None
     ) -> FlowRunner:
-        return FlowRunner(self.pool.transport, store, self._token, deadline, previous)
+        return FlowRunner(self.pool.transport, storage, self._token, deadline, previous)
 
     @contextlib.contextmanager
     def during_call(self, state: State) -> Iterator[None]:
@@ -219,7 +223,8 @@ class _Access:
                 raise StateFileError(
                     f"{self._store.name} belongs to another {name} than the given"
                     " one; use one state file for each account of each vault, or name that vault"
-                    " as the previous one (docs/operate/new-vault.md)"
+                    " as the previous one (docs/operate/new-vault.md)",
+                    reason="other-vault",
                 )
         merged = msgspec.structs.replace(
             pins,

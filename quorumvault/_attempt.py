@@ -10,32 +10,22 @@ and the signature is in the state file before it is sent.
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from quorumvault import _sealing
-from quorumvault._effects import Flow, Request, compute
+from quorumvault import _device, _record, _sealing
+from quorumvault._effects import Flow, Request
 from quorumvault._era_check import Attempted, EraCheck, OvertakenError, seat_is_certain
 from quorumvault._failover import ask, ready
-from quorumvault._sealing import random_key
 from quorumvault._state import OpenAttempt, Opened, key_digest
-from quorumvault.errors import (
-    Superseded,
-    Tampered,
-    WrongPassword,
-)
+from quorumvault.errors import Superseded, Tampered, WrongPassword
 from quorumvault_engines._engines import (
     OpaqueOpenError,
     ed25519_sign,
-    opaque_derive_key_pair,
-    opaque_ke2,
     opaque_login_finish,
+    opaque_login_has_password,
     opaque_login_start,
-    opaque_registration_finish,
-    opaque_registration_response,
-    opaque_registration_start,
-    threshold_share,
 )
 from quorumvault_engines.api import (
     AttemptAnswer,
@@ -51,9 +41,9 @@ from quorumvault_engines.encoding import b64u_encode
 from quorumvault_engines.identifiers import attempt_id, prove_message
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Collection
 
-    from quorumvault._session import Session
+    from quorumvault._session import Checked, Session
 
 OVERTAKEN_SEATS: Final = 3
 """Data centers that must refuse a proof before the client makes another by itself. Two malicious
@@ -68,48 +58,40 @@ class _Keys:
     server_key: bytes = field(repr=False)
 
 
-def begin(session: Session, password: bytes) -> Flow[None]:
-    """Make a new attempt, in place of the one in the state."""
-    client_state, ke1 = opaque_login_start(password)
-    attempt = OpenAttempt(Ke1(ke1), Binary(client_state), charged="unknown")
-    yield from session.save("This guess was not sent", attempt=attempt)
-
-
 def was_made_with(attempt: OpenAttempt, password: bytes) -> bool:
-    """Whether the attempt was begun with this password, tested without the vault.
-
-    This function simulates a vault that has random keys and a single seat, and registers `password`
-    there. The answer of that vault to the attempt's KE1 opens only if KE1 was made with the same
-    password. All this stays in memory, so Argon2 is not needed.
-    """
-    private, public = opaque_derive_key_pair(random_key())
-    oprf_key = [(b"\x01", random_key() + random_key())]
-
-    def evaluated(element: bytes) -> bytes:
-        return threshold_share(1, 1, 1, oprf_key, element)
-
-    state, request = opaque_registration_start(password)
-    response = opaque_registration_response(evaluated(request), public)
-    record, _, _ = opaque_registration_finish(state, password, response, hazmat_identity_ksf=True)
-    ke1 = bytes(attempt.ke1)
-    ke2 = opaque_ke2(ke1, record, evaluated(ke1[:32]), private, public)
+    """Whether the attempt was begun with this password, tested without the vault."""
     try:
-        opaque_login_finish(attempt.client_state, password, ke2, hazmat_identity_ksf=True)
-    except OpaqueOpenError:
+        return opaque_login_has_password(attempt.client_state, password)
+    except ValueError:  # a damaged attempt must not block every password
         return False
-    return True
+
+
+def saved_for(session: Session, password: bytes) -> OpenAttempt | None:
+    """The saved attempt that was made with this password."""
+    return next((each for each in session.state.attempts if was_made_with(each, password)), None)
+
+
+def begin(session: Session, password: bytes) -> Flow[None]:
+    """Make this password's attempt the current one: the saved attempt, or else a new one.
+
+    The attempts of other passwords stay in the state, because one of them may be the right one. The
+    state is saved in both cases: a device that cannot save it could not save the proof either.
+    """
+    attempt = saved_for(session, password)
+    if attempt is None:
+        if session.state.attempt is not None and session.state.receipt is None:
+            yield from _record.status(session)  # earlier attempts are stored in the receipt
+        client_state, ke1 = opaque_login_start(password)
+        attempt = OpenAttempt(Ke1(ke1), Binary(client_state), charged="unknown")
+    earlier = session.state.turned_to(attempt).earlier_attempts
+    yield from session.save("This guess was not sent", attempt=attempt, earlier_attempts=earlier)
 
 
 def finish(session: Session, password: bytes) -> Flow[bytes]:
-    """Go on with the attempt in the state, which was made with this password; returns the key."""
+    """Go on with the current attempt, which was made with this password and is not signed yet."""
     attempt = session.state.attempt
     if attempt is None:
         raise RuntimeError("no attempt to finish")  # the caller has begun one
-    if attempt.opened is not None:
-        keys = yield from compute(_opener(session, attempt, attempt.opened.ke2, password))
-        if keys is None:
-            raise Superseded("the saved attempt no longer opens")
-        return (yield from _release(session, attempt.opened, keys))
     era_check = EraCheck(session)
     try:
         attempted, keys = yield from _guess(session, attempt, password, era_check)
@@ -119,13 +101,15 @@ def finish(session: Session, password: bytes) -> Flow[bytes]:
     opened = _sign(session, attempt, attempted, keys)
     session.pin(attempted.value.record_id, session.name_of(attempted.endpoint))
     yield from session.save(
-        "The password is right, and its guess was counted. Free some space and call again: that"
-        " finishes the same attempt",
+        "The password is right, and its guess was counted. Call again when the state can be"
+        " written: that finishes the same attempt",
         attempt=msgspec.structs.replace(
             attempt, charged="yes", opened=opened, disputed=msgspec.UNSET
         ),
+        earlier_attempts=(),  # this password is right, so the others are wrong
     )
-    key = yield from _release(session, opened, keys)
+    released = yield from _send_proof(session, opened)
+    key = _open_key(session, released, keys)
     unconfirmed = session.state.unconfirmed
     if (
         unconfirmed is not None
@@ -136,13 +120,28 @@ def finish(session: Session, password: bytes) -> Flow[bytes]:
     return key
 
 
+def finish_signed(
+    session: Session, attempt: OpenAttempt, opened: Opened, password: bytes | None
+) -> Flow[bytes | None]:
+    """Send the proof that an earlier call has saved; returns the key if its password is given.
+
+    Without the password the answer cannot be opened, so one node could pretend that it has reset
+    the count. A second data center must then accept the proof too, before the attempt is dropped.
+    """
+    released = yield from _send_proof(session, opened)
+    if password is None:
+        yield from _send_proof(session, opened, avoid=_same_seat(session, released))
+        return None
+    keys = yield from _device.stretch(_opener(session, attempt, opened.ke2, password))
+    return None if keys is None else _open_key(session, released, keys)
+
+
 def _guess(
     session: Session, attempt: OpenAttempt, password: bytes, era_check: EraCheck
 ) -> Flow[tuple[Attempted, _Keys]]:
     """Send the attempt; if the answer does not open, have another data center verify it."""
 
     def check(answer: AttemptAnswer, who: str) -> None:
-        session.check_record(answer.record_id, who)
         if answer.attempt_id != attempt_id(answer.record_id, attempt.ke1):
             raise Tampered(
                 f"{who} gave an attempt id that does not match the request", charged="unknown"
@@ -169,14 +168,19 @@ def _guess(
         if session.durable or session.registration_id is None:
             session.registration_id = attempted.value.registration_id
         yield from era_check.ask_ahead(attempted.endpoint)  # after a failover, or with `verify`
-        keys = yield from compute(_opener(session, attempt, attempted.value.ke2, password))
+        keys = yield from _device.stretch(_opener(session, attempt, attempted.value.ke2, password))
         if keys is not None:
             return attempted, keys
         answers.append(attempted)
-        avoid = {attempted.endpoint} | _endpoints_in(session, (attempted.seat,))
+        avoid = _same_seat(session, attempted)
     first, second = answers
     verified = second.value.verified and first.is_independent_of(second)
     raise WrongPassword(second.value.guesses_remaining, verified=verified)
+
+
+def _same_seat(session: Session, answer: Checked[Any]) -> set[int]:
+    """The endpoints of the data center that an answer came from."""
+    return {answer.endpoint} | _endpoints_in(session, (answer.seat,))
 
 
 def _endpoints_in(session: Session, seats: tuple[int | None, ...]) -> set[int]:
@@ -230,29 +234,36 @@ def _sign(session: Session, attempt: OpenAttempt, attempted: Attempted, keys: _K
     )
 
 
-def _release(session: Session, opened: Opened, keys: _Keys) -> Flow[bytes]:
-    """Send the saved proof until the vault returns the wrapped key, and decrypt that."""
-    session.charged = "yes"
+def _send_proof(
+    session: Session, opened: Opened, avoid: Collection[int] = ()
+) -> Flow[Checked[ProofAnswer]]:
+    """Send a saved proof until a node returns the wrapped key."""
 
     def check(answer: ProofAnswer, who: str) -> None:
         if answer.registration_id != opened.registration_id:
-            raise Tampered(f"{who} released another registration's key", charged="yes")
+            raise Tampered(f"{who} released another registration's key")
 
     path = f"/v1/attempts/{b64u_encode(opened.attempt_id)}/proof"
     request = Request("POST", path, bytes(opened.proof_body))
-    released = yield from ask(session, request, ProofAnswer, check, confirmed_by=OVERTAKEN_SEATS)
-    try:
-        key = _sealing.open_backup_key(
-            keys.export_key, opened.registration_id, released.value.wrapped_key
+    return (
+        yield from ask(
+            session, request, ProofAnswer, check, avoid=avoid, confirmed_by=OVERTAKEN_SEATS
         )
+    )
+
+
+def _open_key(session: Session, released: Checked[ProofAnswer], keys: _Keys) -> bytes:
+    """Decrypt the key that the vault has released, and forget the attempt."""
+    registration_id = released.value.registration_id
+    try:
+        key = _sealing.open_backup_key(keys.export_key, registration_id, released.value.wrapped_key)
     except ValueError as error:
         raise Tampered(
             f"{session.name_of(released.endpoint)} released a wrapped key that does not open",
             charged="yes",
         ) from error
-    session.registration_id = opened.registration_id
-    own = opened.registration_id == session.state.registered
-    session.update(
-        attempt=None, recovered=msgspec.UNSET if own else key_digest(opened.registration_id, key)
-    )
+    session.registration_id = registration_id
+    session.forget_attempts()
+    own = registration_id == session.state.registered
+    session.update(recovered=msgspec.UNSET if own else key_digest(registration_id, key))
     return key

@@ -1,14 +1,14 @@
 """The event loop of all blocking `Vault`s: one thread per process, started by the first call.
 
-`in_thread` is the way out of an event loop, for work on a state that must not be abandoned.
+`start_thread` is the way out of an event loop, for the application's code and for the disk.
 """
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import os
 import threading
+from concurrent.futures import Future
 from typing import TYPE_CHECKING, Final, TypeVar
 
 if TYPE_CHECKING:
@@ -30,15 +30,19 @@ def run(call: Coroutine[object, object, T]) -> T:
         raise
 
 
-async def in_thread(work: Callable[[], T]) -> T:
-    """Even a cancelled caller waits for the work, so that it ends before the next call begins."""
-    working = asyncio.get_running_loop().run_in_executor(None, work)
-    try:
-        return await asyncio.shield(working)
-    finally:
-        while not working.done():
-            with contextlib.suppress(asyncio.CancelledError):  # cancelled again
-                await asyncio.wait([working])
+def start_thread(work: Callable[[], T], name: str) -> Future[T]:
+    """Run work that may hang. It has its own thread, so it delays no other work and no exit."""
+    future: Future[T] = Future()
+    future.set_running_or_notify_cancel()  # a caller that stops waiting cannot cancel the work
+
+    def run_work() -> None:
+        try:
+            future.set_result(work())
+        except BaseException as error:  # noqa: BLE001 - it is raised where the future is awaited
+            future.set_exception(error)
+
+    threading.Thread(target=run_work, name=name, daemon=True).start()
+    return future
 
 
 def _start() -> asyncio.AbstractEventLoop:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, TypeVar
 
+from quorumvault import _record
 from quorumvault._agreement import confirm_restore
 from quorumvault._session import Session, log
-from quorumvault.errors import StateFileError, VaultError, combined
+from quorumvault.errors import OtherAccount, StateFileError, Tampered, VaultError, combined
 
 if TYPE_CHECKING:
     from quorumvault._effects import Flow
@@ -17,7 +18,7 @@ T = TypeVar("T")
 def run_call(session: Session, flow: Flow[T]) -> Flow[T]:
     """Run a whole call; save its last receipt, and record in its error if a guess was counted."""
     try:
-        result = yield from flow
+        result = yield from _naming_other_account(session, flow)
     except VaultError as error:
         error.charged = combined(error.charged, session.charged)
         error.node = error.node or session.node
@@ -26,6 +27,16 @@ def run_call(session: Session, flow: Flow[T]) -> Flow[T]:
         raise
     yield from _save_outcome(session)
     return result
+
+
+def _naming_other_account(session: Session, flow: Flow[T]) -> Flow[T]:
+    """Run the flow, and tell the state of another account from a node that lies."""
+    try:
+        return (yield from flow)
+    except Tampered as error:
+        if session.other_account_claimed and (yield from _record.is_of_other_account(session)):
+            raise OtherAccount(str(error), charged=error.charged) from error
+        raise
 
 
 def _save_outcome(session: Session) -> Flow[None]:

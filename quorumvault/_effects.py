@@ -58,21 +58,21 @@ class Send:
 
 @dataclass(frozen=True, slots=True)
 class Compute:
-    """Run a slow function in a thread; result: what it returns."""
+    """Run Argon2id in a thread, until the deadline; result: what the function returns."""
 
     run: Callable[[], object] = field(repr=False)
 
 
 @dataclass(frozen=True, slots=True)
 class Begin:
-    """Begin to send, and go on at once; result: a handle. The end of the call cancels the rest."""
+    """Begin an effect, and go on at once; result: a handle. The end of the call cancels it."""
 
-    send: Send
+    effect: Send | Compute
 
 
 @dataclass(frozen=True, slots=True)
 class Join:
-    """Wait for the requests of a `Begin`; result: that of its `Send`."""
+    """Wait for the effect of a `Begin`; result: that of this effect."""
 
     handle: object
 
@@ -147,12 +147,6 @@ Reply = Answer | NoAnswer
 
 T = TypeVar("T")
 Flow = Generator[Effect, Any, T]
-
-
-def compute(run: Callable[[], T]) -> Flow[T]:
-    """Run a slow function in a thread."""
-    result: T = yield Compute(run)
-    return result
 
 
 def relay(flow: Flow[T], perform: Callable[[Effect], Flow[object]]) -> Flow[T]:

@@ -68,10 +68,11 @@ class EraCheck:
         session = self._session
         if self._disputed:
             return
-        # To confirm a registration, `seat_is_certain` may need the witness's table of nodes.
-        if endpoint in self._questions or session.state.unconfirmed is not None:
-            return
         own = session.endpoints[endpoint]
+        # To confirm a registration, `seat_is_certain` then needs the witness's table of nodes.
+        needs_table = session.state.unconfirmed is not None and own.endpoint.seat is None
+        if endpoint in self._questions or needs_table:
+            return
         if others := _others(session, endpoint, own.node, own.seat):
             chosen = [session.witness] if session.witness in others else others
             self._questions[endpoint] = yield from send_ahead(session, GET_ERA, chosen)

@@ -176,8 +176,8 @@ class Mover:
         self.leave_old(move)
 
     def leave_old(self, move: Move) -> None:
-        """Forget an attempt there that no call will finish: it can test passwords offline."""
-        self.old.update(attempt=None)
+        """Forget the attempts there, which no call will finish: they can test passwords offline."""
+        self.old.forget_attempts()
         self.new.update(move=move, previous=self.old.state)
 
     def _has_released(self, registration: bytes, key: bytes | None) -> bool:

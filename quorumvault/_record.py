@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final, Literal
 
@@ -11,11 +12,11 @@ from quorumvault._agreement import confirm_restore
 from quorumvault._effects import Answer, Flow, Join, Reply, Request, Send
 from quorumvault._failover import GET_RECORD, Sent, ask, discover, ready
 from quorumvault._state import Restore
-from quorumvault.errors import Conflict, Refused, Unavailable, extend
+from quorumvault.errors import Conflict, Refused, Unavailable, VaultError, extend
 from quorumvault_engines.api import MOVED, DeletionAnswer, RecordAnswer
 
 if TYPE_CHECKING:
-    from quorumvault._session import Session
+    from quorumvault._session import Checked, Session
     from quorumvault_engines.api import Receipt
 
 ERAS_PER_EPOCH: Final = 2**40
@@ -45,6 +46,8 @@ class RecordStatus:
             device has moved the key.
         moved_from: the id of the registration in the old vault, if a login with this state file
             moved the key from there.
+        unfinished_registration: whether the state file has an interrupted registration, which must
+            be resumed or abandoned.
 
     """
 
@@ -59,6 +62,7 @@ class RecordStatus:
     restored: bool = False
     move: Literal["due", "unfinished", "elsewhere"] | None = None
     moved_from: bytes | None = None
+    unfinished_registration: bool = False
 
 
 def was_used(era: int) -> bool:
@@ -99,10 +103,38 @@ def check_state(session: Session) -> Flow[None]:
     if not (pinned or (receipt and not session.has_read_record)):
         return
     for endpoint in ready(session)[:2]:
-        (reply,) = yield Send(QUICK_READ, (endpoint,))
-        if isinstance(answer := session.record_reply(reply, QUICK_READ), Answer):
+        if (answer := (yield from _read_quickly(session, endpoint))) is not None:
             session.check(answer, RecordAnswer, None, receipt)
             return
+
+
+def is_of_other_account(session: Session) -> Flow[bool]:
+    """Whether two data centers answer for another record than that of the state.
+
+    An app may remove the state of another account, so one node's word is not enough.
+    """
+    first: Checked[None] | None = None
+    for endpoint in ready(session):
+        session.other_account_claimed, answer = False, None
+        with contextlib.suppress(VaultError):
+            if (answer := (yield from _read_quickly(session, endpoint))) is not None:
+                session.check(answer, RecordAnswer, None, session.state.receipt)
+        if answer is None:
+            continue
+        if not session.other_account_claimed:
+            return False
+        source = session.from_node(None, answer)
+        first = first or source
+        if len(session.endpoints) == 1 or first.is_independent_of(source):
+            return True
+    return False
+
+
+def _read_quickly(session: Session, endpoint: int) -> Flow[Answer | None]:
+    """The record at one node, which gets little time. A refusal counts as no answer."""
+    (reply,) = yield Send(QUICK_READ, (endpoint,))
+    answer = session.record_reply(reply, QUICK_READ)
+    return answer if isinstance(answer, Answer) else None
 
 
 def describe(session: Session, record: RecordAnswer) -> RecordStatus:
@@ -121,6 +153,7 @@ def describe(session: Session, record: RecordAnswer) -> RecordStatus:
         mine=record.registration_id in own,
         restored=state.restore == Restore(record.registration_id or None),
         moved_from=None if source is None else bytes(source),
+        unfinished_registration=state.has_open_registration,
     )
 
 
@@ -158,7 +191,6 @@ def erase(session: Session, era: int, *, moved: bool = False) -> Flow[int]:
     except Unavailable as error:
         extend(error, "The key may have been deleted")
         raise
-    session.update(
-        registration=None, attempt=None, unconfirmed=None, registered=None, recovered=UNSET
-    )
+    session.forget_attempts()
+    session.update(registration=None, unconfirmed=None, registered=None, recovered=UNSET)
     return done.endpoint

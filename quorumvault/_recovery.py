@@ -4,6 +4,9 @@ One typed password is one attempt, however often it is sent, and whichever call 
 There are two exceptions. After an attempt has opened, the password is known to be right, and
 another attempt follows if a second device was faster with its proof. And a wrong password is tried
 once in its other Unicode form.
+
+The right password must also get the key (I13). So no attempt is sent before the device is known to
+be able to finish it, and a saved attempt outlasts calls with other passwords.
 """
 
 from __future__ import annotations
@@ -15,11 +18,12 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from quorumvault import _attempt, _open_attempts, _record
+from quorumvault import _attempt, _device, _open_attempts, _record
 from quorumvault._era_check import OvertakenError
 from quorumvault._failover import GET_RECORD, ask_seats, discover, sleep
 from quorumvault.errors import (
     Conflict,
+    DeviceError,
     Exhausted,
     LastGuesses,
     Locked,
@@ -37,7 +41,7 @@ from quorumvault_engines.api import RecordAnswer
 if TYPE_CHECKING:
     from quorumvault._effects import Flow
     from quorumvault._session import Session
-    from quorumvault._state import Opened
+    from quorumvault._state import OpenAttempt, Opened
 
 LAST_GUESSES: Final = 3
 """With fewer left, the other Unicode form is not tried; with no more, a hasty call is refused."""
@@ -58,8 +62,10 @@ _OTHER_FORM_NOT_TRIED: Final = (
 _OTHER_FORM_WAITS: Final = (
     "One Unicode form of the password was wrong and counted; that call tries only the other form"
 )
-_FINAL: Final = (Exhausted, Locked, NotRegistered, Superseded, Conflict, WrongPassword)
-"""Errors after which repeating the attempt cannot help."""
+_EARLIER_MAY_BE_RIGHT: Final = (
+    "An earlier guess of this device is unfinished. If its password was the right one, type that"
+    " again before the grace period ends"
+)
 
 _used_up: Final[deque[tuple[bytes | None, float]]] = deque(maxlen=64)
 """Registrations whose last guess was a wrong one of this process, and until when not to wait."""
@@ -76,28 +82,130 @@ class Guess:
 
 
 def recover(session: Session, guess: Guess) -> Flow[bytes]:
-    """The backup key; raises the errors of errors.py.
-
-    An interrupted attempt is finished if it was made with this password. One of another password is
-    not sent again: it might be charged now, for a password that the user no longer means.
-    """
+    """The backup key; raises the errors of errors.py."""
     if guess.other_is_nfd_guess and not session.nfd_guess:
         guess = Guess(guess.password, None, guess.hasty)
+    device = yield from _device.start_check(session)
     yield from discover(session, 1)
-    form = yield from _resume_or_begin(session, guess)
+    try:
+        return (yield from _log_in(session, guess, device))
+    except VaultError as error:
+        _explain(session, error)
+        raise
+
+
+def _log_in(session: Session, guess: Guess, device: object) -> Flow[bytes]:
+    record = None if session.durable else (yield from _take_open_attempts(session, guess))
+    if record is None:
+        yield from _record.check_state(session)
+    form = guess.password
+    if guess.other_form is not None and _attempt.saved_for(session, guess.other_form):
+        form = guess.other_form  # an earlier call has found the first form wrong
+    if (signed := session.state.attempt) is not None and signed.opened is not None:
+        key, record = (yield from _send_saved_proof(session, signed, signed.opened, form)), None
+        if key is not None:
+            return key
+    if (saved := _attempt.saved_for(session, form)) is not None:
+        session.charged = saved.charged
+        if saved.disputed:  # the nearest node or its witness has lied, and would end every call
+            first = random.randrange(len(session.order))  # noqa: S311 - no secret
+            session.order = session.order[first:] + session.order[:first]
+    elif guess.hasty and not session.durable:
+        _refuse_last_guesses(record or (yield from _record.status(session)))
+    yield from _device.finish_check(device)
+    yield from _attempt.begin(session, form)
     try:
         return (yield from _try_forms(session, guess, form))
     except VaultError as error:
-        if isinstance(error, WrongPassword) and not error.remaining:
-            _used_up.append((session.registration_id, session.now + USED_UP_S))
-        attempt, charged = session.state.attempt, combined(error.charged, session.charged)
-        if attempt is None or isinstance(error, _FINAL) or charged == "no":
-            session.update(attempt=None)
-        elif attempt.opened is None and charged == "yes":
-            session.update(attempt=replace(attempt, charged=charged))
-        if isinstance(error, Unavailable):
-            extend(error, _cost(session))
+        _keep_or_drop_attempt(session, error)
         raise
+
+
+def _take_open_attempts(session: Session, guess: Guess) -> Flow[_record.RecordStatus | None]:
+    """Put the attempts that this process keeps into the state; returns the record if it was read.
+
+    Calls that ran at the same time may have left several attempts of one password. This call needs
+    only one of them, and leaves the rest to other calls.
+    """
+    record = None
+    attempts = _open_attempts.take(session.registration_id)
+    if not attempts:
+        record = yield from _record.status(session)  # also shows that the token is valid
+        session.registration_id = record.registration_id
+        attempts = _open_attempts.take(record.registration_id)
+    forms = [form for form in (guess.password, guess.other_form) if form]
+    attempts.sort(key=lambda each: each.opened is not None)  # a signed one becomes the current one
+    same = [each for each in attempts if any(_attempt.was_made_with(each, one) for one in forms)]
+    for each in attempts:
+        if each in same[:-1]:
+            _open_attempts.put(session.registration_id, each)
+        else:
+            session.state = session.state.turned_to(each)
+    return record
+
+
+def _refuse_last_guesses(record: _record.RecordStatus) -> None:
+    if 0 < (record.guesses_remaining or 0) <= min(LAST_GUESSES, record.limit - 1):
+        raise LastGuesses(
+            f"only {record.guesses_remaining} of {record.limit} guesses remain, and a call that"
+            " runs out of time without a state file can lose one; no guess was made. Use a"
+            f" state file, or a time limit of at least {HASTY_S:.0f} s"
+        )
+
+
+def _send_saved_proof(
+    session: Session, signed: OpenAttempt, proof: Opened, password: bytes
+) -> Flow[bytes | None]:
+    """Send a proof that an earlier call has signed, whatever password was typed now.
+
+    That proof gives all guesses back, so it must reach the vault before the grace period ends.
+    Returns the key if the password is the same. If it returns None, that attempt is over.
+    """
+    is_same = _attempt.was_made_with(signed, password)
+    if is_same:
+        session.charged = "yes"
+    try:
+        key = yield from _attempt.finish_signed(
+            session, signed, proof, password if is_same else None
+        )
+    except VaultError as error:
+        if not _is_final(error):
+            raise
+        key = None
+    if key is None:
+        session.update(attempt=None)
+        session.charged = "no"
+    return key
+
+
+def _is_final(error: VaultError) -> bool:
+    """Whether repeating the attempt cannot help after this error."""
+    if isinstance(error, WrongPassword):
+        # A faulty node may have spoiled the last guess, and a further data center could show that.
+        return error.verified or error.remaining > 0
+    return isinstance(error, Exhausted | Locked | NotRegistered | Superseded | Conflict)
+
+
+def _keep_or_drop_attempt(session: Session, error: VaultError) -> None:
+    """After an error, keep the current attempt in the state only if repeating it can help."""
+    if isinstance(error, WrongPassword) and not error.remaining:
+        _used_up.append((session.registration_id, session.now + USED_UP_S))
+    attempt, charged = session.state.attempt, combined(error.charged, session.charged)
+    if isinstance(error, Locked | NotRegistered):
+        session.forget_attempts()
+    elif attempt is None or _is_final(error) or charged == "no":
+        session.update(attempt=None)
+    elif charged == "yes":
+        session.update(attempt=replace(attempt, charged=charged))
+
+
+def _explain(session: Session, error: VaultError) -> None:
+    """Add to an error what the call has cost, or how the key may still be saved."""
+    was_last = isinstance(error, WrongPassword) and not error.remaining
+    if isinstance(error, Unavailable | DeviceError):
+        extend(error, _cost(session))
+    elif (was_last or isinstance(error, Exhausted)) and session.state.earlier_attempts:
+        extend(error, _EARLIER_MAY_BE_RIGHT)
 
 
 def _cost(session: Session) -> str:
@@ -112,45 +220,10 @@ def _cost(session: Session) -> str:
     )
 
 
-def _resume_or_begin(session: Session, guess: Guess) -> Flow[bytes]:
-    """Put an attempt for this guess into the state; returns the form that it was made with."""
-    record = None
-    attempts = [session.state.attempt] if session.state.attempt else []
-    if not session.durable:
-        attempts = _open_attempts.take(session.registration_id)
-        if not attempts:
-            record = yield from _record.status(session)  # also shows that the token is valid
-            session.registration_id = record.registration_id
-            attempts = _open_attempts.take(record.registration_id)
-    forms = [form for form in (guess.password, guess.other_form) if form]
-    if same := [
-        (each, form) for each in attempts for form in forms if _attempt.was_made_with(each, form)
-    ]:
-        attempt, form = same.pop()
-        for other, _ in same:
-            _open_attempts.put(session.registration_id, other)
-        session.update(attempt=attempt)
-        session.charged = attempt.charged
-        return form
-    if record is None:
-        yield from _record.check_state(session)
-    session.update(attempt=None)
-    if guess.hasty and not session.durable:
-        record = record or (yield from _record.status(session))
-        if 0 < (record.guesses_remaining or 0) <= min(LAST_GUESSES, record.limit - 1):
-            raise LastGuesses(
-                f"only {record.guesses_remaining} of {record.limit} guesses remain, and a call that"
-                " runs out of time without a state file can lose one; no guess was made. Use a"
-                f" state file, or a time limit of at least {HASTY_S:.0f} s"
-            )
-    yield from _attempt.begin(session, guess.password)
-    return guess.password
-
-
 def _try_forms(session: Session, guess: Guess, form: bytes) -> Flow[bytes]:
     if form == guess.password:
         try:
-            return (yield from _prove(session, form))
+            return (yield from _prove_until_first(session, form))
         except WrongPassword as error:
             if guess.other_form is None:
                 raise
@@ -158,25 +231,15 @@ def _try_forms(session: Session, guess: Guess, form: bytes) -> Flow[bytes]:
                 extend(error, _OTHER_FORM_NOT_TRIED)
                 raise
         form = guess.other_form
+        session.update(attempt=None)
         yield from _attempt.begin(session, form)
     try:
-        return (yield from _prove(session, form))
+        return (yield from _prove_until_first(session, form))
     except WrongPassword as error:
         raise WrongPassword(error.remaining, verified=error.verified, counted=2) from None
     except SignInRequired as error:
         extend(error, _OTHER_FORM_WAITS)
         raise
-
-
-def _prove(session: Session, password: bytes) -> Flow[bytes]:
-    """Finish the attempt in the state, which an earlier call may have signed."""
-    if session.state.attempt is not None and session.state.attempt.opened is not None:
-        try:
-            return (yield from _attempt.finish(session, password))
-        except _FINAL:  # the attempt of an earlier call is over, and this call makes its own
-            session.charged = "no"
-            yield from _attempt.begin(session, password)
-    return (yield from _prove_until_first(session, password))
 
 
 def _prove_until_first(session: Session, password: bytes) -> Flow[bytes]:
@@ -200,6 +263,7 @@ def _prove_until_first(session: Session, password: bytes) -> Flow[bytes]:
             if not (yield from _era_has_passed(session, signed)):
                 break
             session.ask_last(session.order[0])  # it may have used the proof, and denied that
+            session.update(attempt=None)
             yield from _attempt.begin(session, password)
     raise Superseded(
         "other devices proved the password first, or replaced the key, during this call."

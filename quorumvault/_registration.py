@@ -23,9 +23,9 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from msgspec import UNSET
 
-from quorumvault import _record, _sealing
+from quorumvault import _device, _record, _sealing
 from quorumvault._agreement import confirm_restore
-from quorumvault._effects import Flow, Request, compute
+from quorumvault._effects import Flow, Request
 from quorumvault._failover import (
     GET_RECORD,
     Sent,
@@ -48,6 +48,7 @@ from quorumvault.errors import (
     Tampered,
     Unavailable,
     Unfinished,
+    VaultError,
     extend,
 )
 from quorumvault_engines._engines import (
@@ -198,7 +199,7 @@ def seal(
         )
 
     try:
-        record, export_key, server_key = yield from compute(derive)
+        record, export_key, server_key = yield from _device.stretch(derive)
     except ValueError as error:
         raise Tampered("the vault's registration response is no group element") from error
     if server_key != session.opaque_public_key:
@@ -260,7 +261,6 @@ def _start(
     """
 
     def check(answer: RegistrationStartAnswer, who: str) -> None:
-        session.check_record(answer.record_id, who)
         expected = registration_id(answer.record_id, answer.era, start.request, start.proof_key)
         if answer.registration_id != expected:
             raise Tampered(f"{who} gave a registration id that does not match the request")
@@ -292,14 +292,17 @@ def unfinished(session: Session) -> Iterator[None]:
         # Two data centers have refused it, so the registration can never become active.
         session.update(registration=None)
         raise
-    except (Unavailable, Denied) as error:
+    except Exception as error:
         if session.state.registration is not None:
             where = "" if session.durable else " with this same object"
-            extend(
-                error,
-                f"The new password may be active already:"
-                f" resume the registration{where} to finish it",
+            advice = (
+                f"The new password may be active already: resume the registration{where} to finish"
+                " it"
             )
+            if isinstance(error, Unavailable | Denied):
+                extend(error, advice)
+            elif not isinstance(error, VaultError):  # from the app's token function
+                error.add_note(advice)
         raise
 
 
@@ -312,10 +315,10 @@ def finish(session: Session, new: OpenRegistration, backup_key: bytes | None) ->
             "fewer than four data centers took part in the start, so that a faulty one could not"
             " be identified"
         )
+    session.forget_attempts()
     session.update(
         recovered=UNSET,
         registration=None,
-        attempt=None,
         unconfirmed=Unconfirmed(new.registration_id, new.seats) if doubts else None,
         registered=new.registration_id,
     )

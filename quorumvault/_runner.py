@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import dataclasses
 import functools
 import os
@@ -13,7 +12,6 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Final, TypeVar, assert_never, cast
 from uuid import uuid4
 
-from quorumvault._background import in_thread
 from quorumvault._effects import (
     Answer,
     AtPrevious,
@@ -31,19 +29,18 @@ from quorumvault._effects import (
     Within,
 )
 from quorumvault._token import Token, get_token
-from quorumvault.errors import StateFileError
+from quorumvault.errors import Unavailable
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Awaitable, Sequence
 
-    from quorumvault._state import State, StateFile
+    from quorumvault._storage import Storage
     from quorumvault._transport import Transport
 
 JITTER: Final = 0.5
 """Largest random fraction that is added to a pause, so that clients do not retry in step."""
 
 T = TypeVar("T")
-Sending = asyncio.Task[list[Reply]]
 
 
 @functools.cache
@@ -52,8 +49,23 @@ def _threads(pid: int) -> ThreadPoolExecutor:
     return ThreadPoolExecutor(os.cpu_count(), f"quorumvault-{pid}")
 
 
-async def _compute(effect: Compute) -> object:
-    return await asyncio.get_running_loop().run_in_executor(_threads(os.getpid()), effect.run)
+async def _compute(effect: Compute, deadline: float) -> object:
+    running = asyncio.get_running_loop().run_in_executor(_threads(os.getpid()), effect.run)
+    return await _in_time(running, deadline, "Argon2id")
+
+
+async def _in_time(work: Awaitable[T], deadline: float, what: str) -> T:
+    """The result of work on this device, or an error that names `what` has used up the time."""
+    limit = asyncio.timeout(deadline - time.monotonic())
+    try:
+        async with limit:
+            return await work
+    except TimeoutError:
+        if not limit.expired():
+            raise
+    raise Unavailable(
+        f"{what} did not finish within the time limit", reason="timeout", charged="no"
+    )
 
 
 async def _cancel(tasks: Sequence[asyncio.Task[T]]) -> None:
@@ -72,20 +84,20 @@ class FlowRunner:
     def __init__(
         self,
         transport: Transport,
-        store: StateFile,
+        storage: Storage,
         token: Token,
         deadline: float,
         previous: FlowRunner | None = None,
     ) -> None:
         self._transport = transport
-        self._store = store
+        self._storage = storage
         self._deadline = deadline
         self._token_source = token
         self._token: str | None = None
         self._may_renew = callable(token)
         self._token_lock = asyncio.Lock()
         self._previous = previous
-        self._begun: list[Sending] = [] if previous is None else previous._begun  # noqa: SLF001
+        self._begun: list[asyncio.Task[object]] = [] if previous is None else previous._begun  # noqa: SLF001
         self.request_id: str = uuid4().hex if previous is None else previous.request_id
 
     async def run(self, flow: Flow[T]) -> T:
@@ -111,11 +123,11 @@ class FlowRunner:
             case Send():
                 return await self._send(effect, self._deadline)
             case Compute():
-                return await _compute(effect)
+                return await _compute(effect, self._deadline)
             case Begin() | Join():
                 return await self._perform_ahead(effect)
             case Save():
-                await self._save(effect)
+                await self._storage.save(effect)
                 return None
             case AtPrevious() | Within():
                 return await self._perform_inner(effect)
@@ -139,38 +151,20 @@ class FlowRunner:
         finally:
             self._deadline = of_call
 
-    async def _save(self, save: Save) -> None:
-        """A cancelled write is undone: the caller gets no result, so its attempt stays open."""
-        if not self._store.durable:
-            self._store.save(save.state)
-            return
-        try:
-            await self._write(save.state)
-        except asyncio.CancelledError:
-            with contextlib.suppress(StateFileError):
-                await self._write(save.before)
-            raise
-
-    async def _write(self, state: State) -> None:
-        await in_thread(lambda: self._store.save(state))
-
     async def _headers(self, request: Request, deadline: float) -> dict[str, str] | None:
-        """None if the token function has used up the time."""
+        """None if no time is left to ask for the token."""
         headers = {"X-Request-Id": self.request_id}
         if not request.token:
             return headers
         if self._token is None:
             if time.monotonic() >= deadline:
                 return None
-            limit = asyncio.timeout(deadline - time.monotonic())
-            try:
-                async with limit, self._token_lock:
-                    self._token = self._token or await get_token(self._token_source)
-            except TimeoutError:
-                if not limit.expired():
-                    raise
-                return None
+            await _in_time(self._get_token(), deadline, "the app's token function")
         return headers | {"Authorization": f"Bearer {self._token}"}
+
+    async def _get_token(self) -> None:
+        async with self._token_lock:
+            self._token = self._token or await get_token(self._token_source)
 
     async def _pause(self, seconds: float) -> float | None:
         wait = seconds * (1 + JITTER * random.random())  # noqa: S311 - not a secret
@@ -181,9 +175,13 @@ class FlowRunner:
 
     async def _perform_ahead(self, effect: Begin | Join) -> object:
         if isinstance(effect, Join):
-            return await cast("Sending", effect.handle)
-        await self._headers(effect.send.request, self._deadline)  # the token function may raise
-        self._begun.append(asyncio.create_task(self._send(effect.send, self._deadline)))
+            return await cast("asyncio.Task[object]", effect.handle)
+        work = effect.effect
+        if isinstance(work, Compute):
+            self._begun.append(asyncio.create_task(_compute(work, self._deadline)))
+        else:
+            await self._headers(work.request, self._deadline)  # the token function may raise
+            self._begun.append(asyncio.create_task(self._send(work, self._deadline)))
         return self._begun[-1]
 
     async def _send(self, send: Send, deadline: float) -> list[Reply]:

@@ -119,6 +119,7 @@ class Session:
         node: the last one that answered in this call.
         previous: the session with the previous vault, if there is one.
         restore_claimed: a node has shown a higher restore epoch, which is not confirmed yet.
+        other_account_claimed: a node has answered for another record than that of the state.
 
     """
 
@@ -157,7 +158,7 @@ class Session:
         self.charged: Charged = "no"
         self._reason: UnavailableReason = "timeout"
         self.refused_by = 0
-        self.restore_claimed = False
+        self.restore_claimed = self.other_account_claimed = False
         self.node: int | None = None
         for each in self.endpoints:
             each.distrusted, each.last_error, each.failed_connections = False, "", 0
@@ -170,6 +171,10 @@ class Session:
     def update(self, **changes: object) -> None:
         """Change the state; it is saved at the end of the call, or by `save`."""
         self.state = msgspec.structs.replace(self.state, **changes)
+
+    def forget_attempts(self) -> None:
+        """Drop all attempts, none of which is needed any more: each allows offline guesses."""
+        self.update(attempt=None, earlier_attempts=())
 
     def save(self, otherwise: str, **changes: object) -> Flow[None]:
         """Change the state and write it, before a step that needs it on disk.
@@ -226,6 +231,7 @@ class Session:
     def check_record(self, record_id: Bytes32, who: str) -> None:
         """Raises Tampered for another record than the pinned one."""
         if self.state.pins.record_id not in {None, record_id}:
+            self.other_account_claimed = True
             raise Tampered(f"{who} answered for another record: {self._other_account}")
 
     def learn(self, answer: Answer) -> None:
@@ -351,13 +357,13 @@ class Session:
         """
         who = self.name_of(answer.endpoint)
         value = decode_answer(kind, answer.body, who)
+        if record_id := getattr(value, "record_id", None):
+            self.check_record(record_id, who)
         if check is not None:
             check(value, who)
         new = getattr(value, "receipt", None)
         if new is not None:
             self._check_receipt(new, receipt, who)
-        if record_id := getattr(value, "record_id", None):
-            self.check_record(record_id, who)
         return self.from_node(value, answer)
 
     def from_node(self, value: T, answer: Answer) -> Checked[T]:
@@ -373,6 +379,7 @@ class Session:
         if new.cluster_id != self.cluster_id:
             raise Tampered(f"{who} gave a receipt of another cluster")
         if old is not None and new.shard != old.shard:  # an account's record never moves
+            self.other_account_claimed = True
             raise Tampered(
                 f"{who} answered from shard {new.shard}, but the saved account is in shard"
                 f" {old.shard}: {self._other_account}; if token and state are for the same"

@@ -3,8 +3,8 @@
 It has all data that must be repeated byte for byte (request bodies, KE1 with its OPAQUE client
 state, a KE2 that opened), and all data that must never go back (pins, last receipt). It never holds
 a password, the proof key's seed, export_key or the backup key (I11). A thief of the file can test
-passwords against the KE1 of an open attempt, so its mode is 0600 and a finished attempt is removed
-at once.
+passwords against the KE1 of an open attempt, so its mode is 0600. A finished attempt is removed
+at once, and all are removed when one password has turned out to be right.
 
 There is one file per account, replaced atomically at each step. While accounts move to
 another vault, it also holds the state for the previous one.
@@ -13,6 +13,7 @@ another vault, it also holds the state for the previous one.
 from __future__ import annotations
 
 import contextlib
+import errno
 import hmac
 import json
 from typing import TYPE_CHECKING, Any, Final, cast
@@ -22,9 +23,9 @@ from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
 from quorumvault._files import release_lock, take_lock
-from quorumvault.errors import Charged, StateFileError
+from quorumvault.errors import Charged, StateFileError, StateReason, Unfinished
 from quorumvault_engines.api import Binary, Bytes32, Ke1, Ke2, Receipt, decode, encode
-from quorumvault_engines.durable_file import replace_file
+from quorumvault_engines.durable_file import remove_file, replace_file
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -32,6 +33,8 @@ if TYPE_CHECKING:
 
 FORMAT: Final = 1
 MAX_STATE_BYTES: Final = 65_536
+MAX_EARLIER_ATTEMPTS: Final = 30
+"""An attempt takes about 450 bytes, so those at two vaults fill less than half of a state."""
 
 
 class Pins(Struct, frozen=True, forbid_unknown_fields=True):
@@ -118,6 +121,7 @@ class State(Struct, frozen=True, forbid_unknown_fields=True):
     receipt: Receipt | None = None
     registration: OpenRegistration | None = None
     attempt: OpenAttempt | None = None
+    """The attempt of the password that was typed last."""
     unconfirmed: Unconfirmed | None = None
     registered: Bytes32 | None = None
     """The last registration that a call with this file completed."""
@@ -127,6 +131,18 @@ class State(Struct, frozen=True, forbid_unknown_fields=True):
     previous: State | UnsetType = UNSET
     """The state for the previous vault."""
     move: Move | UnsetType = UNSET
+    earlier_attempts: tuple[OpenAttempt, ...] = ()
+    """The unfinished attempts of other passwords, the oldest first. Any may be the right one."""
+
+    @property
+    def attempts(self) -> tuple[OpenAttempt, ...]:
+        """All unfinished attempts at this vault, the oldest first."""
+        return (*self.earlier_attempts, *([] if self.attempt is None else [self.attempt]))
+
+    def turned_to(self, attempt: OpenAttempt) -> State:
+        """This state with a new or a saved attempt as the current one. The others are kept."""
+        others = tuple(each for each in self.attempts if each.ke1 != attempt.ke1)
+        return replace(self, attempt=attempt, earlier_attempts=others[-MAX_EARLIER_ATTEMPTS:])
 
     @property
     def cluster_id(self) -> UUID | None:
@@ -141,16 +157,16 @@ class State(Struct, frozen=True, forbid_unknown_fields=True):
     @property
     def has_open_attempt(self) -> bool:
         """Whether an attempt is unfinished, in either vault."""
-        return any(each and each.attempt for each in (self, self.previous))
+        return any(each and each.attempts for each in (self, self.previous))
 
     @property
     def has_only_looked(self) -> bool:
         """Whether no key was registered or opened with this state, and no guess is open."""
-        return not any(e and (e.pins.record_id or e.attempt) for e in (self, self.previous))
+        return not any(e and (e.pins.record_id or e.attempts) for e in (self, self.previous))
 
     def for_vaults(self, current: UUID | None, previous: UUID | None, *, retired: bool) -> State:
         """This state for a client of these vaults; the last client may have had others."""
-        has_moved = self.pins.record_id or self.attempt
+        has_moved = self.pins.record_id or self.attempts
         if self.previous and self.previous.cluster_id == current and not (previous or has_moved):
             return self.previous  # the new vault was only looked at
         alone = replace(self, previous=UNSET, move=UNSET)
@@ -166,35 +182,51 @@ def key_digest(registration_id: bytes, backup_key: bytes) -> Bytes32:
 
 
 _DISPUTED: Final = "attempt_disputed"
+_EARLIER: Final = "earlier_attempts"
 
 
 def _encode_state(state: State) -> bytes:
-    """The stored form, which has `OpenAttempt.disputed` as a field of the receipt.
+    """The stored form, whose receipt carries `OpenAttempt.disputed` and the earlier attempts.
 
-    Earlier releases refuse unknown fields everywhere else. A disputed attempt has been answered,
-    so there is a receipt.
+    Earlier releases refuse unknown fields everywhere else. A state that needs these two fields
+    always has a receipt.
     """
     fields = decode(dict[str, Any], encode(state))
     for each in (fields, fields.get("previous", {})):
         if each.get("attempt") and each["attempt"].pop("disputed", False):
             each["receipt"][_DISPUTED] = True
+        if earlier := each.pop(_EARLIER, None):
+            each["receipt"][_EARLIER] = earlier
     return json.dumps(fields, separators=(",", ":")).encode()
 
 
 def _decode_state(text: bytes) -> State:
     """The reverse of `_encode_state`; raises ValueError."""
 
-    def with_dispute(state: State, fields: dict[str, Any]) -> State:
+    def unpacked(state: State, fields: dict[str, Any]) -> State:
+        if _EARLIER in fields:
+            raise ValueError("the earlier attempts are outside the receipt")
+        receipt = fields.get("receipt") or {}
+        earlier = decode(tuple[OpenAttempt, ...], json.dumps(receipt.get(_EARLIER, [])).encode())
+        state = replace(state, earlier_attempts=earlier)
         if state.previous:
-            state = replace(state, previous=with_dispute(state.previous, fields["previous"]))
+            state = replace(state, previous=unpacked(state.previous, fields["previous"]))
         if state.attempt is None:
             return state
-        disputed = state.attempt.disputed or (state.receipt and fields["receipt"].get(_DISPUTED))
+        disputed = state.attempt.disputed or receipt.get(_DISPUTED)
         if disputed and state.receipt is None:
             raise ValueError("a disputed attempt has no receipt")
         return replace(state, attempt=replace(state.attempt, disputed=bool(disputed) or UNSET))
 
-    return with_dispute(decode(State, text), decode(dict[str, Any], text))
+    return unpacked(decode(State, text), decode(dict[str, Any], text))
+
+
+def reason_of(error: Exception) -> StateReason:
+    """Why a file or a store has failed with this exception."""
+    if isinstance(error, StateFileError):
+        return error.reason
+    is_full = isinstance(error, OSError) and error.errno in {errno.ENOSPC, errno.EDQUOT}
+    return "full" if is_full else "inaccessible"
 
 
 class _Version(Struct):
@@ -206,14 +238,13 @@ class StateFile:
 
     Attributes:
         durable: the state outlives the process.
-        may_block: not only `save`, but also `locked` and `load` must run outside the event loop.
 
     """
 
     def __init__(self, path: Path | None) -> None:
         self.path = path
         self.name = "the state in memory" if path is None else f"the state file {path}"
-        self.durable, self.may_block = path is not None, False
+        self.durable = path is not None
         self._memory = State()
 
     @contextlib.contextmanager
@@ -235,7 +266,8 @@ class StateFile:
             raise self._in_use() from error
         except OSError as error:
             raise StateFileError(
-                f"cannot lock {self.name}: {error.strerror}; choose another path"
+                f"cannot lock {self.name}: {error.strerror}; choose another path",
+                reason=reason_of(error),
             ) from error
         try:
             yield
@@ -243,7 +275,9 @@ class StateFile:
             release_lock(held)
 
     def _in_use(self) -> StateFileError:
-        return StateFileError(f"{self.name} is in use by another call; wait until it is over")
+        return StateFileError(
+            f"{self.name} is in use by another call; wait until it is over", reason="in-use"
+        )
 
     def load(self) -> State:
         """Read the state; an empty one if there is no file.
@@ -256,7 +290,9 @@ class StateFile:
         if text is None:
             return self._memory
         if len(text) > MAX_STATE_BYTES:
-            raise StateFileError(f"{self.name} is not a state file: it is too large")
+            raise StateFileError(
+                f"{self.name} is not a state file: it is too large", reason="damaged"
+            )
         try:
             version = decode(_Version, text).format
             if version == FORMAT:
@@ -264,11 +300,13 @@ class StateFile:
         except (ValueError, RecursionError) as error:
             # Leave out the decoder's message, which may quote secrets from the file.
             raise StateFileError(
-                f"{self.name} is damaged; move it away to start afresh"
-                " (rollback detection then starts afresh, too)"
+                f"{self.name} is damaged; remove it to start afresh"
+                " (rollback detection then starts afresh, too)",
+                reason="damaged",
             ) from error
         raise StateFileError(
-            f"{self.name} has format {version}, this version knows {FORMAT}: update quorumvault"
+            f"{self.name} has format {version}, this version knows {FORMAT}: update quorumvault",
+            reason="too-new",
         )
 
     def save(self, state: State) -> None:
@@ -282,6 +320,39 @@ class StateFile:
             self._write(_encode_state(state))
         else:
             self._memory = state
+
+    def remove(self, *, force: bool) -> None:
+        """Remove the state. Without `force`, it must be damaged or hold nothing unfinished.
+
+        Raises:
+            Unfinished: it holds an interrupted guess or registration.
+            StateFileError: it cannot be read now, is too new, or the disk refused.
+
+        """
+        if not force and self._has_unfinished_work():
+            raise Unfinished(
+                f"{self.name} holds an interrupted guess or registration, which may be the only way"
+                " to the key; nothing was removed. Recover the key or resume the registration"
+                " first, or force the removal"
+            )
+        self._memory = State()
+        if self.durable:
+            self._erase()
+
+    def _has_unfinished_work(self) -> bool:
+        try:
+            state = self.load()
+        except StateFileError as error:
+            if error.reason != "damaged":
+                raise
+            return False
+        return state.has_open_attempt or state.has_open_registration
+
+    def _erase(self) -> None:
+        try:
+            remove_file(cast("Path", self.path))
+        except OSError as error:
+            raise StateFileError(f"cannot remove {self.name}: {error.strerror}") from error
 
     def _read(self) -> bytes | None:
         if self.path is None:
@@ -298,4 +369,6 @@ class StateFile:
         try:
             replace_file(cast("Path", self.path), text)
         except OSError as error:
-            raise StateFileError(f"cannot write {self.name}: {error.strerror}") from error
+            raise StateFileError(
+                f"cannot write {self.name}: {error.strerror}", reason=reason_of(error)
+            ) from error

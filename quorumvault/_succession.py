@@ -42,7 +42,11 @@ def status(session: Session) -> Flow[RecordStatus]:
     if not was_used(new.era):
         old = yield from mover.read_old()
         if old.state != "none":
-            return dataclasses.replace(old, move="due" if old.registration_id else None)
+            return dataclasses.replace(
+                old,
+                move="due" if old.registration_id else None,
+                unfinished_registration=new.unfinished_registration,
+            )
         new = yield from mover.read_new()  # another device may have moved it between the two reads
     if new.registration_id is None or mover.move.done:
         return new

@@ -7,9 +7,10 @@ import contextvars
 import inspect
 import re
 from collections.abc import Awaitable, Callable
-from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import Final, TypeAlias
 
+from quorumvault._background import start_thread
 from quorumvault.errors import Denied
 from quorumvault_engines.api import LARGEST_TOKEN_BYTES
 
@@ -47,9 +48,5 @@ async def get_token(source: Token) -> str:
 
 
 async def _in_own_thread(function: Callable[[], object]) -> object:
-    """Not in the loop's threads: functions that hang would keep state files from being written."""
-    thread = ThreadPoolExecutor(1, "quorumvault-token")
-    try:
-        return await asyncio.wrap_future(thread.submit(contextvars.copy_context().run, function))
-    finally:
-        thread.shutdown(wait=False)
+    in_context = partial(contextvars.copy_context().run, function)
+    return await asyncio.wrap_future(start_thread(in_context, "quorumvault-token"))

@@ -119,7 +119,10 @@ class LastGuesses(VaultError):
 
 
 class Unfinished(VaultError):
-    """The state file holds an interrupted registration: resume or abandon it first."""
+    """The state file holds an interrupted registration: resume or abandon it first.
+
+    `remove_state` also raises this error for an interrupted guess.
+    """
 
 
 class Denied(VaultError):
@@ -182,5 +185,32 @@ class Tampered(VaultError):
     """
 
 
+class OtherAccount(Tampered):
+    """Two data centers show that the state belongs to another account than the token.
+
+    No node is to blame. Check the token, and use a separate state for each account.
+    """
+
+
+class DeviceError(VaultError):
+    """The device cannot run Argon2id, which takes 64 MiB. Free some memory, and repeat the call."""
+
+
+StateReason = Literal["damaged", "too-new", "other-vault", "in-use", "full", "inaccessible"]
+
+
 class StateFileError(VaultError):
-    """The state file or store failed, or is damaged, in use, too new or for another vault."""
+    """The state file or store cannot be read, written or used.
+
+    Attributes:
+        reason: "damaged", "too-new", "other-vault", "in-use", "full" or "inaccessible".
+
+    """
+
+    reason: StateReason = "inaccessible"
+
+    def __init__(
+        self, message: str, *, charged: Charged = "no", reason: StateReason = "inaccessible"
+    ) -> None:
+        super().__init__(message, charged=charged)
+        self.reason = reason

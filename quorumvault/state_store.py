@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final, Protocol, TypeVar, runtime_checkable
 
 from quorumvault import _arguments
 from quorumvault._session import log
-from quorumvault._state import StateFile
+from quorumvault._state import State, StateFile, reason_of
 from quorumvault.errors import StateFileError
 
 if TYPE_CHECKING:
@@ -24,7 +24,12 @@ class StateStore(Protocol):
 
     It holds one value of at most 64 KiB, and a lock. Each SDK call runs `acquire`, then `load`,
     then `save` any number of times, then `release`. These methods run one at a time, in any thread.
-    They may block, so they need their own time limits. Their exceptions become `StateFileError`.
+    They may block. If one outlasts the call's time limit, the call fails, and `release` runs when
+    that method has returned. Their exceptions become `StateFileError`. To tell the app that the
+    value is lost or that there is no space, raise one with the `reason` "damaged" or "full".
+
+    A store may also have a method `remove()`, which deletes the value durably. For a store without
+    it, `Vault.remove_state` saves an empty state.
     """
 
     def acquire(self) -> bool:
@@ -47,6 +52,7 @@ class StateStore(Protocol):
 
 
 _METHODS: Final = ("acquire", "load", "save", "release")
+_NOT_PLAIN: Final = "state_file: the methods of a StateStore must be plain, not async"
 
 
 class _StoredState(StateFile):
@@ -54,14 +60,14 @@ class _StoredState(StateFile):
 
     def __init__(self, store: StateStore) -> None:
         super().__init__(None)
-        self.durable = self.may_block = True
+        self.durable = True
         self.name = f"the state in {type(store).__name__}"
         self._store = store
 
     @contextlib.contextmanager
     def locked(self) -> Iterator[None]:
         if not self._call("lock", self._store.acquire):
-            raise self._in_use() from BlockingIOError()
+            raise self._in_use()
         try:
             yield
         finally:
@@ -77,12 +83,23 @@ class _StoredState(StateFile):
     def _write(self, text: bytes) -> None:
         self._call("write", lambda: self._store.save(text))
 
+    def _erase(self) -> None:
+        remove = getattr(self._store, "remove", None)
+        if remove is None:
+            self.save(State())
+        elif inspect.iscoroutinefunction(remove):
+            raise TypeError(_NOT_PLAIN)
+        else:
+            self._call("remove", remove)
+
     def _call(self, verb: str, method: Callable[[], T]) -> T:
         try:
             return method()
         except Exception as error:
             # Leave out the store's message: database drivers quote the values of a statement.
-            raise StateFileError(f"cannot {verb} {self.name}: {type(error).__name__}") from error
+            raise StateFileError(
+                f"cannot {verb} {self.name}: {type(error).__name__}", reason=reason_of(error)
+            ) from error
 
 
 def open_state(place: object) -> StateFile:
@@ -91,7 +108,7 @@ def open_state(place: object) -> StateFile:
         return StateFile(None)
     if isinstance(place, StateStore):
         if any(inspect.iscoroutinefunction(getattr(place, name)) for name in _METHODS):
-            raise TypeError("state_file: the methods of a StateStore must be plain, not async")
+            raise TypeError(_NOT_PLAIN)
         return _StoredState(place)
     if not isinstance(place, str | bytes | os.PathLike):
         expected = f"a path, None or a StateStore with the methods {', '.join(_METHODS)}"

@@ -316,7 +316,7 @@ class AsyncVault:
         only if at least three guesses remain (docs/apps/passwords.md).
 
         Raises:
-            WrongPassword, SignInRequired, LastGuesses.
+            WrongPassword, SignInRequired, LastGuesses, DeviceError.
             Exhausted, Locked, NotRegistered: no guess is possible.
             Superseded: other devices kept changing the record; ask for the password again.
             Unavailable: `charged` tells whether a guess was counted. Repeating the call with the
@@ -347,6 +347,23 @@ class AsyncVault:
         """
         only = None if only is None else _arguments.bytes32(only, "only")
         await self._account.call(lambda session: _succession.delete(session, only))
+
+    async def remove_state(self, *, force: bool = False) -> None:
+        """Remove the account's state from this device, for example when the user signs out.
+
+        The key stays in the vault, which this call does not contact. A damaged state is removed,
+        and so is that of another account or vault. The device then counts as a new one.
+
+        Args:
+            force: also remove a state that is unfinished, too new or unreadable at the moment.
+
+        Raises:
+            Unfinished: the state has an interrupted guess or registration, which may be the only
+                way to the key.
+            StateFileError: the state is in use, too new or inaccessible.
+
+        """
+        await self._account.remove_state(force=_arguments.flag(force, "force"))
 
     def _guess(self, password: str | bytes) -> _recovery.Guess:
         hasty = self._account.pool.timeout_s < _recovery.HASTY_S
@@ -483,3 +500,7 @@ class Vault:
     def delete(self, *, only: bytes | None = None) -> None:
         """See `AsyncVault.delete`."""
         _background.run(self._vault.delete(only=only))
+
+    def remove_state(self, *, force: bool = False) -> None:
+        """See `AsyncVault.remove_state`."""
+        _background.run(self._vault.remove_state(force=force))

@@ -221,8 +221,15 @@ def opaque_login_finish(
 ) -> tuple[bytes, bytes]:
     """(export_key 64, server public key 32).
 
-    Raises OpaqueOpenError for a wrong password or a wrong share.
+    Raises OpaqueOpenError for a wrong password or a wrong share, and MemoryError if Argon2id does
+    not get its memory.
     """
+
+def opaque_login_has_password(state: bytes, password: bytes) -> bool:
+    """Whether the KE1 in this client state was made from this password."""
+
+def has_memory_for_argon2id() -> bool:
+    """Whether this process can get, and write, the 64 MiB of Argon2id now."""
 
 class OpaqueOpenError(Exception):
     """The envelope or the server's MAC did not verify under this password."""

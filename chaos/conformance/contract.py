@@ -38,6 +38,7 @@ OPTIONAL_FEATURES: Final = (
     "succession",
     "retired",
     "ranges",
+    "saved-attempts",
 )
 """A client gets the tasks of a feature only if it declares it, so it never gets unknown ones."""
 FIRST_FEATURES: Final = ("second-form",)

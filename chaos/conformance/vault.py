@@ -126,7 +126,7 @@ class HonestVault:
         return identifiers.attempt_id(self.record_id, call.binary("ke1"))
 
     def _answer(self, call: Call) -> Reply:
-        if len(SEATS) - len(self.down) < THRESHOLD and call.step not in {"vault", "era"}:
+        if len(SEATS) - len(self.down) < THRESHOLD and call.step != "vault":
             return problem(503, "no-quorum")
         handlers = {
             "vault": self._hello,
@@ -141,7 +141,8 @@ class HonestVault:
         }
         return handlers[call.step](call)
 
-    def _receipt(self) -> dict[str, object]:
+    def receipt(self) -> dict[str, object]:
+        """The receipt of an answer that is given now."""
         return {
             "cluster_id": str(self.cluster_id),
             "shard": SHARD,
@@ -279,7 +280,7 @@ class HonestVault:
         described = self._described(call.node, kept)
         if call.node in self.old_nodes:
             described.pop("content", None)
-        return ok(state=state, **described, receipt=self._receipt())
+        return ok(state=state, **described, receipt=self.receipt())
 
     def _attempt(self, call: Call) -> Reply:
         if len(self._givers(call.node, 3)) < THRESHOLD:
@@ -313,7 +314,7 @@ class HonestVault:
             limit=self.limit,
             replayed=outcome.status is OutcomeStatus.REPLAYED,
             verified=made[1],
-            receipt=self._receipt(),
+            receipt=self.receipt(),
         )
 
     def _proof(self, call: Call) -> Reply:
@@ -336,7 +337,7 @@ class HonestVault:
         return ok(
             wrapped_key=open_sealed(outcome.grant.sealed)[2],
             registration_id=outcome.grant.registration_id,
-            receipt=self._receipt(),
+            receipt=self.receipt(),
         )
 
     def _look(self, call: Call) -> Reply:
@@ -355,7 +356,7 @@ class HonestVault:
             fields |= self._described(call.node, self.record.active)
         if self.record and self.record.pending:
             fields["pending"] = self._described(call.node, self.record.pending)
-        return ok(**fields, receipt=self._receipt())
+        return ok(**fields, receipt=self.receipt())
 
     def _era(self, call: Call) -> Reply:
         if call.node in self.old_nodes:
@@ -379,7 +380,7 @@ class HonestVault:
         outcome = self.commit(Delete(self.record_id, era))
         if outcome.status is OutcomeStatus.STALE:
             return problem(409, "stale")
-        return ok(state="none", receipt=self._receipt())
+        return ok(state="none", receipt=self.receipt())
 
 
 def random_element() -> bytes:

@@ -20,6 +20,7 @@ from msgspec.structs import asdict, replace
 
 from chaos.conformance.contract import Access, Endpoint, Task
 from chaos.conformance.listeners import Listeners
+from chaos.conformance.vault import HonestVault
 from chaos.conformance.wire import Call, Reply, parse
 from clients.example.server.forwarder import forward
 from clients.tests.languages import Chromium, Driver, FileTask, Python
@@ -27,6 +28,7 @@ from clients.tests.support import ROOT, tools
 from clients.tests.test_kotlin import DRIVER as KOTLIN
 from cluster.transport.certificates import create_authority
 from quorumvault_engines.stream import FIRST_PLAIN_BYTES, SEGMENT_BYTES
+from tests.support.sdk import released_states
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1800)]  # the first test of Swift compiles it
 
@@ -50,6 +52,8 @@ KILLS = (
     "after-activation after-proof",
 )
 """Where a registration is killed, and where a recovery: before or after a node gets a request."""
+
+QUICK_RELEASED_STATES = (("python", "core-proof"), ("node", "python-attempt"))
 
 SIZES = (0, FIRST_PLAIN_BYTES, 2 * SEGMENT_BYTES + 1)
 
@@ -239,6 +243,30 @@ def test_a_killed_call_is_continued_by_another_language(user, listeners, first, 
     assert user.do(second, "recover", "password").backup_key == user.key
     assert len(relay.sent("attempt", "ke1")) == 1
     assert relay.counts == {9}
+
+
+@pytest.fixture(scope="module")
+def simulated(tmp_path_factory):
+    served = Listeners(
+        HonestVault(), tmp_path_factory.mktemp("simulated"), create_authority("test")
+    )
+    served.start()
+    yield served
+    served.stop()
+
+
+@pytest.mark.parametrize(
+    ("language", "state"),
+    [
+        pytest.param(*case, marks=() if case in QUICK_RELEASED_STATES else pytest.mark.release)
+        for case in itertools.product(LANGUAGES, released_states.names())
+    ],
+)
+def test_a_guess_that_release_0_3_0_began_is_continued(request, simulated, language, state):
+    trial = released_states.continued(state, simulated, request.getfixturevalue(language))
+    assert len(trial.vault.record.attempts) == trial.vault.limit  # so no second guess can work
+    trial.task("recover", "ok")
+    assert len({attempt for attempt, _, _ in trial.vault.evaluated}) == state.endswith("attempt")
 
 
 @pytest.mark.parametrize(("first", "second", "size"), cases(SIZES, SIZES))

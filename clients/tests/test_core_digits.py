@@ -6,11 +6,11 @@ import unicodedata
 
 import pytest
 
-from clients.tests.core_library import CoreError, invoke
 from clients.tests.test_digit_characters import needs_unicode_14
 from quorumvault.backup.errors import MistypedDigits
 from quorumvault.backup.format.keys import key_id_of
 from quorumvault.backup.key import digits
+from tests.support.sdk.core_library import CoreError, invoke
 
 KEY = random.Random(0).randbytes(32)
 TEXT = KEY.hex()

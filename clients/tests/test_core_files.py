@@ -5,11 +5,11 @@ import random
 
 import pytest
 
-from clients.tests.core_library import CoreError, invoke
 from quorumvault.file_encryption import decrypt_file, encrypt_file
 from quorumvault_engines.stream import FIRST_PLAIN_BYTES, SEGMENT_BYTES
 from tests.backup.format.test_stream import KEY, SIZES, of_tink
 from tests.support.backup.second_writer import seal_stream
+from tests.support.sdk.core_library import CoreError, invoke
 
 LABEL = "Zoë's chats"
 

@@ -21,10 +21,12 @@ FEATURES = [
     "succession",
     "retired",
     "ranges",
+    "saved-attempts",
 ]
 OUTCOMES = {
     errors.AlreadyRegistered: "already-registered",
     errors.Tampered: "tampered",
+    errors.OtherAccount: "tampered",
     errors.RollbackDetected: "rollback",
     errors.Refused: "unsupported",
     errors.Unavailable: "unavailable",

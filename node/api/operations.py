@@ -124,7 +124,7 @@ OPERATIONS: Final = (
         "/v1/era",
         "Read the era and the registration from this node's own copy, which may be out of date.",
         api.EraAnswer,
-        (Code.HSM_UNAVAILABLE,),
+        (Code.NO_QUORUM, Code.HSM_UNAVAILABLE),
         _RESTORE | _MANAGE,
     ),
     ApiOperation(

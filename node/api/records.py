@@ -69,7 +69,14 @@ async def applied_era(context: CallContext, caller: Caller) -> EraAnswer:
     """Answer `GET /v1/era` without a Barrier: the era may be a past one, but never a future one.
 
     A node that would not give a share from its state does not vouch for that state either (I9).
+    Nor does one that is cut off from its peers. Its old era would look like a contradiction, which
+    it could not clear up, so the client would not sign a proof that it signs if the node is dead.
     """
+    if context.replica.nodes_heard() < context.cluster.threshold:
+        raise Problem(
+            Code.NO_QUORUM,
+            "this node is cut off from its peers, so it does not confirm an era; ask another node",
+        )
     servers = context.replica.share_servers(caller.record_id)
     if all(each.node_id != context.node_id for each in servers):
         raise Problem(

@@ -6,7 +6,7 @@ use std::panic::{catch_unwind, AssertUnwindSafe};
 
 use hmac::{Hmac, Mac};
 use pyo3::create_exception;
-use pyo3::exceptions::{PyException, PyOverflowError, PyRuntimeError, PyValueError};
+use pyo3::exceptions::{PyException, PyMemoryError, PyOverflowError, PyRuntimeError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 use pyo3::types::PyBytes;
@@ -31,6 +31,7 @@ pub fn exception(error: impl Into<ClientError>) -> PyErr {
     match error.into() {
         ClientError::Malformed(error) => PyValueError::new_err(error.to_string()),
         error @ ClientError::DoesNotOpen => OpaqueOpenError::new_err(error.to_string()),
+        error @ ClientError::NoMemory => PyMemoryError::new_err(error.to_string()),
     }
 }
 
@@ -336,6 +337,16 @@ fn opaque_login_finish<'py>(
     ))
 }
 
+#[pyfunction]
+fn opaque_login_has_password(py: Python<'_>, state: &[u8], password: &[u8]) -> PyResult<bool> {
+    heavy(py, || opaque_client::login_has_password(state, password))
+}
+
+#[pyfunction]
+fn has_memory_for_argon2id(py: Python<'_>) -> bool {
+    py.detach(opaque_client::has_memory_for_argon2id)
+}
+
 /// Adds the functions of this file to the Python module.
 pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add("__version__", env!("CARGO_PKG_VERSION"))?;
@@ -361,5 +372,7 @@ pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_function(wrap_pyfunction!(opaque_registration_finish, module)?)?;
     module.add_function(wrap_pyfunction!(opaque_login_start, module)?)?;
     module.add_function(wrap_pyfunction!(opaque_login_finish, module)?)?;
+    module.add_function(wrap_pyfunction!(opaque_login_has_password, module)?)?;
+    module.add_function(wrap_pyfunction!(has_memory_for_argon2id, module)?)?;
     Ok(())
 }

@@ -20,6 +20,7 @@ from quorumvault import Vault
 from tests.support import ROOT
 from tests.support.chaos import client_mistakes
 from tests.support.sdk.client import Client
+from tests.support.sdk.python_flows import PythonFlows
 from tests.support.sdk.served_vault import skip_pauses
 
 BY_NAME = {each.name: each for each in SCENARIOS}
@@ -76,7 +77,7 @@ def use_virtual_time(monkeypatch, listeners):
     async def call(account, flow, *_, **__):
         previous = account._previous and listeners._previous.vault
         client = Client(listeners.vault, account._store.path, pinned=True, previous=previous)
-        return client.run(flow)
+        return PythonFlows(client).run(flow)
 
     monkeypatch.setattr("quorumvault._account.Account.call", call)
     serve = HonestVault.serve

@@ -30,3 +30,10 @@ async def test_a_node_in_doubt_confirms_no_era(phone, world):
     world.nodes[2].host.gives_shares = False
     problem = await refused(records.applied_era(phone.parts(2), phone.caller))
     assert (problem.code, problem.charged) == (Code.HSM_UNAVAILABLE, Charged.NO)
+
+
+async def test_a_node_that_is_cut_off_from_its_peers_confirms_no_era(phone, world):
+    await phone.register(1)
+    world.nodes[2].host.cut_off = True
+    problem = await refused(records.applied_era(phone.parts(2), phone.caller))
+    assert (problem.code, problem.charged) == (Code.NO_QUORUM, Charged.NO)

@@ -9,7 +9,7 @@ from uuid import uuid4
 import pytest
 
 from chaos.conformance.vault import HonestVault
-from quorumvault import _succession, errors
+from quorumvault import errors
 from tests.support.sdk.client import Client, Killed
 from tests.support.sdk.served_vault import KEY, open_vault
 
@@ -17,7 +17,7 @@ OTHER_KEY = b"o" * 32
 
 
 def register(phone, key):
-    return phone.run(lambda session: _succession.register_if_absent(session, b"right", key))
+    return phone.register_if_absent(b"right", key)
 
 
 @pytest.mark.parametrize("state", [None, "user.json"])
@@ -44,11 +44,11 @@ def test_a_key_in_the_previous_vault_counts():
 
 def test_only_one_of_two_devices_succeeds_whenever_the_second_one_registers():
     class Overtaken(Client):
-        def _send(self, endpoint, request):
+        def send(self, *request):
             if next(requests) == moment:
                 with contextlib.suppress(errors.AlreadyRegistered):
                     winners.append(register(Client(self.vault, None), OTHER_KEY).backup_key)
-            return super()._send(endpoint, request)
+            return super().send(*request)
 
     for moment in itertools.count():
         vault, requests, winners = HonestVault(), itertools.count(), []

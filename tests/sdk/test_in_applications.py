@@ -489,7 +489,7 @@ def test_the_second_unicode_form_costs_a_guess_and_is_skipped_for_the_last_guess
     phone, outcomes = Client(vault, None), []
     for _ in range(6):
         with pytest.raises(errors.WrongPassword) as caught:
-            phone.recover(b"one", b"other")
+            phone.recover(NFC)
         outcomes.append((caught.value.remaining, "two guesses were counted" in str(caught.value)))
     assert outcomes == [(8, True), (6, True), (4, True), (2, True), (1, False), (0, False)]
 
@@ -502,10 +502,10 @@ def test_an_interrupted_try_of_the_second_form_resumes_without_repeating_the_fir
     phone = Client(vault, None)
     vault.interfere = lose_the_second
     with pytest.raises(errors.Unavailable):
-        phone.recover(b"one", b"other")
+        phone.recover(NFC)
     vault.interfere = None
     with pytest.raises(errors.WrongPassword, match="two guesses"):
-        phone.recover(b"one", b"other")
+        phone.recover(NFC)
     assert used(vault) == 2
 
 

@@ -240,6 +240,10 @@ def test_the_sdk_resumed_with_the_pages_attempt_sends_the_pages_proof_and_gets_t
     def perform(effect: _effects.Effect) -> object:
         if isinstance(effect, _effects.Send):
             return [answer(effect.request) for _ in effect.endpoints]
+        if isinstance(effect, _effects.Begin):
+            return perform(effect.effect)
+        if isinstance(effect, _effects.Join):
+            return effect.handle
         return effect.run() if isinstance(effect, _effects.Compute) else None
 
     def driven(flow):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import json
 from uuid import uuid4
@@ -11,13 +12,13 @@ import pytest
 from chaos.conformance.vault import HonestVault
 from chaos.conformance.wire import Reply, problem
 from quorumvault import errors
-from quorumvault._move import Mover
-from quorumvault._recovery import Guess, recover
 from quorumvault._state import State
 from quorumvault_engines.api import decode
 from tests.support.sdk.client import Client, Killed
 
 KEY = b"K" * 32
+
+bare_urls = pytest.mark.only_python("every endpoint of the core names its node and its seat")
 
 
 @pytest.fixture
@@ -146,7 +147,7 @@ def test_a_signed_proof_is_repeated_without_looking_up_the_era_again(vault, tmp_
     vault.interfere = None
     vault.calls.clear()
     assert phone.recover(b"right") == KEY
-    assert looks(vault) == []
+    assert [call.step for call in vault.calls] == ["vault", "record", "proof"]
 
 
 @pytest.mark.parametrize("pinned", [True, False])
@@ -195,6 +196,7 @@ def test_a_witness_that_goes_on_to_answer_the_attempt_does_not_confirm_itself(
     assert proofs(vault) == []
 
 
+@bare_urls
 def test_a_second_node_of_the_same_data_center_is_no_witness(vault, tmp_path):
     def interfere(call, answer):
         if call.node in {1, 2} and call.step == "vault":
@@ -211,8 +213,8 @@ def test_a_second_node_of_the_same_data_center_is_no_witness(vault, tmp_path):
 class NearNode2(Client):
     """Of the requests that leave together, those to nodes 1 and 2 are answered first."""
 
-    def _send_all(self, send):
-        return super()._send_all(dataclasses.replace(send, endpoints=sorted(send.endpoints)))
+    def by_speed(self, endpoints):
+        return sorted(endpoints)
 
 
 @pytest.mark.parametrize("pinned", [True, False])
@@ -242,6 +244,17 @@ def test_witnesses_that_were_slower_than_a_false_claim_are_asked_again(vault, tm
 
     vault.interfere, vault.old_nodes = interfere, {1, 2, 3, 4, 5}
     assert NearNode2(vault, tmp_path / "s", pinned=True).recover(b"right") == KEY
+
+
+def test_a_nearest_node_that_names_a_wrong_era_does_not_end_every_call(vault, tmp_path):
+    """Each call begins at a random node, so all 40 begin at the liar once in 10^27 runs."""
+    vault.interfere = owned(1, "/v1/attempts", era=vault.era + 1)
+    for _ in range(40):
+        with contextlib.suppress(errors.Tampered):
+            assert Client(vault, tmp_path / "s", pinned=True).recover(b"right") == KEY
+            break
+    assert len(proofs(vault)) == 1
+    assert len({c.body["ke1"] for c in vault.calls if c.step == "attempt"}) == 1
 
 
 def cut_off_after_one_read(vault, *, kill=False):
@@ -280,10 +293,11 @@ def test_after_a_difference_no_call_signs_on_silence(vault, tmp_path, end):
 def test_a_difference_adds_no_field_that_an_earlier_release_refuses(vault, tmp_path):
     phone = Client(vault, tmp_path / "s", previous=vault)
     phone.vault = HonestVault(cluster_id=uuid4())
-    cut_off_after_one_read(vault)
-    vault.calls.clear()
-    with pytest.raises(errors.Unavailable):
-        phone.run(lambda s: Mover(s, s.previous).at_old(recover(s.previous, Guess(b"right"))))
+    vault.interfere = lambda call, answer: (
+        answer().but(era=vault.era + 1) if call.step == "attempt" else answer()
+    )
+    with pytest.raises(errors.Tampered):
+        phone.recover()
     assert phone.state.previous.attempt.disputed
     assert not decode(State, phone.path.read_bytes()).previous.attempt.disputed
 
@@ -323,6 +337,7 @@ def posing(vault, phone):
     vault.interfere = interfere
 
 
+@bare_urls
 def test_one_node_that_poses_as_three_data_centers_confirms_nothing(tmp_path):
     vault = HonestVault()
     phone = Relayed(vault, tmp_path / "s", nodes=(1, 2, 5, 3, 4))
@@ -332,6 +347,7 @@ def test_one_node_that_poses_as_three_data_centers_confirms_nothing(tmp_path):
     assert vault.record.active is None
 
 
+@bare_urls
 def test_one_node_behind_three_addresses_is_one_data_center(tmp_path):
     vault = HonestVault()
     phone = Relayed(vault, tmp_path / "s", nodes=(5, 3, 4))
@@ -349,6 +365,7 @@ def test_one_node_behind_three_addresses_is_one_data_center(tmp_path):
     assert vault.record is None
 
 
+@bare_urls
 def test_data_centers_that_disagree_about_the_seats_confirm_nothing(tmp_path):
     vault = HonestVault()
     phone = Client(vault, tmp_path / "s", nodes=(1, 2, 3))
@@ -392,6 +409,7 @@ def test_a_node_that_took_part_in_the_start_cannot_confirm_it_by_claiming_verifi
 
 
 @pytest.mark.parametrize("nodes", [(5,), (5, 1)])
+@bare_urls
 def test_a_node_that_took_part_in_the_start_cannot_confirm_it_from_another_seat(tmp_path, nodes):
     vault = HonestVault()
     unconfirmed_phone(vault, tmp_path / "s", pinned=False)
@@ -402,12 +420,22 @@ def test_a_node_that_took_part_in_the_start_cannot_confirm_it_from_another_seat(
     assert phone.state.unconfirmed is not None
 
 
+@bare_urls
 def test_a_seat_that_no_other_node_names_confirms_nothing(tmp_path):
     vault = HonestVault()
     unconfirmed_phone(vault, tmp_path / "s", pinned=False)
     phone = Client(vault, tmp_path / "s", nodes=(3,))
     assert phone.recover(b"right") == KEY
     assert phone.state.unconfirmed is not None
+
+
+def test_the_witness_of_an_unconfirmed_registration_is_asked_during_the_attempt(tmp_path):
+    vault = HonestVault()
+    phone = unconfirmed_phone(vault, tmp_path / "s", pinned=True)
+    vault.calls.clear()
+    assert phone.recover(b"right") == KEY
+    assert [call.step for call in vault.calls] == ["vault", "record", "era", "attempt", "proof"]
+    assert phone.state.unconfirmed is None
 
 
 # ---------------------------------------------------------------- refusals

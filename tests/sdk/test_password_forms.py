@@ -10,11 +10,12 @@ from uuid import uuid4
 import pytest
 
 from chaos.conformance.vault import HonestVault
-from quorumvault import Vault, _recovery, _succession, errors
+from quorumvault import Vault, errors
 from quorumvault._password import password_bytes
 from quorumvault.admin import create, directory
 from tests.support import ROOT
 from tests.support.sdk.client import Client
+from tests.support.sdk.python_flows import PythonFlows
 from tests.support.sdk.served_vault import KEY, open_vault
 
 NFC, NFD, HEART = "caf\u00e9", "cafe\u0301", "\U0001fa77"  # the heart is of Unicode 15
@@ -55,16 +56,14 @@ def test_the_connection_file_switches_off_only_the_nfd_guess(served, setting, ty
 
 
 def test_the_previous_vault_has_its_own_setting():
-    def recover(session):
-        session.nfd_guess = False
-        guess = _recovery.Guess(NFC.encode(), NFD.encode(), other_is_nfd_guess=True)
-        return _succession.recover(session, guess)
-
     old = HonestVault()
-    Client(old, None).register(NFD.encode())
-    phone = Client(HonestVault(cluster_id=uuid4()), None, previous=old)
-    assert phone.run(recover) == KEY
-    assert phone.recover(NFC.encode()) == KEY
+    PythonFlows(Client(old, None)).register(NFD.encode(), KEY, "any")  # as 0.1.0 did
+    phone = Client(HonestVault(cluster_id=uuid4()), None, previous=old, nfd_guess=False)
+    assert phone.recover(NFC) == KEY
+    assert phone.recover(NFC) == KEY
+    with pytest.raises(errors.WrongPassword) as caught:
+        phone.recover(NFC + "s")
+    assert caught.value.counted == 1
 
 
 def test_only_a_new_vault_has_the_nfd_guess_off_and_a_rewrite_keeps_the_setting(tmp_path):

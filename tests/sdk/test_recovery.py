@@ -13,6 +13,7 @@ from quorumvault import errors
 from quorumvault_engines import _engines
 from quorumvault_engines.encoding import b64u_decode, b64u_encode
 from tests.support.sdk.client import Client, Killed
+from tests.support.sdk.python_flows import PythonFlows
 
 KEY = b"K" * 32
 
@@ -174,7 +175,7 @@ def test_after_a_kill_at_any_moment_the_same_password_costs_one_guess_in_total(
 
 @pytest.mark.parametrize("before", [True, False])
 def test_after_a_kill_during_a_wrong_guess_the_right_password_still_works(vault, tmp_path, before):
-    for step in range(7):
+    for step in range(12):
         phone = Client(vault, tmp_path / f"{before}-{step}", kill_at=step, kill_before=before)
         with contextlib.suppress(Killed, errors.WrongPassword):
             phone.recover(b"wrong")
@@ -186,7 +187,7 @@ def test_after_a_kill_at_any_moment_the_same_wrong_password_costs_one_guess_in_t
     tmp_path, before
 ):
     costs = set()
-    for step in range(9):
+    for step in range(14):
         vault = HonestVault()
         Client(vault, None).register(b"right", KEY)
         phone = Client(vault, tmp_path / f"{before}-{step}", kill_at=step, kill_before=before)
@@ -248,6 +249,7 @@ def test_no_secret_is_in_the_state_file_at_any_moment(vault, tmp_path, monkeypat
         return keys
 
     monkeypatch.setattr("quorumvault._attempt.opaque_login_finish", spy)
+    PythonFlows(Client(vault, None)).recover(b"right")  # every login has the same export key
     for step in range(recover_effects(vault)):
         phone = Client(vault, tmp_path / f"{step}", kill_at=step)
         with pytest.raises(Killed):
@@ -275,13 +277,13 @@ def test_a_kill_after_the_proof_was_counted_still_gives_the_key_without_another_
     assert len(vault.evaluated) == charged
 
 
-def test_no_quorum_says_that_nothing_was_counted_and_keeps_no_attempt(vault, phone):
+def test_no_quorum_says_that_nothing_was_counted(vault, phone, each_client):
     vault.down = {1, 2, 3}
     with pytest.raises(errors.Unavailable) as caught:
         phone.recover()
     assert caught.value.charged == "no"
     assert caught.value.reason == "no-quorum"
-    assert phone.state.attempt is None
+    assert (phone.state.attempt is None) == (each_client == "python")  # see the core's README
     vault.down = set()
     assert phone.recover() == KEY
 
@@ -295,7 +297,9 @@ def test_no_quorum_says_that_nothing_was_counted_and_keeps_no_attempt(vault, pho
         (["yes", "unknown"], "yes"),
     ],
 )
-def test_charged_combines_all_sends_with_yes_before_unknown_before_no(vault, phone, says, combined):
+def test_charged_combines_all_sends_with_yes_before_unknown_before_no(
+    vault, phone, says, combined, each_client
+):
     def refuse(call, answer):
         if call.path != "/v1/attempts":
             return answer()
@@ -305,7 +309,7 @@ def test_charged_combines_all_sends_with_yes_before_unknown_before_no(vault, pho
     with pytest.raises(errors.Unavailable) as caught:
         phone.recover()
     assert caught.value.charged == combined
-    assert (phone.state.attempt is None) == (combined == "no")
+    assert (phone.state.attempt is None) == (combined == "no" and each_client == "python")
 
 
 def test_a_lost_answer_leaves_the_charge_unknown(vault, phone):
@@ -450,18 +454,33 @@ def test_a_receipt_of_another_cluster_raises_tampered(vault, phone):
 
 
 @pytest.mark.parametrize("call", ["status", "delete", "register", "recover"])
+@pytest.mark.parametrize("used_for", ["recover", "status"])
 def test_a_state_file_of_another_account_is_reported_as_such(
-    vault, phone, tmp_path, monkeypatch, call
+    vault, phone, tmp_path, monkeypatch, call, used_for
 ):
-    phone.recover()
+    getattr(phone, used_for)()
     monkeypatch.setattr("chaos.conformance.vault.SHARD", 3)
     vault.record_id, vault.record = b"\x01" * 32, None
     Client(vault, tmp_path / "of-this-account").register()
-    with pytest.raises(errors.Tampered, match="belongs to another account, or the token") as caught:
+    with pytest.raises(errors.OtherAccount, match="to another account, or the token") as caught:
         getattr(phone, call)()
     assert caught.value.charged == "no"
-    if call == "status":
+    if used_for == "status":  # which pins no record
         assert re.search("from shard 3, but .* in shard 7", str(caught.value))
+
+
+@pytest.mark.parametrize("others", ["answer", "are silent"])
+def test_one_node_cannot_make_the_state_look_like_that_of_another_account(vault, phone, others):
+    def lie(call, answer):
+        if call.node == 1:
+            return answer().but(record_id=OTHER) if call.step == "record" else answer()
+        return answer() if others == "answer" else None
+
+    phone.recover()
+    vault.interfere = lie
+    with pytest.raises(errors.Tampered) as caught:
+        phone.status()
+    assert not isinstance(caught.value, errors.OtherAccount)
 
 
 def test_the_error_for_a_lower_version_mentions_that_the_account_may_differ(vault, phone):
@@ -485,7 +504,7 @@ def test_a_token_that_is_refused_is_tried_at_one_more_data_center(vault, phone):
     )
     with pytest.raises(errors.Denied):
         phone.recover()
-    assert len(attempts(vault)) == 2
+    assert len({call.node for call in attempts(vault)}) == 2
 
 
 def test_after_the_error_page_of_a_proxy_another_node_is_asked(vault, phone):

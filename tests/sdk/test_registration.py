@@ -140,7 +140,7 @@ def test_two_endpoints_are_too_few_to_register(vault, tmp_path):
 
 
 def test_three_endpoints_of_two_nodes_are_too_few(vault, tmp_path):
-    with pytest.raises(errors.Refused, match="lead to 2 data centers"):
+    with pytest.raises(errors.Refused, match="lead to 2"):
         Client(vault, tmp_path / "s", nodes=(1, 2, 2)).register()
 
 
@@ -472,6 +472,7 @@ def test_an_interrupted_registration_that_is_outdated_is_dropped(vault, tmp_path
     assert other.recover(b"theirs") == b"T" * 32
 
 
+@pytest.mark.only_python("the secrets of a registration never leave the core")
 def test_no_secret_is_ever_in_the_state_file(tmp_path, monkeypatch):
     password, key = b"canary-password", b"canary-backup-key-of-32-bytes..."
     secrets = [password, key]

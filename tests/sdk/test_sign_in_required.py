@@ -7,6 +7,7 @@ from chaos.conformance.wire import problem
 from quorumvault import SignInRequired
 from quorumvault.cli.backup import errors
 from tests.support.sdk.client import Client
+from tests.support.sdk.python_flows import PythonFlows
 
 KEY = b"k" * 32
 
@@ -42,10 +43,11 @@ def test_one_node_with_a_wrong_clock_is_not_believed(phone):
 
 def test_the_second_unicode_form_resumes_without_another_guess_for_the_first(phone):
     vault = phone.vault
+    PythonFlows(phone).register("cafe\u0301".encode(), KEY, "any")  # as 0.1.0 did
     refuse(phone, lambda call: call.step == "attempt" and len(vault.evaluated) == 2)
     with pytest.raises(SignInRequired, match="only the other form") as raised:
-        phone.recover(b"wrong", b"right")
+        phone.recover("caf\u00e9")
     assert raised.value.charged == "yes"
     vault.interfere = None
-    assert phone.recover(b"wrong", b"right") == KEY
+    assert phone.recover("caf\u00e9") == KEY
     assert len({attempt for attempt, *_ in vault.evaluated}) == 2

@@ -136,15 +136,22 @@ for _name, (_step, _operation, _request) in _LOST.items():
 
 
 def kill_at(
-    trial: Trial, step: str, operation: Operation, password: str = PASSWORD, **fields: Any
+    trial: Trial,
+    step: str,
+    operation: Operation,
+    password: str = PASSWORD,
+    *,
+    arrives: bool = True,
+    **fields: Any,
 ) -> None:
-    """The step takes effect; then the client is killed, and the vault is away for this task."""
+    """The client is killed when it has sent the step, and the vault is away for this task."""
 
     def outage(call: Call, _: Answer) -> Reply:
         return problem(503, "no-quorum", "unknown" if call.step == "attempt" else "no", OUTAGE_S)
 
     def kill(call: Call, answer: Answer) -> Reply:
-        answer()
+        if arrives:
+            answer()
         trial.client.kill()
         trial.vault.interfere = outage
         return outage(call, answer)
@@ -198,7 +205,7 @@ def _killed_at_proof(trial: Trial) -> None:
 @SCENARIOS.add(
     "killed-with-typo",
     "The client is killed during a wrong guess. Then the user types the right password.",
-    "Drop a saved attempt that was made with another password, without sending it.",
+    "Do not send a saved attempt that was made with another password.",
     "recovery",
 )
 def _killed_with_typo(trial: Trial) -> None:

@@ -17,7 +17,7 @@ use zeroize::Zeroizing;
 use crate::bytes::{Bytes, ClusterId, Id, Secret};
 use crate::effect::{Effect, EffectResult};
 use crate::error::{ErrorKind, Result};
-use crate::host::{failure, Host};
+use crate::host::{failure, Host, Running};
 use crate::wire::{RegistrationBody, StartBody};
 
 const BOX_VERSION: u8 = 1;
@@ -44,30 +44,56 @@ pub(crate) fn random_up_to(most: u64) -> Result<u64> {
 /// Argon2id with the vault's parameters, from 64 bytes to 64 bytes: the work of
 /// [`Effect::Stretch`]. It takes 64 MiB, and blocks for about 0.3 s.
 ///
+/// With an empty input it only claims the memory, and returns an empty output. A call asks for that
+/// before it spends a guess.
+///
 /// # Errors
 ///
-/// [`ErrorKind::InvalidArgument`] for an input of another length, and [`ErrorKind::Internal`] if
+/// [`ErrorKind::InvalidArgument`] for an input of another length, and [`ErrorKind::Device`] if
 /// there is not enough memory.
 pub fn stretch(input: &[u8]) -> Result<Secret> {
-    if input.len() != HASH_BYTES {
-        return Err(ErrorKind::InvalidArgument.error("the input of stretch must have 64 bytes"));
-    }
     let mut output = Zeroizing::new([0; HASH_BYTES]);
-    match opaque_client::argon2id(input, &mut *output) {
-        Ok(()) => Ok(output[..].into()),
-        Err(_) => Err(ErrorKind::Internal.error("Argon2id cannot get 64 MiB of memory")),
+    let has_memory = match input.len() {
+        0 => opaque_client::has_memory_for_argon2id(),
+        HASH_BYTES => opaque_client::argon2id(input, &mut *output).is_ok(),
+        _ => {
+            return Err(ErrorKind::InvalidArgument.error("the input of stretch must have 64 bytes"))
+        }
+    };
+    if !has_memory {
+        return Err(ErrorKind::Device
+            .error("Argon2id cannot get 64 MiB of memory; close other apps, and try again"));
     }
+    Ok(output[..input.len()].into())
 }
 
 /// Has the host call [`stretch`].
 pub(crate) async fn stretch_in(host: &Host, input: &Hash) -> Result<Hash> {
     let input = input[..].into();
-    match host.perform(Effect::Stretch { input }).await {
+    stretched(host, host.start(Effect::Stretch { input })).await
+}
+
+/// Finds out whether the device can run Argon2id, while the call does other work.
+pub(crate) struct DeviceCheck(Running);
+
+impl DeviceCheck {
+    pub fn start(host: &Host) -> Self {
+        let input = Vec::new().into();
+        Self(host.start(Effect::Stretch { input }))
+    }
+
+    pub async fn finish(self, host: &Host) -> Result<()> {
+        stretched::<0>(host, self.0).await.map(drop)
+    }
+}
+
+async fn stretched<const N: usize>(host: &Host, running: Running) -> Result<Zeroizing<[u8; N]>> {
+    match host.wait_in_time(running, "Argon2id").await? {
         EffectResult::Stretched { output } => match output[..].try_into() {
             Ok(output) => Ok(Zeroizing::new(output)),
-            Err(_) => Err(ErrorKind::Internal.error("the output of stretch must have 64 bytes")),
+            Err(_) => Err(ErrorKind::Device.error("Argon2id gave an output of the wrong length")),
         },
-        other => Err(failure(ErrorKind::Internal, "Argon2id failed", &other)),
+        other => Err(failure(ErrorKind::Device, "Argon2id failed", &other)),
     }
 }
 

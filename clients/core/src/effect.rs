@@ -67,6 +67,11 @@ pub enum Effect {
         /// The new state.
         state: SecretText,
     },
+    /// Take the lock without waiting, unless the call has it, and remove the state durably.
+    Remove {
+        /// An empty state, to be saved instead if the storage cannot remove anything.
+        state: SecretText,
+    },
     /// Ask the app for the account's token.
     Token {
         /// The vault that the token is for.
@@ -129,7 +134,7 @@ pub struct Headers {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(tag = "type", rename_all = "kebab-case")]
 pub enum EffectResult {
-    /// The state was saved, or the sleep is over.
+    /// The state was saved or removed, or the sleep is over.
     Done,
     /// The host has the lock, and has read the state.
     Loaded {
@@ -145,7 +150,7 @@ pub enum EffectResult {
     },
     /// The result of [`stretch`](crate::stretch).
     Stretched {
-        /// 64 bytes.
+        /// As long as the input.
         output: Secret,
     },
     /// An HTTP response with any status.
@@ -170,7 +175,19 @@ pub enum EffectResult {
     Failed {
         /// The cause, without secrets.
         detail: Option<String>,
+        /// Only for the storage. Without it, the storage counts as inaccessible for now.
+        reason: Option<StorageFailure>,
     },
+}
+
+/// A failure of the storage that will not pass by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum StorageFailure {
+    /// The stored value can never be read again, for example because its key is lost.
+    Damaged,
+    /// There is no space.
+    Full,
 }
 
 /// Why a request got no answer. The first three promise that no byte of it has left.

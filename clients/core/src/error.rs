@@ -49,6 +49,31 @@ pub enum UnavailableReason {
     NoQuorum,
 }
 
+/// Why the state cannot be used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum StateReason {
+    /// The stored value can never be read again. Remove the state.
+    Damaged,
+    /// A later release wrote it. Update the app.
+    TooNew,
+    /// It belongs to another vault than the connection.
+    OtherVault,
+    /// Another call has its lock.
+    InUse,
+    /// The storage has no space.
+    Full,
+    /// The storage failed or did not answer, for example because the key store is locked.
+    Inaccessible,
+}
+
+impl StateReason {
+    /// An error about the state, with this reason.
+    pub(crate) fn error(self, message: impl Into<String>) -> Error {
+        ErrorKind::State { reason: self }.error(message)
+    }
+}
+
 /// What went wrong.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
@@ -77,7 +102,8 @@ pub enum ErrorKind {
         /// The registration of that key.
         registration_id: Id,
     },
-    /// The state has an interrupted registration: resume or abandon it first.
+    /// The state has an interrupted registration: resume or abandon it first. An interrupted
+    /// attempt also prevents the removal of the state.
     Unfinished,
     /// The token is malformed, expired, for another vault, or lacks the scope.
     Denied,
@@ -96,8 +122,13 @@ pub enum ErrorKind {
     RollbackDetected,
     /// An answer contradicts what the client computed, pinned or got from another node.
     Tampered,
-    /// The storage failed, or the state is damaged, in use, of another vault or too new.
-    State,
+    /// The state cannot be read, written or used.
+    State {
+        /// The cause, which decides what the app can do.
+        reason: StateReason,
+    },
+    /// The device cannot run Argon2id, because it lacks the memory or the worker.
+    Device,
     /// The connection file, or a file that it names, is malformed.
     ConnectionFile,
     /// The text does not have the 64 digits of the key.
@@ -111,7 +142,7 @@ pub enum ErrorKind {
     InvalidArgument,
     /// The app's token function failed.
     TokenFailed,
-    /// The host broke its contract with the core, or the device has no memory or randomness.
+    /// The host broke its contract with the core, or the device has no randomness.
     Internal,
 }
 
@@ -124,6 +155,7 @@ impl ErrorKind {
             charged: Charged::No,
             request_id: None,
             node: None,
+            other_account: false,
         }))
     }
 }
@@ -160,6 +192,10 @@ pub struct ErrorDetails {
     pub request_id: Option<String>,
     /// The node that refused, or else the last one that answered.
     pub node: Option<u64>,
+    /// With [`ErrorKind::Tampered`]: two data centers show that the state belongs to another
+    /// account than the token, so no node is to blame.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub other_account: bool,
 }
 
 impl fmt::Display for Error {

@@ -9,7 +9,7 @@ use std::task::Poll;
 
 use crate::crypto;
 use crate::effect::{Effect, EffectId, EffectResult, Started, Step};
-use crate::error::{excerpt, Error, ErrorKind, Result};
+use crate::error::{excerpt, Error, ErrorKind, Result, UnavailableReason};
 
 /// Milliseconds since the first step of the call, or a span of them.
 pub(crate) type Millis = u64;
@@ -25,6 +25,8 @@ pub(crate) struct Mailbox {
     pub open: Vec<EffectId>,
     /// The results that the flow has not taken, in the order in which they came.
     pub finished: Vec<Finished>,
+    /// An operation of the storage has not ended in time, and may still be running.
+    pub storage_hangs: bool,
     last_id: EffectId,
 }
 
@@ -93,17 +95,21 @@ impl Host {
         .await
     }
 
-    pub async fn perform(&self, effect: Effect) -> EffectResult {
-        let running = self.start(effect);
-        self.first_of(&[running.id]).await.result
-    }
-
-    /// As `perform`; none if the deadline comes first.
-    pub async fn perform_in_time(&self, effect: Effect) -> Option<EffectResult> {
-        let ms = Some(self.time_left()).filter(|left| *left > 0)?;
-        let (running, timer) = (self.start(effect), self.start(Effect::Sleep { ms }));
+    /// The result of an effect; none if it takes longer than this.
+    pub async fn wait(&self, running: Running, ms: Millis) -> Option<EffectResult> {
+        let timer = self.start(Effect::Sleep { ms });
         let first = self.first_of(&[running.id, timer.id]).await;
         (first.id == running.id).then_some(first.result)
+    }
+
+    /// The result of an effect, or an error that names `what` has run past the deadline.
+    pub async fn wait_in_time(&self, running: Running, what: &str) -> Result<EffectResult> {
+        let kind = ErrorKind::Unavailable {
+            reason: UnavailableReason::Timeout,
+            retry_after_ms: None,
+        };
+        let result = self.wait(running, self.time_left()).await;
+        result.ok_or_else(|| kind.error(format!("{what} did not finish within the time limit")))
     }
 
     /// Waits up to half as long again, so that clients do not retry in step. False if the call has
@@ -113,7 +119,8 @@ impl Host {
         if ms >= self.time_left() {
             return Ok(false);
         }
-        self.perform(Effect::Sleep { ms }).await;
+        let timer = self.start(Effect::Sleep { ms });
+        self.first_of(&[timer.id]).await;
         Ok(true)
     }
 }
@@ -153,9 +160,10 @@ impl Drop for Limit {
 /// The error for a result that is not the success of its effect; `what` has failed.
 pub(crate) fn failure(kind: ErrorKind, what: &str, result: &EffectResult) -> Error {
     match result {
-        EffectResult::Failed { detail: None } => kind.error(what),
+        EffectResult::Failed { detail: None, .. } => kind.error(what),
         EffectResult::Failed {
             detail: Some(detail),
+            ..
         } => kind.error(format!("{what}: {}", excerpt(detail))),
         _ => ErrorKind::Internal.error(format!(
             "{what}: the host gave the result of another kind of effect"

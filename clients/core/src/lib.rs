@@ -28,6 +28,7 @@ mod password_check;
 mod refusal;
 mod session;
 mod state;
+mod storage;
 mod task;
 #[cfg(test)]
 mod tests;
@@ -42,9 +43,9 @@ pub use connection_file::{read_connection, ConnectionReading, ConnectionSource};
 pub use crypto::stretch;
 pub use effect::{
     Effect, EffectId, EffectResult, Headers, HttpRequest, Input, NoAnswerCause, Started, Step,
-    VaultRole,
+    StorageFailure, VaultRole,
 };
-pub use error::{Charged, Error, ErrorDetails, ErrorKind, Result, UnavailableReason};
+pub use error::{Charged, Error, ErrorDetails, ErrorKind, Result, StateReason, UnavailableReason};
 pub use json::from_json;
 pub use key::Key;
 pub use task::{MoveStatus, Operation, Outcome, Recovered, Registered, Replace, Status, Task};

@@ -4,12 +4,13 @@
 //! against the pins and against the newest receipt, which must never go back.
 
 use crate::bytes::{ClusterId, Id, SecretText};
-use crate::effect::{Effect, EffectResult, NoAnswerCause};
+use crate::effect::NoAnswerCause;
 use crate::error::{excerpt, Charged, Error, ErrorKind, Result, UnavailableReason};
-use crate::host::{failure, Host};
+use crate::host::Host;
 use crate::json;
 use crate::nodes::{Node, Nodes, Source};
 use crate::state::State;
+use crate::storage;
 use crate::transport::{Flight, Reply, Request, Response, Silence, Transport};
 use crate::wire::{Message, Problem, Receipt, VaultAnswer, KSF, SUITE};
 
@@ -66,6 +67,8 @@ pub(crate) struct Session {
     pub refused_by: usize,
     /// A node has shown a higher restore epoch, which is not confirmed yet.
     pub restore_claimed: bool,
+    /// A node has answered for another record than that of the state.
+    pub other_account_claimed: bool,
     reason: UnavailableReason,
 }
 
@@ -84,6 +87,7 @@ impl Session {
             last_node: None,
             refused_by: 0,
             restore_claimed: false,
+            other_account_claimed: false,
             reason: UnavailableReason::Timeout,
         })
     }
@@ -151,23 +155,18 @@ impl Session {
     ///
     /// If that fails, the session keeps its state, and `otherwise` says what it means for the call.
     pub async fn save(&mut self, state: State, otherwise: &str) -> Result<()> {
-        let text = match &mut self.outer {
+        let whole = match &mut self.outer {
             Some(outer) => {
                 outer.previous = Some(Box::new(state.clone()));
-                outer.encode()?
+                outer
             }
-            None => state.encode()?,
+            None => &state,
         };
-        match self.host.perform(Effect::Save { state: text }).await {
-            EffectResult::Done => {
-                self.saved = state.clone();
-                self.state = state;
-                Ok(())
-            }
-            other => {
-                Err(failure(ErrorKind::State, "cannot write the state", &other).and(otherwise))
-            }
-        }
+        let saved = storage::save(&self.host, whole).await;
+        saved.map_err(|error| error.and(otherwise))?;
+        self.saved = state.clone();
+        self.state = state;
+        Ok(())
     }
 
     pub fn has_unsaved_changes(&self) -> bool {
@@ -312,9 +311,10 @@ impl Session {
         Ok(Checked { value, source })
     }
 
-    fn check_record(&self, source: &Source, record_id: Option<Id>) -> Result<()> {
+    fn check_record(&mut self, source: &Source, record_id: Option<Id>) -> Result<()> {
         match (self.state.pins.record_id, record_id) {
             (Some(pinned), Some(named)) if pinned != named => {
+                self.other_account_claimed = true;
                 let what = format!("answered for another record: {OTHER_ACCOUNT}");
                 Err(self.tampered(source, &what))
             }
@@ -327,6 +327,7 @@ impl Session {
             return Err(self.tampered(&answer.source, "gave a receipt of another cluster"));
         }
         if let Some(old) = answer.known {
+            self.other_account_claimed |= new.shard != old.shard;
             refuse_going_back(&self.name_of(&answer.source), &old, &new)?;
         }
         match self.state.receipt() {

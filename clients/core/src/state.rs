@@ -3,17 +3,22 @@
 //! The state has all data that must be repeated byte for byte, and all data that must never go back
 //! (the pins and the last receipt). It never holds a password, the proof key's seed, the export key
 //! or the backup key (I11). A thief can test passwords against an open attempt, so a finished one
-//! is removed at once. A state with unknown fields is refused, so that none is lost.
+//! is removed at once, and all are removed when one password has turned out to be right. A state
+//! with unknown fields is refused, so that none is lost.
+
+use std::mem::take;
 
 use serde::{Deserialize, Serialize};
 
 use crate::bytes::{ClusterId, Id, Secret, SecretText};
 use crate::connection::{Connection, Vault};
-use crate::error::{Charged, ErrorKind, Result};
+use crate::error::{Charged, Result, StateReason};
 use crate::json;
 use crate::wire::{Ke1, Ke2, Receipt};
 
 const MAX_STATE_BYTES: usize = 65_536;
+/// An attempt takes about 450 bytes, so the attempts at two vaults fill less than half of a state.
+const MAX_EARLIER_ATTEMPTS: usize = 30;
 
 /// The state of one account at one vault.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -23,7 +28,11 @@ pub(crate) struct State {
     pub pins: Pins,
     receipt: Option<SavedReceipt>,
     pub registration: Option<OpenRegistration>,
+    /// The attempt of the password that was typed last.
     pub attempt: Option<OpenAttempt>,
+    /// The unfinished attempts of other passwords, the oldest first. Any may be the right one.
+    #[serde(skip)]
+    pub earlier_attempts: Vec<OpenAttempt>,
     pub unconfirmed: Option<Unconfirmed>,
     /// The last registration that a call with this state completed.
     pub registered: Option<Id>,
@@ -57,14 +66,17 @@ pub(crate) struct Pins {
     pub record_id: Option<Id>,
 }
 
+/// The stored receipt also carries the fields that were added to the state later, because earlier
+/// releases refuse unknown fields everywhere else. A state that needs them always has a receipt.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 struct SavedReceipt {
     #[serde(flatten)]
     receipt: Receipt,
-    /// Where [`OpenAttempt::disputed`] is stored, because earlier releases refuse unknown fields
-    /// everywhere else. A disputed attempt has been answered, so there is a receipt.
+    /// [`OpenAttempt::disputed`] of [`State::attempt`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     attempt_disputed: bool,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    earlier_attempts: Vec<OpenAttempt>,
 }
 
 /// The attempt of one typed password, saved before it is first sent.
@@ -76,7 +88,7 @@ pub(crate) struct OpenAttempt {
     pub charged: Charged,
     pub opened: Option<Opened>,
     /// A witness has named another era, so the attempt is not signed without a confirmation.
-    #[serde(default, skip_serializing)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub disputed: bool,
 }
 
@@ -152,17 +164,17 @@ impl State {
         }
         // The decoder's message is left out, because it may name what is in the state.
         let damaged = || {
-            ErrorKind::State.error(
+            StateReason::Damaged.error(
                 "the state is damaged; remove it to start afresh (rollback detection then starts \
                  afresh, too)",
             )
         };
         if text.len() > MAX_STATE_BYTES {
-            return Err(ErrorKind::State.error("the stored value is too large to be a state"));
+            return Err(damaged().and("The stored value is too large to be a state"));
         }
         let Version { format } = json::decode(text.as_bytes()).map_err(|_| damaged())?;
         if format != Format::default() {
-            return Err(ErrorKind::State.error(format!(
+            return Err(StateReason::TooNew.error(format!(
                 "the state has format {}, and this version knows {}: update the app",
                 format.0,
                 Format::default().0
@@ -172,13 +184,13 @@ impl State {
         if state.has_dispute_without_receipt() {
             return Err(damaged());
         }
-        state.with_each_dispute(|stored, disputed| *disputed |= std::mem::take(stored));
+        state.unpack_receipts();
         Ok(state)
     }
 
     pub fn encode(&self) -> Result<SecretText> {
         let mut state = self.clone();
-        state.with_each_dispute(|stored, disputed| *stored = *disputed);
+        state.pack_receipts();
         json::encode(&state)
     }
 
@@ -190,16 +202,29 @@ impl State {
             || previous.is_some_and(Self::has_dispute_without_receipt)
     }
 
-    /// Visits the stored and the working place of [`OpenAttempt::disputed`], in both vaults.
-    fn with_each_dispute(&mut self, visit: fn(&mut bool, &mut bool)) {
+    /// Moves the fields of [`SavedReceipt`] to where they are stored, in both vaults.
+    fn pack_receipts(&mut self) {
         if let Some(receipt) = &mut self.receipt {
-            match &mut self.attempt {
-                Some(attempt) => visit(&mut receipt.attempt_disputed, &mut attempt.disputed),
-                None => receipt.attempt_disputed = false,
-            }
+            let attempt = self.attempt.as_mut();
+            receipt.attempt_disputed = attempt.is_some_and(|each| take(&mut each.disputed));
+            receipt.earlier_attempts = take(&mut self.earlier_attempts);
         }
         if let Some(previous) = &mut self.previous {
-            previous.with_each_dispute(visit);
+            previous.pack_receipts();
+        }
+    }
+
+    /// The reverse of `pack_receipts`.
+    fn unpack_receipts(&mut self) {
+        if let Some(receipt) = &mut self.receipt {
+            let disputed = take(&mut receipt.attempt_disputed);
+            if let Some(attempt) = &mut self.attempt {
+                attempt.disputed |= disputed;
+            }
+            self.earlier_attempts = take(&mut receipt.earlier_attempts);
+        }
+        if let Some(previous) = &mut self.previous {
+            previous.unpack_receipts();
         }
     }
 
@@ -212,7 +237,32 @@ impl State {
         self.receipt = Some(SavedReceipt {
             receipt,
             attempt_disputed: false,
+            earlier_attempts: Vec::new(),
         });
+    }
+
+    /// All unfinished attempts at this vault, the oldest first.
+    pub fn attempts(&self) -> impl Iterator<Item = &OpenAttempt> {
+        self.earlier_attempts.iter().chain(&self.attempt)
+    }
+
+    /// Makes this attempt the current one, and keeps the others. It may be a new or a saved one.
+    pub fn turn_to(&mut self, attempt: OpenAttempt) {
+        let earlier = &mut self.earlier_attempts;
+        earlier.extend(self.attempt.take());
+        earlier.retain(|each| each.ke1 != attempt.ke1);
+        earlier.drain(..earlier.len().saturating_sub(MAX_EARLIER_ATTEMPTS));
+        self.attempt = Some(attempt);
+    }
+
+    pub fn forget_attempts(&mut self) {
+        (self.attempt, self.earlier_attempts) = (None, Vec::new());
+    }
+
+    /// Whether an attempt is unfinished, in either vault.
+    pub fn has_open_attempt(&self) -> bool {
+        let previous = self.previous.as_deref();
+        self.attempts().next().is_some() || previous.is_some_and(Self::has_open_attempt)
     }
 
     /// Whether a registration that the user has asked for is unfinished, in either vault.
@@ -230,7 +280,7 @@ impl State {
     /// This state for a client of these vaults; the last client may have had others.
     pub fn for_vaults(mut self, connection: &Connection) -> Self {
         let previous_id = connection.previous_id();
-        let has_moved = self.pins.record_id.is_some() || self.attempt.is_some();
+        let has_moved = self.pins.record_id.is_some() || self.attempts().next().is_some();
         let is_back = |previous: &mut Box<Self>| {
             previous.cluster_id() == Some(connection.current.cluster_id)
                 && previous_id.is_none()
@@ -264,7 +314,7 @@ impl State {
         } else {
             return Ok(());
         };
-        Err(ErrorKind::State.error(format!(
+        Err(StateReason::OtherVault.error(format!(
             "the state belongs to another {other} than the connection; use one state for each \
              account of each vault, or name that vault as the previous one (docs/operate/new-vault.md)"
         )))

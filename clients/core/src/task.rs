@@ -10,7 +10,7 @@ use crate::wire::{Receipt, RecordState};
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Task {
-    /// The vaults of the account. The two operations on a password check need none.
+    /// The vaults of the account. Removing the state and the password checks need none.
     pub connection: Option<Connection>,
     /// The time for the whole call with its retries; 30 s by default.
     pub timeout_ms: Option<f64>,
@@ -54,6 +54,12 @@ pub enum Operation {
     Delete {
         /// The registration that must be active; by default any.
         only: Option<Id>,
+    },
+    /// Removes the state from this device. The key stays in the vault.
+    RemoveState {
+        /// Also if an attempt or a registration is unfinished, or the state cannot be read now.
+        #[serde(default)]
+        force: bool,
     },
     /// Makes a value with which the device can test this password later, without the vault.
     MakePasswordCheck {
@@ -105,6 +111,8 @@ pub enum Outcome {
     Status(Status),
     /// The vault keeps no key for the account any more.
     Deleted,
+    /// The device keeps no state for the account any more.
+    StateRemoved,
     /// The value for [`Operation::CheckPassword`].
     PasswordCheck {
         /// Keep it beside the backup key.

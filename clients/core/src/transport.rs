@@ -162,8 +162,9 @@ impl Transport {
         endpoints: &[usize],
         known: Option<Receipt>,
     ) -> Result<Flight> {
-        if request.needs_token && self.token.is_none() && !endpoints.is_empty() {
-            self.token = self.ask_for_token().await?;
+        let lacks_token = request.needs_token && self.token.is_none();
+        if lacks_token && !endpoints.is_empty() && self.host.time_left() > 0 {
+            self.token = Some(self.ask_for_token().await?);
         }
         let share = self.host.time_left() * request.deadline_percent / 100;
         let timeout_ms = request.timeout_ms.min(share);
@@ -277,7 +278,7 @@ impl Transport {
                 })
             }
             EffectResult::NoAnswer { cause, detail } => Err(Silence::new(cause, detail.as_deref())),
-            EffectResult::Failed { detail } => {
+            EffectResult::Failed { detail, .. } => {
                 Err(Silence::new(NoAnswerCause::Network, detail.as_deref()))
             }
             _ => Err(Silence::new(NoAnswerCause::Network, None)),
@@ -302,16 +303,15 @@ impl Transport {
         }
     }
 
-    /// None if the app has used up the time.
-    async fn ask_for_token(&self) -> Result<Option<SecretText>> {
-        let effect = Effect::Token {
+    async fn ask_for_token(&self) -> Result<SecretText> {
+        let running = self.host.start(Effect::Token {
             vault: self.role,
             renew: self.renewed,
-        };
-        match self.host.perform_in_time(effect).await {
-            None => Ok(None),
-            Some(EffectResult::Token { token }) => bare_token(&token).map(Some),
-            Some(other) => Err(failure(
+        });
+        let asked = self.host.wait_in_time(running, "the app's token function");
+        match asked.await? {
+            EffectResult::Token { token } => bare_token(&token),
+            other => Err(failure(
                 ErrorKind::TokenFailed,
                 "the app's token function failed",
                 &other,

@@ -74,15 +74,29 @@ pub fn argon2id(input: &[u8], output: &mut [u8]) -> Result<(), argon2::Error> {
         ARGON2_LANES,
         Some(output.len()),
     )?;
-    let mut memory = Vec::new();
-    memory
-        .try_reserve_exact(params.block_count())
-        .map_err(|_| argon2::Error::MemoryTooMuch)?;
-    memory.resize(params.block_count(), Block::default());
+    let mut memory = argon2id_memory()?;
     let result = Argon2::new(Algorithm::Argon2id, Version::V0x13, params)
         .hash_password_into_with_memory(input, &ARGON2_SALT, output, &mut memory);
     memory.iter_mut().for_each(Zeroize::zeroize);
     result
+}
+
+/// Whether this process can get the memory of `argon2id` now.
+///
+/// The memory is also written, because most systems promise pages that they do not have. If the
+/// system then kills the process, it does so before a guess was spent.
+pub fn has_memory_for_argon2id() -> bool {
+    std::hint::black_box(argon2id_memory()).is_ok()
+}
+
+fn argon2id_memory() -> Result<Vec<Block>, argon2::Error> {
+    let blocks = ARGON2_MEMORY_KIB as usize; // a block has 1 KiB
+    let mut memory = Vec::new();
+    memory
+        .try_reserve_exact(blocks)
+        .map_err(|_| argon2::Error::MemoryTooMuch)?;
+    memory.resize(blocks, Block::default());
+    Ok(memory)
 }
 
 struct Suite;
@@ -99,6 +113,8 @@ pub enum ClientError {
     Malformed(Malformed),
     /// The envelope or the server's MAC did not verify under this password.
     DoesNotOpen,
+    /// Argon2id did not get its memory, so nothing is known about the password.
+    NoMemory,
 }
 
 impl fmt::Display for ClientError {
@@ -108,6 +124,7 @@ impl fmt::Display for ClientError {
             Self::DoesNotOpen => {
                 formatter.write_str("KE2 does not open: a wrong password, or a wrong share in it")
             }
+            Self::NoMemory => formatter.write_str("Argon2id cannot get 64 MiB of memory"),
         }
     }
 }
@@ -121,7 +138,10 @@ impl From<Malformed> for ClientError {
 }
 
 fn malformed(name: &str) -> impl Fn(ProtocolError) -> ClientError + '_ {
-    move |error| ClientError::Malformed(Malformed::new(format!("{name}: {error}")))
+    move |error| match error {
+        ProtocolError::LibraryError(InternalError::KsfError) => ClientError::NoMemory,
+        _ => ClientError::Malformed(Malformed::new(format!("{name}: {error}"))),
+    }
 }
 
 fn checked(password: &[u8]) -> Result<&[u8], Malformed> {

@@ -16,9 +16,6 @@ from typing import Any
 import pytest
 
 from chaos.conformance.vault import HonestVault
-from quorumvault._effects import Begin, Save, Send
-from quorumvault._password import other_form, password_bytes
-from quorumvault._succession import register_if_absent
 from quorumvault.backup.client import Backup
 from quorumvault.backup.key import copies, replaced_keys
 from quorumvault.backup.key.key_store import FileKeyStore
@@ -74,11 +71,14 @@ class MortalClient(Client):
 
     reaper: Reaper
 
-    def _perform(self, effect, deadline):
-        step = effect.send if isinstance(effect, Begin) else effect
-        if isinstance(step, Send | Save):
-            self.reaper.step("state" if isinstance(step, Save) else step.request.path)
-        return super()._perform(effect, deadline)
+    def send(self, vault, endpoint, method, path, body):
+        self.reaper.step(path)
+        return super().send(vault, endpoint, method, path, body)
+
+    def perform(self, kind, *work):
+        if kind == "save":
+            self.reaper.step("state")
+        return super().perform(kind, *work)
 
 
 class FlowVault:
@@ -91,7 +91,7 @@ class FlowVault:
 
     def register(self, password, backup_key=None, *, replace=False, if_absent=False):
         if if_absent:
-            return self._client.run(lambda s: register_if_absent(s, password, backup_key))
+            return self._client.register_if_absent(password, backup_key)
         return self._client.register(password, backup_key, replace=replace)
 
     def resume_registration(self):
@@ -101,7 +101,7 @@ class FlowVault:
         return self._client.abandon()
 
     def recover(self, password):
-        return self._client.recover(password_bytes(password), other_form(password))
+        return self._client.recover(password)
 
     def status(self, *, timeout_s=None):
         return self._client.status()

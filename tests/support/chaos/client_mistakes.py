@@ -64,6 +64,7 @@ IGNORES_FAILED_SAVE = (
     "extend(error, otherwise)",
     "return self.update(**changes)",
 )
+REPEATS_UNSAVED = ("_attempt.begin", "    earlier = ", "    else: return\n    earlier = ")
 ONE_ATTEMPT = ("_recovery._prove_until_first", "MAX_RETRIES + 1", "1")
 SAME_NODE = ("_attempt._guess", "avoid=avoid", "avoid=()")
 NO_TAG = (
@@ -140,8 +141,8 @@ MISTAKES = [
         ("_registration.seal", "encode(start)", "encode(start).replace(b'_k', b'K')"),
     ),
     ("recover", "does not verify", ("_attempt._sign", "seed, message", "seed, message[1:]")),
-    ("recover", "`backup_key` is", ("_attempt._release", "return key", "return key[::-1]")),
-    ("recover", "without a new proof", ("_attempt._release", "attempt=None, ", "")),
+    ("recover", "`backup_key` is", ("_attempt._open_key", "return key", "return key[::-1]")),
+    ("recover", "without a new proof", ("_attempt._open_key", "session.forget_attempts()", "")),
     ("wrong-password", "no second data center", SAME_NODE),
     ("delete", "`conflict`", ("_record.delete", "now.era", "0")),
     ("locked", "expected `locked`", misreads("locked", "NotRegistered")),
@@ -172,7 +173,32 @@ MISTAKES = [
     ("killed-at-activation", "no request reached", forgets("registration")),
     ("killed-at-attempt", "1 new KE1", forgets("attempt")),
     ("killed-at-proof", "POST /v1/attempts", ("_attempt.finish", "opened=opened", "opened=None")),
-    ("killed-with-typo", "`wrong-password`", ("_attempt.was_made_with", "False", "True")),
+    (
+        "killed-with-typo",
+        "`wrong-password`",
+        ("_attempt.was_made_with", "return opaque", "return True or opaque"),
+    ),
+    ("typo-after-attempt", "1 new KE1", ("_attempt.begin", "earlier_attempts=earlier", "")),
+    (
+        "typo-after-last-attempt",
+        "1 new KE1",
+        ("_recovery._keep_or_drop_attempt", "Locked |", "Locked | Exhausted |"),
+    ),
+    (
+        "typo-after-proof",
+        "`exhausted`",
+        (
+            "_recovery._log_in",
+            "signed.opened is not None",
+            "signed.opened and _attempt.was_made_with(signed, form)",
+        ),
+    ),
+    (
+        "typo-after-pretended-proof",
+        "`exhausted`",
+        ("_attempt.finish_signed", "avoid=_same_seat(session, released)", ""),
+    ),
+    ("unsaved-repetition", "POST /v1/attempts ", REPEATS_UNSAVED),
     ("lying-era", "/proof", ("_era_check._agree", "return ", "return True or ")),
     (
         "substituted-registration",
@@ -186,7 +212,7 @@ MISTAKES = [
     (
         "lying-superseded",
         "new KE1",
-        ("_attempt._release", "OVERTAKEN_SEATS", "2"),
+        ("_attempt._send_proof", "OVERTAKEN_SEATS", "2"),
         ("_recovery._prove_until_first", "_attempt.OVERTAKEN_SEATS", "2"),
         ("_recovery._era_has_passed", "era > signed.era", "era >= signed.era"),
     ),
@@ -219,6 +245,7 @@ MISTAKES = [
         "unsaved-recovery",
         "/proof",
         ("_session.Session.save", "raise\n", "if 'is right' not in otherwise: raise\n"),
+        REPEATS_UNSAVED,
     ),
     (
         "expired-after-guess",

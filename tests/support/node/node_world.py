@@ -143,6 +143,7 @@ class TableHost:
         self.watchers = {}
         self.waiting = {}
         self.held = False
+        self.cut_off = False
         self.gives_shares = True
         self.scripted = []
         self.proposed = []
@@ -241,7 +242,7 @@ class TableHost:
         return sorted(found, key=lambda g: g.rtt_ms)
 
     def nodes_heard(self):
-        return len(self.world.log.hosts)
+        return 1 if self.cut_off else len(self.world.log.hosts)
 
     def set_hsm(self, *, working):
         pass

@@ -1,37 +1,28 @@
-"""Runs the SDK's flows against `HonestVault` in virtual time, and can kill them at any effect."""
+"""A phone that calls `HonestVault` in virtual time, and whose every effect can be made to fail.
+
+Its calls run in the Python SDK's flows or in the Rust core. The tests in `tests/sdk` run with
+both, so a rule that is changed in one client alone fails a test.
+"""
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, ClassVar, Literal
 
 from chaos.conformance.vault import SEATS, HonestVault
+from chaos.conformance.wire import Reply
 from cluster.state_machine.restore import restored
-from quorumvault import _recovery, _succession
-from quorumvault._call import run_call
-from quorumvault._effects import (
-    Answer,
-    AtPrevious,
-    Begin,
-    Compute,
-    Join,
-    NoAnswer,
-    Save,
-    Send,
-    Sleep,
-    Within,
-)
-from quorumvault._session import Endpoint, Session
+from quorumvault._session import Endpoint
 from quorumvault._state import State, StateFile
+from tests.support.sdk.effects import EffectError, Killed
+from tests.support.sdk.python_flows import PythonFlows
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-DEADLINE_S = 30.0
+    from tests.support.sdk.effects import Fault
 
-
-class Killed(BaseException):
-    """The process was killed; only the state file is left."""
+__all__ = ["Client", "Killed", "restore"]
 
 
 def restore(vault: HonestVault, backed_up) -> None:
@@ -43,46 +34,81 @@ def restore(vault: HonestVault, backed_up) -> None:
 
 @dataclass
 class Client:
-    """A phone on which every call is a new process; only the state file connects them."""
+    """A phone on which every call is a new process; only the state file connects them.
+
+    Attributes:
+        kill_at, kill_before: the next call is killed before or after its effect with this number.
+        fault: what goes wrong in the next call.
+        pinned: the endpoints name their seats, as they always do in the core.
+        nfd_guess: the setting of the current vault. The previous one has it on.
+        performed: the kinds of the last call's effects.
+
+    """
 
     vault: HonestVault
     path: Path | None
     nodes: tuple[int, ...] = SEATS
     kill_at: int | None = None
     kill_before: bool = False
+    fault: Fault | None = None
     pinned: bool = False
-    effects: int = 0
+    nfd_guess: bool = True
+    performed: list[str] = field(default_factory=list)
     pauses: list[float] = field(default_factory=list)
     now: float = 1000.0
     previous: HonestVault | None = None
 
+    implementation: ClassVar[type] = PythonFlows
+
     def __post_init__(self) -> None:
         self.store = StateFile(self.path)
 
+    # ------------------------------------------------------------ the calls
+
     def register(self, password: bytes = b"right", key: bytes = b"k" * 32, *, replace=True):
-        return self.run(lambda s: _succession.register(s, password, key, replace=replace))
+        return self._call("register", password, key, "any" if replace else "own")
+
+    def register_if_absent(self, password: bytes = b"right", key: bytes = b"k" * 32):
+        return self._call("register", password, key, "nothing")
 
     def change_password(self, old: bytes, new: bytes):
-        return self.run(lambda s: _succession.change_password(s, _recovery.Guess(old), new))
+        return self._call("change_password", old, new)
 
     def resume(self):
-        return self.run(_succession.resume)
+        return self._call("resume")
 
     def abandon(self):
-        return self.run(_succession.abandon)
+        return self._call("abandon")
 
-    def recover(self, password: bytes = b"right", other_form: bytes | None = None) -> bytes:
-        return self.run(lambda s: _succession.recover(s, _recovery.Guess(password, other_form)))
+    def recover(self, password: bytes | str = b"right") -> bytes:
+        """Text is a password as it was typed, which may have a second Unicode form."""
+        return self._call("recover", password)
 
     def status(self):
-        return self.run(_succession.status)
+        return self._call("status")
 
     def delete(self, only: bytes | None = None) -> None:
-        self.run(lambda s: _succession.delete(s, only))
+        self._call("delete", only)
+
+    def remove_state(self, *, force: bool = False) -> None:
+        self._call("remove_state", force)
+
+    def _call(self, name: str, *arguments):
+        self.performed = []
+        try:
+            return getattr(self.implementation(self), name)(*arguments)
+        finally:
+            self.fault = None
 
     @property
     def state(self) -> State:
         return self.store.load()
+
+    @property
+    def effects(self) -> int:
+        return len(self.performed)
+
+    # ------------------------------------------------------------ the network, for subclasses
 
     def endpoint(self, node: int | None) -> Endpoint:
         return Endpoint(f"https://node-{node}", node=node, seat=node if self.pinned else None)
@@ -91,88 +117,43 @@ class Client:
         """The node that answers at the address of this one."""
         return node
 
-    def run(self, make):
-        endpoints = tuple(self.endpoint(n) for n in self.nodes)
-        session = Session(endpoints, State(), hazmat_identity_ksf=True)
-        state = self.store.load().for_vaults(
-            self.vault.cluster_id, self.previous and self.previous.cluster_id, retired=False
-        )
-        session.begin(state)
-        if self.previous is not None:
-            session.previous = Session(
-                endpoints, state.previous or State(), hazmat_identity_ksf=True
-            )
-        self.effects = 0
-        deadline = self.now + DEADLINE_S
-        flow = run_call(session, make(session))
-        try:
-            effect = next(flow)
-            while True:
-                self._maybe_kill(before=True)
-                result, error = None, None
-                try:
-                    result = self._perform(effect, deadline)
-                except Exception as raised:  # noqa: BLE001 - the flow handles it
-                    error = raised
-                self._maybe_kill(before=False)
-                self.effects += 1
-                effect = flow.send(result) if error is None else flow.throw(error)
-        except StopIteration as done:
-            return done.value
+    def by_speed(self, endpoints: list[int]) -> list[int]:
+        """The order in which requests that leave together are answered."""
+        return endpoints
 
-    def _maybe_kill(self, *, before: bool) -> None:
-        if self.effects == self.kill_at and before == self.kill_before:
-            self.kill_at = None
-            raise Killed
+    # ------------------------------------------------------------ for the two implementations
 
-    def _perform(self, effect, deadline: float):
-        match effect:
-            case Send():
-                return self._send_all(effect)
-            case Within():
-                return self._perform(effect.effect, min(deadline, effect.deadline))
-            case AtPrevious():
-                current, self.vault = self.vault, self.previous
-                try:
-                    return self._perform(effect.effect, deadline)
-                finally:
-                    self.vault = current
-            case Compute():
-                return effect.run()
-            case Begin():
-                return self._send_all(effect.send)
-            case Join():
-                return effect.handle
-            case Save():
-                return self.store.save(effect.state)
-            case Sleep():
-                self.pauses.append(effect.seconds)
-                if self.now + effect.seconds >= deadline:
-                    return None
-                self.now += effect.seconds
-                return self.now
+    def perform(self, kind: str, work=lambda: None):
+        """Perform an effect; raises Killed or EffectError if the test has asked for that."""
+        number = len(self.performed)
+        self._maybe_kill(number, before=True)
+        self.performed.append(kind)
+        how = self.fault and self.fault.of(self.performed)
+        result = None if how == "fail" else work()
+        self._maybe_kill(number, before=False)
+        if how:
+            raise EffectError(how)
+        return result
 
-    def _send_all(self, send):
-        replies = []
-        for endpoint in send.endpoints:
-            replies.append(self._send(endpoint, send.request))
-            if sum(isinstance(r, Answer) and r.status == 200 for r in replies) >= send.enough:
-                break
-        return replies
-
-    def _send(self, endpoint, request):
+    def send(
+        self, vault: HonestVault, endpoint: int, method: str, path: str, body: bytes | None
+    ) -> Reply | Literal["not-connected", "lost", "timeout"]:
+        """The reply of a node, or why there is none."""
         node = self.leads_to(self.nodes[endpoint])
         self.now += 0.01
-        down = node in self.vault.down
-        reply = self.vault.serve(node, request.method, request.path, request.body)
-        if reply is None:
-            return NoAnswer(endpoint, "connection lost", self.now, sent=not down)
-        return Answer(
-            endpoint,
-            node,
-            self.vault.cluster_id,
-            reply.status,
-            reply.body,
-            reply.retry_after,
-            self.now,
-        )
+        down = node in vault.down
+        try:
+            reply = self.perform("send", lambda: vault.serve(node, method, path, body))
+        except EffectError as failure:
+            return {
+                "fail": "not-connected",
+                "fail late": "lost",
+                "hang": "timeout",
+                "nonsense": Reply(200, b"<html>Sign in to this network</html>"),
+            }[failure.how]
+        return reply or ("not-connected" if down else "lost")
+
+    def _maybe_kill(self, number: int, *, before: bool) -> None:
+        if number == self.kill_at and before == self.kill_before:
+            self.kill_at = None
+            raise Killed

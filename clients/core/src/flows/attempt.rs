@@ -11,13 +11,14 @@ use quorumvault_protocol::sign;
 use super::agreement::MAJORITY;
 use super::era_check::{Claim, Era, EraCheck};
 use super::failover::AnyNode;
+use super::record;
 use crate::bytes::{base64url, Bytes};
 use crate::crypto::{self, PROOF_BOX, WRAPPED_KEY};
 use crate::error::{Charged, Error, ErrorKind, Result};
 use crate::json;
 use crate::nodes::Source;
 use crate::session::{Checked, Session};
-use crate::state::{OpenAttempt, Opened};
+use crate::state::{OpenAttempt, Opened, State};
 use crate::task::Recovered;
 use crate::transport::Request;
 use crate::wire::{AttemptAnswer, AttemptBody, EraAnswer, ProofAnswer, ProofBody};
@@ -31,36 +32,45 @@ pub(super) enum Finish {
     Overtaken,
 }
 
-/// Makes a new attempt, in place of the one in the state.
+/// The saved attempt that was made with this password, found without the vault.
+pub(super) fn saved_for(state: &State, password: &[u8]) -> Option<OpenAttempt> {
+    let is_same = |attempt: &&OpenAttempt| {
+        opaque_client::login_has_password(&attempt.client_state, password) == Ok(true)
+    };
+    state.attempts().find(is_same).cloned()
+}
+
+/// Makes this password's attempt the current one: the saved attempt, or else a new one.
+///
+/// The attempts of other passwords stay in the state, because one of them may be the right one. The
+/// state is saved in both cases: a device that cannot save it could not save the proof either.
 pub(super) async fn begin(session: &mut Session, password: &[u8]) -> Result<()> {
-    let started = opaque_client::login_start(password)?;
+    let attempt = match saved_for(&session.state, password) {
+        Some(saved) => saved,
+        None => {
+            if session.state.attempt.is_some() && session.state.receipt().is_none() {
+                record::status(session).await?; // earlier attempts are stored in the receipt
+            }
+            let started = opaque_client::login_start(password)?;
+            OpenAttempt {
+                ke1: Bytes(started.message),
+                client_state: started.state[..].into(),
+                charged: Charged::Unknown,
+                opened: None,
+                disputed: false,
+            }
+        }
+    };
     let mut state = session.state.clone();
-    state.attempt = Some(OpenAttempt {
-        ke1: Bytes(started.message),
-        client_state: started.state[..].into(),
-        charged: Charged::Unknown,
-        opened: None,
-        disputed: false,
-    });
+    state.turn_to(attempt);
     session.save(state, "This guess was not sent").await
 }
 
-/// Whether the attempt was begun with this password, tested without the vault.
-pub(super) fn was_made_with(attempt: &OpenAttempt, password: &[u8]) -> bool {
-    opaque_client::login_has_password(&attempt.client_state, password) == Ok(true)
-}
-
-/// Goes on with the attempt in the state, which was made with this password.
+/// Goes on with the current attempt, which was made with this password and is not signed yet.
 pub(super) async fn finish(session: &mut Session, password: &[u8]) -> Result<Finish> {
     let Some(mut attempt) = session.state.attempt.clone() else {
         return Err(ErrorKind::Internal.error("there is no attempt to finish"));
     };
-    if let Some(opened) = &attempt.opened {
-        let Some(keys) = open(session, &attempt, &opened.ke2, password).await? else {
-            return Err(ErrorKind::Superseded.error("the saved attempt no longer opens"));
-        };
-        return release(session, opened, &keys).await.map(Finish::Released);
-    }
     let mut era_check = EraCheck::default();
     let (attempted, keys) = match guess(session, &attempt, password, &mut era_check).await {
         Err(error) if error.kind == ErrorKind::Superseded => return Ok(Finish::Overtaken),
@@ -74,13 +84,35 @@ pub(super) async fn finish(session: &mut Session, password: &[u8]) -> Result<Fin
     (attempt.charged, attempt.opened) = (Charged::Yes, Some(opened.clone()));
     attempt.disputed = false;
     let mut state = session.state.clone();
+    state.forget_attempts(); // this password is right, so the others are wrong
     state.attempt = Some(attempt);
-    let otherwise = "The password is right, and its guess was counted. Free some space and call \
-                     again: that finishes the same attempt";
+    let otherwise = "The password is right, and its guess was counted. Call again when the state \
+                     can be written: that finishes the same attempt";
     session.save(state, otherwise).await?;
-    let recovered = release(session, &opened, &keys).await?;
+    let released = send_proof(session, &opened, Vec::new()).await?;
+    let recovered = open_key(session, &released, &keys)?;
     confirm_registration(session, &attempted.source);
     Ok(Finish::Released(recovered))
+}
+
+/// Sends the proof that an earlier call has saved, and returns the key if this is its password.
+///
+/// With another password the answer cannot be opened, so one node could pretend that it has reset
+/// the count. A second data center must then accept the proof too, before the attempt is dropped.
+pub(super) async fn finish_signed(
+    session: &mut Session,
+    attempt: &OpenAttempt,
+    opened: &Opened,
+    password: Option<&[u8]>,
+) -> Result<Option<Recovered>> {
+    let released = send_proof(session, opened, Vec::new()).await?;
+    let Some(password) = password else {
+        send_proof(session, opened, same_seat(session, &released.source)).await?;
+        return Ok(None);
+    };
+    let keys = open(session, attempt, &opened.ke2, password).await?;
+    keys.map(|keys| open_key(session, &released, &keys))
+        .transpose()
 }
 
 /// The error for a password that cost `counted` guesses.
@@ -136,11 +168,17 @@ async fn guess(
             return Err(wrong_password(answer.guesses_remaining, verified, 1));
         }
         first = Some(source);
-        any_node.avoid = session
-            .nodes
-            .select(|node| node.endpoint.seat == source.seat);
-        any_node.avoid.push(source.endpoint);
+        any_node.avoid = same_seat(session, &source);
     }
+}
+
+/// The endpoints of the data center that an answer came from.
+fn same_seat(session: &Session, source: &Source) -> Vec<usize> {
+    let mut endpoints = session
+        .nodes
+        .select(|node| node.endpoint.seat == source.seat);
+    endpoints.push(source.endpoint);
+    endpoints
 }
 
 async fn send(
@@ -224,32 +262,50 @@ fn sign_proof(
     })
 }
 
-/// Sends the saved proof until the vault returns the wrapped key, and decrypts that.
-async fn release(session: &mut Session, opened: &Opened, keys: &Keys) -> Result<Recovered> {
-    session.charged = Charged::Yes;
-    let registration_id = opened.registration_id;
+/// Sends a saved proof until a node returns the wrapped key.
+async fn send_proof(
+    session: &mut Session,
+    opened: &Opened,
+    avoid: Vec<usize>,
+) -> Result<Checked<ProofAnswer>> {
     let path = format!("/v1/attempts/{}/proof", base64url(&opened.attempt_id));
     let request = Request::new("POST", path).with_body(&opened.proof_body);
     // Two malicious data centers could use each further proof to reset their own guesses.
     let any_node = AnyNode {
+        avoid,
         confirmed_by: MAJORITY,
         ..AnyNode::new()
     };
     let answer = any_node.ask(session, &request).await?;
-    let released = session.check_with(&answer, &|answer: &ProofAnswer| {
-        (answer.registration_id != registration_id).then_some("released another registration's key")
-    })?;
+    session.check_with(&answer, &|answer: &ProofAnswer| {
+        (answer.registration_id != opened.registration_id)
+            .then_some("released another registration's key")
+    })
+}
+
+/// Decrypts the key that the vault has released, and forgets the attempt.
+fn open_key(
+    session: &mut Session,
+    released: &Checked<ProofAnswer>,
+    keys: &Keys,
+) -> Result<Recovered> {
+    let registration_id = released.value.registration_id;
     let backup_key = WRAPPED_KEY
         .open(
             &keys.export_key,
             &registration_id,
             &released.value.wrapped_key,
         )
-        .ok_or_else(|| session.tampered(&answer.source, "released a key that does not open"))?;
+        .ok_or_else(|| {
+            session.tampered(
+                &released.source,
+                "released a wrapped key that does not open",
+            )
+        })?;
     let is_own = session.state.registered == Some(registration_id);
     session.state.recovered =
         Some(crypto::key_digest(&registration_id, &backup_key)?).filter(|_| !is_own);
-    session.state.attempt = None;
+    session.state.forget_attempts();
     Ok(Recovered {
         backup_key,
         registration_id,

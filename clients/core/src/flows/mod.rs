@@ -15,13 +15,13 @@ mod succession;
 use crate::bytes::{hex, Secret};
 use crate::connection::Connection;
 use crate::crypto::{self, MAX_BACKUP_KEY_BYTES};
-use crate::effect::{Effect, EffectResult, VaultRole};
+use crate::effect::VaultRole;
 use crate::error::{Error, ErrorKind, Result};
-use crate::host::{failure, Host, Millis};
+use crate::host::{Host, Millis};
 use crate::password::Password;
 use crate::password_check;
 use crate::session::Session;
-use crate::state::State;
+use crate::storage;
 use crate::task::{Operation, Outcome, Task};
 use crate::transport::Transport;
 use succession::Account;
@@ -29,7 +29,6 @@ use succession::Account;
 /// Twice the time of a leader election between continents.
 const DEFAULT_TIMEOUT_MS: f64 = 30_000.0;
 const MAX_TIMEOUT_MS: f64 = 86_400_000.0;
-const LOCK_POLL_MS: Millis = 20;
 
 /// Runs a whole call.
 pub(crate) async fn run(host: Host, task: Task) -> Result<Outcome> {
@@ -85,6 +84,10 @@ async fn perform(host: &Host, task: Task, opened: &mut Option<Account>) -> Resul
             account.await?.delete(only).await?;
             Outcome::Deleted
         }
+        Operation::RemoveState { force } => {
+            storage::remove(host, force).await?;
+            Outcome::StateRemoved
+        }
         Operation::MakePasswordCheck {
             password,
             backup_key,
@@ -122,7 +125,7 @@ async fn open(host: &Host, connection: Option<Connection>) -> Result<Account> {
         .map_err(|cause| {
             ErrorKind::InvalidArgument.error(format!("the connection cannot be used: {cause}"))
         })?;
-    let state = load(host).await?.for_vaults(&connection);
+    let state = storage::load(host).await?.for_vaults(&connection);
     let request_id = hex(&*crypto::random::<16>()?);
     let session = |vault, role, state| {
         let transport = Transport::new(host.clone(), vault, role, request_id.clone());
@@ -137,29 +140,17 @@ async fn open(host: &Host, connection: Option<Connection>) -> Result<Account> {
     })
 }
 
-async fn load(host: &Host) -> Result<State> {
-    loop {
-        match host.perform(Effect::Load).await {
-            EffectResult::Loaded { state: Some(text) } => return State::decode(&text),
-            EffectResult::Loaded { state: None } => return Ok(State::default()),
-            EffectResult::InUse if host.sleep(LOCK_POLL_MS).await? => {}
-            EffectResult::InUse => {
-                return Err(ErrorKind::State
-                    .error("the state is in use by another call; wait until that is over"))
-            }
-            other => return Err(failure(ErrorKind::State, "cannot read the state", &other)),
-        }
-    }
-}
-
 /// Ends the work at one vault: saves what was learned, and says in the error what the call cost.
 async fn end<T>(session: &mut Session, mut result: Result<T>) -> Result<T> {
     if let Err(error) = &mut result {
         error.charged = error.charged.max(session.charged);
         error.node = error.node.or(session.last_node);
         error.request_id = Some(session.request_id().into());
-        if error.kind == ErrorKind::State {
+        if matches!(error.kind, ErrorKind::State { .. }) {
             return result;
+        }
+        if error.kind == ErrorKind::Tampered && session.other_account_claimed {
+            error.other_account = record::is_of_other_account(session).await;
         }
     }
     agreement::confirm_restore(session).await;

@@ -205,9 +205,9 @@ impl Mover<'_> {
         Ok(())
     }
 
-    /// Forgets an attempt there that no call will finish: it can test passwords offline.
+    /// Forgets the attempts there, which no call will finish: they can test passwords offline.
     pub fn close_old(&mut self, progress: Move) {
-        self.old.state.attempt = None;
+        self.old.state.forget_attempts();
         self.new.state.previous = Some(Box::new(self.old.state.clone()));
         self.new.state.moving = Some(progress);
     }

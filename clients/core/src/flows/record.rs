@@ -5,7 +5,8 @@ use super::failover::{ask, discover};
 use crate::bytes::Id;
 use crate::error::{ErrorKind, Result};
 use crate::host::Millis;
-use crate::session::{Session, Verdict};
+use crate::nodes::Source;
+use crate::session::{Answer, Session, Verdict};
 use crate::state::{Restore, State};
 use crate::task::Status;
 use crate::transport::{Flight, Request};
@@ -52,15 +53,43 @@ pub(super) async fn check_state(session: &mut Session) -> Result<()> {
     if session.state.pins.record_id.is_none() && session.state.receipt().is_none() {
         return Ok(());
     }
-    let request = Request::get_record().within(QUICK_READ_MS, QUICK_READ_PERCENT);
     for endpoint in session.ready().into_iter().take(2) {
-        for reply in session.send(&request, &[endpoint], 1).await? {
-            if let Verdict::Answer(answer) = session.judge(reply, &request) {
-                return session.check::<RecordAnswer>(&answer).map(drop);
-            }
+        if let Some(answer) = read_quickly(session, endpoint).await? {
+            return session.check::<RecordAnswer>(&answer).map(drop);
         }
     }
     Ok(())
+}
+
+/// Whether two data centers answer for another record than that of the state.
+///
+/// An app may remove the state of another account, so one node's word is not enough.
+pub(super) async fn is_of_other_account(session: &mut Session) -> bool {
+    let mut first: Option<Source> = None;
+    for endpoint in session.ready() {
+        let Ok(Some(answer)) = read_quickly(session, endpoint).await else {
+            continue;
+        };
+        session.other_account_claimed = false;
+        if session.check::<RecordAnswer>(&answer).is_ok() || !session.other_account_claimed {
+            return false;
+        }
+        let first = first.get_or_insert(answer.source);
+        if session.nodes.len() == 1 || first.is_independent_of(&answer.source) {
+            return true;
+        }
+    }
+    false
+}
+
+/// The record at one node, which gets little time. A refusal counts as no answer.
+async fn read_quickly(session: &mut Session, endpoint: usize) -> Result<Option<Answer>> {
+    let request = Request::get_record().within(QUICK_READ_MS, QUICK_READ_PERCENT);
+    let reply = session.send(&request, &[endpoint], 1).await?.pop();
+    Ok(match reply.map(|reply| session.judge(reply, &request)) {
+        Some(Verdict::Answer(answer)) => Some(answer),
+        _ => None,
+    })
 }
 
 /// What a record means to the client with this state.
@@ -125,7 +154,8 @@ pub(super) async fn erase(session: &mut Session, era: u64, reason: &str) -> Resu
         (done.state != RecordState::None).then_some("says that the deleted key is still there")
     })?;
     let state = &mut session.state;
-    (state.registration, state.attempt, state.unconfirmed) = (None, None, None);
+    state.forget_attempts();
+    (state.registration, state.unconfirmed) = (None, None);
     (state.registered, state.recovered) = (None, None);
     Ok(answer.source.endpoint)
 }

@@ -4,12 +4,15 @@
 //! (I5). There are two exceptions. After an attempt has opened, the password is known to be right,
 //! and another attempt follows if a second device was faster with its proof. And a wrong password
 //! is tried once in its other Unicode form.
+//!
+//! The right password must also get the key (I13). So no attempt is sent before the device is known
+//! to be able to finish it, and a saved attempt outlasts calls with other passwords.
 
 use super::agreement::MAJORITY;
 use super::attempt::{self, wrong_password, Finish};
 use super::failover::{discover, Seats};
 use super::record;
-use crate::crypto;
+use crate::crypto::{self, DeviceCheck};
 use crate::error::{Charged, Error, ErrorKind, Result};
 use crate::host::Millis;
 use crate::password::Password;
@@ -27,76 +30,120 @@ const MAX_BACKOFF_MS: Millis = 3_000;
 /// All guesses may be taken by devices that are about to prove the password.
 const GRACE_WAITS_MS: [Millis; 7] = [250, 500, 1_000, 1_000, 1_000, 2_000, 2_000];
 
-/// Returns the backup key, and keeps the attempt in the state only if repeating it can help.
+/// Returns the backup key.
 pub(super) async fn recover(session: &mut Session, password: &Password) -> Result<Recovered> {
+    let device = DeviceCheck::start(&session.host);
     discover(session, 1).await?;
+    let result = log_in(session, password, device).await;
+    result.map_err(|error| explain(session, error))
+}
+
+async fn log_in(
+    session: &mut Session,
+    password: &Password,
+    device: DeviceCheck,
+) -> Result<Recovered> {
+    record::check_state(session).await?;
     let second = password.second(session.nfd_guess()).map(|form| &form[..]);
-    let form = resume_or_begin(session, &password.first, second).await?;
+    // An attempt of the second form shows that the first form is wrong.
+    let form = second
+        .filter(|form| attempt::saved_for(&session.state, form).is_some())
+        .unwrap_or(&password.first);
+    if let Some(recovered) = send_saved_proof(session, form).await? {
+        return Ok(recovered);
+    }
+    if let Some(saved) = attempt::saved_for(&session.state, form) {
+        session.charged = saved.charged;
+        if saved.disputed {
+            // The nearest node or its witness has lied, and would end every call again.
+            let first = crypto::random_up_to(session.nodes.len() as u64 - 1)?;
+            session.nodes.order.rotate_left(first as usize);
+        }
+    }
+    device.finish(&session.host).await?;
+    attempt::begin(session, form).await?;
     let other = second.filter(|other| *other != form);
-    let error = match try_forms(session, form, other, Some(form) == second).await {
-        Ok(recovered) => return Ok(recovered),
-        Err(error) => error,
+    let result = try_forms(session, form, other, Some(form) == second).await;
+    result.inspect_err(|error| keep_or_drop_attempt(session, error))
+}
+
+/// Sends a proof that an earlier call has signed, whatever password was typed now.
+///
+/// That proof gives all guesses back, so it must reach the vault before the grace period ends.
+/// Returns the key if the password is the same. If it returns none, that attempt is over.
+async fn send_saved_proof(session: &mut Session, password: &[u8]) -> Result<Option<Recovered>> {
+    let (Some(signed), Some(proof)) = (session.state.attempt.clone(), signed_proof(session)) else {
+        return Ok(None);
     };
+    let is_same = attempt::saved_for(&session.state, password).as_ref() == Some(&signed);
+    if is_same {
+        session.charged = Charged::Yes;
+    }
+    match attempt::finish_signed(session, &signed, &proof, is_same.then_some(password)).await {
+        Ok(Some(recovered)) => return Ok(Some(recovered)),
+        Err(error) if !is_final(&error) => return Err(error),
+        _ => {}
+    }
+    session.state.forget_attempts();
+    session.charged = Charged::No;
+    Ok(None)
+}
+
+/// After an error, keeps the current attempt in the state only if repeating it can help.
+fn keep_or_drop_attempt(session: &mut Session, error: &Error) {
     // Browsers repeat a request by themselves if its connection breaks. A refusal that counted no
     // guess may thus hide an earlier request that did.
     let was_never_sent = session.charged == Charged::No && !session.attempt_has_arrived;
-    if is_final(&error) || was_never_sent {
+    if matches!(error.kind, ErrorKind::Locked | ErrorKind::NotRegistered) {
+        session.state.forget_attempts();
+    } else if is_final(error) || was_never_sent {
         session.state.attempt = None;
     } else if let (Some(attempt), Charged::Yes) = (&mut session.state.attempt, session.charged) {
         attempt.charged = Charged::Yes;
     }
-    if !matches!(error.kind, ErrorKind::Unavailable { .. }) {
-        return Err(error);
+}
+
+/// Adds to an error what the call has cost, or how the key may still be saved.
+fn explain(session: &Session, error: Error) -> Error {
+    match error.kind {
+        ErrorKind::Unavailable { .. } | ErrorKind::Device => error.and(match session.charged {
+            Charged::No => "No guess was counted",
+            Charged::Unknown => {
+                "A guess may have been counted; with the same password and state it is not \
+                 counted twice"
+            }
+            Charged::Yes => {
+                "A guess was counted; with the same password and state it is not counted twice"
+            }
+        }),
+        ErrorKind::Exhausted | ErrorKind::WrongPassword { remaining: 0, .. }
+            if !session.state.earlier_attempts.is_empty() =>
+        {
+            error.and(
+                "An earlier guess of this device is unfinished. If its password was the right one, \
+                 type that again before the grace period ends",
+            )
+        }
+        _ => error,
     }
-    Err(error.and(match session.charged {
-        Charged::No => "No guess was counted",
-        Charged::Unknown => {
-            "A guess may have been counted; with the same password and state it is not counted twice"
-        }
-        Charged::Yes => {
-            "A guess was counted; with the same password and state it is not counted twice"
-        }
-    }))
 }
 
 /// Whether repeating the attempt cannot help after this error.
 fn is_final(error: &Error) -> bool {
     use ErrorKind::{Exhausted, Locked, NotRegistered, WrongPassword};
-    error.is_lost_race()
-        || matches!(
-            error.kind,
-            Exhausted | Locked | NotRegistered | WrongPassword { .. }
-        )
-}
-
-/// Puts an attempt for this password into the state, and returns the form that it was made with.
-///
-/// An interrupted attempt of another password is not sent again: it might be charged now, for a
-/// password that the user no longer means.
-async fn resume_or_begin<'a>(
-    session: &mut Session,
-    first: &'a [u8],
-    second: Option<&'a [u8]>,
-) -> Result<&'a [u8]> {
-    if let Some(open) = &session.state.attempt {
-        let mut forms = [Some(first), second].into_iter().flatten();
-        if let Some(form) = forms.find(|form| attempt::was_made_with(open, form)) {
-            session.charged = open.charged;
-            if open.disputed {
-                // The nearest node or its witness has lied, and would end every call again.
-                let first = crypto::random_up_to(session.nodes.len() as u64 - 1)?;
-                session.nodes.order.rotate_left(first as usize);
-            }
-            return Ok(form);
-        }
+    match error.kind {
+        // A faulty node may have spoiled the last guess, and a further data center could show that.
+        WrongPassword {
+            remaining,
+            verified,
+            ..
+        } => verified || remaining > 0,
+        Exhausted | Locked | NotRegistered => true,
+        _ => error.is_lost_race(),
     }
-    record::check_state(session).await?;
-    session.state.attempt = None;
-    attempt::begin(session, first).await?;
-    Ok(first)
 }
 
-/// Finishes the attempt in the state, which has this `form`, and tries the `other` if it is wrong.
+/// Finishes the current attempt, which has this `form`, and tries the `other` if it is wrong.
 async fn try_forms<'a>(
     session: &mut Session,
     mut form: &'a [u8],
@@ -104,7 +151,7 @@ async fn try_forms<'a>(
     mut is_second: bool,
 ) -> Result<Recovered> {
     loop {
-        let error = match prove(session, form).await {
+        let error = match prove_until_first(session, form).await {
             Ok(recovered) => return Ok(recovered),
             Err(error) => error,
         };
@@ -131,6 +178,7 @@ async fn try_forms<'a>(
                 Some(second),
             ) => {
                 (form, is_second) = (second, true);
+                session.state.attempt = None;
                 attempt::begin(session, form).await?;
             }
             (ErrorKind::WrongPassword { .. }, Some(_)) => {
@@ -142,22 +190,6 @@ async fn try_forms<'a>(
             _ => return Err(error),
         }
     }
-}
-
-/// Finishes the attempt in the state, which an earlier call may have signed.
-async fn prove(session: &mut Session, password: &[u8]) -> Result<Recovered> {
-    if signed_proof(session).is_some() {
-        match attempt::finish(session, password).await {
-            Ok(Finish::Released(recovered)) => return Ok(recovered),
-            Err(error) if !is_final(&error) => return Err(error),
-            _ => {
-                // The attempt of the earlier call is over, and this call makes its own.
-                session.charged = Charged::No;
-                attempt::begin(session, password).await?;
-            }
-        }
-    }
-    prove_until_first(session, password).await
 }
 
 /// Tries again each time that another device is faster with its proof.
@@ -181,6 +213,7 @@ async fn prove_until_first(session: &mut Session, password: &[u8]) -> Result<Rec
             Some(proof) if has_time && era_has_passed(session, &proof).await? => {
                 // The nearest node may have used the proof, and denied that.
                 session.nodes.order.rotate_left(1);
+                session.state.attempt = None;
                 attempt::begin(session, password).await?;
             }
             Some(_) => break,

@@ -58,7 +58,8 @@ pub(super) async fn finish(session: &mut Session, new: &OpenRegistration) -> Res
         );
     }
     let (state, registration_id) = (&mut session.state, new.registration_id);
-    (state.registration, state.attempt, state.recovered) = (None, None, None);
+    state.forget_attempts();
+    (state.registration, state.recovered) = (None, None);
     state.registered = Some(registration_id);
     state.unconfirmed = (!doubts.is_empty()).then(|| Unconfirmed {
         registration_id,

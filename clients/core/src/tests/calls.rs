@@ -227,12 +227,12 @@ fn an_answer_without_a_certificate_counts_as_none_under_an_authority() {
 }
 
 #[test]
-fn a_failure_of_argon2id_keeps_the_counted_attempt() {
+fn a_failure_of_argon2id_keeps_the_interrupted_attempt() {
     let mut host = interrupted();
     let error = host.run(&recover(), on("stretch", json!({"type": "failed"})));
     assert_eq!(
         (&error["kind"], &error["charged"]),
-        (&json!("internal"), &json!("yes"))
+        (&json!("device"), &json!("unknown"))
     );
     assert_eq!(saved(&host)["attempt"]["ke1"], base64url(&value("ke1")));
 }
@@ -294,10 +294,8 @@ fn a_password_check_needs_the_password_and_the_key_but_no_vault() {
     ] {
         let test = json!({"type": "check-password", "password": password, "backup_key": key, "check": check});
         assert_eq!(host.run(&test, |_| None)["matches"], expected);
-        assert_eq!(
-            (host.effects.len(), host.effects_of("stretch").len()),
-            (1, 1)
-        );
+        let effects: Vec<_> = host.effects.iter().map(|each| &each["type"]).collect();
+        assert_eq!(effects, ["stretch", "sleep"]); // the sleep is its time limit
     }
 }
 

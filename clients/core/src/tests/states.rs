@@ -4,7 +4,7 @@ use serde_json::{json, Value};
 
 use super::fake_host::vault;
 use crate::state::State;
-use crate::{Connection, ErrorKind};
+use crate::{Connection, ErrorKind, StateReason};
 
 /// Written by the Python SDK, with every field in both vaults.
 const FULL: &str = include_str!("python-state.json").trim_ascii_end();
@@ -75,7 +75,11 @@ fn a_state_that_cannot_be_kept_whole_is_refused() {
         (&" ".repeat(65_537), "too large"),
     ] {
         let error = State::decode(text).err().unwrap();
-        assert_eq!(error.kind, ErrorKind::State);
+        let reason = match cause {
+            "has format 2" => StateReason::TooNew,
+            _ => StateReason::Damaged,
+        };
+        assert_eq!(error.kind, ErrorKind::State { reason });
         assert!(error.message.contains(cause), "{error}");
     }
 }
@@ -106,5 +110,7 @@ fn the_state_of_another_vault_is_refused() {
     let error = full()
         .pin_to(&connection(8, None, None).current)
         .unwrap_err();
-    assert!(error.kind == ErrorKind::State && error.message.contains("another cluster"));
+    let reason = StateReason::OtherVault;
+    assert_eq!(error.kind, ErrorKind::State { reason });
+    assert!(error.message.contains("another cluster"));
 }

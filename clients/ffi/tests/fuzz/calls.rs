@@ -80,6 +80,7 @@ impl Device<'_> {
             json!({"type": "abandon-registration"}),
             json!({"type": "status"}),
             json!({"type": "delete"}),
+            json!({"type": "remove-state", "force": replace == "any"}),
             json!({"type": "make-password-check", "password": password, "backup_key": key}),
             json!({"type": "check-password", "password": password, "backup_key": key, "check": self.check}),
         ])
@@ -149,6 +150,7 @@ impl Device<'_> {
                 return json!({"type": "loaded", "state": state});
             }
             "save" => self.state = effect["state"].as_str().map(Into::into),
+            "remove" => self.state = None,
             "token" => return json!({"type": "token", "token": "a.b.c"}),
             "stretch" => return json!({"type": "stretched", "output": effect["input"]}),
             "send" => return self.send(effect),

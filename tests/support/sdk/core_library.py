@@ -3,10 +3,15 @@
 from __future__ import annotations
 
 import ctypes
+import fcntl
 import functools
 import json
+import subprocess
+from pathlib import Path
 
-from clients.tests.support import ROOT
+ROOT = Path(__file__).parents[3]
+LIBRARY = ROOT / "target/clients/libquorumvault.so"
+SOURCES = ("clients/core/src", "clients/ffi/src", "quorumvault_engines/protocol/src")
 
 
 class CoreError(Exception):
@@ -24,9 +29,29 @@ class _Reply(ctypes.Structure):
     )
 
 
+def _build_if_outdated() -> None:
+    """A test of an outdated library would pass a rule that was changed in the core alone."""
+    LIBRARY.parent.mkdir(parents=True, exist_ok=True)
+    changed = max(each.stat().st_mtime for name in SOURCES for each in (ROOT / name).rglob("*.rs"))
+    with LIBRARY.with_suffix(".lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # tests run in several processes
+        if not LIBRARY.exists() or LIBRARY.stat().st_mtime < changed:
+            command = [
+                "make",
+                "--silent",
+                "-C",
+                ROOT / "clients",
+                "WASM_PROFILE=quick",
+                "build-jni",
+            ]
+            subprocess.run(command, check=True)
+            LIBRARY.touch()
+
+
 @functools.cache
 def _library() -> ctypes.CDLL:
-    library = ctypes.CDLL(ROOT / "target/clients/libquorumvault.so")
+    _build_if_outdated()
+    library = ctypes.CDLL(LIBRARY)
     library.quorumvault_invoke.argtypes = 2 * [ctypes.c_char_p, ctypes.c_size_t]
     library.quorumvault_invoke.restype = ctypes.POINTER(_Reply)
     return library

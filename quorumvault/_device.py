@@ -1,0 +1,46 @@
+"""Runs Argon2id for a flow, and finds out before a guess is spent whether the device can (I13)."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+from quorumvault._effects import Begin, Compute, Flow, Join
+from quorumvault.errors import DeviceError
+from quorumvault_engines._engines import has_memory_for_argon2id
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from quorumvault._session import Session
+
+_NO_MEMORY: Final = "Argon2id cannot get 64 MiB of memory; close other programs, and try again"
+
+T = TypeVar("T")
+
+
+def stretch(run: Callable[[], T]) -> Flow[T]:
+    """Run a function that calls Argon2id, in a thread."""
+    result: T = yield from _with_memory(Compute(run))
+    return result
+
+
+def start_check(session: Session) -> Flow[object]:
+    """Claim the memory of Argon2id once, while the call does other work; returns a handle."""
+
+    def check() -> None:
+        if not (session.hazmat_identity_ksf or has_memory_for_argon2id()):
+            raise MemoryError
+
+    return (yield Begin(Compute(check)))
+
+
+def finish_check(handle: object) -> Flow[None]:
+    """Raise DeviceError unless the check has succeeded."""
+    yield from _with_memory(Join(handle))
+
+
+def _with_memory(effect: Compute | Join) -> Flow[Any]:
+    try:
+        return (yield effect)
+    except MemoryError as error:
+        raise DeviceError(_NO_MEMORY) from error

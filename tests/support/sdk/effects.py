@@ -1,0 +1,41 @@
+"""What can go wrong with an effect of a client in virtual time."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Literal
+
+DEADLINE_S = 30.0
+
+How = Literal["fail", "fail late", "hang", "nonsense"]
+"""An effect that fails does nothing. The others do their work, but the client does not learn that:
+it gets a failure, no result, or a result that makes no sense."""
+
+
+class Killed(BaseException):
+    """The process was killed; only the state file is left."""
+
+
+class EffectError(Exception):
+    """An effect has met its fault."""
+
+    def __init__(self, how: How) -> None:
+        super().__init__(how)
+        self.how = how
+
+
+@dataclass(frozen=True)
+class Fault:
+    """The effect with this number goes wrong; if `lasting`, so do all later ones of its kind."""
+
+    at: int
+    how: How
+    lasting: bool = False
+
+    def of(self, performed: list[str]) -> How | None:
+        """What happens to the last of these effects."""
+        if len(performed) <= self.at:
+            return None
+        is_first = len(performed) == self.at + 1
+        is_hit = is_first or (self.lasting and performed[-1] == performed[self.at])
+        return self.how if is_hit else None

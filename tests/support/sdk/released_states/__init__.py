@@ -1,0 +1,37 @@
+"""States that release 0.3.0 saved during an account's last guess, each with its vault.
+
+Never make `states.json` again to get a test to pass: phones with such states exist.
+"""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+from chaos.conformance.trial import Scenario, Trial
+from cluster.state_machine.record import decode_record
+
+FILE = Path(__file__).with_name("states.json")
+
+
+def new_trial(listeners, client) -> Trial:
+    return Trial(Scenario("released-state", "", "", "", lambda _: None), listeners, client)
+
+
+def state_file(trial: Trial) -> Path:
+    return Path(trial._task("recover", "").state_dir, "state.json")
+
+
+def names() -> list[str]:
+    return list(json.loads(FILE.read_text()))
+
+
+def continued(name: str, listeners, client) -> Trial:
+    """A trial whose device has this state, and whose vault is as the state's writer left it."""
+    saved, trial = json.loads(FILE.read_text())[name], new_trial(listeners, client)
+    vault, trial.key = trial.vault, bytes.fromhex(saved["backup_key"])
+    vault.oprf = {bytes.fromhex(seats): bytes.fromhex(key) for seats, key in saved["oprf"].items()}
+    vault.record_id, vault.index = bytes.fromhex(saved["record_id"]), saved["index"]
+    vault.record = decode_record(bytes.fromhex(saved["record"]))
+    state_file(trial).write_text(saved["state"])
+    return trial

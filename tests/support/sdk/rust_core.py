@@ -1,0 +1,254 @@
+"""Runs one call of a `Client` in the Rust core, and gives its end the types of the Python SDK."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from urllib.parse import urlsplit
+
+import msgspec
+
+from quorumvault import RecordStatus, Registered, errors
+from quorumvault._session import log
+from quorumvault._state import _decode_state, _encode_state
+from quorumvault_engines.api import Receipt
+from quorumvault_engines.encoding import b64u_decode, b64u_encode
+from tests.support.sdk.core_library import invoke
+from tests.support.sdk.effects import DEADLINE_S, EffectError
+
+ERRORS = {
+    "exhausted": errors.Exhausted,
+    "locked": errors.Locked,
+    "not-registered": errors.NotRegistered,
+    "superseded": errors.Superseded,
+    "conflict": errors.Conflict,
+    "unfinished": errors.Unfinished,
+    "denied": errors.Denied,
+    "sign-in-required": errors.SignInRequired,
+    "refused": errors.Refused,
+    "rollback-detected": errors.RollbackDetected,
+    "tampered": errors.Tampered,
+    "device": errors.DeviceError,
+    "internal": errors.VaultError,
+}
+NONSENSE = {
+    "load": {"type": "loaded", "state": "\0\0\0"},
+    "token": {"type": "token", "token": ""},
+    "stretch": {"type": "stretched", "output": "AAAA"},
+    "save": {"type": "in-use"},
+}
+
+
+@dataclass(eq=False)
+class Running:
+    """An effect that the core has started.
+
+    Attributes:
+        ends_at: when a sleep or a request that hangs is over; None for an effect that is quick.
+        batch: the same for copies of a request that left together.
+        overtaken: a copy of this GET was answered, so this one is a little slower.
+
+    """
+
+    effect: dict
+    ends_at: float | None = None
+    batch: tuple = ()
+    overtaken: bool = False
+
+
+class RustCore:
+    def __init__(self, client) -> None:
+        self.client = client
+        self.running: list[Running] = []
+
+    def register(self, password, key, replace):
+        key = key and b64u_encode(key)
+        return self._run("register", password=password.decode(), backup_key=key, replace=replace)
+
+    def change_password(self, old, new):
+        return self._run("change-password", password=old.decode(), new_password=new.decode())
+
+    def resume(self):
+        return self._run("resume-registration")
+
+    def abandon(self):
+        return self._run("abandon-registration")
+
+    def recover(self, password):
+        typed = password if isinstance(password, str) else password.decode("ascii")
+        return self._run("recover", password=typed)
+
+    def status(self):
+        return self._run("status")
+
+    def delete(self, only):
+        return self._run("delete", only=only and b64u_encode(only))
+
+    def remove_state(self, force):
+        return self._run("remove-state", force=force)
+
+    def _run(self, operation: str, **arguments):
+        client = self.client
+        vaults = {"current": client.vault, "previous": client.previous}
+        task = {
+            "connection": {role: each and self._describe(each) for role, each in vaults.items()},
+            "timeout_ms": DEADLINE_S * 1000,
+            "operation": {"type": operation, **arguments},
+        }
+        handle, finished = invoke("start", task=task)[0]["handle"], {}
+        try:
+            while True:
+                step, _ = invoke(
+                    "step", handle=handle, input={"now_ms": client.now * 1000, **finished}
+                )
+                for warning in step["warnings"]:
+                    log.warning("%s", warning)
+                if step["error"]:
+                    raise error_of(step["error"])
+                if step["outcome"]:
+                    return result_of(step["outcome"])
+                self._start_and_cancel(step)
+                finished = self._finish_one()
+        finally:
+            invoke("close", handle=handle)
+
+    def _describe(self, vault) -> dict:
+        endpoints = [
+            {"url": f"https://node-{node}.{vault.cluster_id}:{port}", "node": node, "seat": node}
+            for port, node in enumerate(self.client.nodes, start=1)
+        ]
+        nfd_guess = self.client.nfd_guess or vault is self.client.previous
+        return {"cluster_id": str(vault.cluster_id), "endpoints": endpoints, "nfd_guess": nfd_guess}
+
+    def _start_and_cancel(self, step: dict) -> None:
+        self.running = [each for each in self.running if each.effect["id"] not in step["cancel"]]
+        batches: dict[tuple, list[dict]] = {}
+        for effect in step["start"]:
+            if effect["type"] == "send":
+                batch = (step["start"][0]["id"], effect["method"], urlsplit(effect["url"]).path)
+                batches.setdefault(batch, []).append(effect)
+            else:
+                ends_at = self.client.now + effect["ms"] / 1000 if "ms" in effect else None
+                self.running.append(Running(effect, ends_at))
+        for batch, copies in batches.items():
+            by_endpoint = {endpoint_of(each): each for each in copies}
+            order = self.client.by_speed(list(by_endpoint))
+            self.running += [Running(by_endpoint[each], batch=batch) for each in order]
+
+    def _finish_one(self) -> dict:
+        """Perform effects, the quick ones first, until one has a result."""
+        while True:
+            first = min(self.running, key=lambda each: (each.ends_at or 0, each.overtaken))
+            self.running.remove(first)
+            if (result := self._perform(first)) is not None:
+                return {"id": first.effect["id"], "result": result}
+
+    def _perform(self, running: Running) -> dict | None:
+        client, effect = self.client, running.effect
+        kind = effect["type"]
+        if running.ends_at is not None:
+            client.now = max(client.now, running.ends_at)
+            if kind == "send":
+                return {"type": "no-answer", "cause": "timeout"}
+            client.pauses.append(effect["ms"] / 1000)
+            return {"type": "done"}
+        if kind == "send":
+            return self._send(running)
+        try:
+            return client.perform(kind, lambda: self._work_on_device(effect))
+        except EffectError as failure:
+            results = {"hang": None, "nonsense": NONSENSE.get(kind)}
+            return results.get(failure.how, {"type": "failed"})
+        except errors.StateFileError as error:
+            return {
+                "type": "failed",
+                "detail": str(error),
+                "reason": "full" if error.reason == "full" else None,
+            }
+
+    def _work_on_device(self, effect: dict) -> dict:
+        store = self.client.store
+        match effect["type"]:
+            case "token":
+                return {"type": "token", "token": "a.b.c"}
+            case "stretch":
+                return {"type": "stretched", "output": effect["input"]}
+            case "load":
+                text = store._read() if store.durable else _encode_state(store.load())
+                return {"type": "loaded", "state": text if text is None else text.decode()}
+            case "save":
+                state = _decode_state(effect["state"].encode())
+                assert _encode_state(state).decode() == effect["state"], (
+                    "Python writes it otherwise"
+                )
+                store.save(state)
+            case "remove":
+                store.remove(force=True)
+        return {"type": "done"}
+
+    def _send(self, running: Running) -> dict | None:
+        client, effect = self.client, running.effect
+        vault = client.vault if effect["vault"] == "current" else client.previous
+        path, body = (
+            "/" + effect["url"].split("/", 3)[3],
+            effect["body"] and effect["body"].encode(),
+        )
+        reply = client.send(vault, endpoint_of(effect), effect["method"], path, body)
+        if reply == "timeout":
+            self.running.append(Running(effect, client.now + effect["timeout_ms"] / 1000))
+            return None
+        if isinstance(reply, str):
+            return {"type": "no-answer", "cause": reply}
+        is_enough = reply.status == 200 and effect["method"] == "GET"
+        for each in self.running:
+            each.overtaken |= is_enough and each.batch == running.batch
+        return {
+            "type": "answer",
+            "status": reply.status,
+            "body": reply.body.decode(errors="replace"),
+            "retry_after": None if reply.retry_after is None else str(int(reply.retry_after)),
+        }
+
+
+def endpoint_of(send: dict) -> int:
+    return urlsplit(send["url"]).port - 1
+
+
+def error_of(found: dict) -> Exception:
+    match found["kind"]:
+        case "token-failed":  # Python raises the exception of the token function
+            error = EffectError("fail")
+            error.add_note(found["message"])
+            return error
+        case "wrong-password":
+            facts = {name: found[name] for name in ("remaining", "verified", "counted")}
+            error = errors.WrongPassword(**facts)
+        case "already-registered":
+            error = errors.AlreadyRegistered(b64u_decode(found["registration_id"]))
+        case "unavailable":
+            wait_s = found["retry_after_ms"] and found["retry_after_ms"] / 1000
+            error = errors.Unavailable("", reason=found["reason"], charged="no", retry_after=wait_s)
+        case "state":
+            error = errors.StateFileError("", reason=found["reason"])
+        case kind:
+            error = (errors.OtherAccount if found.get("other_account") else ERRORS[kind])("")
+    error.args, error.charged, error.node = (found["message"],), found["charged"], found["node"]
+    return error
+
+
+def result_of(found: dict):
+    def binary(name: str) -> bytes | None:
+        return found[name] and b64u_decode(found[name])
+
+    match found.pop("type"):
+        case "registered":
+            confirmed, doubts = found["confirmed"], tuple(found["doubts"])
+            return Registered(binary("registration_id"), binary("backup_key"), confirmed, doubts)
+        case "recovered":
+            return binary("backup_key")
+        case "abandoned":
+            return found["existed"]
+        case "status":
+            ids = {name: binary(name) for name in ("registration_id", "pending", "moved_from")}
+            receipt = msgspec.convert(found["receipt"], Receipt)
+            return RecordStatus(**found | ids | {"receipt": receipt})
+    return None
