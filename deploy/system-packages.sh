@@ -59,8 +59,16 @@ for_the_tests() {
     need libsodium23
 }
 
+# Two clones that are set up at once take turns in /usr/local/lib.
+lock_folders() {
+    has flock && [ -d /usr/local/lib ] || return 0
+    exec 9</usr/local/lib
+    flock 9
+}
+
 # Installs the package $2 in a folder of its own, named after $1, unless its program $3 is there.
 from_conda_forge() {
+    lock_folders
     folder=/usr/local/lib/quorumvault-$1
     [ -x "$folder/bin/$3" ] && return
     if ! has micromamba || [ ! -w /usr/local/lib ]; then
@@ -137,6 +145,7 @@ case $what in
 --base) for_the_base ;;
 *) say "unknown option $what: use --linux, --build, --test, --clients, --test-all, --release, --bench, --base, or none" && exit 2 ;;
 esac
+exec 9<&- # a service that apt-get starts must not inherit the lock
 missing=${missing# }
 [ -n "$missing" ] || exit 0
 

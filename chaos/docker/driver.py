@@ -20,7 +20,7 @@ import msgspec
 
 from chaos import faults as f
 from chaos.docker.network import ContainerNetwork, why_no_cut
-from chaos.docker.stack import PROJECT, SEATS, Stack
+from chaos.docker.stack import CHAOS_PLACE, SEATS, Place, Stack
 from chaos.driver import Death, DriverError, FaultRefusedError, refusals, tag
 from chaos.operator_faults import Operator
 
@@ -94,9 +94,12 @@ class DockerDriver:
         limit: int = 10,
         grace_s: int = 5,
         workers: tuple[int, ...] = (),
+        place: Place = CHAOS_PLACE,
         say: Callable[[str], None] = lambda _: None,
     ) -> None:
-        self._stack = Stack(root, shards=shards, limit=limit, grace_s=grace_s, workers=workers)
+        self._stack = Stack(
+            root, shards=shards, limit=limit, grace_s=grace_s, workers=workers, place=place
+        )
         self._network = ContainerNetwork(self._stack)
         self._say = say
         self.impossible: Mapping[str, str] = _impossible()
@@ -144,8 +147,9 @@ class DockerDriver:
     async def start(self) -> None:
         """Start the containers and wait until every node is ready."""
         await self._stack.refuse_if_taken()
+        project = self._stack.place.project
         self._events = await asyncio.create_subprocess_exec(
-            "docker", "events", "--filter", f"label=com.docker.compose.project={PROJECT}",
+            "docker", "events", "--filter", f"label=com.docker.compose.project={project}",
             "--filter", "event=die", "--format", "{{json .Actor.Attributes}}",
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE,

@@ -93,7 +93,7 @@ class ContainerNetwork:
         async with self._turn:  # otherwise the older of two sets of rules could be written last
             pid = await self._stack.inspect(receiver, ".State.Pid")
             senders = sorted(sender for sender, other in self._cut if other == receiver)
-            rules = [f"-A INPUT -s {Stack.address(sender)} -j DROP" for sender in senders]
+            rules = [f"-A INPUT -s {self._stack.address(sender)} -j DROP" for sender in senders]
             text = "\n".join(("*filter", "-F INPUT", *rules, "COMMIT", ""))
             try:
                 if pid != DOWN:

@@ -15,6 +15,7 @@ import shutil
 import signal
 import subprocess
 import sys
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -24,12 +25,6 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
 DEPLOY: Final = Path(__file__).parents[2] / "deploy"
-PROJECT: Final = "quorumvault-chaos"
-PORTS: Final = "6"
-"""The first digit of the host ports: 61443 and so on. They are above Linux' range for outgoing
-connections (60999) and the ports of process clusters; `make up` uses 11443.
-"""
-NET: Final = "172.28"
 IMAGE: Final = "quorumvault:local"
 SEATS: Final = (1, 2, 3, 4, 5)
 WITNESS: Final = "witness.jsonl"
@@ -44,6 +39,23 @@ UP_S: Final = 1200.0
 """Building the image takes minutes."""
 DOWN_S: Final = 120.0
 TAIL_LINES: Final = 15
+
+
+@dataclass(frozen=True)
+class Place:
+    """What two stacks on one machine must not share."""
+
+    project: str
+    ports: str
+    """The first digit of the host ports."""
+    net: str
+    """The first two numbers of the networks."""
+
+
+CHAOS_PLACE: Final = Place("quorumvault-chaos", "6", "172.28")
+"""Its ports, 61443 and so on, are above Linux' range for outgoing connections (60999) and the ports
+of process clusters; `make up` uses 11443.
+"""
 
 
 async def run(
@@ -106,15 +118,25 @@ class Stack:
         limit: guesses per registration.
         grace_s: seconds of grace after the last guess.
         workers: for each seat; by default one.
+        place: its project, ports and networks.
     """
 
     def __init__(
-        self, root: Path, *, shards: int, limit: int, grace_s: int, workers: tuple[int, ...] = ()
+        self,
+        root: Path,
+        *,
+        shards: int,
+        limit: int,
+        grace_s: int,
+        workers: tuple[int, ...] = (),
+        place: Place = CHAOS_PLACE,
     ) -> None:
+        self.place = place
         self._workers = workers or (1,) * len(SEATS)
         self.root = root
         self._options = f"--shards {shards} --limit {limit} --grace {grace_s}"
         self._image = os.environ.get("QUORUMVAULT_IMAGE", IMAGE)
+        self._mesh = f"{place.project}_mesh"
         self._ours = False
 
     @property
@@ -130,26 +152,22 @@ class Stack:
         """The log of a node, as of the last `take_logs`."""
         return self.root / "logs" / f"node-{seat}.log"
 
-    @staticmethod
-    def name(seat: int) -> str:
+    def name(self, seat: int) -> str:
         """The container's name."""
-        return f"{PROJECT}-node-{seat}"
+        return f"{self.place.project}-node-{seat}"
 
-    @staticmethod
-    def seat(name: str) -> int | None:
+    def seat(self, name: str) -> int | None:
         """The seat of a container; None if it is not a node."""
         head, _, tail = name.rpartition("-")
-        return int(tail) if head == f"{PROJECT}-node" and tail.isdigit() else None
+        return int(tail) if head == f"{self.place.project}-node" and tail.isdigit() else None
 
-    @staticmethod
-    def address(seat: int) -> str:
+    def address(self, seat: int) -> str:
         """Its address for other nodes."""
-        return f"{NET}.0.{10 + seat}"
+        return f"{self.place.net}.0.{10 + seat}"
 
-    @staticmethod
-    def ready_url(seat: int) -> str:
+    def ready_url(self, seat: int) -> str:
         """Its /readyz, from this machine."""
-        return f"http://127.0.0.1:{PORTS}{seat}090/readyz"
+        return f"http://127.0.0.1:{self.place.ports}{seat}090/readyz"
 
     async def refuse_if_taken(self) -> None:
         """Check that Docker works and no other run exists.
@@ -160,9 +178,10 @@ class Stack:
         if reason := why_no_stack():
             raise DriverError(reason)
         if await self._containers():
+            project = self.place.project
             raise DriverError(
-                f"containers of the project {PROJECT} are there: another chaos run goes on, or one "
-                f"was killed and left them; then `QUORUMVAULT_PROJECT={PROJECT} CONFIRM=yes "
+                f"containers of the project {project} are there: another chaos run goes on, or one "
+                f"was killed and left them; then `QUORUMVAULT_PROJECT={project} CONFIRM=yes "
                 f"{DEPLOY}/down.sh` removes them"
             )
 
@@ -190,16 +209,16 @@ class Stack:
         self._ours = False
 
     async def _containers(self) -> list[str]:
-        label = f"label=com.docker.compose.project={PROJECT}"
+        label = f"label=com.docker.compose.project={self.place.project}"
         argv = ["docker", "ps", "--all", "--filter", label, "--format", "{{.Names}}"]
         return (await run(argv)).split()
 
     def _environment(self) -> dict[str, str]:
         """For the scripts in deploy/ (see stackctl/settings.py)."""
         return os.environ | {
-            "QUORUMVAULT_PROJECT": PROJECT,
-            "QUORUMVAULT_PORTS": PORTS,
-            "QUORUMVAULT_NET": NET,
+            "QUORUMVAULT_PROJECT": self.place.project,
+            "QUORUMVAULT_PORTS": self.place.ports,
+            "QUORUMVAULT_NET": self.place.net,
             "QUORUMVAULT_RUN": str(self.root / "run"),
             "QUORUMVAULT_IMAGE": self._image,
             "WAN": "none",  # otherwise there is a proxy between the sender and the packet filter
@@ -254,14 +273,12 @@ class Stack:
 
     async def unplug(self, seat: int) -> None:
         """Disconnect the container from the network of the nodes."""
-        await run(["docker", "network", "disconnect", f"{PROJECT}_mesh", self.name(seat)])
+        await run(["docker", "network", "disconnect", self._mesh, self.name(seat)])
 
     async def plug(self, seat: int) -> None:
         """Connect it again, with the same address."""
         address = self.address(seat)
-        await run(
-            ["docker", "network", "connect", "--ip", address, f"{PROJECT}_mesh", self.name(seat)]
-        )
+        await run(["docker", "network", "connect", "--ip", address, self._mesh, self.name(seat)])
 
     async def move_tokens(self, seat: int, *, away: bool) -> None:
         """Rename the token directory on its volume, even if the node is down."""

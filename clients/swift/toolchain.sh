@@ -29,8 +29,10 @@ END
     rm -r "$apt"
 }
 
-[ ! -x "$folder/bin/with-swift" ] || exit 0
 mkdir -p "$folder/bin"
+exec 9>"$folder.lock" # two clones share the folder
+if command -v flock >/dev/null; then flock 9; fi
+[ ! -x "$folder/bin/with-swift" ] || exit 0
 if swift --version 2>/dev/null | grep -q 'Swift version [6-9]'; then
     printf '#!/bin/sh\nexec "$@"\n' >"$folder/bin/with-swift"
 else

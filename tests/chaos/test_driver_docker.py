@@ -21,7 +21,7 @@ from chaos import faults as f
 from chaos import verdict, witness
 from chaos.checkers import Final, judge
 from chaos.docker.driver import NEEDS_RULES, NEVER, DockerDriver
-from chaos.docker.stack import PROJECT, run
+from chaos.docker.stack import Place, run
 from chaos.driver import FaultRefusedError, possible, refuse_unless_possible, tag
 from chaos.faults import KINDS, Planned, kind
 from chaos.plan import random_schedule
@@ -30,7 +30,7 @@ from chaos.run import Run, RunPlan
 from chaos.scenarios import EVERYBODY, WHOLE
 from quorumvault.cli import app
 from quorumvault.cli.exits import Exit, Failure
-from tests.support.deploy.compose_stack import wheel
+from tests.support.deploy.compose_stack import own_stack, wheel
 from tests.support.waiting import until
 
 if TYPE_CHECKING:
@@ -123,8 +123,8 @@ async def killed_by_a_stranger(driver: DockerDriver) -> list[Death]:
     return list(driver.deaths)[before:]
 
 
-async def chaos(root: Path) -> Told:
-    driver = DockerDriver(root, shards=3, limit=LIMIT, grace_s=3)
+async def chaos(root: Path, place: Place) -> Told:
+    driver = DockerDriver(root, shards=3, limit=LIMIT, grace_s=3, place=place)
     seconds = SCHEDULE[-1].at_ms / 1000
     plan = RunPlan("containers", SEED, SCHEDULE, seconds, "none", clients=4, shards=3, limit=LIMIT)
     try:
@@ -142,11 +142,18 @@ async def chaos(root: Path) -> Told:
 
 
 @pytest.fixture(scope="module")
-def told(tmp_path_factory: pytest.TempPathFactory) -> Told:
+def stack(tmp_path_factory: pytest.TempPathFactory):
+    """It is never started: the run takes its place and its image."""
+    with own_stack(tmp_path_factory.mktemp("place")) as stack:
+        yield stack
+
+
+@pytest.fixture(scope="module")
+def told(stack, tmp_path_factory: pytest.TempPathFactory) -> Told:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("QUORUMVAULT_IMAGE", "quorumvault:test")  # that of tests/deploy
+        patch.setenv("QUORUMVAULT_IMAGE", stack.image)
         patch.setenv("WHEEL", wheel())
-        return asyncio.run(chaos(tmp_path_factory.mktemp("docker-chaos")))
+        return asyncio.run(chaos(tmp_path_factory.mktemp("docker-chaos"), stack.place))
 
 
 def seen(report: RunReport, *kinds: type) -> list[str]:
@@ -188,8 +195,8 @@ def test_an_unplugged_node_is_still_reached_from_outside(told: Told):
 
 
 @pytest.mark.release
-def test_only_witness_files_and_logs_remain(told: Told):
-    label = f"label=com.docker.compose.project={PROJECT}"
+def test_only_witness_files_and_logs_remain(told: Told, stack):
+    label = f"label=com.docker.compose.project={stack.project}"
     for what in (("ps", "--all"), ("volume", "ls"), ("network", "ls")):
         assert asyncio.run(docker(*what, "--quiet", "--filter", label)) == "", what
     assert all(path.stat().st_size > 100 for path in told.logs.values())

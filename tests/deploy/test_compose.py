@@ -3,7 +3,7 @@
 The tests share one stack and run in the order of its life: created and used with plain Compose,
 taken over by `make`, given a new node and authority, lost and restored thrice, stopped, destroyed.
 Each leaves it healthy for the next. `make test-all` runs only those that leave the stack of the
-first `up` in place. test_compose_release.py has the upgrades.
+first `up` in place. test_compose_release.py and test_compose_build.py have the upgrades.
 """
 
 from __future__ import annotations
@@ -20,24 +20,19 @@ from pathlib import Path
 
 import pytest
 
-from chaos.docker.stack import PORTS as CHAOS_PORTS
 from stackctl.stack import lock_file
 from stackctl.volumes import CEREMONY, MOUNTS
 from tests.support.deploy.compose_stack import (
-    IMAGE,
     KEEPER,
     KEEPERS_KEY,
     KEEPERS_PASSWORD,
-    NET,
-    PORTS,
-    PROJECT,
     READY_S,
     ROOT,
     SEATS,
     Stack,
     docker,
     kept,
-    need_docker,
+    own_stack,
     processes,
     said,
     vault,
@@ -53,11 +48,7 @@ SCRIPTS = "/usr/local/lib/quorumvault"
 @pytest.fixture(scope="module")
 def life(tmp_path_factory: pytest.TempPathFactory):
     """The stack after its first `docker compose up`; it is removed at the end."""
-    need_docker()
-    stack = Stack(tmp_path_factory.mktemp("compose"))
-    stack.close()
-    stack.check_out()
-    try:
+    with own_stack(tmp_path_factory.mktemp("compose")) as stack:
         stack.build_image()
         stack.compose("up", "-d")
         stack.compose("run", "--rm", "-T", "export", "connection")
@@ -65,8 +56,6 @@ def life(tmp_path_factory: pytest.TempPathFactory):
         with vault(stack) as everywhere:
             everywhere.register(KEEPERS_PASSWORD, KEEPERS_KEY)
         yield stack
-    finally:
-        stack.close()
 
 
 @pytest.fixture
@@ -93,7 +82,7 @@ def test_a_key_comes_back_through_the_service_cli_with_two_nodes_dead(stack):
 
 @pytest.mark.release
 def test_down_keeps_the_keys_and_a_lost_ceremony_is_never_made_again(stack):
-    ceremony = f"{PROJECT}_ceremony"
+    ceremony = f"{stack.project}_ceremony"
     holders = docker("ps", "--filter", f"volume={ceremony}", "--format", "{{.Names}}").split()
     assert set(stack.containers) <= set(holders), "`docker volume prune` spares a mounted volume"
     looked = said("docker", "exec", stack.container(1), "ls", "/root/ceremony")
@@ -106,7 +95,7 @@ def test_down_keeps_the_keys_and_a_lost_ceremony_is_never_made_again(stack):
     assert f"the volume {ceremony} is gone" in stack.up_refused()
     assert f"the volume {ceremony} is gone" in stack.refused("up")
     mount = f"--volume={ceremony}:{CEREMONY}"
-    assert docker("run", "--rm", mount, "--entrypoint=ls", IMAGE, "-A", CEREMONY) == ""
+    assert docker("run", "--rm", mount, "--entrypoint=ls", stack.image, "-A", CEREMONY) == ""
     stack.compose("run", "--rm", "-T", "export", "ceremony", succeeds=False)
     assert list((stack.deploy / "exported").glob("*.tar")) == [copy]
 
@@ -151,7 +140,7 @@ def test_status_names_a_service_whose_container_was_removed(stack):
     stack.must("up")
     assert "renew is missing" not in turned_off
     for service in ("renew", "probe"):
-        assert f"The container {PROJECT}-{service} is missing: run 'make up'" in shown
+        assert f"The container {stack.project}-{service} is missing: run 'make up'" in shown
     assert "is missing" not in stack.script("status").stdout
 
 
@@ -160,7 +149,8 @@ def test_the_key_exchange_is_hybrid(stack, listener):
     etc = "/var/lib/quorumvault/etc"
     shown = said(
         "docker", "exec", stack.container(1), "openssl", "s_client", "-brief",
-        "-connect", f"{NET}.0.12:{listener}", "-cert", f"{etc}/cert.pem", "-key", f"{etc}/key.pem",
+        "-connect", f"{stack.net}.0.12:{listener}",
+        "-cert", f"{etc}/cert.pem", "-key", f"{etc}/key.pem",
     )  # fmt: skip
     assert "X25519MLKEM768" in shown.stderr
 
@@ -224,16 +214,16 @@ def test_docker_shows_no_secret(stack):
         body = (stack.run_dir / path).read_text().splitlines()
         secrets.append(body[1])
     ids = docker(
-        "ps", "--all", "--quiet", "--filter", f"label=com.docker.compose.project={PROJECT}"
+        "ps", "--all", "--quiet", "--filter", f"label=com.docker.compose.project={stack.project}"
     ).split()
     assert len(ids) == 9
     words = docker(
-        "run", "--rm", "--network", "none", "--volume", f"{PROJECT}_ceremony:/ceremony:ro",
-        "--entrypoint", "sh", IMAGE, "-c", "cat /ceremony/words/*",
+        "run", "--rm", "--network", "none", "--volume", f"{stack.project}_ceremony:/ceremony:ro",
+        "--entrypoint", "sh", stack.image, "-c", "cat /ceremony/words/*",
     )  # fmt: skip
     secrets += [" ".join(line.split()[4:10]) for line in words.splitlines() if line.strip()]
     assert len(secrets) == 12 + 25
-    shown = docker("inspect", *ids) + docker("history", "--no-trunc", IMAGE)
+    shown = docker("inspect", *ids) + docker("history", "--no-trunc", stack.image)
     shown += (stack.run_dir / "up.log").read_text()
     for each in ids:
         done = said("docker", "logs", each)
@@ -242,13 +232,13 @@ def test_docker_shows_no_secret(stack):
         looked = said("docker", "exec", name, "sh", "-c", "cat /proc/*/environ /proc/*/cmdline")
         assert "/environ: Permission denied" in looked.stderr
         shown += looked.stdout
-    assert PROJECT in shown
+    assert stack.project in shown
     assert [secret for secret in secrets if secret in shown] == []
 
 
 @pytest.mark.release
 def test_a_second_command_waits_for_the_first(stack):
-    with lock_file(PROJECT).open() as held:
+    with lock_file(stack.project).open() as held:
         fcntl.flock(held, fcntl.LOCK_EX)
         second = subprocess.Popen(
             [stack.deploy / "up.sh", "--check"],
@@ -274,7 +264,7 @@ def test_another_clone_leaves_this_stack_alone(stack, command):
 @pytest.mark.release
 def test_other_networks_or_ports_are_refused_before_a_node_stops(stack):
     before = processes(stack)
-    assert f"the vault has {NET}" in stack.refused("up", QUORUMVAULT_NET="172.31")
+    assert f"the vault has {stack.net}" in stack.refused("up", QUORUMVAULT_NET="172.31")
     assert "'make stop' first" in stack.refused("roll", QUORUMVAULT_PORTS="3")
     assert processes(stack) == before
 
@@ -330,7 +320,14 @@ async def test_while_the_authority_is_rotated_no_call_fails(stack, tmp_path):
 
 
 def test_the_service_has_made_a_backup(stack):
-    listing = ("exec", f"{PROJECT}-backup", f"{SCRIPTS}/operate.sh", "backups", "--max-age", "1")
+    listing = (
+        "exec",
+        f"{stack.project}-backup",
+        f"{SCRIPTS}/operate.sh",
+        "backups",
+        "--max-age",
+        "1",
+    )
     wait_until(lambda: said("docker", *listing).returncode == 0, "a backup is listed", READY_S)
 
 
@@ -344,7 +341,10 @@ def restored(stack: Stack, account: str) -> None:
 def test_a_vault_without_any_token_or_disk_is_restored_and_never_started_empty(stack):
     stack.must("backup")
     stack.must("down", CONFIRM="yes", KEEP="backups")
-    assert sorted(stack.left()["volumes"].split()) == [f"{PROJECT}_backups", f"{PROJECT}_ceremony"]
+    assert sorted(stack.left()["volumes"].split()) == [
+        f"{stack.project}_backups",
+        f"{stack.project}_ceremony",
+    ]
     assert "use 'make restore'" in stack.up_refused()
     assert "dry run" not in stack.must("restore", CONFIRM="yes")
     restored(stack, KEEPER)
@@ -352,7 +352,7 @@ def test_a_vault_without_any_token_or_disk_is_restored_and_never_started_empty(s
 
 @pytest.mark.release
 def test_a_second_restore_revives_a_deleted_key_and_shows_the_count_and_its_warnings(stack):
-    docker("stop", f"{PROJECT}-backup")
+    docker("stop", f"{stack.project}-backup")
     with vault(stack, account="victim") as client:
         client.register(KEEPERS_PASSWORD, KEEPERS_KEY)
         stack.must("backup")
@@ -375,11 +375,12 @@ def test_a_ceremony_from_before_the_restore_replaces_no_key(stack):
     before = certificate()
     forget_restore = f"""sed -i 's/"epoch": *[0-9]*/"epoch": 0/' {CEREMONY}/cluster/cluster.json"""
     mounts = [
-        f"--volume={PROJECT}_{name}:{at}" for name, at in MOUNTS.items() if name != "ceremony"
+        f"--volume={stack.project}_{name}:{at}" for name, at in MOUNTS.items() if name != "ceremony"
     ]
     done = said(
-        "docker", "run", "--rm", "--network=none", f"--env=PROJECT={PROJECT}", "--entrypoint=sh",
-        f"--volume={PROJECT}_ceremony:/newest:ro", *mounts, IMAGE, "-c",
+        "docker", "run", "--rm", "--network=none", f"--env=PROJECT={stack.project}",
+        "--entrypoint=sh",
+        f"--volume={stack.project}_ceremony:/newest:ro", *mounts, stack.image, "-c",
         f"cp -R /newest/. {CEREMONY} && {forget_restore} && "
         f"{SCRIPTS}/operate.sh hand-out-certificates",
     )  # fmt: skip
@@ -389,7 +390,7 @@ def test_a_ceremony_from_before_the_restore_replaces_no_key(stack):
 
 @pytest.mark.release
 def test_a_lost_majority_is_restored_from_the_survivors_despite_an_interruption(stack):
-    docker("stop", f"{PROJECT}-backup")
+    docker("stop", f"{stack.project}-backup")
     with vault(stack, account="latecomer") as client:
         client.register(KEEPERS_PASSWORD, KEEPERS_KEY)
     with vault(stack, 5, account="latecomer") as client:
@@ -435,35 +436,40 @@ def test_up_in_a_new_clone_brings_a_stopped_vault_back(stack):
 
 
 def refused_with_a_taken_port(stack: Stack) -> None:
-    with socket.create_server(("127.0.0.1", int(f"{PORTS}3443"))):
+    with socket.create_server(("127.0.0.1", int(f"{stack.ports}3443"))):
         done = stack.script("up")
     assert done.returncode == 1
-    assert f"port {PORTS}3443 on 127.0.0.1 is taken" in done.stderr
-    assert f"ss -ltnp sport = :{PORTS}3443" in done.stderr
+    assert f"port {stack.ports}3443 on 127.0.0.1 is taken" in done.stderr
+    assert f"ss -ltnp sport = :{stack.ports}3443" in done.stderr
 
 
 @pytest.mark.release
 def test_networks_in_use_are_refused(stack):
     """Another project on the same networks finds them taken, says so, and leaves nothing.
 
-    Its ports are outside those that Linux draws for outgoing connections: nobody has one by chance.
+    It uses the ports of the stopped stack, because all others may belong to another test run.
     """
-    other = {"QUORUMVAULT_PROJECT": f"{PROJECT}-2", "QUORUMVAULT_PORTS": CHAOS_PORTS}
+    other = {"QUORUMVAULT_PROJECT": f"{stack.project}-2", "QUORUMVAULT_PORTS": stack.ports}
+    stack.must("stop")
     try:
         done = stack.script(
-            "up", QUORUMVAULT_NET=NET, QUORUMVAULT_IMAGE=IMAGE, MONITORING="no", **other
+            "up", QUORUMVAULT_NET=stack.net, QUORUMVAULT_IMAGE=stack.image, MONITORING="no", **other
         )
     finally:
         stack.must("down", CONFIRM="yes", **other)
+        stack.compose("start")
     assert done.returncode == 1
-    assert f"the networks {NET}.0.0/24 to {NET}.6.0/24 are in use on this machine" in done.stderr
+    assert (
+        f"the networks {stack.net}.0.0/24 to {stack.net}.6.0/24 are in use on this machine"
+        in done.stderr
+    )
 
 
 @pytest.mark.release
 def test_down_does_not_remove_a_folder_that_up_did_not_make(stack, tmp_path):
     somebodys = tmp_path / "somebodys"
     (somebodys / "photos").mkdir(parents=True)
-    other = {"QUORUMVAULT_PROJECT": f"{PROJECT}-3", "QUORUMVAULT_RUN": str(somebodys)}
+    other = {"QUORUMVAULT_PROJECT": f"{stack.project}-3", "QUORUMVAULT_RUN": str(somebodys)}
     done = stack.script("down", CONFIRM="yes", **other)
     assert done.returncode == 1
     assert f"QUORUMVAULT_RUN is '{somebodys}'" in done.stderr
@@ -480,7 +486,7 @@ def test_down_needs_a_confirmation_and_removes_everything(stack):
     stack.must("down", CONFIRM="yes")
     assert stack.left() == {"containers": "", "volumes": "", "networks": ""}
     assert not folder.exists()
-    assert (stack.deploy / ".env").read_text() == f"COMPOSE_PROJECT_NAME={PROJECT}\n"
+    assert (stack.deploy / ".env").read_text() == f"COMPOSE_PROJECT_NAME={stack.project}\n"
     assert not stack.run_dir.is_symlink()
     assert "nothing is there" in stack.must("down")
     assert "nothing is up" in stack.must("stop")

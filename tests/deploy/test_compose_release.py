@@ -1,4 +1,4 @@
-"""The long trials of the containers: the build from source, and upgrades from the releases.
+"""The long trials of the containers: upgrades from the releases 0.1.0 and 0.2.0.
 
 QUORUMVAULT_ROLL_BACK="1 2 3 4 5" rolls back all nodes, not one.
 """
@@ -8,68 +8,52 @@ from __future__ import annotations
 import asyncio
 import os
 import shutil
-from pathlib import Path
 
 import pytest
 
 from quorumvault import VaultError
 from tests.support.deploy.compose_stack import (
-    IMAGE,
     KEEPERS_KEY,
     KEEPERS_PASSWORD,
-    NET,
-    PORTS,
-    PROJECT,
-    READY_S,
     ROOT,
     SEATS,
     Stack,
     docker,
     kept,
-    need_docker,
+    own_stack,
     processes,
-    said,
     vault,
 )
 from tests.support.deploy.customers import crowd
-from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(3000)]
 
 ROLL_BACK = os.environ.get("QUORUMVAULT_ROLL_BACK", "1")
-LOCAL_AUTHORITIES = Path("/usr/local/share/ca-certificates")
 
 
 @pytest.fixture
 def stack(tmp_path):
-    need_docker()
-    stack = Stack(tmp_path)
-    stack.close()
-    stack.check_out()
-    yield stack
-    stack.close()
+    with own_stack(tmp_path) as stack:
+        yield stack
 
 
 def up_as_released(stack: Stack, commit: str) -> str:
     """`make up` with the scripts, compose file and image of a release; returns the image."""
-    image = f"quorumvault:{commit}"
+    image = f"{stack.image}-{commit}"
     stack.build_image()
     # Its dependencies are compiled already, and optimising its own crate would take longest.
     quick = "--config profile.release.package.quorumvault-engines.opt-level=0"
     stack.must(ROOT / "deploy/image/former.sh", commit, image, MATURIN_PEP517_ARGS=quick)
     clone = stack.deploy.parent
     small = shutil.move(stack.deploy / "docker-compose.override.yml", clone / "small.yml")
-    shutil.rmtree(stack.deploy)
-    archive = str(clone / "released.tar")
-    said("git", "-C", str(ROOT), "archive", "-o", archive, commit, "deploy").check_returncode()
-    said("tar", "-xf", archive, "-C", str(clone)).check_returncode()
+    stack.unpack(commit)
     (stack.deploy / "image/build.sh").write_text("#!/bin/sh\n")  # former.sh has built the image
     stack.must(
         stack.deploy / "up.sh",
         QUORUMVAULT_IMAGE=image,
         PREBUILT=image,
-        QUORUMVAULT_PORTS=PORTS,
-        QUORUMVAULT_NET=NET,
+        QUORUMVAULT_PORTS=stack.ports,
+        QUORUMVAULT_NET=stack.net,
         QUORUMVAULT_OVERRIDES=str(small),
         MONITORING="no",
     )
@@ -124,8 +108,9 @@ def test_a_stack_of_0_2_keeps_its_keys_its_lock_and_its_replaced_seat(stack):
     stack.check_out()
 
     assert "run 'make up' once" in stack.up_refused()
-    pins = [f"--volume={PROJECT}_pin-{seat}:/seats/pin-{seat}" for seat in SEATS]
-    assert docker("run", "--rm", *pins, "--entrypoint=find", IMAGE, "/seats", "-type", "f") == ""
+    pins = [f"--volume={stack.project}_pin-{seat}:/seats/pin-{seat}" for seat in SEATS]
+    find = ("--entrypoint=find", stack.image, "/seats", "-type", "f")
+    assert docker("run", "--rm", *pins, *find) == ""
 
     stack.must("stop")  # a running node would still have its PIN
     pin = stack.run_dir / "secrets/pin-2"
@@ -142,22 +127,3 @@ def test_a_stack_of_0_2_keeps_its_keys_its_lock_and_its_replaced_seat(stack):
     assert seats_on(stack, image) == ["4"]
     kept(stack)
     assert lock() == 0
-
-
-def test_compose_builds_from_source_and_only_down_v_deletes(stack):
-    said("git", "-C", str(ROOT), "checkout-index", "-af", f"--prefix={stack.deploy.parent}/")
-    stack.check_out()
-    stack.must(ROOT / "deploy/image/base.sh")
-    added = "".join(each.read_text() for each in LOCAL_AUTHORITIES.glob("*.crt"))
-    stack.compose("build", "--build-arg", f"EXTRA_CA={added}")
-    stack.compose("--profile", "monitoring", "up", "-d")
-    stack.compose("run", "--rm", "-T", "export", "connection")
-    wait_until(stack.all_ready, "all five are ready", READY_S)
-    with vault(stack) as everywhere:
-        everywhere.register(KEEPERS_PASSWORD, KEEPERS_KEY)
-    for commands in (["restart"], ["stop", "start"], ["kill", "start"]):
-        for command in commands:
-            stack.compose(command)
-        kept(stack)
-    stack.compose("--profile", "monitoring", "down", "-v")
-    assert stack.left() == {"containers": "", "volumes": "", "networks": ""}

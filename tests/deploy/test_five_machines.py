@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.docs.pages import ROOT, blocks
+from tests.support.machine import claim
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(3600)]
 
@@ -40,6 +41,13 @@ def script() -> str:
         HEALTHY,
     ]
     return "".join(steps)
+
+
+@pytest.fixture(autouse=True)
+def _only_rehearsal():
+    """The page gives the machines fixed names and addresses."""
+    with claim("rehearsal"):
+        yield
 
 
 def test_a_vault_is_installed_and_stays_healthy_through_an_operators_changes(tmp_path: Path):

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import atexit
 import contextlib
+import functools
 import itertools
 import os
 import socket
@@ -18,6 +20,7 @@ from cluster.storage.snapshot_dir import SnapshotDirectory
 from cluster.transport.certificates import Authority, TlsFiles, create_authority, issue, node_uri
 from cluster.transport.framing import LINK_1
 from cluster.transport.links import PeerLinks
+from tests.support.machine import claim
 from tests.support.waiting import until
 
 if TYPE_CHECKING:
@@ -28,19 +31,24 @@ CLUSTER_ID = UUID("00112233-4455-6677-8899-aabbccddeeff")
 HOSTS = ["127.0.0.1", "::1", "localhost"]
 
 
-PORT_BASE, PORTS_PER_WORKER = 3_000, 2_000
-"""Ports below those of `table_cluster`, real vaults and outgoing connections; each test worker
-has its own range.
-"""
+PORTS_PER_WORKER = 1_000
+PORT_BASES = [*range(2_000, 10_000, PORTS_PER_WORKER), *range(16_000, 19_000, PORTS_PER_WORKER)]
+"""Ranges that `table_cluster`, real vaults and outgoing connections do not use."""
 _draws = itertools.count(os.getpid() * 61)
 
 
+@functools.cache
+def _own_base() -> int:
+    held = contextlib.ExitStack()
+    atexit.register(held.close)
+    return PORT_BASES[held.enter_context(claim("range of ports", len(PORT_BASES)))]
+
+
 def free_ports(count: int) -> list[int]:
-    """Free ports that no other test worker will use."""
-    worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+    """Free ports that no other test process on this machine will use."""
     found: list[int] = []
     for draw in itertools.islice(_draws, PORTS_PER_WORKER):
-        port = PORT_BASE + worker * PORTS_PER_WORKER + draw % PORTS_PER_WORKER
+        port = _own_base() + draw % PORTS_PER_WORKER
         with socket.socket() as probe, contextlib.suppress(OSError):
             probe.bind(("127.0.0.1", port))
             found.append(port)

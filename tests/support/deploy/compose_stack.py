@@ -1,11 +1,12 @@
-"""A compose stack of the tests' own: its project, ports and networks meet no other stack.
+"""A compose stack of the tests' own: its project, images, ports and networks meet no other stack.
 
 Everything goes through Compose or the scripts behind `make up`, as a person would use them.
-Whatever a former run left behind is removed first, and `close` leaves nothing but images.
+Whatever a former run left behind is removed first, and nothing but images is left at the end.
 """
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import json
 import os
@@ -14,21 +15,22 @@ import signal
 import subprocess
 import sys
 import urllib.request
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from chaos.docker.stack import Place
 from quorumvault import Vault
 from quorumvault.connection import load
 from stackctl.docker import compose_program
 from tests.support import ROOT
+from tests.support.machine import claim
 from tests.support.waiting import wait_until
 
-PROJECT = "quorumvault-test"
-NET = "172.29"
-PORTS = "2"
-IMAGE = "quorumvault:test"
+PLACES = (Place("quorumvault-test-a", "2", "172.29"), Place("quorumvault-test-b", "6", "172.26"))
+"""`make up` has the ports that begin with 1, and outgoing connections take those from 3 to 5."""
 SEATS = (1, 2, 3, 4, 5)
 BUILD_TIMEOUT_S = 1200
 """Base system, wheels and image from nothing on a busy machine."""
@@ -84,32 +86,46 @@ def wheel() -> str:
 class Stack:
     """Five data centers in containers, of a project of their own."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, place: Place) -> None:
+        self.place = place
+        self.project, self.ports, self.net = place.project, place.ports, place.net
+        self.image = f"quorumvault:{place.project.removeprefix('quorumvault-')}"
         self.deploy = folder / "clone" / "deploy"
         self.environment = ENVIRONMENT | {
-            "QUORUMVAULT_PROJECT": PROJECT,
+            "QUORUMVAULT_PROJECT": self.project,
             "QUORUMVAULT_READY_S": str(READY_S),
-            "PREBUILT": IMAGE,
+            "PREBUILT": self.image,
             "XDG_STATE_HOME": str(folder / "state"),
             "PYTHON": sys.executable,
         }
         """Of the `make` commands. Plain Compose knows only the files of the clone."""
         self.check_out()
 
-    def check_out(self) -> None:
-        """Copy this tree's deploy/ into the stack's clone, which tests may edit and delete."""
-        ignored = shutil.ignore_patterns("run", "run-*", "exported")
-        shutil.copytree(ROOT / "deploy", self.deploy, ignore=ignored, dirs_exist_ok=True)
+    def check_out(self, commit: str | None = None) -> None:
+        """Copy deploy/ of a commit or of this tree into the stack's clone, which tests may edit."""
+        if commit is None:
+            ignored = shutil.ignore_patterns("run", "run-*", "exported")
+            shutil.copytree(ROOT / "deploy", self.deploy, ignore=ignored, dirs_exist_ok=True)
+        else:
+            self.unpack(commit)
         (self.deploy / ".env").write_text(
-            f"COMPOSE_PROJECT_NAME={PROJECT}\nQUORUMVAULT_IMAGE={IMAGE}\n"
-            f"QUORUMVAULT_PORTS={PORTS}\nQUORUMVAULT_NET={NET}\n"
+            f"COMPOSE_PROJECT_NAME={self.project}\nQUORUMVAULT_IMAGE={self.image}\n"
+            f"QUORUMVAULT_PORTS={self.ports}\nQUORUMVAULT_NET={self.net}\n"
         )
         (self.deploy / "docker-compose.override.yml").write_text(
             "services: {create: {environment: {CLUSTER_OPTIONS: --shards 2}}}"
         )
 
+    def unpack(self, commit: str) -> None:
+        """Replace the clone's deploy/ by that of a commit, without the tests' settings."""
+        clone = self.deploy.parent
+        shutil.rmtree(self.deploy)
+        archive = str(clone / "released.tar")
+        said("git", "-C", str(ROOT), "archive", "-o", archive, commit, "deploy").check_returncode()
+        said("tar", "-xf", archive, "-C", str(clone)).check_returncode()
+
     def build_image(self) -> None:
-        self.must(ROOT / "deploy/image/build.sh", IMAGE, WHEEL=wheel())
+        self.must(ROOT / "deploy/image/build.sh", self.image, WHEEL=wheel())
 
     def compose(self, *arguments: str, typed: str = "", succeeds: bool = True) -> str:
         """What plain Compose said on both streams."""
@@ -187,12 +203,12 @@ class Stack:
 
     @property
     def run_dir(self) -> Path:
-        return self.deploy / f"run-{PROJECT}"
+        return self.deploy / f"run-{self.project}"
 
     @property
     def connection_file(self) -> Path:
         """That of `make up`, or before it the exported one."""
-        folder = self.run_dir if self.run_dir.exists() else self.deploy / "exported" / PROJECT
+        folder = self.run_dir if self.run_dir.exists() else self.deploy / "exported" / self.project
         return folder / "connection.json"
 
     @property
@@ -200,19 +216,20 @@ class Stack:
         return json.loads(self.connection_file.read_text())
 
     def container(self, seat: int) -> str:
-        return f"{PROJECT}-node-{seat}"
+        return f"{self.project}-node-{seat}"
 
     @property
     def containers(self) -> list[str]:
         return [self.container(seat) for seat in SEATS]
 
     def url(self, seat: int) -> str:
-        return f"https://127.0.0.1:{PORTS}{seat}443"
+        return f"https://127.0.0.1:{self.ports}{seat}443"
 
     def ready(self, seat: int) -> bool:
         """Does the node say on the host's loopback port that it is ready?"""
+        url = f"http://127.0.0.1:{self.ports}{seat}090/readyz"
         try:
-            with urllib.request.urlopen(f"http://127.0.0.1:{PORTS}{seat}090/readyz", timeout=3):
+            with urllib.request.urlopen(url, timeout=3):
                 return True
         except OSError:
             return False
@@ -222,12 +239,26 @@ class Stack:
 
     def left(self) -> dict[str, str]:
         """What is there of this project, by kind; empty texts when nothing is."""
-        label = f"label=com.docker.compose.project={PROJECT}"
+        label = f"label=com.docker.compose.project={self.project}"
         return {
             "containers": docker("ps", "--all", "--quiet", "--filter", label),
             "volumes": docker("volume", "ls", "--quiet", "--filter", label),
             "networks": docker("network", "ls", "--quiet", "--filter", label),
         }
+
+
+@contextlib.contextmanager
+def own_stack(folder: Path) -> Iterator[Stack]:
+    """A stack that is not up yet, in a place that no other test run uses meanwhile."""
+    need_docker()
+    with claim("place for a Compose stack", len(PLACES)) as index:
+        stack = Stack(folder, PLACES[index])
+        stack.close()
+        stack.check_out()
+        try:
+            yield stack
+        finally:
+            stack.close()
 
 
 def vault(stack: Stack, *seats: int, account: str = KEEPER) -> Vault:

@@ -1,0 +1,83 @@
+"""The long trials of the containers that build an image from source, inside a container."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.support.deploy.compose_stack import (
+    KEEPERS_KEY,
+    KEEPERS_PASSWORD,
+    READY_S,
+    ROOT,
+    docker,
+    kept,
+    own_stack,
+    said,
+    vault,
+)
+from tests.support.machine import claim
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.release, pytest.mark.timeout(3000)]
+
+LOCAL_AUTHORITIES = Path("/usr/local/share/ca-certificates")
+
+
+@pytest.fixture
+def stack(tmp_path):
+    with own_stack(tmp_path) as stack:
+        yield stack
+
+
+@pytest.fixture
+def monitoring_ports():
+    """Only one first digit keeps these clear of `make up` and of outgoing connections."""
+    with claim("ports of the monitoring"):
+        yield "2"
+
+
+def test_compose_builds_from_source_and_only_down_v_deletes(monitoring_ports, stack):
+    said("git", "-C", str(ROOT), "checkout-index", "-af", f"--prefix={stack.deploy.parent}/")
+    stack.check_out()
+    with (stack.deploy / ".env").open("a") as variables:
+        variables.write(f"QUORUMVAULT_MONITORING_PORTS={monitoring_ports}\n")
+        variables.write(f"QUORUMVAULT_MONITORING_IMAGE={stack.image}-monitoring\n")
+    stack.must(ROOT / "deploy/image/base.sh")
+    added = "".join(each.read_text() for each in LOCAL_AUTHORITIES.glob("*.crt"))
+    stack.compose("build", "--build-arg", f"EXTRA_CA={added}")
+    stack.compose("--profile", "monitoring", "up", "-d")
+    stack.compose("run", "--rm", "-T", "export", "connection")
+    wait_until(stack.all_ready, "all five are ready", READY_S)
+    with vault(stack) as everywhere:
+        everywhere.register(KEEPERS_PASSWORD, KEEPERS_KEY)
+    for commands in (["restart"], ["stop", "start"], ["kill", "start"]):
+        for command in commands:
+            stack.compose(command)
+        kept(stack)
+    stack.compose("--profile", "monitoring", "down", "-v")
+    assert stack.left() == {"containers": "", "volumes": "", "networks": ""}
+
+
+def test_a_stack_of_0_3_is_upgraded_and_goes_back(stack):
+    def images() -> list[str]:
+        return docker("inspect", "--format", "{{.Config.Image}}", *stack.containers).split()
+
+    released = f"{stack.image}-225aa137"
+    stack.build_image()
+    stack.must(ROOT / "deploy/image/former.sh", "225aa137", released)
+    stack.check_out("225aa137")
+    stack.must("up", QUORUMVAULT_IMAGE=released, PREBUILT=released, MONITORING="no")
+    with vault(stack) as everywhere:
+        everywhere.register(KEEPERS_PASSWORD, KEEPERS_KEY)
+    connection = stack.connection
+
+    stack.check_out()
+    stack.must("roll", QUORUMVAULT_IMAGE=stack.image)
+    assert images() == [stack.image] * 5
+    kept(stack)
+    stack.must("roll", SEATS="1", IMAGE=released)
+    assert images() == [released, *[stack.image] * 4]
+    assert stack.connection == connection
+    kept(stack)
