@@ -52,19 +52,70 @@ test-all:
 	@$(MAKE) $(PARALLEL) TEST_SYSTEM=--test-all lint test-crate check-clients check-site
 	$(PYTEST) -n 3 -o testpaths="tests clients/tests" -m "not release" --durations 10 $(ARGS)
 
-# The long trials that guard a release (CONTRIBUTING.md). One that fails does not stop the others.
+# The long trials that guard a release, in parts that two clones can run at once (CONTRIBUTING.md).
+# A part of MARKED runs the tests marked `release` in its paths, except where another part has a longer path.
+CLIENT_PARTS := typescript mobile languages clients
+MARKED := containers upgrades images machines packages nodes simulations backups libraries $(CLIENT_PARTS)
+PATHS.containers := tests/deploy/test_compose.py tests/chaos/test_driver_docker.py
+PATHS.upgrades := tests/deploy/test_compose_release.py
+PATHS.images := tests/deploy/test_compose_build.py
+PATHS.machines := tests/deploy
+PATHS.packages := tests/deploy/test_release.py
+PATHS.nodes := tests/system tests/console
+PATHS.simulations := tests/chaos
+PATHS.backups := tests/backup
+PATHS.libraries := tests
+PATHS.typescript := $(patsubst %,clients/tests/test_%.py,typescript_browser typescript_node typescript_package example)
+PATHS.mobile := clients/tests/test_kotlin.py clients/tests/test_swift.py
+PATHS.languages := clients/tests/test_between_languages.py
+PATHS.clients := clients/tests
+below = $(filter $(addsuffix /%,$1),$(foreach part,$(MARKED),$(PATHS.$(part))))
+
+# The trials that need no further program and rewrite no page.
+TRIALS.scale := $(patsubst %,tests/trials/%_trial.py,move killed_move scale scale_model)
+TRIALS.operations := $(patsubst %,tests/trials/%_trial.py,several_vaults stolen_token life)
+MIXED_VAULT := tests/trials/mixed_vault_trial.py
+
+RELEASE_PARTS := $(addprefix test-release-,$(MARKED) scale operations bugs-1 bugs-2 soak fuzz-python fuzz-rust)
+.PHONY: setup-release setup-clients $(RELEASE_PARTS)
+
+# A part that fails does not stop the others.
 test-release:
+	@$(MAKE) --no-print-directory --keep-going --jobs 1 $(RELEASE_PARTS)
+
+$(RELEASE_PARTS): setup-release
+$(addprefix test-release-,$(CLIENT_PARTS)): setup-clients
+
+$(addprefix test-release-,$(MARKED)): test-release-%:
+	$(BIN)/python -m pytest -m release --durations 10 $(PATHS.$*) $(addprefix --ignore=,$(call below,$(PATHS.$*))) $(ARGS)
+
+test-release-scale:
+	$(BIN)/python -m pytest --durations 10 $(TRIALS.scale)
+
+test-release-operations:
+	$(BIN)/python -m pytest --durations 10 $(TRIALS.operations)
+	$(BIN)/python $(MIXED_VAULT)
+
+test-release-bugs-1 test-release-bugs-2: test-release-bugs-%:
+	$(BUG_BANK) --part $* 2 $(ARGS)
+
+test-release-soak: soak
+
+test-release-fuzz-python:
+	$(FUZZ_PYTHON)
+
+test-release-fuzz-rust:
+	$(FUZZ_RUST)
+
+setup-release:
 	@$(MAKE) $(PARALLEL) TEST_SYSTEM=--release setup-test
-	@$(MAKE) --no-print-directory --keep-going --jobs 1 test-marked test-trials test-clients-release bug-bank soak fuzz
 
 test-marked: setup-test
 	$(BIN)/python -m pytest -m release --durations 10 $(ARGS)
 
-# The trials that need no further program and rewrite no page.
 test-trials: setup-test
-	$(BIN)/python -m pytest \
-		$(patsubst %,tests/trials/%_trial.py,move killed_move scale scale_model several_vaults stolen_token life)
-	$(BIN)/python tests/trials/mixed_vault_trial.py
+	$(BIN)/python -m pytest $(TRIALS.scale) $(TRIALS.operations)
+	$(BIN)/python $(MIXED_VAULT)
 
 # The core in Rust, and the packages for apps (clients/README.md).
 test-clients:
@@ -75,10 +126,12 @@ check-clients: setup-test
 	@$(MAKE) $(PARALLEL) -C clients WASM_PROFILE=quick build lint test
 
 # Swift, the WebAssembly file that apps ship, and the clients' long tests.
-test-clients-release:
+test-clients-release: setup-clients
+	$(BIN)/python -m pytest clients/tests -m release --durations 10 $(ARGS)
+
+setup-clients:
 	@$(MAKE) $(PARALLEL) TEST_SYSTEM=--clients setup-test
 	@$(MAKE) $(PARALLEL) -C clients build
-	$(BIN)/python -m pytest clients/tests -m release --durations 10 $(ARGS)
 
 # The image's wheel comes first: cargo's tests replace the compiled library by one without Python.
 test-crate: setup-test
@@ -93,13 +146,16 @@ dist/wheel: pyproject.toml Cargo.toml Cargo.lock $(shell find quorumvault_engine
 
 # Tests every decoder of untrusted bytes with EXAMPLES random inputs instead of a few fixed ones.
 EXAMPLES ?= 3000
+FUZZ_PYTHON = QUORUMVAULT_FUZZ_EXAMPLES=$(EXAMPLES) $(BIN)/python -m pytest tests/fuzz --timeout 3600 $(ARGS)
+FUZZ_RUST = QUORUMVAULT_FUZZ_EXAMPLES=$(EXAMPLES) cargo test --release --locked --quiet -p quorumvault-ffi --test fuzz
 fuzz: setup-test
-	QUORUMVAULT_FUZZ_EXAMPLES=$(EXAMPLES) $(BIN)/python -m pytest tests/fuzz --timeout 3600 $(ARGS)
-	QUORUMVAULT_FUZZ_EXAMPLES=$(EXAMPLES) cargo test --release --locked --quiet -p quorumvault-ffi --test fuzz
+	$(FUZZ_PYTHON)
+	$(FUZZ_RUST)
 
 # Applies known bugs, one at a time, and shows which check finds each. ARGS="--jobs 2 --write", or names.
+BUG_BANK := $(BIN)/python -m chaos.bugbank --seeds 12
 bug-bank: setup-test
-	$(BIN)/python -m chaos.bugbank --seeds 12 $(ARGS)
+	$(BUG_BANK) $(ARGS)
 
 # Measures logins against their goals, on a quiet machine (docs/reference/performance.md). ARGS="--help".
 .PHONY: bench bench-peers bench-latency bench-baselines

@@ -370,13 +370,22 @@ def main(arguments: Sequence[str] | None = None) -> int:
     )
     parser.add_argument("--write", action="store_true", help=f"write {TABLE.name}")
     parser.add_argument("--simulator-only", action="store_true", help="ask no tests")
+    parser.add_argument(
+        "--part", type=int, nargs=2, default=(1, 1), metavar=("K", "N"), help="run part K of N"
+    )
     options = parser.parse_args(arguments)
+    part, parts = options.part
+    if not 1 <= part <= parts:
+        parser.error("--part K N needs a K from 1 to N")
+    if options.write and parts > 1:
+        parser.error("--write needs all rows: leave out --part")
     try:
         chosen = bugs(options.names)
     except BugError as error:
         parser.error(str(error))
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
     todo: list[Bug | None] = [*([] if options.no_control or options.names else [None]), *chosen]
+    todo = todo[part - 1 :: parts]
     sys.stderr.write(f"{len(todo)} rows, {options.jobs} at a time; one may take five minutes\n")
     rows: list[BugResult] = []
     pool = ThreadPoolExecutor(options.jobs)

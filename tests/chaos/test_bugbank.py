@@ -60,3 +60,24 @@ def test_an_unknown_patch_name_is_refused_before_anything_runs(capsys):
         bugbank.main(["01", "nosuch"])
     assert ended.value.code == 2
     assert "no patch begins with 'nosuch'" in capsys.readouterr().err
+
+
+def test_the_parts_together_try_the_control_and_every_patch_once(monkeypatch):
+    tried = []
+
+    def note(bug, _seeds, **_options):
+        tried.append(bug.name if bug else "control")
+        return bugbank.BugResult(tried[-1], "")
+
+    monkeypatch.setattr(bugbank, "tried", note)
+    monkeypatch.setattr(bugbank.signal, "signal", lambda *_: None)
+    for part in ("1", "2"):
+        bugbank.main(["--part", part, "2"])
+    assert sorted(tried) == sorted(["control", *(bug.name for bug in ALL)])
+
+
+@pytest.mark.parametrize("words", ["0 2", "3 2", "1 0", "1 2 --write"])
+def test_a_part_that_does_not_exist_or_would_shorten_the_table_is_refused(words, capsys):
+    with pytest.raises(SystemExit):
+        bugbank.main(["--part", *words.split()])
+    assert "--part" in capsys.readouterr().err.splitlines()[-1]

@@ -1,0 +1,94 @@
+"""The parts of `make test-release` leave nothing out, repeat nothing, and can run side by side."""
+
+from __future__ import annotations
+
+import functools
+import os
+import re
+import shlex
+import subprocess
+from contextlib import ExitStack
+from dataclasses import astuple
+from pathlib import Path
+
+import pytest
+
+from tests.support import ROOT, machine
+from tests.support.deploy.compose_stack import PLACES, Stack
+
+DOCUMENTED = re.findall(r"(?m)^\| `(test-release-[\w-]+)`", (ROOT / "CONTRIBUTING.md").read_text())
+
+
+@functools.cache
+def commands(*targets: str) -> list[str]:
+    """What make would run, without the set-up and without the make that it calls for that."""
+    skipped = [f"--assume-old=setup{each}" for each in ("", "-test", "-release", "-clients")]
+    printed = subprocess.check_output(
+        ["make", "--dry-run", "--silent", "MAKE=true", *skipped, *targets],  # noqa: S607
+        cwd=ROOT,
+        env={"PATH": os.environ["PATH"]},
+        text=True,
+    )
+    return [" ".join(line.split()) for line in printed.splitlines()]
+
+
+def parts() -> list[str]:
+    (whole,) = commands("test-release")
+    return re.findall(r"test-release-\S+", whole)
+
+
+def collects(command: str, file: Path) -> bool:
+    words = shlex.split(command)
+    given = [word for word in words if word.startswith(("tests", "clients/"))]
+    ignored = [word.removeprefix("--ignore=") for word in words if word.startswith("--ignore=")]
+    assert all((ROOT / path).exists() for path in given + ignored), command
+    return any(map(file.is_relative_to, given)) and not any(map(file.is_relative_to, ignored))
+
+
+def test_every_test_marked_release_belongs_to_exactly_one_part():
+    """Parts choose by file and by that mark alone, so it is enough to look at every file."""
+    marked = [each for each in commands(*parts()) if "-m release" in each]
+    shape = r"\S+python -m pytest -m release --durations 10( (--ignore=)?[\w/]+(\.py)?)+"
+    assert [each for each in marked if not re.fullmatch(shape, each)] == []
+    files = [
+        file.relative_to(ROOT)
+        for folder in ("tests", "clients/tests")
+        for pattern in ("test_*.py", "*_test.py")
+        for file in (ROOT / folder).rglob(pattern)
+    ]
+    assert Path(__file__).relative_to(ROOT) in files
+    assert [file for file in files if sum(collects(each, file) for each in marked) != 1] == []
+
+
+def test_the_parts_also_run_every_trial_the_bug_bank_the_soak_and_the_fuzzers():
+    in_parts = commands(*parts())
+    trials = functools.partial(re.findall, r"\S+_trial\.py")
+    assert trials(" ".join(in_parts)) == trials(" ".join(commands("test-trials"))) != []
+    assert set(commands("soak", "fuzz")) <= set(in_parts)
+    (bank,) = commands("bug-bank")
+    shares = [each.removeprefix(bank) for each in in_parts if each.startswith(bank)]
+    assert shares == [" --part 1 2", " --part 2 2"]
+
+
+def test_the_page_for_contributors_lists_every_part():
+    assert parts() == DOCUMENTED
+
+
+def test_the_places_for_compose_stacks_share_nothing(tmp_path):
+    names = [
+        name
+        for place in PLACES
+        for name in (*astuple(place), Stack(tmp_path / place.project, place).image)
+    ]
+    assert len(set(names)) == len(names)
+
+
+def test_a_thing_is_claimed_by_one_at_a_time_and_is_free_afterwards(tmp_path, monkeypatch):
+    monkeypatch.setattr(machine, "PATIENCE_S", 0)
+    claim = functools.partial(machine.claim, f"thing of {os.getpid()}", 2)
+    with ExitStack() as held:
+        assert [held.enter_context(claim()) for _ in range(2)] == [0, 1]
+        with pytest.raises(AssertionError, match="another test run frees its thing"):
+            held.enter_context(claim())
+    with claim() as index:
+        assert index == 0
