@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from clients.tests.core_library import invoke
 from quorumvault.file_encryption import decrypt_file
+from tests.support.sdk.core_library import invoke
 
 RELEASED = Path(__file__).with_name("released_0_3")
 FACTS = json.loads((RELEASED / "files.json").read_text())
