@@ -37,7 +37,7 @@ pub struct Tables {
     macs: Macs,
     /// As on disk; None before the first batch of a new store.
     sums: Mutex<Option<Sums>>,
-    /// The latest transaction whose row under `TXN_KEY` had the right MAC.
+    /// The latest transaction whose row under `TXN_KEY` was written here, or had the right MAC.
     checked_txn: AtomicU64,
     last_commit: LastCommit,
 }
@@ -95,6 +95,7 @@ impl Tables {
         self.apply(&mut txn, &own_rows.collect(), &mut sums)?;
         txn.commit()?;
         self.last_commit.advance()?;
+        self.checked_txn.store(last + 1, Relaxed);
         *on_disk = Some(sums);
         Ok(())
     }
