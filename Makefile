@@ -76,7 +76,7 @@ TRIALS.scale := $(patsubst %,tests/trials/%_trial.py,move killed_move scale scal
 TRIALS.operations := $(patsubst %,tests/trials/%_trial.py,several_vaults stolen_token life)
 MIXED_VAULT := tests/trials/mixed_vault_trial.py
 
-RELEASE_PARTS := $(addprefix test-release-,$(MARKED) scale operations bugs-1 bugs-2 soak fuzz-python fuzz-rust)
+RELEASE_PARTS := $(addprefix test-release-,$(MARKED) scale operations bugs-1 bugs-2 soak fuzz-replicated fuzz-python fuzz-rust)
 .PHONY: setup-release setup-clients $(RELEASE_PARTS)
 
 # A part that fails does not stop the others.
@@ -101,8 +101,11 @@ test-release-bugs-1 test-release-bugs-2: test-release-bugs-%:
 
 test-release-soak: soak
 
+test-release-fuzz-replicated:
+	$(FUZZ_PYTHON) tests/fuzz/test_fuzz_replicated.py
+
 test-release-fuzz-python:
-	$(FUZZ_PYTHON)
+	$(FUZZ_PYTHON) tests/fuzz --ignore=tests/fuzz/test_fuzz_replicated.py
 
 test-release-fuzz-rust:
 	$(FUZZ_RUST)
@@ -146,10 +149,10 @@ dist/wheel: pyproject.toml Cargo.toml Cargo.lock $(shell find quorumvault_engine
 
 # Tests every decoder of untrusted bytes with EXAMPLES random inputs instead of a few fixed ones.
 EXAMPLES ?= 3000
-FUZZ_PYTHON = QUORUMVAULT_FUZZ_EXAMPLES=$(EXAMPLES) $(BIN)/python -m pytest tests/fuzz --timeout 3600 $(ARGS)
+FUZZ_PYTHON = QUORUMVAULT_FUZZ_EXAMPLES=$(EXAMPLES) $(BIN)/python -m pytest --timeout 3600 $(ARGS)
 FUZZ_RUST = QUORUMVAULT_FUZZ_EXAMPLES=$(EXAMPLES) cargo test --release --locked --quiet -p quorumvault-ffi --test fuzz
 fuzz: setup-test
-	$(FUZZ_PYTHON)
+	$(FUZZ_PYTHON) tests/fuzz
 	$(FUZZ_RUST)
 
 # Applies known bugs, one at a time, and shows which check finds each. ARGS="--jobs 2 --write", or names.

@@ -64,7 +64,11 @@ def test_the_parts_also_run_every_trial_the_bug_bank_the_soak_and_the_fuzzers():
     in_parts = commands(*parts())
     trials = functools.partial(re.findall, r"\S+_trial\.py")
     assert trials(" ".join(in_parts)) == trials(" ".join(commands("test-trials"))) != []
-    assert set(commands("soak", "fuzz")) <= set(in_parts)
+    soak, fuzz_python, fuzz_rust = commands("soak", "fuzz")
+    assert {soak, fuzz_rust} <= set(in_parts)
+    fuzzers = [each for each in in_parts if each.startswith(fuzz_python)]
+    files = [file.relative_to(ROOT) for file in (ROOT / "tests/fuzz").glob("test_*.py")]
+    assert {sum(collects(each, file) for each in fuzzers) for file in files} == {1}
     (bank,) = commands("bug-bank")
     shares = [each.removeprefix(bank) for each in in_parts if each.startswith(bank)]
     assert shares == [" --part 1 2", " --part 2 2"]
