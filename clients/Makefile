@@ -113,7 +113,7 @@ $(KOTLIN_BUILD)/tests.jar: $(shell find kotlin/src -type f)
 	cp "$$kotlin"/lib/kotlin-stdlib.jar "$$kotlin"/lib/kotlinx-coroutines-core-jvm.jar $(KOTLIN_BUILD)/lib && \
 	JAVA_OPTS="-Xmx1g $(SHORT_JVM)" "$$kotlin/bin/kotlinc" -Werror -Xexplicit-api=strict -Xjdk-release=8 -module-name quorumvault \
 		-cp $(KOTLIN_BUILD)/lib/kotlinx-coroutines-core-jvm.jar -d $(KOTLIN_BUILD)/classes kotlin/src
-	jar cf $@ -C $(KOTLIN_BUILD)/classes tests
+	jar cf $@ -C $(KOTLIN_BUILD)/classes tests -C $(KOTLIN_BUILD)/classes android
 
 $(KOTLIN_BUILD)/quorumvault.jar: $(KOTLIN_BUILD)/tests.jar $(wildcard $(LIBRARIES)/$(SHARED))
 	@folder=$(KOTLIN_BUILD)/classes/quorumvault/native/$(JVM_PLATFORM) && mkdir -p $$folder && cp $(LIBRARIES)/$(SHARED) $$folder
@@ -136,7 +136,7 @@ swift_core = mkdir -p swift/build && ln -sf $(LIBRARIES)/libquorumvault.a swift/
 
 .PHONY: build-swift package-swift lint-swift test-swift
 build-swift: build-static
-	@$(swift_core) && rm -f swift/Drivers/.build/debug/Driver # SwiftPM does not notice a new core
+	@$(swift_core) && rm -f $(addprefix swift/Drivers/.build/debug/,Driver Steered) # SwiftPM does not notice a new core
 	$(with_swift) swift build --package-path swift/Drivers -Xswiftc -warnings-as-errors $(SWIFT_LINK)
 
 # The package as an app gets it, in $(SWIFT_PACKAGE). On Linux the core is in its folder lib/.

@@ -11,6 +11,7 @@ struct Effect: Decodable, Sendable {
     enum Action: Sendable {
         case load
         case save(state: String)
+        case remove(emptyState: String)
         case token(TokenRequest)
         case sleep(Duration)
         case stretch(input: String)
@@ -28,6 +29,7 @@ struct Effect: Decodable, Sendable {
         switch try fields.decode(String.self, forKey: .type) {
         case "load": action = .load
         case "save": action = .save(state: try fields.decode(String.self, forKey: .state))
+        case "remove": action = .remove(emptyState: try fields.decode(String.self, forKey: .state))
         case "token": action = .token(try TokenRequest(from: decoder))
         case "sleep": action = .sleep(.milliseconds(try fields.decode(Double.self, forKey: .ms)))
         case "stretch": action = .stretch(input: try fields.decode(String.self, forKey: .input))
@@ -47,15 +49,20 @@ actor Call {
         let error: CoreError?
     }
 
+    /// Four times as long as any token that a vault takes.
+    private static let maxTokenBytes = 64 * 1024
+
     private let vault: Vault!
     private let transport = Transport()
+    private let storage: Storage!
     private var running: [Int64: Task<Void, Never>] = [:]
-    private var storing: Task<Void, Never>?
-    private var unlock: StateStore.Unlock?
-    /// The last error of the app's store or token function.
-    private var failure: (any Error)?
+    /// The last error of the app's token function.
+    private var tokenFailure: (any Error)?
 
-    init(_ vault: Vault?) { self.vault = vault }
+    init(_ vault: Vault?) {
+        self.vault = vault
+        storage = vault.map { Storage($0.store) }
+    }
 
     /// Returns the outcome of the task, or throws its error.
     func run<Outcome: Decodable & Sendable>(_ task: Message) async throws -> Outcome {
@@ -63,9 +70,7 @@ actor Call {
         do { result = .success(try await loop(task)) } catch { result = .failure(error) }
         for effect in running.values { effect.cancel() }
         await transport.close()
-        // The lock must outlast a write of the state that is under way.
-        await storing?.value
-        if let unlock { try await inBackground(unlock) }
+        await storage?.close()
         return try result.get()
     }
 
@@ -80,7 +85,9 @@ actor Call {
             let step: Step<Outcome> = try core(["op": "step", "handle": call.handle, "input": input]).value()
             for id in step.cancel { running[id]?.cancel() }
             for warning in step.warnings { log(warning) }
-            if let error = step.error { throw VaultError(error, underlying: failure) }
+            if let error = step.error {
+                throw VaultError(error, storeFailure: await storage?.failure, tokenFailure: tokenFailure)
+            }
             if let outcome = step.outcome { return outcome }
             try Task.checkCancellation()
             for effect in step.start { start(effect, finished) }
@@ -89,54 +96,52 @@ actor Call {
     }
 
     private func start(_ effect: Effect, _ finished: AsyncStream<Message>.Continuation) {
-        let task = Task {
+        running[effect.id] = Task {
             let result = await perform(effect.action)
             running[effect.id] = nil
             finished.yield(["id": effect.id, "result": result])
         }
-        running[effect.id] = task
-        switch effect.action {
-        case .load, .save: storing = task
-        default: break
-        }
     }
 
     private func perform(_ action: Effect.Action) async -> Message {
-        do {
-            switch action {
-            case .load:
-                return try await load(vault.store)
-            case .save(let state):
-                try await inBackground { [store = vault.store] in try store.save(Data(state.utf8)) }
-                return ["type": "done"]
-            case .token(let request):
-                return ["type": "token", "token": try await vault.token(request)]
-            case .sleep(let duration):
-                try await Task.sleep(for: duration)
-                return ["type": "done"]
-            case .stretch(let input):
-                let stretched: [String: String] = try await inBackground {
-                    try core(["op": "stretch", "input": input]).value()
-                }
-                return ["type": "stretched", "output": stretched["output"]]
-            case .send(let request):
-                return await transport.send(request, authorities: vault.connection.authorities[request.vault])
-            }
-        } catch {
-            if !Task.isCancelled { failure = error }
-            // The message of the app's error is left out, because a database may quote the values of a statement.
-            return ["type": "failed", "detail": (error as? StoreError)?.description ?? "\(type(of: error))"]
+        switch action {
+        case .load: return await storage.load()
+        case .save(let state): return await storage.save(state)
+        case .remove(let emptyState): return await storage.remove(orSave: emptyState)
+        case .token(let request): return await token(request)
+        case .stretch(let input): return await stretch(input)
+        case .sleep(let duration):
+            try? await Task.sleep(for: duration)  // the core ignores the result of a cancelled effect
+            return ["type": "done"]
+        case .send(let request):
+            return await transport.send(request, authorities: vault.connection.authorities[request.vault])
         }
     }
 
-    private func load(_ store: any StateStore) async throws -> Message {
-        if unlock == nil { unlock = try await inBackground { try store.tryLock() } }
-        guard unlock != nil else { return ["type": "in-use"] }
-        guard let state = try await inBackground({ try store.load() }) else { return ["type": "loaded"] }
-        guard let text = String(data: state, encoding: .utf8) else {
-            throw StoreError("it is damaged; move it away to start afresh")
+    private func token(_ request: TokenRequest) async -> Message {
+        do {
+            let token = try await vault.token(request)
+            // The core judges the token, but it cannot read a message that is too large.
+            guard token.utf8.count <= Self.maxTokenBytes else {
+                return ["type": "failed", "detail": "it returned something that is no token"]
+            }
+            return ["type": "token", "token": token]
+        } catch {
+            if !Task.isCancelled { tokenFailure = error }
+            // The message of the app's error is left out, because it may quote a secret.
+            return ["type": "failed", "detail": "\(type(of: error))"]
         }
-        return ["type": "loaded", "state": text]
+    }
+
+    private func stretch(_ input: String) async -> Message {
+        do {
+            let stretched: [String: String] = try await inBackground {
+                try core(["op": "stretch", "input": input]).value()
+            }
+            return ["type": "stretched", "output": stretched["output"]]
+        } catch {
+            return ["type": "failed", "detail": (error as? VaultError)?.description]
+        }
     }
 
     private func log(_ warning: String) {

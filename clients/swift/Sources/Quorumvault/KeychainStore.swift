@@ -4,8 +4,10 @@
 
     /// Keeps the state in the Keychain, for this device only. It can be read after the first unlock since a restart.
     ///
+    /// The item can outlive the app, so call ``Vault/removeState(force:)`` when the user signs out.
+    ///
     /// On macOS, the app must be signed with an entitlement for the data protection keychain.
-    public struct KeychainStore: StateStore {
+    public struct KeychainStore: RemovableStore {
         private let account: String
         private let service: String
         private let lock: FileStore
@@ -27,7 +29,10 @@
             var found: CFTypeRef?
             let status = SecItemCopyMatching(item([kSecReturnData: true]), &found)
             if status == errSecItemNotFound { return nil }
-            guard status == errSecSuccess, let state = found as? Data else { throw failure(status) }
+            // A locked Keychain answers errSecInteractionNotAllowed, which is no damage.
+            if status == errSecDecode { throw StoreError("the Keychain cannot decode its item", reason: .damaged) }
+            guard status == errSecSuccess else { throw failure(status) }
+            guard let state = found as? Data else { throw StoreError("the Keychain's item is empty", reason: .damaged) }
             return state
         }
 
@@ -40,6 +45,11 @@
             guard status == errSecSuccess else { throw failure(status) }
         }
 
+        public func remove() throws {
+            let status = SecItemDelete(item([:]))
+            guard status == errSecSuccess || status == errSecItemNotFound else { throw failure(status) }
+        }
+
         private func item(_ more: [CFString: Any]) -> CFDictionary {
             let identity: [CFString: Any] = [
                 kSecClass: kSecClassGenericPassword, kSecAttrService: service, kSecAttrAccount: account,
@@ -49,7 +59,7 @@
         }
 
         private func failure(_ status: OSStatus) -> StoreError {
-            StoreError("the Keychain refused with status \(status)")
+            StoreError("the Keychain refused with status \(status)", reason: status == errSecDiskFull ? .full : nil)
         }
     }
 #endif

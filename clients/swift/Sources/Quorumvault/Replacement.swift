@@ -7,14 +7,17 @@ struct Replacement: Sendable {
     private let file: FileHandle
 
     init(of destination: URL, suffix: String) throws {
-        let name = ".\(destination.lastPathComponent).\(suffix)"
-        let temporary = destination.deletingLastPathComponent().appendingPathComponent(name)
+        let temporary = Self.temporary(for: destination, suffix: suffix)
         unlink(temporary.path)
         let descriptor = open(temporary.path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
         guard descriptor >= 0 else { throw StoreError(cannot: "write", destination) }
         self.temporary = temporary
         self.destination = destination
         file = FileHandle(fileDescriptor: descriptor, closeOnDealloc: true)
+    }
+
+    static func temporary(for destination: URL, suffix: String) -> URL {
+        destination.deletingLastPathComponent().appendingPathComponent(".\(destination.lastPathComponent).\(suffix)")
     }
 
     /// Removes the temporary file, unless it was committed.

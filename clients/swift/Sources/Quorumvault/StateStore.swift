@@ -3,7 +3,8 @@ import Foundation
 /// Keeps the state of one account on this device: the pins, the last receipt, and an interrupted guess or registration.
 ///
 /// A call of ``Vault`` runs ``tryLock()``, ``load()``, ``save(_:)`` any number of times, and then unlocks. These methods
-/// run one after another on background threads, and may block. Their errors become ``VaultError/Kind/storage``.
+/// run one after another on background threads, and may block. If a call ends while one of them blocks, it unlocks when
+/// that method returns. Their errors become ``VaultError/Kind/storage``; throw a ``StateStoreError`` to give the reason.
 public protocol StateStore: Sendable {
     /// Releases the lock that ``tryLock()`` took.
     typealias Unlock = @Sendable () -> Void
@@ -18,11 +19,25 @@ public protocol StateStore: Sendable {
     func save(_ state: Data) throws
 }
 
+/// A store that can remove its value. In any other store, ``Vault/removeState(force:)`` saves an empty state instead.
+public protocol RemovableStore: StateStore {
+    /// Removes the value and its temporary copies, if there are any. Returns only when that is durable.
+    func remove() throws
+}
+
+/// With these errors, a ``StateStore`` says why it has failed.
+public enum StateStoreError: String, Error {
+    /// The value can never be read again, so it may be removed. Do not throw this for a store that is only locked.
+    case damaged
+    /// There is no space for the value.
+    case full
+}
+
 /// Keeps the state in a file, with the format and the lock of the Python SDK. Only the file's owner can read it.
 ///
 /// On Apple platforms the file is left out of the device's backups. Choose a folder such as Application Support.
-public struct FileStore: StateStore {
-    private static let maxStateBytes = 65_536
+public struct FileStore: RemovableStore {
+    private static let temporarySuffix = "new"
     private let file: URL
 
     /// Uses `file` and a lock file beside it. Missing folders are created.
@@ -50,11 +65,11 @@ public struct FileStore: StateStore {
             throw StoreError(cannot: "read", file)
         }
         let handle = FileHandle(fileDescriptor: descriptor, closeOnDealloc: true)
-        return try handle.read(upToCount: Self.maxStateBytes + 1) ?? Data()
+        return try handle.read(upToCount: Storage.maxStateBytes + 1) ?? Data()
     }
 
     public func save(_ state: Data) throws {
-        let replacement = try Replacement(of: file, suffix: "new")
+        let replacement = try Replacement(of: file, suffix: Self.temporarySuffix)
         defer { replacement.cleanUp() }
         #if canImport(Darwin)
             var values = URLResourceValues()
@@ -64,6 +79,15 @@ public struct FileStore: StateStore {
         #endif
         try replacement.write(state)
         try replacement.commit()
+    }
+
+    /// The lock file stays, because a call that has opened it would not exclude one that creates it anew.
+    public func remove() throws {
+        for each in [Replacement.temporary(for: file, suffix: Self.temporarySuffix), file] {
+            guard unlink(each.path) == 0 || errno == ENOENT else { throw StoreError(cannot: "remove", each) }
+        }
+        let folder = file.deletingLastPathComponent()
+        if FileManager.default.fileExists(atPath: folder.path) { try syncFolder(folder) }
     }
 
     private func createFolder(_ folder: URL) throws {
@@ -78,12 +102,17 @@ public struct FileStore: StateStore {
 /// A failure of the file system or the Keychain. Its text has no secret.
 struct StoreError: LocalizedError, CustomStringConvertible {
     let description: String
+    let reason: StateStoreError?
     var errorDescription: String? { description }
 
-    init(_ description: String) { self.description = description }
+    init(_ description: String, reason: StateStoreError? = nil) {
+        self.description = description
+        self.reason = reason
+    }
 
     /// Describes the system call that has just failed.
     init(cannot verb: String, _ file: URL, code: Int32 = errno) {
         description = "cannot \(verb) \(file.path): \(String(cString: strerror(code)))"
+        reason = [ENOSPC, EDQUOT].contains(code) ? .full : nil
     }
 }

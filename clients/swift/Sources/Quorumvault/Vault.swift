@@ -89,6 +89,18 @@ public struct Vault: Sendable {
         let _: Opaque = try await call(["type": "delete", "only": only])
     }
 
+    /// Removes this device's state, for example when it is damaged or the user signs out.
+    ///
+    /// It asks no node, and the vault keeps the key. The device forgets its pins and its last receipt, so it cannot
+    /// notice an earlier rollback.
+    ///
+    /// - Parameter force: Also removes a state that is too new or inaccessible, or has an interrupted guess or
+    ///   registration. If that guess was the last one, the key is lost with it.
+    /// - Throws: ``VaultError/Kind/unfinished`` if the state has an interrupted guess or registration.
+    public func removeState(force: Bool = false) async throws {
+        let _: Opaque = try await call(["type": "remove-state", "force": force])
+    }
+
     private func call<Outcome: Decodable & Sendable>(_ operation: Message) async throws -> Outcome {
         let milliseconds = Int64(exactly: (timeout / .milliseconds(1)).rounded(.up)) ?? .max
         return try await Call(self).run([

@@ -27,7 +27,7 @@ public struct VaultError: LocalizedError, CustomStringConvertible, Sendable {
         case superseded
         /// The record changed during the call. The call itself has changed nothing.
         case conflict
-        /// The state has an interrupted registration. Resume or abandon it first.
+        /// The state has an interrupted registration to resume or abandon, or a guess that its removal would lose.
         case unfinished
         /// The token is missing, expired, for another vault, or lacks the scope.
         case denied
@@ -41,7 +41,7 @@ public struct VaultError: LocalizedError, CustomStringConvertible, Sendable {
         case rollbackDetected
         /// The connection file, or a file that it names, is missing or malformed, or this platform cannot use it.
         case invalidConnection
-        /// The ``StateStore`` has failed, or the state is damaged, in use, of another vault or too new.
+        /// The state cannot be used, and ``VaultError/storageReason`` says why.
         case storage
         /// The app's token function has thrown an error, or returned something that is no token.
         case tokenFailed
@@ -51,8 +51,24 @@ public struct VaultError: LocalizedError, CustomStringConvertible, Sendable {
         case damagedFile
         /// An argument is not allowed, such as an empty password.
         case invalidArgument
-        /// Argon2id got no memory, or this library has a fault.
+        /// This library has a fault, unless ``VaultError/isDeviceFailure`` is true.
         case `internal`
+    }
+
+    /// Why the state cannot be used: one case for each thing that an app can do.
+    public enum StorageReason: String, Sendable {
+        /// The state can never be read again. Call ``Vault/removeState(force:)``, and repeat the call.
+        case damaged
+        /// A newer version of this library has written the state. Update the app.
+        case tooNew = "too-new"
+        /// The state belongs to another vault. Check the connection file.
+        case otherVault = "other-vault"
+        /// Another call has held the lock until the timeout. Repeat the call later.
+        case inUse = "in-use"
+        /// The device has no space for the state. Ask the user to free some.
+        case full
+        /// The store has failed, hangs or is locked. Keep the state, and repeat the call later.
+        case inaccessible
     }
 
     /// Whether a call counted a guess.
@@ -70,6 +86,13 @@ public struct VaultError: LocalizedError, CustomStringConvertible, Sendable {
     public private(set) var requestID: String?
     /// The node that refused, or else the last one that answered.
     public private(set) var node: Int64?
+    /// Why the state cannot be used; nil unless the kind is ``Kind/storage``.
+    public private(set) var storageReason: StorageReason?
+    /// The kind is ``Kind/tampered``, but two data centers show that the state belongs to another account than the
+    /// token. Give each account its own store.
+    public private(set) var isOtherAccount = false
+    /// The kind is ``Kind/internal`` because Argon2id cannot get its 64 MiB of memory. Free some, and repeat the call.
+    public private(set) var isDeviceFailure = false
     /// What the app's store, token function or file reader threw.
     public let underlying: (any Error)?
 
@@ -82,9 +105,13 @@ public struct VaultError: LocalizedError, CustomStringConvertible, Sendable {
         self.underlying = underlying
     }
 
-    init(_ error: CoreError, underlying: (any Error)? = nil) {
-        let isOfApp = [.storage, .tokenFailed].contains(error.publicKind)
-        self.init(error.publicKind, error.message, underlying: isOfApp ? underlying : nil)
+    init(_ error: CoreError, storeFailure: (any Error)? = nil, tokenFailure: (any Error)? = nil) {
+        let kind = error.publicKind
+        let underlying = kind == .storage ? storeFailure : kind == .tokenFailed ? tokenFailure : nil
+        self.init(kind, error.message, underlying: underlying)
+        if kind == .storage { storageReason = error.reason.flatMap(StorageReason.init) }
+        isOtherAccount = error.otherAccount == true
+        isDeviceFailure = error.kind == "device"
         charged = error.charged
         requestID = error.requestId
         node = error.node
@@ -103,6 +130,7 @@ struct CoreError: Decodable {
     let counted: Int?
     let registrationId: RegistrationID?
     let reason: String?
+    let otherAccount: Bool?
     let retryAfterMs: Double?
     let positions: [Int]?
 

@@ -117,6 +117,18 @@ final class QuorumvaultTests: XCTestCase {
         try XCTUnwrap(store.tryLock())()
     }
 
+    func testASwitchThatWasWrittenForRelease030StaysExhaustive() throws {
+        let json = #"{"kind": "device", "message": "", "charged": "no"}"#
+        let error = VaultError(try JSONDecoder().decode(CoreError.self, from: Data(json.utf8)))
+        switch error.kind {
+        case .internal: XCTAssert(error.isDeviceFailure)
+        case .wrongPassword, .alreadyRegistered, .unavailable, .exhausted, .locked, .notRegistered, .superseded,
+            .conflict, .unfinished, .denied, .signInRequired, .refused, .tampered, .rollbackDetected,
+            .invalidConnection, .storage, .tokenFailed, .mistypedDigits, .damagedFile, .invalidArgument:
+            XCTFail("the kind is \(error.kind)")
+        }
+    }
+
     private func file(_ name: String) -> URL { folder.appendingPathComponent(name) }
 
     private func names(in folder: URL) throws -> [String] {

@@ -6,7 +6,9 @@ import kotlinx.coroutines.CoroutineDispatcher
 import kotlinx.coroutines.CoroutineScope
 import kotlinx.coroutines.Dispatchers
 import kotlinx.coroutines.Job
+import kotlinx.coroutines.asCoroutineDispatcher
 import kotlinx.coroutines.async
+import kotlinx.coroutines.cancelChildren
 import kotlinx.coroutines.channels.Channel
 import kotlinx.coroutines.coroutineScope
 import kotlinx.coroutines.currentCoroutineContext
@@ -14,11 +16,18 @@ import kotlinx.coroutines.delay
 import kotlinx.coroutines.ensureActive
 import kotlinx.coroutines.launch
 import kotlinx.coroutines.withContext
-import java.io.Closeable
-import java.nio.file.FileSystemException
+import java.util.concurrent.Executors
 import java.util.logging.Logger
 
-private val log = Logger.getLogger("quorumvault")
+internal val log = Logger.getLogger("quorumvault")
+
+/** Four times as long as any token that a vault takes. */
+private const val MAX_TOKEN_LENGTH = 64 * 1024
+
+internal val DONE = json("type" to "done")
+
+/** `Dispatchers.IO` has a limit, so blocked work could leave it no thread with which to end a call at its deadline. */
+internal val ownThreads = Executors.newCachedThreadPool(::daemon).asCoroutineDispatcher()
 
 /** What the effects of an account's calls need. */
 internal class Account(val connection: Connection, val store: StateStore, val tokens: suspend (TokenRequest) -> String)
@@ -26,20 +35,20 @@ internal class Account(val connection: Connection, val store: StateStore, val to
 /** One operation. [account] is null for the reminder check, whose only effect is Argon2id. */
 internal class Call(private val account: Account?) {
     private val transport = Transport()
+    private val storage = account?.let { Storage(it.store) }
 
-    @Volatile private var lock: Closeable? = null
-
-    /** The last exception of the app's store or token function. */
-    @Volatile private var failure: Exception? = null
+    /** The last exception of the app's token function. */
+    @Volatile private var tokenFailure: Exception? = null
 
     /** Returns the outcome of the task, or throws its error. */
-    suspend fun run(task: Json): Json = withContext(Dispatchers.IO) {
+    suspend fun run(task: Json): Json = withContext(ownThreads) {
         try {
-            // The scope waits for a write of the state that is under way, so the lock outlasts it.
-            Handle(core("start", "task" to task)).use { call -> coroutineScope { loop(call) } }
+            Handle(core("start", "task" to task)).use { call ->
+                coroutineScope { loop(call).also { coroutineContext.cancelChildren() } }
+            }
         } finally {
             transport.close()
-            runCatching { lock?.close() }.onFailure { log.warning("cannot unlock the state: ${it.javaClass.name}") }
+            storage?.close()
         }
     }
 
@@ -51,7 +60,7 @@ internal class Call(private val account: Account?) {
             val step: Json = call.request("step", "input" to input + ("now_ms" to System.nanoTime() / 1e6)).json["ok"]
             step.get<List<Long>>("cancel").forEach { running.remove(it)?.cancel() }
             step.get<List<String>>("warnings").forEach(log::warning)
-            step.get<Json?>("error")?.let { throw exceptionFor(it, failure) }
+            step.get<Json?>("error")?.let { throw exceptionFor(it, storage?.failure, tokenFailure) }
             step.get<Json?>("outcome")?.let { return it }
             for (effect in step.get<List<Json>>("start")) {
                 val id: Long = effect["id"]
@@ -67,36 +76,32 @@ internal class Call(private val account: Account?) {
         "send" -> transport.send(effect, account!!.connection.trust(effect["vault"]))
         "sleep" -> delay(effect.milliseconds("ms")).let { DONE }
         "stretch" -> detached(Dispatchers.Default) { stretch(effect["input"]) }
-        "load" -> callApp { load(account!!.store) }
-        "save" -> callApp { account!!.store.save(effect.get<String>("state").toByteArray()).let { DONE } }
-        "token" -> callApp { detached(Dispatchers.IO) { token(TokenRequest(effect)) } }
+        "load" -> storage!!.load()
+        "save" -> storage!!.save(effect["state"])
+        "remove" -> storage!!.remove(effect["state"])
+        "token" -> token(TokenRequest(effect))
         else -> error("the native library asks for the effect $type: use the library of this version")
     }
 
-    private suspend fun token(request: TokenRequest) = json("type" to "token", "token" to account!!.tokens(request))
+    /** The message of the app's exception is left out, because it may quote a secret. */
+    private suspend fun token(request: TokenRequest): Json = try {
+        val token = detached(ownThreads) { account!!.tokens(request) }
+        // The core judges the token, but it could not even read a message with one of these.
+        if (token.length > MAX_TOKEN_LENGTH || token.any(Char::isSurrogate)) {
+            json("type" to "failed", "detail" to "it returned something that is no token")
+        } else {
+            json("type" to "token", "token" to token)
+        }
+    } catch (error: Exception) {
+        currentCoroutineContext().ensureActive()
+        tokenFailure = error
+        json("type" to "failed", "detail" to error.javaClass.name)
+    }
 
     private fun stretch(input: String): Json = try {
         core("stretch", "input" to input).json.get<Json>("ok") + ("type" to "stretched")
     } catch (error: VaultException) {
         json("type" to "failed", "detail" to error.message)
-    }
-
-    private fun load(store: StateStore): Json {
-        lock = lock ?: store.lock() ?: return json("type" to "in-use")
-        return json("type" to "loaded", "state" to store.load()?.decodeToString(throwOnInvalidSequence = true))
-    }
-
-    /** The message of the app's exception is left out, because a database may quote the values of a statement. */
-    private suspend fun callApp(action: suspend () -> Json): Json = try {
-        action()
-    } catch (error: Exception) {
-        currentCoroutineContext().ensureActive()
-        failure = error
-        json("type" to "failed", "detail" to if (error is FileSystemException) "$error" else error.javaClass.name)
-    }
-
-    private companion object {
-        val DONE = json("type" to "done")
     }
 }
 
@@ -109,3 +114,6 @@ internal suspend fun <T> detached(threads: CoroutineDispatcher, work: suspend ()
         result.cancel()
     }
 }
+
+/** A thread that does not keep the process alive if its work hangs. */
+internal fun daemon(work: Runnable): Thread = Thread(work, "quorumvault").apply { isDaemon = true }

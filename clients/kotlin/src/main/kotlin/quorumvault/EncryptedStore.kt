@@ -1,6 +1,7 @@
 package quorumvault
 
 import java.io.Closeable
+import java.io.EOFException
 import javax.crypto.Cipher
 import javax.crypto.SecretKey
 import javax.crypto.spec.GCMParameterSpec
@@ -8,12 +9,17 @@ import javax.crypto.spec.GCMParameterSpec
 /**
  * Encrypts the state with AES-GCM before [store] keeps it.
  *
+ * The state counts as damaged if it does not decrypt, or if Android has invalidated the key for ever. Any other
+ * exception, such as that of a locked Keystore, makes it only inaccessible. [Vault.removeState] needs no key if it is
+ * forced and [store] is a [RemovableStore].
+ *
  * @param key returns the AES key, for example from the Android Keystore. It is called on a background thread.
  */
-public class EncryptedStore(private val store: StateStore, private val key: () -> SecretKey) : StateStore {
+public class EncryptedStore(internal val store: StateStore, private val key: () -> SecretKey) : StateStore {
     override fun lock(): Closeable? = store.lock()
 
     override fun load(): ByteArray? = store.load()?.let { sealed ->
+        if (sealed.size < NONCE_BYTES + TAG_BITS / 8) throw StateStoreException.Damaged(EOFException())
         val cipher = Cipher.getInstance(CIPHER)
         cipher.init(Cipher.DECRYPT_MODE, key(), GCMParameterSpec(TAG_BITS, sealed, 0, NONCE_BYTES))
         cipher.doFinal(sealed, NONCE_BYTES, sealed.size - NONCE_BYTES)

@@ -22,7 +22,8 @@ import java.util.concurrent.ConcurrentHashMap
  * Keeps the state of one account on this device: the pins, the last receipt, and an interrupted guess or registration.
  *
  * A call of [Vault] runs [lock], [load], [save] any number of times, and then closes the lock. These methods run one after
- * another on background threads, and may block. Their exceptions become [VaultException.Storage].
+ * another on a background thread, and may block. If a call ends while one of them blocks, the lock is closed when that
+ * method returns. Their exceptions become [VaultException.Storage]; throw a [StateStoreException] to give its reason.
  */
 public interface StateStore {
     /** Takes the account's lock without waiting. Returns null if another call has it, in any process. */
@@ -35,13 +36,29 @@ public interface StateStore {
     public fun save(state: ByteArray)
 }
 
+/** A store that can remove its value. In any other store, [Vault.removeState] saves an empty state instead. */
+public interface RemovableStore : StateStore {
+    /** Removes the value and its temporary copies, if there are any. Returns only when that is durable. */
+    public fun remove()
+}
+
+/** With these exceptions, a [StateStore] says why it has failed. */
+public sealed class StateStoreException(cause: Throwable?) : IOException(cause) {
+    /** The value can never be read again, so it may be removed. Do not throw this for a store that is only locked. */
+    public class Damaged(cause: Throwable? = null) : StateStoreException(cause)
+
+    /** There is no space for the value. */
+    public class Full(cause: Throwable? = null) : StateStoreException(cause)
+}
+
 /**
  * Keeps the state in [file], in the format of the Python SDK. Only the file's owner can read it.
  *
  * On Android, choose a file in `Context.noBackupFilesDir`, because the state must not move to another device.
  */
-public class FileStore(file: File) : StateStore {
+public class FileStore(file: File) : RemovableStore {
     private val path = file.absoluteFile.toPath()
+    private val temporary = path.resolveSibling(".${path.fileName}.new")
 
     override fun lock(): Closeable? {
         createFolder(path.parent)
@@ -68,14 +85,13 @@ public class FileStore(file: File) : StateStore {
     }
 
     override fun load(): ByteArray? = try {
-        if (Files.size(path) > MAX_FILE_BYTES) throw IOException("$path is too large for a state file")
+        if (Files.size(path) > MAX_FILE_BYTES) throw StateStoreException.Damaged(IOException("$path is too large"))
         Files.readAllBytes(path)
     } catch (_: NoSuchFileException) {
         null
     }
 
     override fun save(state: ByteArray) {
-        val temporary = path.resolveSibling(".${path.fileName}.new")
         Files.deleteIfExists(temporary)
         try {
             FileChannel.open(temporary, setOf(CREATE_NEW, WRITE), *permissions("rw-------")).use { channel ->
@@ -88,6 +104,13 @@ public class FileStore(file: File) : StateStore {
             Files.deleteIfExists(temporary)
         }
         sync(path.parent)
+    }
+
+    /** The lock file stays, because a call that has opened it would not exclude one that creates it anew. */
+    override fun remove() {
+        Files.deleteIfExists(temporary)
+        Files.deleteIfExists(path)
+        if (Files.isDirectory(path.parent)) sync(path.parent)
     }
 
     private fun createFolder(folder: Path) {

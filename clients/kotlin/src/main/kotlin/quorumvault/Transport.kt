@@ -2,7 +2,6 @@
 
 package quorumvault
 
-import kotlinx.coroutines.asCoroutineDispatcher
 import kotlinx.coroutines.withTimeoutOrNull
 import java.io.Closeable
 import java.io.IOException
@@ -19,14 +18,9 @@ import java.net.URL
 import java.security.KeyStore
 import java.security.cert.CertificateException
 import java.security.cert.CertificateFactory
-import java.util.concurrent.Executors
 import javax.net.ssl.SSLContext
 import javax.net.ssl.SSLSocket
 import javax.net.ssl.TrustManagerFactory
-
-/** A silent node blocks a thread, so requests must not use up those of `Dispatchers.IO`. */
-private val socketThreads =
-    Executors.newCachedThreadPool { Thread(it, "quorumvault").apply { isDaemon = true } }.asCoroutineDispatcher()
 
 /** Whom to trust for one vault: only the authorities in [authorities], or those of the platform if that is null. */
 internal class Trust(authorities: String?) {
@@ -60,7 +54,7 @@ internal class Transport : Closeable {
         try {
             answer = withTimeoutOrNull(request.milliseconds("timeout_ms")) {
                 if (!isOpen) isOpen = open(link, request)
-                if (isOpen) detached(socketThreads) { link.exchange(url, request) } else null
+                if (isOpen) detached(ownThreads) { link.exchange(url, request) } else null
             }
             return answer ?: noAnswer(if (isOpen) "timeout" else "connect-timeout")
         } catch (error: IOException) {
@@ -77,7 +71,7 @@ internal class Transport : Closeable {
     /** Returns false if the time to connect has run out. */
     private suspend fun open(link: Link, request: Json): Boolean {
         val limit = request.milliseconds("connect_timeout_ms")
-        return withTimeoutOrNull(limit) { detached(socketThreads) { link.open(request["peer"], limit) } } != null
+        return withTimeoutOrNull(limit) { detached(ownThreads) { link.open(request["peer"], limit) } } != null
     }
 
     private fun causeOf(error: IOException): String = when {

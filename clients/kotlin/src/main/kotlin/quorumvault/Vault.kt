@@ -76,6 +76,18 @@ public class Vault(
         call("delete", "only" to only?.text)
     }
 
+    /**
+     * Removes this device's state, for example when it is damaged or the user signs out. It asks no node, and the vault
+     * keeps the key. The device forgets its pins and its last receipt, so it cannot notice an earlier rollback.
+     *
+     * @param force also removes a state that is too new or inaccessible, or has an interrupted guess or registration.
+     *   If that guess was the last one, the key is lost with it.
+     * @throws VaultException.Unfinished if the state has an interrupted guess or registration.
+     */
+    public suspend fun removeState(force: Boolean = false) {
+        call("remove-state", "force" to force)
+    }
+
     private suspend fun call(type: String, vararg fields: Pair<String, Any?>): Json {
         val operation = json("type" to type, *fields)
         val task = json(

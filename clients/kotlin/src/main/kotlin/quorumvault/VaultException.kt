@@ -64,7 +64,7 @@ public sealed class VaultException(error: Json, cause: Throwable? = null) :
     /** The record changed during the call. The call itself has changed nothing. */
     public class Conflict internal constructor(error: Json) : VaultException(error)
 
-    /** The state has an interrupted registration. Resume or abandon it first. */
+    /** The state has an interrupted registration to resume or abandon, or an interrupted guess that removal would lose. */
     public class Unfinished internal constructor(error: Json) : VaultException(error)
 
     /** The token is missing, expired, for another vault, or lacks the scope. */
@@ -77,7 +77,10 @@ public sealed class VaultException(error: Json, cause: Throwable? = null) :
     public class Refused internal constructor(error: Json) : VaultException(error)
 
     /** An answer contradicts what the client computed, pinned or got from another node. Do not rely on it. */
-    public class Tampered internal constructor(error: Json) : VaultException(error)
+    public open class Tampered internal constructor(error: Json) : VaultException(error)
+
+    /** Two data centers show that the state belongs to another account than the token. Give each account its own store. */
+    public class OtherAccount internal constructor(error: Json) : Tampered(error)
 
     /** The vault shows an older state than this device has seen before. */
     public class RollbackDetected internal constructor(error: Json) : VaultException(error)
@@ -85,8 +88,32 @@ public sealed class VaultException(error: Json, cause: Throwable? = null) :
     /** The connection file, or a file that it names, is missing or malformed. */
     public class InvalidConnection internal constructor(error: Json, cause: Throwable?) : VaultException(error, cause)
 
-    /** The [StateStore] has failed, or the state is damaged, in use, of another vault or too new. */
-    public class Storage internal constructor(error: Json, cause: Throwable?) : VaultException(error, cause)
+    /** The state cannot be used. If the [StateStore] has thrown an exception, that is the [cause]. */
+    public class Storage internal constructor(error: Json, cause: Throwable?) : VaultException(error, cause) {
+        /** One value for each thing that an app can do. */
+        public enum class Reason {
+            /** The state can never be read again. Call [Vault.removeState], and repeat the call. */
+            DAMAGED,
+
+            /** A newer version of this library has written the state. Update the app. */
+            TOO_NEW,
+
+            /** The state belongs to another vault. Check the connection file. */
+            OTHER_VAULT,
+
+            /** Another call has held the lock until the timeout. Repeat the call later. */
+            IN_USE,
+
+            /** The device has no space for the state. Ask the user to free some. */
+            FULL,
+
+            /** The store has failed or hangs, or its key is locked. Keep the state, and repeat the call later. */
+            INACCESSIBLE,
+        }
+
+        /** Why the state cannot be used. */
+        public val reason: Reason = enumOf(error["reason"])
+    }
 
     /** The app's token function has thrown [cause], or returned something that is no token. */
     public class TokenFailed internal constructor(error: Json, cause: Throwable?) : VaultException(error, cause)
@@ -100,33 +127,39 @@ public sealed class VaultException(error: Json, cause: Throwable? = null) :
     /** The file was changed or truncated, or the key or the associated data is another. */
     public class DamagedFile internal constructor(error: Json) : VaultException(error)
 
-    /** Argon2id got no memory, or this library has a fault. */
-    public class Internal internal constructor(error: Json) : VaultException(error)
+    /** This library has a fault, or the [Device] cannot run it. */
+    public open class Internal internal constructor(error: Json) : VaultException(error)
+
+    /** Argon2id cannot get its 64 MiB of memory. Free some, and repeat the call. */
+    public class Device internal constructor(error: Json) : Internal(error)
 }
 
-/** The exception for an error of the core. [cause] is what the app's own code threw, if anything. */
-internal fun exceptionFor(error: Json, cause: Throwable? = null): Exception = when (error.get<String>("kind")) {
-    "invalid-argument" -> IllegalArgumentException(error.get<String>("message"))
-    "wrong-password" -> VaultException.WrongPassword(error)
-    "already-registered" -> VaultException.AlreadyRegistered(error)
-    "unavailable" -> VaultException.Unavailable(error)
-    "exhausted" -> VaultException.Exhausted(error)
-    "locked" -> VaultException.Locked(error)
-    "not-registered" -> VaultException.NotRegistered(error)
-    "superseded" -> VaultException.Superseded(error)
-    "conflict" -> VaultException.Conflict(error)
-    "unfinished" -> VaultException.Unfinished(error)
-    "denied" -> VaultException.Denied(error)
-    "sign-in-required" -> VaultException.SignInRequired(error)
-    "refused" -> VaultException.Refused(error)
-    "tampered" -> VaultException.Tampered(error)
-    "rollback-detected" -> VaultException.RollbackDetected(error)
-    "connection-file" -> VaultException.InvalidConnection(error, cause)
-    "state" -> VaultException.Storage(error, cause)
-    "token-failed" -> VaultException.TokenFailed(error, cause)
-    "mistyped-digits" -> VaultException.MistypedDigits(error)
-    "damaged-file" -> VaultException.DamagedFile(error)
-    else -> VaultException.Internal(error)
-}
+/** The exception for an error of the core. The failures are what the app's own code threw, if anything. */
+internal fun exceptionFor(error: Json, storeFailure: Throwable? = null, tokenFailure: Throwable? = null): Exception =
+    when (error.get<String>("kind")) {
+        "invalid-argument" -> IllegalArgumentException(error.get<String>("message"))
+        "wrong-password" -> VaultException.WrongPassword(error)
+        "already-registered" -> VaultException.AlreadyRegistered(error)
+        "unavailable" -> VaultException.Unavailable(error)
+        "exhausted" -> VaultException.Exhausted(error)
+        "locked" -> VaultException.Locked(error)
+        "not-registered" -> VaultException.NotRegistered(error)
+        "superseded" -> VaultException.Superseded(error)
+        "conflict" -> VaultException.Conflict(error)
+        "unfinished" -> VaultException.Unfinished(error)
+        "denied" -> VaultException.Denied(error)
+        "sign-in-required" -> VaultException.SignInRequired(error)
+        "refused" -> VaultException.Refused(error)
+        "tampered" if error.get<Boolean?>("other_account") == true -> VaultException.OtherAccount(error)
+        "tampered" -> VaultException.Tampered(error)
+        "rollback-detected" -> VaultException.RollbackDetected(error)
+        "connection-file" -> VaultException.InvalidConnection(error, null)
+        "state" -> VaultException.Storage(error, storeFailure)
+        "token-failed" -> VaultException.TokenFailed(error, tokenFailure)
+        "mistyped-digits" -> VaultException.MistypedDigits(error)
+        "damaged-file" -> VaultException.DamagedFile(error)
+        "device" -> VaultException.Device(error)
+        else -> VaultException.Internal(error)
+    }
 
-internal inline fun <reified T : Enum<T>> enumOf(name: String): T = enumValueOf(name.uppercase())
+internal inline fun <reified T : Enum<T>> enumOf(name: String): T = enumValueOf(name.uppercase().replace('-', '_'))

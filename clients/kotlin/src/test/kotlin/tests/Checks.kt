@@ -2,6 +2,7 @@
 
 package tests
 
+import android.security.keystore.KeyPermanentlyInvalidatedException
 import kotlinx.coroutines.CompletableDeferred
 import kotlinx.coroutines.Dispatchers
 import kotlinx.coroutines.async
@@ -17,10 +18,13 @@ import quorumvault.EncryptedStore
 import quorumvault.FileStore
 import quorumvault.Json
 import quorumvault.StateStore
+import quorumvault.StateStoreException
 import quorumvault.Transport
 import quorumvault.Trust
 import quorumvault.Vault
 import quorumvault.VaultException
+import quorumvault.VaultException.Storage.Reason
+import quorumvault.exceptionFor
 import quorumvault.json
 import java.io.ByteArrayOutputStream
 import java.io.File
@@ -28,6 +32,9 @@ import java.net.InetAddress
 import java.net.ServerSocket
 import java.nio.file.Files
 import java.nio.file.attribute.PosixFilePermissions
+import java.security.InvalidKeyException
+import java.security.ProviderException
+import java.security.UnrecoverableKeyException
 import java.util.concurrent.CountDownLatch
 import java.util.concurrent.atomic.AtomicInteger
 import javax.crypto.AEADBadTagException
@@ -107,6 +114,24 @@ private fun stores() {
         check("a secret" !in file.readText())
         same("a secret", EncryptedStore(FileStore(file)) { key }.load()?.decodeToString())
         fails<AEADBadTagException> { EncryptedStore(FileStore(file)) { other }.load() }
+    }
+    test("an encrypted state is damaged if its key is lost, but not if its key is locked") { folder ->
+        val file = File(folder, "state")
+        val key = KeyGenerator.getInstance("AES").generateKey()
+        EncryptedStore(FileStore(file)) { key }.save("{}".toByteArray())
+        val reasons = mapOf(
+            KeyPermanentlyInvalidatedException() to Reason.DAMAGED,
+            IllegalStateException(KeyPermanentlyInvalidatedException()) to Reason.DAMAGED,
+            StateStoreException.Damaged() to Reason.DAMAGED,
+            InvalidKeyException("User not authenticated") to Reason.INACCESSIBLE,
+            UnrecoverableKeyException() to Reason.INACCESSIBLE,
+            ProviderException() to Reason.INACCESSIBLE,
+        )
+        for ((thrown, reason) in reasons) same(reason, reasonOf(EncryptedStore(FileStore(file)) { throw thrown }))
+        for (size in listOf(0, 11, 12, 27, 28)) {
+            file.writeBytes(ByteArray(size))
+            same(Reason.DAMAGED, reasonOf(EncryptedStore(FileStore(file)) { key }))
+        }
     }
     test("a connection file that is missing, malformed or without its authority is refused") { folder ->
         fails<VaultException.InvalidConnection> { Connection.fromFile(File(folder, "missing.json")) }
@@ -213,12 +238,34 @@ private fun calls() {
         same(thrown, error.cause)
         check("a secret" !in error.message!!)
     }
+    test("an app that was written for release 0.3.0 catches the newer errors as before") {
+        for (kind in listOf("device", "tampered")) {
+            val error = json("kind" to kind, "other_account" to true, "message" to "", "charged" to "no")
+            check(isTamperedOrInternal(exceptionFor(error) as VaultException))
+        }
+    }
     test("a silent vault is unavailable, and no guess is counted") { folder ->
         listen().use { silent ->
             val vault = Vault(connection(silent), FileStore(File(folder, "state.json")), 200.milliseconds) { "token" }
             same(Charged.NO, fails<VaultException.Unavailable> { vault.status() }.charged)
         }
     }
+}
+
+private suspend fun reasonOf(store: StateStore): Reason =
+    listen().use { fails<VaultException.Storage> { Vault(connection(it), store) { "token" }.status() } }.reason
+
+/** An app that was written for release 0.3.0 names exactly these classes, so a new one must extend one of them. */
+private fun isTamperedOrInternal(error: VaultException): Boolean = when (error) {
+    is VaultException.WrongPassword, is VaultException.AlreadyRegistered, is VaultException.Unavailable,
+    is VaultException.Exhausted, is VaultException.Locked, is VaultException.NotRegistered,
+    is VaultException.Superseded, is VaultException.Conflict, is VaultException.Unfinished,
+    is VaultException.Denied, is VaultException.SignInRequired, is VaultException.Refused,
+    is VaultException.RollbackDetected, is VaultException.InvalidConnection, is VaultException.Storage,
+    is VaultException.TokenFailed, is VaultException.MistypedDigits, is VaultException.DamagedFile,
+    -> false
+
+    is VaultException.Tampered, is VaultException.Internal -> true
 }
 
 private fun test(name: String, body: suspend (folder: File) -> Unit) {

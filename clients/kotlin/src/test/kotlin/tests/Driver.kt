@@ -19,7 +19,7 @@ import java.io.OutputStream
 
 private val FEATURES = listOf(
     "token-renewal", "sign-in", "password-change", "failing-state",
-    "second-form", "nfd-setting", "if-absent", "succession", "retired", "ranges",
+    "second-form", "nfd-setting", "if-absent", "succession", "retired", "ranges", "saved-attempts",
 )
 
 internal fun main() = System.`in`.bufferedReader().forEachLine { line ->

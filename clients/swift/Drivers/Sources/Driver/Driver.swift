@@ -10,7 +10,7 @@ typealias Object = [String: Any]
 enum Driver {
     static let features = [
         "token-renewal", "sign-in", "password-change", "failing-state",
-        "second-form", "nfd-setting", "if-absent", "succession", "retired", "ranges",
+        "second-form", "nfd-setting", "if-absent", "succession", "retired", "ranges", "saved-attempts",
     ]
 
     static func main() async throws {
