@@ -45,10 +45,16 @@ def with_swift():
     return str(tools("swift") / "bin/with-swift")
 
 
-@pytest.fixture(scope="module")
-def driver(with_swift):
+def built(program):
+    """Build the programs in clients/swift/Drivers, and return the command of this one."""
     make("build-swift")
-    return [with_swift, str(ROOT / "clients/swift/Drivers/.build/debug/Driver")]
+    folder = ROOT / "clients/swift/Drivers/.build/debug"
+    return str(tools("swift") / "bin/with-swift"), str(folder / program)
+
+
+@pytest.fixture(scope="module")
+def driver():
+    return built("Driver")
 
 
 @pytest.fixture

@@ -6,5 +6,8 @@ let package = Package(
     name: "Driver",
     platforms: [.macOS(.v13)],
     dependencies: [.package(name: "Quorumvault", path: "..")],
-    targets: [.executableTarget(name: "Driver", dependencies: ["Quorumvault"])]
+    targets: [
+        .executableTarget(name: "Driver", dependencies: ["Quorumvault"]),
+        .executableTarget(name: "Steered", dependencies: ["Quorumvault"]),
+    ]
 )
