@@ -361,7 +361,9 @@ class ProcessCluster:
             ops=ops,
         )  # fmt: skip
 
-    async def provision(self, node: ProcessNode, module: Path, cluster_file: Path) -> None:
+    async def provision(
+        self, node: ProcessNode, module: Path, cluster_file: Path, *options: str
+    ) -> None:
         """Initialise and provision one token with the operator commands."""
         node.token_dir.mkdir(mode=0o700)
         node.use_token_dir()
@@ -379,7 +381,7 @@ class ProcessCluster:
             "--package", str(cluster / "seats" / f"seat-{node.entry.seat}.package"),
             "--module", str(module), "--token-label", f"seat-{node.entry.seat}",
             "--pin-file", str(node.folder / "pin"), "--so-pin-file", str(node.folder / "so-pin"),
-            "--init-token",
+            "--init-token", *options,
         ]  # fmt: skip
         if self.cluster_file is not None and self.cluster_file.epoch:
             argv.append("--yes")

@@ -97,12 +97,14 @@ async def prepare(cluster: ProcessCluster, storage: Path) -> RestorePlan:
     return plan
 
 
-async def provision(cluster: ProcessCluster, numbers: Iterable[int]) -> None:
+async def provision(cluster: ProcessCluster, numbers: Iterable[int], *options: str) -> None:
     """Give destroyed nodes the new cluster file, and run `quorumvault hsm provision` for each."""
     nodes = [cluster.nodes[number] for number in numbers]
     for node in nodes:
         shutil.copyfile(cluster.root / "cluster" / "cluster.json", node.cluster_file)
-    await _at_once(cluster.provision(node, softhsm_module(), node.cluster_file) for node in nodes)
+    await _at_once(
+        cluster.provision(node, softhsm_module(), node.cluster_file, *options) for node in nodes
+    )
 
 
 async def load_backup(cluster: ProcessCluster, storage: Path, numbers: Iterable[int]) -> None:

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import itertools
+from dataclasses import replace
 
 import pytest
 
 from tests.support.life.judge import UNUSED, BrokenRuleError, Judge, Secret, attempts_after_restores
-from tests.support.life.plan import DECK, SEATS, STARTS, draw
+from tests.support.life.plan import DECK, OTHER_OPTIONS, SEATS, STARTS, draw
 
 PLANS = [draw(seed, 2 * len(DECK)) for seed in range(200)]
 FIRST, SECOND = Secret("first", b"1"), Secret("second", b"2")
@@ -29,6 +30,13 @@ def test_every_kind_of_step_follows_every_other_from_every_start():
     assert found == {(start, *pair) for pair in pairs for start in STARTS}
 
 
+def test_each_option_is_regretted_at_each_stage_of_a_restore_of_one_or_both_vaults():
+    restores = [step for plan in PLANS for step in plan.steps if step.first_try]
+    found = {(step.first_try.differs, step.first_try.reach, step.vaults) for step in restores}
+    stages = ("prepared", "served", "backed-up")
+    assert found == set(itertools.product(OTHER_OPTIONS, stages, [(0,), (1,), (0, 1)]))
+
+
 def test_no_step_needs_a_vault_or_a_level_that_is_still_to_come():
     for plan in PLANS:
         allows_workers = [plan.start != "0.1.0"]
@@ -44,6 +52,11 @@ def test_no_step_needs_a_vault_or_a_level_that_is_still_to_come():
 def after(story: str) -> Judge:
     """The judge after these events of one account, which has a key in the first vault's backup."""
     judge = Judge({"a": UNUSED})
+
+    def restore(vaults, older=False, **options):
+        for vault, chosen in judge.choose(vaults, older=older).items():
+            judge.restore(vault, replace(chosen, **options))
+
     events = {
         "register": lambda: judge.register("a", SECOND),
         "login": lambda: judge.login("a"),
@@ -57,9 +70,11 @@ def after(story: str) -> Judge:
         "succeed": lambda: (judge.succeed(), judge.back_up(1)),
         "backup-old": lambda: judge.back_up(0),
         "power-cut": lambda: judge.books[0].restart(SEATS),
-        "restore-old": lambda: judge.restore((0,)),
-        "restore-older": lambda: judge.restore((0,), older=True),
-        "restore": lambda: judge.restore(tuple(range(len(judge.books)))),
+        "restore-old": lambda: restore((0,)),
+        "restore-older": lambda: restore((0,), older=True),
+        "revive": lambda: restore((0,), revives=True),
+        "advised": lambda: restore((0, 1), before_life=1),
+        "restore": lambda: restore(tuple(range(len(judge.books)))),
     }
     judge.register("a", FIRST)
     for event in ["backup", *story.split()]:
@@ -99,6 +114,12 @@ def see(judge: Judge, vault: int, status: int | str) -> None:
         ("succeed move backup-old restore", 0, 3, "deleted", "a key is lost"),
         ("succeed move power-cut lists restore", 0, "deleted", 10, "a guess is not counted"),
         ("succeed move lists restore-old", 0, "deleted", 3, "is undone"),
+        ("succeed move lists restore-old lists restore", 0, 3, "deleted", "a key is lost"),
+        ("succeed move lists restore-old delete lists restore", 0, "deleted", 3, "is undone"),
+        ("succeed move lists restore-old delete lists advised", 0, 3, "deleted", "a key is lost"),
+        ("lock lists restore lists revive", 0, 3, "locked", "a key is lost"),
+        ("lock lists revive lists restore", 0, "locked", 3, "is undone"),
+        ("backup restore lock lists restore-older", 0, 3, "locked", "a key is lost"),
         ("succeed move lock lists restore", 1, "locked", "unused", "wrong state"),
         ("succeed move delete lists restore", 0, "deleted", 3, "is undone"),
         ("succeed move delete lists restore", 1, "deleted", "unused", "wrong state"),

@@ -15,7 +15,7 @@ from tests.support.life.plan import DECK, draw
 
 SEEDS = os.environ.get("QUORUMVAULT_TEST_SEED") or "140,205,578"
 """By default, the data of 0.2.0 is finalized late, an empty vault at level 4 is finalized first,
-and the data of 0.1.0 is restored before it is finalized."""
+and the data of 0.1.0 is restored before it is finalized. Each of them repeats a restore."""
 STEPS = int(os.environ.get("QUORUMVAULT_LIFE_STEPS") or len(DECK))
 
 

@@ -7,15 +7,17 @@ import itertools
 import secrets
 import sys
 import time
+from collections import Counter
 from collections.abc import Iterable
 from contextlib import AsyncExitStack
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from quorumvault import AsyncVault, Locked, NotRegistered, WrongPassword
 from quorumvault._record import was_used
-from tests.support.life.judge import DELETED, LOCKED, UNUSED, Judge, Record, Secret, active
+from tests.support.life.judge import DELETED, LOCKED, UNUSED, Judge, Record, Restore, Secret, active
 from tests.support.life.operations import (
     LOOK_S,
     PATIENCE_S,
@@ -49,8 +51,8 @@ async def play(plan: Plan, root: Path) -> None:
             await drill.take(step)
         say("last checks")
         await drill.finish()
-    kills = sum(operator.kills for operator in drill.operators)
-    say(f"no rule was broken; {kills} commands and starts were killed")
+    kills = drill.kills
+    say(f"no rule was broken; {kills['command']} commands and {kills['start']} starts were killed")
 
 
 def released_records(level: int) -> dict[str, Record]:
@@ -72,9 +74,13 @@ class Drill:
         self.operators: list[Operator] = []
         self.readers: list[AsyncVault] = []
         """For each vault, a client that knows only that one."""
-        self.backups: dict[int, str] = {}
-        """The id of each backup, by the judge's number."""
+        self.backups: dict[int, list[str]] = {}
+        """The id of each backup, or the ids of two survivors' backups, by the judge's number."""
         self.passwords = (f"password {number}" for number in itertools.count())
+
+    @property
+    def kills(self) -> Counter[str]:
+        return sum((operator.kills for operator in self.operators), Counter())
 
     async def _client(self, connection: Path) -> AsyncVault:
         client = AsyncVault.from_connection(
@@ -110,17 +116,19 @@ class Drill:
     async def take(self, step: Step) -> None:
         await self._do(step.before, healthy=True)
         self._note_restarts(step)
+        kills = self.kills
         if step.kind in {"backup", "restore", "succeed"}:
             await getattr(self, f"_{step.kind}")(step)
         else:
             operation = getattr(self.operators[step.vaults[0]], step.kind.replace("-", "_"))
             await operation(step, lambda: self._do(step.during))
+        assert set(self.kills - kills) >= step.sure_kills, "a kill that was drawn did not happen"
         self._note_restarts(step)
         await self._until_healthy()
         await self._look(NAMES)
 
-    def _note_backup(self, vault: int) -> None:
-        self.backups[self.judge.back_up(vault)] = self.operators[vault].newest_backup()
+    def _note_backup(self, vault: int, count: int = 1) -> None:
+        self.backups[self.judge.back_up(vault)] = self.operators[vault].backups()[-count:]
 
     def _note_restarts(self, step: Step) -> None:
         if 0 in step.vaults:
@@ -134,27 +142,55 @@ class Drill:
 
     async def _restore(self, step: Step) -> None:
         """The founder of the seat that is away is loaded when the vault has served."""
-        lost = [self.operators[vault] for vault in step.vaults]
         await self._until_healthy()  # so that the survivors have applied everything
-        for vault, operator in zip(step.vaults, lost, strict=True):
-            await operator.lose(step)
+        for vault in step.vaults:
+            await self.operators[vault].lose(step)
             if step.saved == "lists":
                 self.judge.books[vault].store_lists()
             elif step.saved == "survivors":
-                self._note_backup(vault)
-        early = [seat for seat in SEATS if seat != step.away]
-        chosen = self.judge.restore(step.vaults, older=step.older)
-        for vault, operator in zip(step.vaults, lost, strict=True):
-            backup = self.backups[chosen[vault]]
-            with_moved = vault == 0 and 1 in step.vaults
-            await operator.prepare_restore(step, backup, with_moved=with_moved)
-            await operator.load_founders(step, early)
-        for operator in lost:
-            await operator.until_ready(early)
+                self._note_backup(vault, 2)
+        chosen = self._choose(step)
+        if step.first_try:
+            await self._try_first(step, self._choose(step, step.first_try.differs))
+        await self._serve(step, chosen, final=True)
+        for vault in step.vaults:
+            await self.operators[vault].load_founders(step, [step.away])
+
+    def _choose(self, step: Step, differs: str = "") -> dict[int, Restore]:
+        chosen = self.judge.choose(step.vaults, older=step.older != (differs == "older"))
+        return {
+            vault: replace(
+                each,
+                with_moved=each.with_moved != (differs == "moved"),
+                revives=step.revives != (differs == "revives"),
+            )
+            for vault, each in chosen.items()
+        }
+
+    async def _try_first(self, step: Step, chosen: dict[int, Restore]) -> None:
+        if step.first_try.reach == "prepared":
+            for vault, restore in chosen.items():
+                await self._prepare(step, vault, restore)
+            return
+        await self._serve(step, chosen, final=False)
+        for vault in step.vaults:
+            operator = self.operators[vault]
+            await operator.store(*["--ended-only"] * (step.first_try.reach == "served"))
+            self.judge.books[vault].store_lists()
+            await operator.destroy(step.founders)
+
+    async def _prepare(self, step: Step, vault: int, restore: Restore) -> Restore:
+        backups = self.backups[restore.backup.number]
+        return await self.operators[vault].prepare_restore(step, restore, backups)
+
+    async def _serve(self, step: Step, chosen: dict[int, Restore], *, final: bool) -> None:
+        for vault in step.vaults:
+            self.judge.restore(vault, await self._prepare(step, vault, chosen[vault]), final=final)
+            await self.operators[vault].load_founders(step, step.founders)
+        for vault in step.vaults:
+            await self.operators[vault].until_ready(step.founders)
         await self._look(NAMES)
         await self._do(step.during)
-        for operator in lost:
-            await operator.load_founders(step, [step.away])
 
     async def _succeed(self, step: Step) -> None:
         old, new = self.operators[0], await self._open(empty_vault(self.root / "second"))
@@ -238,9 +274,11 @@ class Drill:
         if record.secret is None:
             await self._refused(thief, record)
         else:
-            with pytest.raises(WrongPassword) as wrong:
+            with pytest.raises((WrongPassword, Locked)) as refused:
                 await thief.recover(next(self.passwords))
-            assert wrong.value.remaining == record.left - 1, "a guess is not counted once"
+            # The grace period is one second, so the lock can overtake the last guess's answer.
+            left = 0 if refused.type is Locked else refused.value.remaining
+            assert left == record.left - 1, "a guess is not counted once"
             self.judge.guess(account)
 
     async def _lock(self, account: str) -> None:

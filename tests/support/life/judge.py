@@ -7,6 +7,7 @@ them all until it is shown the record. It shares no code with the vault.
 from __future__ import annotations
 
 import itertools
+import math
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
@@ -49,23 +50,38 @@ def _sets() -> defaultdict[str, set]:
     return defaultdict(set)
 
 
-@dataclass
+@dataclass(frozen=True)
 class Backup:
     number: int
     """Counts the backups of all vaults."""
+    life: int
+    """Counts the restores of its vault that were loaded."""
     records: dict[str, Record]
-    listed: dict[str, set[Record]] = field(default_factory=_sets)
-    """The later endings that a list may have."""
-    surely_listed: dict[str, set[Record]] = field(default_factory=_sets)
+    lists_before: int
+    """How many of the vault's lists were stored before it."""
+
+
+@dataclass(frozen=True)
+class Lists:
+    """What one round of lists adds to the earlier ones."""
+
+    life: int
+    listed: dict[str, set[Record]]
+    """The endings that the lists may have."""
+    surely_listed: dict[str, set[Record]]
     """A list can miss an ending only if the account has registered again."""
 
-    def restored(self, account: str, ignored: set[Record]) -> list[Record]:
-        endings = sorted(self.listed[account] - ignored, key=str)
-        if self.surely_listed[account] - ignored:
-            return endings
-        record = self.records[account]
-        kept = replace(record, left=min(record.left, AFTER_RESTORE)) if record.secret else record
-        return [kept, *endings]
+
+@dataclass(frozen=True)
+class Restore:
+    """The options of one `cluster restore`."""
+
+    backup: Backup
+    with_moved: bool = False
+    revives: bool = False
+    """All lists after the backup are left out."""
+    before_life: float = math.inf
+    """The lists of this life and of later ones are left out, as the command has advised."""
 
 
 @dataclass
@@ -74,6 +90,9 @@ class Book:
 
     possible: dict[str, list[Record]]
     backups: list[Backup] = field(default_factory=list)
+    lists: list[Lists] = field(default_factory=list)
+    restores: list[Restore] = field(default_factory=list)
+    """The restores that were loaded. The first of them began life 1."""
     unlisted: dict[str, set[Record]] = field(default_factory=_sets)
     """The endings since the last lists."""
     restarted: dict[str, set[int]] = field(default_factory=_sets)
@@ -94,9 +113,26 @@ class Book:
                     endings.add(DELETED)
 
     def store_lists(self) -> None:
-        for backup, (account, endings) in itertools.product(self.backups, self.unlisted.items()):
-            backup.listed[account] |= endings
-            backup.surely_listed[account] |= endings & {self.record(account)}
+        sure = {name: endings & {self.record(name)} for name, endings in self.unlisted.items()}
+        self.lists.append(Lists(len(self.restores), self.unlisted, sure))
+        self.unlisted, self.restarted = _sets(), _sets()
+
+    def load(self, restore: Restore) -> None:
+        """The records follow from the options and from what users did, not from other restores."""
+        backup, ignored = restore.backup, {MOVED} if restore.with_moved else set()
+        again = (life for life, each in enumerate(self.restores, 1) if each.backup is backup)
+        lives = {life for life in (backup.life, *again) if life < restore.before_life}
+        later = [] if restore.revives else self.lists[backup.lists_before :]
+        applied = [each for each in later if each.life in lives]
+        for account, record in backup.records.items():
+            listed = {end for each in applied for end in each.listed.get(account, ())}
+            sure = {end for each in applied for end in each.surely_listed.get(account, ())}
+            kept = (
+                replace(record, left=min(record.left, AFTER_RESTORE)) if record.secret else record
+            )
+            endings = sorted(listed - ignored, key=str)
+            self.possible[account] = endings if sure - ignored else [kept, *endings]
+        self.restores.append(restore)
         self.unlisted, self.restarted = _sets(), _sets()
 
 
@@ -170,30 +206,33 @@ class Judge:
         book = self.books[vault]
         book.store_lists()
         records = {account: book.record(account) for account in book.possible}
-        book.backups.append(Backup(next(self._numbers), records))
+        book.backups.append(
+            Backup(next(self._numbers), len(book.restores), records, len(book.lists))
+        )
         return book.backups[-1].number
 
-    def restore(self, vaults: tuple[int, ...], *, older: bool = False) -> dict[int, int]:
-        """Returns the number of the backup that the operator must use for each vault.
+    def choose(self, vaults: tuple[int, ...], *, older: bool = False) -> dict[int, Restore]:
+        """The restore that the manuals prescribe for each lost vault.
 
         A move is no deletion if both vaults are lost. The old one then needs a backup from before
         that of the new one.
         """
-        chosen: dict[int, int] = {}
+        chosen: dict[int, Restore] = {}
         for vault in reversed(vaults):
-            book = self.books[vault]
+            backups = self.books[vault].backups
             if chosen:
-                book.backups = [each for each in book.backups if each.number < chosen[1]]
+                backups = [each for each in backups if each.number < chosen[1].backup.number]
             elif older:
-                book.backups = book.backups[:-1] or book.backups
-            backup, ignored = book.backups[-1], {MOVED} if chosen else set()
-            book.possible = {name: backup.restored(name, ignored) for name in book.possible}
-            book.unlisted, book.restarted = _sets(), _sets()
-            for name, records in book.possible.items():
-                if MOVED in records:  # the new life does not know why the record is empty
-                    book.unlisted[name].add(DELETED)
-            chosen[vault] = backup.number
+                backups = backups[:-1] or backups
+            chosen[vault] = Restore(backups[-1], with_moved=bool(chosen))
         return chosen
+
+    def restore(self, vault: int, restore: Restore, *, final: bool = True) -> None:
+        """The nodes load a restore. If it is final, nobody goes back to a later backup."""
+        book = self.books[vault]
+        book.load(restore)
+        if final:
+            book.backups = [each for each in book.backups if each.number <= restore.backup.number]
 
     def see(self, vault: int, account: str, state: str, left: int | None, *, used: bool) -> None:
         """Judge a status. `used` tells whether its era shows that the account ever had a key."""

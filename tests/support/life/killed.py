@@ -19,6 +19,7 @@ syncs, fsync = itertools.count(1), os.fsync
 
 def syncing(descriptor):
     if next(syncs) == LAST:
+        os.write(2, f"killed at sync {LAST}\n".encode())
         os.killpg(GROUP, signal.SIGKILL)
     fsync(descriptor)
 

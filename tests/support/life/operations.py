@@ -3,30 +3,42 @@
 from __future__ import annotations
 
 import asyncio
+import datetime as dt
 import json
 import os
+import re
 import shutil
 import signal
+import sys
 import time
 import tomllib
+from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from pathlib import Path
 
 import aiohttp
 
 from chaos import witness
 from chaos.process import replacement, restore
-from chaos.process.cluster import ProcessCluster, ProcessNode, answers, run
+from chaos.process.cluster import ClusterError, ProcessCluster, ProcessNode, answers, run
 from chaos.verdict import SIGNS
 from cluster.levels import HIGHEST_LEVEL
 from cluster.membership.cluster_file import at_level, load, save
 from cluster.storage.layout import data_files
 from cluster.storage.scan import has_unsharded_ledger
+from cluster.vault_backup.document import time_of
 from quorumvault.admin.client import AdminClient
 from quorumvault.cli.exits import Exit
 from tests.support.forked_nodes import ForkedProcess
-from tests.support.life.judge import AFTER_RESTORE, LIMIT, BrokenRuleError, attempts_after_restores
+from tests.support.life.judge import (
+    AFTER_RESTORE,
+    LIMIT,
+    BrokenRuleError,
+    Restore,
+    attempts_after_restores,
+)
 from tests.support.life.plan import SEATS, Step
 from tests.support.system.released_vault import PROGRAM, released_vault
 
@@ -34,6 +46,8 @@ PATIENCE_S = 240.0
 """Longer than a node shows the alarm of a past event."""
 LOOK_S = 0.5
 KILLED = "tests.support.life.killed"
+ADVICE = re.compile(r"restore (?P<epoch>\d+) left moved keys .* --ended-until (?P<time>\S+),")
+KILL_NOTICE = b"killed at sync"
 ROTATION = ("--next", "--switch", "--finish")
 
 Users = Callable[[], Awaitable[None]]
@@ -48,8 +62,10 @@ class Operator:
         self.storage.mkdir()
         self.app_connection = shutil.copy(cluster.connection_file, cluster.root / "app.json")
         """Installed apps keep the connection file of the beginning."""
-        self.kills = 0
-        """The kills that happened. A command with fewer syncs than were drawn is not killed."""
+        self.kills: Counter[str] = Counter()
+        """How often a `command` or a `start` was killed at the drawn sync."""
+        self._epochs = [0]
+        """The epoch of each life that was loaded."""
         self._rotations = 0
         self._has_backup = False
         """Whether the storage has a backup of the present life."""
@@ -82,7 +98,8 @@ class Operator:
             if process.returncode != -signal.SIGKILL:
                 assert process.returncode in accept, f"{what}: {(output + errors).decode()}"
                 return output.decode()
-            self.kills += 1
+            assert KILL_NOTICE in errors, f"{what}: something else killed it"
+            self.kills["command"] += 1
             accept, what = accept + accept_again, f"after a kill, {what}"
         return await run([*PROGRAM, *arguments], dict(environment), what, accept)
 
@@ -94,16 +111,20 @@ class Operator:
             await self.cluster.spawn(number)
 
     async def _start_and_kill(self, node: ProcessNode, killed_at: int) -> None:
-        """A start with fewer syncs is killed when the node listens."""
+        """A node that listens before the drawn sync is killed too, but its start was complete."""
         with node.log.open("ab") as log:
+            logged = log.tell()
             arguments = [killed_at, *node.argv[len(PROGRAM) :]]
             node.process = ForkedProcess(arguments, node.environment, log, log, KILLED)
         async with asyncio.timeout(PATIENCE_S), aiohttp.ClientSession() as session:
             while node.running and not await answers(session, f"http://{node.entry.ops}/livez"):  # noqa: ASYNC110
                 await asyncio.sleep(LOOK_S / 5)
+        starting = not node.running
         await node.end()
         assert node.process.returncode == -signal.SIGKILL, self.cluster._why_it_ended(node)
-        self.kills += 1
+        if starting:
+            assert KILL_NOTICE in node.log.read_bytes()[logged:], f"something else killed {node.id}"
+            self.kills["start"] += 1
         while node.pids:  # noqa: ASYNC110 - its workers are not our children
             await asyncio.sleep(LOOK_S / 5)
 
@@ -145,8 +166,8 @@ class Operator:
         )
         self._has_backup |= "--ended-only" not in options
 
-    def newest_backup(self) -> str:
-        return max(path.parent.name for path in self.storage.glob("*/backups/*/backup.json"))
+    def backups(self) -> list[str]:
+        return sorted(path.parent.name for path in self.storage.glob("*/backups/*/backup.json"))
 
     async def back_up(self, step: Step) -> None:
         await self.kill([step.away])
@@ -166,23 +187,49 @@ class Operator:
             await self.store("--node", number)
         await restore.destroy(self.cluster, *self.cluster.nodes)
 
-    async def prepare_restore(self, step: Step, backup: str, *, with_moved: bool) -> None:
-        options = ["--backup", backup] * (backup != self.newest_backup())
-        options += ["--again"] * (not self._has_backup) + ["--with-moved"] * with_moved
+    async def destroy(self, seats: Iterable[int]) -> None:
+        await restore.destroy(self.cluster, *self._ids(seats))
+
+    async def prepare_restore(self, step: Step, wanted: Restore, backups: list[str]) -> Restore:
+        """Follows the advice of a refusal, and returns the options that were used in the end."""
+        named = wanted.with_moved or backups[-1] != self.backups()[-1]
+        options = [word for each in backups for word in ("--backup", each)] * named
+        options += ["--again"] * (not self._has_backup) + ["--with-moved"] * wanted.with_moved
+        if wanted.revives:
+            just_after = dt.datetime.fromtimestamp(time_of(backups[-1]) + 0.001, dt.UTC)
+            options += ["--ended-until", just_after.isoformat()]
         words = "cluster", "restore", self.directory, "--from", self.storage, *options
+        if advice := await self._advice(words):
+            assert wanted.with_moved, advice.string
+            words += "--ended-until", advice["time"]
+            wanted = replace(wanted, before_life=self._epochs.index(int(advice["epoch"])))
         await self.command(*words, killed_at=step.killed_at)
         self.cluster.cluster_file = load(self.directory / "cluster.json")
-        self._has_backup = False
         self._set_workers(step)
+        return wanted
+
+    async def _advice(self, words: Iterable[object]) -> re.Match[str] | None:
+        """The cutoff that a dry run asks for, and the restore whose lists it leaves out."""
+        try:
+            await self.command(*words, "--dry-run")
+        except ClusterError as error:
+            if advice := ADVICE.search(str(error)):
+                sys.stdout.write(f"{error}\n")
+                return advice
+            raise
+        return None
 
     async def load_founders(self, step: Step, seats: Iterable[int | None]) -> None:
+        if (epoch := self.cluster.cluster_file.epoch) not in self._epochs:
+            self._epochs.append(epoch)
+            self._has_backup = False
         async with asyncio.TaskGroup() as founders:
             for seat in filter(None, seats):
                 killed_at = step.killed_at if seat == step.seat else None
                 founders.create_task(self._load_founder(self.node(seat), killed_at))
 
     async def _load_founder(self, node: ProcessNode, killed_at: int | None) -> None:
-        await restore.provision(self.cluster, [node.id])
+        await restore.provision(self.cluster, [node.id], "--from", str(self.storage))
         words = "node", "restore", "--config", node.config, "--from", self.storage
         await self.command(*words, node=node, killed_at=killed_at)
         await self.start([node.entry.seat], killed_at)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 import random
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 SEATS = (1, 2, 3, 4, 5)
 ACCOUNTS = 6
@@ -21,6 +21,17 @@ DEEDS = {"login": 5, "guess": 3, "register": 3, "lock": 1, "delete": 1}
 WITH_A_NODE_AWAY = {"backup", "restore", "replace", "workers", "rotate", "crash"}
 WITH_NEW_WORKERS = {"restore", "replace", "workers"}
 LAST_SYNC = 12
+FEWEST_SYNCS = {
+    "backup": {"command": LAST_SYNC},
+    "succeed": {"command": LAST_SYNC},
+    "restore": {"command": 10, "start": 4},
+    "replace": {"command": 1, "start": 4},
+    "rotate": {"command": 1},
+    **{kind: {"start": 4} for kind in ("workers", "finalize", "crash", "power-cut")},
+}
+"""For each kind of step, how often one of its commands or starts syncs at least."""
+OTHER_OPTIONS = ("older", "moved", "moved", "revives")
+"""The option in which the first try of a restore differs from the one that stays."""
 
 
 @dataclass(frozen=True)
@@ -30,6 +41,18 @@ class Deed:
 
     def __str__(self) -> str:
         return f"{self.kind} {self.account}"
+
+
+@dataclass(frozen=True)
+class FirstTry:
+    """A restore that the operator regrets, and repeats with one option changed."""
+
+    differs: str
+    reach: str
+    """How far it gets: it is `prepared`, its vault has `served`, or is also `backed-up`."""
+
+    def __str__(self) -> str:
+        return f"{self.reach}, differs in {self.differs}"
 
 
 @dataclass(frozen=True)
@@ -49,6 +72,9 @@ class Step:
     """What is stored just before a loss: `nothing`, `lists`, or the backups of two `survivors`."""
     older: bool = False
     """The restore uses the backup before the newest."""
+    revives: bool = False
+    """The restore leaves out all lists that came after its backup."""
+    first_try: FirstTry | None = None
     before: tuple[Deed, ...] = ()
     during: tuple[Deed, ...] = ()
 
@@ -60,6 +86,17 @@ class Step:
         stays = self.kind in {"backup", "rotate", "restore", "succeed"}
         return {self.away, None if stays else self.seat} - {None}
 
+    @property
+    def founders(self) -> list[int]:
+        """The seats that a restore loads before the vault serves."""
+        return [seat for seat in SEATS if seat != self.away]
+
+    @property
+    def sure_kills(self) -> set[str]:
+        """What must be killed in the step, because it syncs at least as often as was drawn."""
+        syncs = FEWEST_SYNCS[self.kind].items()
+        return {what for what, count in syncs if self.killed_at and self.killed_at <= count}
+
     def __str__(self) -> str:
         details = {
             "vault": "+".join(map(str, self.vaults)),
@@ -69,6 +106,8 @@ class Step:
             "killed at sync": self.killed_at,
             "saved": self.saved,
             "older backup": self.older,
+            "revives": self.revives,
+            "first try": self.first_try,
             "before": ", ".join(map(str, self.before)),
             "during": ", ".join(map(str, self.during)),
         }
@@ -88,7 +127,16 @@ class Plan:
 def draw(seed: int, length: int) -> Plan:
     """A shorter plan is the beginning of a longer one with the same seed."""
     start = STARTS[seed % len(STARTS)]
-    return Plan(start, tuple(itertools.islice(_steps(random.Random(seed), start), length)))
+    steps, rng = _steps(random.Random(seed), start), random.Random(f"{seed}/restores")
+    return Plan(start, tuple(_with_options(rng, each) for each in itertools.islice(steps, length)))
+
+
+def _with_options(rng: random.Random, step: Step) -> Step:
+    if step.kind != "restore":
+        return step
+    reach = rng.choice([None, "prepared", "served", "served", "backed-up"])
+    first_try = FirstTry(rng.choice(OTHER_OPTIONS), reach) if reach else None
+    return replace(step, revives=rng.random() < 0.25, first_try=first_try)
 
 
 def _steps(rng: random.Random, start: str) -> Iterator[Step]:
