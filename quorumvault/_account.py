@@ -133,7 +133,7 @@ class Account:
             for each in self._sessions():
                 for attempt in each.state.attempts:
                     _open_attempts.put(each.registration_id, attempt)
-                each.forget_attempts()
+                each.update(attempt=None, earlier_attempts=())
             self._save_in_memory()
 
     def _save_in_memory(self) -> None:

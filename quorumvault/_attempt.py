@@ -67,8 +67,9 @@ def was_made_with(attempt: OpenAttempt, password: bytes) -> bool:
 
 
 def saved_for(session: Session, password: bytes) -> OpenAttempt | None:
-    """The saved attempt that was made with this password."""
-    return next((each for each in session.state.attempts if was_made_with(each, password)), None)
+    """The saved attempt of this password that can be sent again, which a signed one cannot."""
+    unsigned = (each for each in session.state.attempts if each.opened is None)
+    return next((each for each in unsigned if was_made_with(each, password)), None)
 
 
 def begin(session: Session, password: bytes) -> Flow[None]:
@@ -126,7 +127,7 @@ def finish_signed(
     """Send the proof that an earlier call has saved; returns the key if its password is given.
 
     Without the password the answer cannot be opened, so one node could pretend that it has reset
-    the count. A second data center must then accept the proof too, before the attempt is dropped.
+    the count. A second data center must then accept the proof too.
     """
     released = yield from _send_proof(session, opened)
     if password is None:
@@ -153,7 +154,7 @@ def _guess(
         prefer = set(session.order) - _endpoints_in(session, unconfirmed.seats)
     avoid: set[int] = set()
     answers: list[Attempted] = []
-    for nearest in ready(session)[:1]:
+    for nearest in sorted(ready(session), key=lambda each: each not in prefer)[:1]:
         yield from era_check.ask_ahead(nearest)
     for verify in (unconfirmed is not None, True):
         body = AttemptBody(attempt.ke1, verify=verify)

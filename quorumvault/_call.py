@@ -25,6 +25,10 @@ def run_call(session: Session, flow: Flow[T]) -> Flow[T]:
         if not isinstance(error, StateFileError):
             yield from _save_outcome(session)
         raise
+    except Exception:  # from the app's token function, which must not be called again
+        session.restore_claimed = False
+        yield from _save_outcome(session)
+        raise
     yield from _save_outcome(session)
     return result
 

@@ -200,6 +200,7 @@ def ask(
 
     """
     refusals: list[Checked[Refusal]] = []
+    session.refused_by = 0
     for wait in _waits():
         for endpoint in sorted(ready(session, avoid), key=lambda i: i not in prefer):
             receipt = session.state.receipt

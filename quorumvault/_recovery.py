@@ -66,6 +66,7 @@ _EARLIER_MAY_BE_RIGHT: Final = (
     "An earlier guess of this device is unfinished. If its password was the right one, type that"
     " again before the grace period ends"
 )
+_REFUSED_FOR_GOOD: Final = (Exhausted, Locked, NotRegistered, Superseded, Conflict)
 
 _used_up: Final[deque[tuple[bytes | None, float]]] = deque(maxlen=64)
 """Registrations whose last guess was a wrong one of this process, and until when not to wait."""
@@ -95,16 +96,20 @@ def recover(session: Session, guess: Guess) -> Flow[bytes]:
 
 
 def _log_in(session: Session, guess: Guess, device: object) -> Flow[bytes]:
-    record = None if session.durable else (yield from _take_open_attempts(session, guess))
-    if record is None:
+    record = None
+    if session.durable:
         yield from _record.check_state(session)
-    form = guess.password
-    if guess.other_form is not None and _attempt.saved_for(session, guess.other_form):
-        form = guess.other_form  # an earlier call has found the first form wrong
-    if (signed := session.state.attempt) is not None and signed.opened is not None:
-        key, record = (yield from _send_saved_proof(session, signed, signed.opened, form)), None
-        if key is not None:
-            return key
+    else:
+        record = yield from _record.status(session)  # also shows that the token is valid
+        _take_open_attempts(session, guess, record.registration_id)
+    form, other, attempts = guess.password, guess.other_form, session.state.attempts
+    if other is not None and any(_attempt.was_made_with(each, other) for each in attempts):
+        form = other  # an earlier call has found the first form wrong
+    for each in attempts:
+        if each.opened is not None:
+            key, record = (yield from _send_saved_proof(session, each, each.opened, form)), None
+            if key is not None:
+                return key
     if (saved := _attempt.saved_for(session, form)) is not None:
         session.charged = saved.charged
         if saved.disputed:  # the nearest node or its witness has lied, and would end every call
@@ -116,32 +121,27 @@ def _log_in(session: Session, guess: Guess, device: object) -> Flow[bytes]:
     yield from _attempt.begin(session, form)
     try:
         return (yield from _try_forms(session, guess, form))
-    except VaultError as error:
-        _keep_or_drop_attempt(session, error)
+    except Exception as error:  # the app's token function may raise any
+        _keep_or_drop_attempts(session, error)
         raise
 
 
-def _take_open_attempts(session: Session, guess: Guess) -> Flow[_record.RecordStatus | None]:
-    """Put the attempts that this process keeps into the state; returns the record if it was read.
+def _take_open_attempts(session: Session, guess: Guess, registration_id: bytes | None) -> None:
+    """Put the attempts that this process keeps for the account into the state.
 
     Calls that ran at the same time may have left several attempts of one password. This call needs
     only one of them, and leaves the rest to other calls.
     """
-    record = None
-    attempts = _open_attempts.take(session.registration_id)
-    if not attempts:
-        record = yield from _record.status(session)  # also shows that the token is valid
-        session.registration_id = record.registration_id
-        attempts = _open_attempts.take(record.registration_id)
+    attempts = _open_attempts.take(session.registration_id) + _open_attempts.take(registration_id)
+    session.registration_id = registration_id
+    attempts.sort(key=lambda each: each.opened is not None)  # a signed one is the best to take
     forms = [form for form in (guess.password, guess.other_form) if form]
-    attempts.sort(key=lambda each: each.opened is not None)  # a signed one becomes the current one
     same = [each for each in attempts if any(_attempt.was_made_with(each, one) for one in forms)]
     for each in attempts:
         if each in same[:-1]:
-            _open_attempts.put(session.registration_id, each)
+            _open_attempts.put(registration_id, each)
         else:
             session.state = session.state.turned_to(each)
-    return record
 
 
 def _refuse_last_guesses(record: _record.RecordStatus) -> None:
@@ -159,41 +159,49 @@ def _send_saved_proof(
     """Send a proof that an earlier call has signed, whatever password was typed now.
 
     That proof gives all guesses back, so it must reach the vault before the grace period ends.
-    Returns the key if the password is the same. If it returns None, that attempt is over.
+    Returns the key if the password is the same. With another password, the attempt stays in the
+    state: the vault may only have repeated its answer, and other devices may have guessed since.
     """
     is_same = _attempt.was_made_with(signed, password)
-    if is_same:
-        session.charged = "yes"
+    session.charged = "yes" if is_same else "no"
     try:
         key = yield from _attempt.finish_signed(
             session, signed, proof, password if is_same else None
         )
-    except VaultError as error:
-        if not _is_final(error):
-            raise
-        key = None
-    if key is None:
-        session.update(attempt=None)
-        session.charged = "no"
-    return key
+    except _REFUSED_FOR_GOOD:
+        is_over = _is_confirmed(session)
+    else:
+        if key is not None:
+            return key
+        is_over = is_same  # its KE2 no longer opens
+    if is_over:
+        session.state = session.state.without(signed)
+    session.charged = "no"
+    return None
 
 
-def _is_final(error: VaultError) -> bool:
-    """Whether repeating the attempt cannot help after this error."""
+def _is_confirmed(session: Session) -> bool:
+    """Whether two data centers gave the last refusal. One node's word must not cost an attempt."""
+    return session.refused_by >= min(2, len(session.endpoints))
+
+
+def _keep_or_drop_attempts(session: Session, error: Exception) -> None:
+    """After an error, keep in the state only the attempts that may still return the key."""
+    attempt, is_over = session.state.attempt, False
+    charged = combined(error.charged if isinstance(error, VaultError) else "no", session.charged)
     if isinstance(error, WrongPassword):
         # A faulty node may have spoiled the last guess, and a further data center could show that.
-        return error.verified or error.remaining > 0
-    return isinstance(error, Exhausted | Locked | NotRegistered | Superseded | Conflict)
-
-
-def _keep_or_drop_attempt(session: Session, error: VaultError) -> None:
-    """After an error, keep the current attempt in the state only if repeating it can help."""
-    if isinstance(error, WrongPassword) and not error.remaining:
-        _used_up.append((session.registration_id, session.now + USED_UP_S))
-    attempt, charged = session.state.attempt, combined(error.charged, session.charged)
-    if isinstance(error, Locked | NotRegistered):
+        is_over = error.verified or error.remaining > 0
+        if error.remaining:  # a proof that was sent before this guess is no longer needed
+            earlier = session.state.earlier_attempts
+            session.update(earlier_attempts=tuple(each for each in earlier if not each.opened))
+        else:
+            _used_up.append((session.registration_id, session.now + USED_UP_S))
+    elif isinstance(error, _REFUSED_FOR_GOOD):
+        is_over = _is_confirmed(session)
+    if is_over and isinstance(error, Locked | NotRegistered):
         session.forget_attempts()
-    elif attempt is None or _is_final(error) or charged == "no":
+    elif attempt is None or is_over or charged == "no":
         session.update(attempt=None)
     elif charged == "yes":
         session.update(attempt=replace(attempt, charged=charged))
@@ -205,6 +213,7 @@ def _explain(session: Session, error: VaultError) -> None:
     if isinstance(error, Unavailable | DeviceError):
         extend(error, _cost(session))
     elif (was_last or isinstance(error, Exhausted)) and session.state.earlier_attempts:
+        error.earlier_guess = True
         extend(error, _EARLIER_MAY_BE_RIGHT)
 
 

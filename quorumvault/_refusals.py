@@ -64,8 +64,8 @@ _NEXT_STEPS: Final[dict[type[VaultError], str]] = {
     Conflict: "look at the record's status and start the call again",
     Superseded: "type the password again",
     Exhausted: (
-        "if another device has just sent the right password, try again when it is done; otherwise"
-        " the key is gone for ever"
+        "if another device has just sent the right password, try again when it is done; unless a"
+        " counted guess turns out to be right, the key is gone for ever"
     ),
     Locked: "the old key is gone for ever; register a new one",
     Tampered: "do not rely on this vault until its operator explains it",

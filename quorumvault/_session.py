@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 import msgspec
 
+from quorumvault import _open_attempts
 from quorumvault._effects import Answer, Flow, NoAnswer, Reply, Request, Save
 from quorumvault._refusals import ABOUT_THE_TOKEN, REASON_ORDER, REASONS, error_of, excerpt
 from quorumvault._wire import decode_answer, decode_problem
@@ -175,6 +176,8 @@ class Session:
     def forget_attempts(self) -> None:
         """Drop all attempts, none of which is needed any more: each allows offline guesses."""
         self.update(attempt=None, earlier_attempts=())
+        if not self.durable:
+            _open_attempts.take(self.registration_id)
 
     def save(self, otherwise: str, **changes: object) -> Flow[None]:
         """Change the state and write it, before a step that needs it on disk.

@@ -28,7 +28,7 @@ from quorumvault_engines.api import Binary, Bytes32, Ke1, Ke2, Receipt, decode, 
 from quorumvault_engines.durable_file import remove_file, replace_file
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
     from pathlib import Path
 
 FORMAT: Final = 1
@@ -141,8 +141,14 @@ class State(Struct, frozen=True, forbid_unknown_fields=True):
 
     def turned_to(self, attempt: OpenAttempt) -> State:
         """This state with a new or a saved attempt as the current one. The others are kept."""
-        others = tuple(each for each in self.attempts if each.ke1 != attempt.ke1)
+        others = self.without(attempt).attempts
         return replace(self, attempt=attempt, earlier_attempts=others[-MAX_EARLIER_ATTEMPTS:])
+
+    def without(self, attempt: OpenAttempt) -> State:
+        """This state without one of its attempts."""
+        earlier = tuple(each for each in self.earlier_attempts if each.ke1 != attempt.ke1)
+        is_current = self.attempt is not None and self.attempt.ke1 == attempt.ke1
+        return replace(self, attempt=None if is_current else self.attempt, earlier_attempts=earlier)
 
     @property
     def cluster_id(self) -> UUID | None:
@@ -238,6 +244,7 @@ class StateFile:
 
     Attributes:
         durable: the state outlives the process.
+        is_busy: whether an operation that an earlier call has given up on is still running.
 
     """
 
@@ -245,6 +252,7 @@ class StateFile:
         self.path = path
         self.name = "the state in memory" if path is None else f"the state file {path}"
         self.durable = path is not None
+        self.is_busy: Callable[[], bool] = lambda: False
         self._memory = State()
 
     @contextlib.contextmanager
@@ -263,7 +271,7 @@ class StateFile:
             self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             held = take_lock(lock)
         except BlockingIOError as error:
-            raise self._in_use() from error
+            raise self.in_use() from error
         except OSError as error:
             raise StateFileError(
                 f"cannot lock {self.name}: {error.strerror}; choose another path",
@@ -274,7 +282,8 @@ class StateFile:
         finally:
             release_lock(held)
 
-    def _in_use(self) -> StateFileError:
+    def in_use(self) -> StateFileError:
+        """The error for a lock that another call has."""
         return StateFileError(
             f"{self.name} is in use by another call; wait until it is over", reason="in-use"
         )

@@ -44,7 +44,7 @@ class Storage:
         """Wait for the lock. If none can be made, a call that is `read_only` works on a copy."""
         while True:
             try:
-                return await self._run(lambda: self._held.enter_context(self._file.locked()))
+                return await self._run(self._take_lock)
             except StateFileError as error:
                 in_use = error.reason == "in-use"
                 if in_use and time.monotonic() + LOCK_POLL_S < self._deadline:
@@ -54,6 +54,12 @@ class Storage:
                     raise
             state, self._file = await self.load(), StateFile(None)
             self._file.save(state)
+
+    def _take_lock(self) -> None:
+        # A store's own lock may be one that the same connection can take twice.
+        if self._file.is_busy():
+            raise self._file.in_use()
+        self._held.enter_context(self._file.locked())
 
     async def load(self) -> State:
         """See `StateFile.load`."""
@@ -75,7 +81,8 @@ class Storage:
         """Release the lock. Even a cancelled caller waits, so that its next call finds it free."""
         if self._last is None:
             return
-        released = asyncio.wrap_future(self._start(self._held.close))
+        releasing = self._start(self._held.close)
+        released = asyncio.wrap_future(releasing)
         until = time.monotonic() + (0.0 if self._hangs else LEAST_TIME_S)
         cancelled: asyncio.CancelledError | None = None
         while not released.done() and time.monotonic() < until:
@@ -83,7 +90,8 @@ class Storage:
                 await asyncio.wait([released], timeout=until - time.monotonic())
             except asyncio.CancelledError as error:
                 cancelled = error
-        released.cancel()  # this ends only the wait
+        if released.cancel():  # this ends only the wait
+            self._file.is_busy = releasing.running
         if cancelled is not None:
             raise cancelled
 

@@ -40,11 +40,14 @@ class VaultError(PicklableError):
         charged: whether this call counted a guess: "yes", "no" or "unknown".
         request_id: the id under which the nodes logged the call's requests, or None.
         node: the node that refused, or else the last node to answer; None if no node answered.
+        earlier_guess: no guess remains, but this device has an unfinished one. Its password still
+            returns the key during the grace period, if it was the right one.
 
     """
 
     request_id: str | None = None
     node: int | None = None
+    earlier_guess: bool = False
 
     def __init__(self, message: str, *, charged: Charged = "no") -> None:
         super().__init__(message)

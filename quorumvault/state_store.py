@@ -67,7 +67,7 @@ class _StoredState(StateFile):
     @contextlib.contextmanager
     def locked(self) -> Iterator[None]:
         if not self._call("lock", self._store.acquire):
-            raise self._in_use()
+            raise self.in_use()
         try:
             yield
         finally:

@@ -37,10 +37,15 @@ def exit_code(error: errors.VaultError) -> Exit:
     return exits.exit_code(error, {**_CODES, ConnectionFileError: Exit.USAGE})
 
 
+def kind_of(error: Exception) -> str:
+    """The error's name in JSON. Scripts know the state of another account as `Tampered`."""
+    return (errors.Tampered if isinstance(error, errors.OtherAccount) else type(error)).__name__
+
+
 def facts(error: errors.VaultError) -> dict[str, object]:
     """The error as JSON."""
     found: dict[str, object] = {
-        "error": type(error).__name__,
+        "error": kind_of(error),
         "message": str(error),
         "charged": error.charged,
         "request_id": error.request_id,

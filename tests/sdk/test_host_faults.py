@@ -317,3 +317,57 @@ def test_without_a_state_file_the_process_keeps_the_attempts_until_they_are_remo
             phone.recover("rigth")
         with pytest.raises(errors.Exhausted) if force else contextlib.nullcontext():
             assert phone.recover("right") == KEY
+
+
+def test_without_a_state_file_attempts_follow_the_registration(served, monkeypatch):
+    def lose_answers(call, answer):
+        reply = answer()
+        return None if call.step == "attempt" else reply
+
+    skip_pauses(monkeypatch)
+    with open_vault(served) as phone:
+        served.vault.interfere = lose_answers
+        for password in ("rigth", "right"):
+            give_key(served.vault, 1)
+            with pytest.raises(errors.Unavailable):
+                phone.recover(password)
+        served.vault.interfere = None
+        with open_vault(served) as other:
+            assert other.recover("right") == KEY
+        served.vault.interfere = lose_answers
+        with pytest.raises(errors.Unavailable):
+            phone.recover("right")
+        served.vault.interfere = None
+        phone.delete()
+        phone.remove_state()
+
+
+async def test_no_call_uses_a_store_while_an_abandoned_write_is_running(served, monkeypatch):
+    class Reentrant(Device):
+        """Like a lock of a database, which one connection can take twice."""
+
+        def acquire(self):
+            self.performed.append("acquire")
+            return True
+
+        def save(self, _):
+            self.hangs.set()
+            self.go_on.wait()
+
+        def release(self):
+            pass
+
+    store = Reentrant()
+    give_key(served.vault, 10)
+    async with client(served, store) as phone:
+        running = asyncio.ensure_future(phone.recover("right"))
+        await asyncio.to_thread(store.hangs.wait)
+        with monkeypatch.context() as patch:
+            patch.setattr(_storage, "LEAST_TIME_S", 0)
+            running.cancel()
+            await asyncio.wait([running])
+        with pytest.raises(errors.StateFileError) as caught:
+            await phone.status(timeout_s=0.1)
+        assert (caught.value.reason, store.performed.count("acquire")) == ("in-use", 1)
+        store.go_on.set()
+        assert (await phone.status()).state == "active"

@@ -179,6 +179,7 @@ def test_after_a_kill_during_a_wrong_guess_the_right_password_still_works(vault,
         phone = Client(vault, tmp_path / f"{before}-{step}", kill_at=step, kill_before=before)
         with contextlib.suppress(Killed, errors.WrongPassword):
             phone.recover(b"wrong")
+        phone.kill_at = None
         assert phone.recover(b"right") == KEY
 
 

@@ -9,9 +9,11 @@ import pytest
 from chaos.conformance.vault import HonestVault
 from chaos.conformance.wire import ok, problem
 from quorumvault import _state, errors
+from quorumvault.cli.backup import errors as backup_errors
 from quorumvault_engines.api import decode
 from tests.support.sdk.client import Client, Killed
 from tests.support.sdk.effects import EffectError, Fault
+from tests.support.sdk.python_flows import PythonFlows
 
 KEY = b"k" * 32
 
@@ -94,6 +96,36 @@ def test_while_the_saved_proof_cannot_be_delivered_no_other_password_is_tried(va
     vault.interfere = None
     assert phone.recover() == KEY
     assert sent(vault, "attempt") == []
+
+
+@pytest.mark.parametrize("used_since", [2, 3])
+def test_a_proof_that_the_vault_only_repeats_outlasts_a_typo(vault, phone, used_since):
+    kill_at(phone, "proof", phone.recover)
+    use_guesses(vault, used_since)
+    with pytest.raises((errors.WrongPassword, errors.Exhausted), match="earlier guess"):
+        phone.recover(b"rigth")
+    assert phone.recover() == KEY
+    assert not phone.state.has_open_attempt
+
+
+@pytest.mark.parametrize("typed", [b"right", b"rigth"])
+@pytest.mark.parametrize("step", ["attempt", "proof"])
+@pytest.mark.parametrize(
+    "lie", [(423, "locked"), (423, "exhausted"), (404, "not-registered"), (409, "superseded")]
+)
+def test_a_refusal_that_no_second_node_confirms_costs_no_attempt(vault, phone, typed, step, lie):
+    def only_the_liar(call, answer):
+        if call.step not in {"attempt", "proof"}:
+            return answer()
+        return problem(*lie) if call.node == 1 else None
+
+    use_guesses(vault, 2)
+    kill_at(phone, step, phone.recover, arrives=step == "attempt")
+    vault.interfere = only_the_liar
+    with pytest.raises(errors.VaultError):
+        phone.recover(typed)
+    vault.interfere = None
+    assert phone.recover() == KEY
 
 
 def test_a_saved_proof_of_a_replaced_password_does_not_block_the_new_one(vault, phone):
@@ -194,6 +226,28 @@ def test_a_token_function_that_fails_late_still_warns_that_the_password_may_be_a
         phone.resume()
     phone.resume()
     assert not phone.status().unfinished_registration
+
+
+def test_an_attempt_that_was_not_sent_for_lack_of_a_token_is_not_kept(vault, phone):
+    trial = Client(vault, None)
+    trial.recover()
+    phone.fault = Fault(trial.performed.index("token"), "fail")
+    with pytest.raises(EffectError):
+        phone.recover()
+    assert not phone.state.has_open_attempt
+
+
+# ---------------------------------------------------------------- the command line
+
+
+def test_the_backup_command_does_not_call_a_key_lost_that_an_earlier_guess_may_return(vault):
+    phone = Client(vault, None)
+    use_guesses(vault, 2)
+    kill_at(phone, "attempt", phone.recover)
+    with pytest.raises(errors.Exhausted) as caught:
+        PythonFlows(phone).recover(b"rigth")
+    assert "repeat the command with that password" in backup_errors.message(caught.value)
+    assert backup_errors.facts(errors.OtherAccount("text"))["code"] == "vault-tampered"
 
 
 # ---------------------------------------------------------------- removing the state

@@ -248,11 +248,17 @@ impl State {
 
     /// Makes this attempt the current one, and keeps the others. It may be a new or a saved one.
     pub fn turn_to(&mut self, attempt: OpenAttempt) {
+        self.forget(&attempt);
         let earlier = &mut self.earlier_attempts;
         earlier.extend(self.attempt.take());
-        earlier.retain(|each| each.ke1 != attempt.ke1);
         earlier.drain(..earlier.len().saturating_sub(MAX_EARLIER_ATTEMPTS));
         self.attempt = Some(attempt);
+    }
+
+    /// Drops one attempt, whether it is the current one or an earlier one.
+    pub fn forget(&mut self, attempt: &OpenAttempt) {
+        self.attempt.take_if(|each| each.ke1 == attempt.ke1);
+        self.earlier_attempts.retain(|each| each.ke1 != attempt.ke1);
     }
 
     pub fn forget_attempts(&mut self) {

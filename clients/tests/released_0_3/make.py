@@ -20,6 +20,7 @@ from pathlib import Path
 from unittest import mock
 
 from clients.tests.core_library import invoke
+
 from clients.tests.support import ROOT
 from clients.tests.test_typescript_browser import Authenticator
 from quorumvault.file_encryption import encrypt_file

@@ -83,6 +83,12 @@ def exit_code(error: BackupError | VaultError) -> Exit:
 
 def message(error: BackupError | VaultError) -> str:
     """The error in one line, as the owner of a backup needs it."""
+    if isinstance(error, VaultError) and error.earlier_guess:
+        return (
+            "all guesses are used, but an earlier guess of this device was interrupted. If its"
+            " password was the right one, repeat the command with that password at once: the vault"
+            " destroys the key when its grace period ends"
+        )
     if isinstance(error, WrongPassword) and not error.remaining:
         return f"wrong password; {NO_GUESSES}"
     if isinstance(error, Exhausted):
@@ -102,7 +108,7 @@ def message(error: BackupError | VaultError) -> str:
 
 def facts(error: BackupError | VaultError) -> dict[str, object]:
     """The error as JSON."""
-    kind, text = type(error).__name__, one_line(with_advice(error))
+    kind, text = vault_errors.kind_of(error), one_line(with_advice(error))
     if isinstance(error, VaultError):
         return vault_errors.facts(error) | {"code": f"vault-{code_of(kind)}", "message": text}
     found: dict[str, object] = {"error": kind, "code": code_of(kind), "message": text}

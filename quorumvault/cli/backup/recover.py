@@ -213,8 +213,9 @@ def _recover_with_password(session: Session, password_file: str | None, *, yes: 
         say("Asking the vault …")
         try:
             session.backup.recover_with_password(password)
-        except WrongPassword as wrong:
-            if password_file is not None or not wrong.remaining:
+        except (WrongPassword, Exhausted) as wrong:
+            has_guesses = isinstance(wrong, WrongPassword) and wrong.remaining > 0
+            if password_file is not None or not (has_guesses or wrong.earlier_guess):
                 raise
             say(one_line(f"{wrong}."), style="yellow")
             shown = True
@@ -243,5 +244,5 @@ def _warn_of_digits_in(storage: Path | None, digits_file: str | None) -> None:
 
 
 def _can_repeat(session: Session) -> bool:
-    """Whether this device's last guess got no answer, so that the same password can repeat it."""
+    """Whether a guess of this device is unfinished, so that the same password can repeat it."""
     return StateFile(session.profile / VAULT_FILE).load().has_open_attempt

@@ -182,15 +182,15 @@ MISTAKES = [
     (
         "typo-after-last-attempt",
         "1 new KE1",
-        ("_recovery._keep_or_drop_attempt", "Locked |", "Locked | Exhausted |"),
+        ("_recovery._keep_or_drop_attempts", "Locked |", "Locked | Exhausted |"),
     ),
     (
         "typo-after-proof",
         "`exhausted`",
         (
             "_recovery._log_in",
-            "signed.opened is not None",
-            "signed.opened and _attempt.was_made_with(signed, form)",
+            "each.opened is not None",
+            "each.opened and _attempt.was_made_with(each, form)",
         ),
     ),
     (

@@ -32,12 +32,15 @@ pub(super) enum Finish {
     Overtaken,
 }
 
-/// The saved attempt that was made with this password, found without the vault.
+/// Whether the attempt was begun with this password, tested without the vault.
+pub(super) fn was_made_with(attempt: &OpenAttempt, password: &[u8]) -> bool {
+    opaque_client::login_has_password(&attempt.client_state, password) == Ok(true)
+}
+
+/// The saved attempt of this password that can be sent again, which a signed one cannot.
 pub(super) fn saved_for(state: &State, password: &[u8]) -> Option<OpenAttempt> {
-    let is_same = |attempt: &&OpenAttempt| {
-        opaque_client::login_has_password(&attempt.client_state, password) == Ok(true)
-    };
-    state.attempts().find(is_same).cloned()
+    let mut unsigned = state.attempts().filter(|each| each.opened.is_none());
+    unsigned.find(|each| was_made_with(each, password)).cloned()
 }
 
 /// Makes this password's attempt the current one: the saved attempt, or else a new one.
@@ -98,7 +101,7 @@ pub(super) async fn finish(session: &mut Session, password: &[u8]) -> Result<Fin
 /// Sends the proof that an earlier call has saved, and returns the key if this is its password.
 ///
 /// With another password the answer cannot be opened, so one node could pretend that it has reset
-/// the count. A second data center must then accept the proof too, before the attempt is dropped.
+/// the count. A second data center must then accept the proof too.
 pub(super) async fn finish_signed(
     session: &mut Session,
     attempt: &OpenAttempt,

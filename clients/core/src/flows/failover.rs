@@ -175,6 +175,7 @@ impl AnyNode {
     /// Asks one node after another, the nearest first, until one answers.
     pub async fn ask(&self, session: &mut Session, request: &Request) -> Result<Answer> {
         let (mut refusals, mut backoff) = (Refusals::default(), Backoff::new());
+        session.refused_by = 0;
         loop {
             for endpoint in self.round(session) {
                 for reply in session.send(request, &[endpoint], 1).await? {

@@ -17,7 +17,7 @@ use crate::error::{Charged, Error, ErrorKind, Result};
 use crate::host::Millis;
 use crate::password::Password;
 use crate::session::Session;
-use crate::state::Opened;
+use crate::state::{OpenAttempt, Opened};
 use crate::task::Recovered;
 use crate::transport::Request;
 use crate::wire::RecordAnswer;
@@ -47,7 +47,12 @@ async fn log_in(
     let second = password.second(session.nfd_guess()).map(|form| &form[..]);
     // An attempt of the second form shows that the first form is wrong.
     let form = second
-        .filter(|form| attempt::saved_for(&session.state, form).is_some())
+        .filter(|form| {
+            session
+                .state
+                .attempts()
+                .any(|each| attempt::was_made_with(each, form))
+        })
         .unwrap_or(&password.first);
     if let Some(recovered) = send_saved_proof(session, form).await? {
         return Ok(recovered);
@@ -64,39 +69,64 @@ async fn log_in(
     attempt::begin(session, form).await?;
     let other = second.filter(|other| *other != form);
     let result = try_forms(session, form, other, Some(form) == second).await;
-    result.inspect_err(|error| keep_or_drop_attempt(session, error))
+    result.inspect_err(|error| keep_or_drop_attempts(session, error))
 }
 
 /// Sends a proof that an earlier call has signed, whatever password was typed now.
 ///
 /// That proof gives all guesses back, so it must reach the vault before the grace period ends.
-/// Returns the key if the password is the same. If it returns none, that attempt is over.
+/// Returns the key if the password is the same. With another password, the attempt stays in the
+/// state: the vault may only have repeated its answer, and other devices may have guessed since.
 async fn send_saved_proof(session: &mut Session, password: &[u8]) -> Result<Option<Recovered>> {
-    let (Some(signed), Some(proof)) = (session.state.attempt.clone(), signed_proof(session)) else {
+    let with_proof = |each: &OpenAttempt| Some((each.clone(), each.opened.clone()?));
+    let Some((signed, proof)) = session.state.attempts().find_map(with_proof) else {
         return Ok(None);
     };
-    let is_same = attempt::saved_for(&session.state, password).as_ref() == Some(&signed);
-    if is_same {
-        session.charged = Charged::Yes;
-    }
-    match attempt::finish_signed(session, &signed, &proof, is_same.then_some(password)).await {
+    let is_same = attempt::was_made_with(&signed, password);
+    session.charged = if is_same { Charged::Yes } else { Charged::No };
+    let sent = attempt::finish_signed(session, &signed, &proof, is_same.then_some(password));
+    let is_over = match sent.await {
         Ok(Some(recovered)) => return Ok(Some(recovered)),
-        Err(error) if !is_final(&error) => return Err(error),
-        _ => {}
+        Ok(None) => is_same, // its KE2 no longer opens
+        Err(error) if is_refused_for_good(&error) => is_confirmed(session),
+        Err(error) => return Err(error),
+    };
+    if is_over {
+        session.state.forget(&signed);
     }
-    session.state.forget_attempts();
     session.charged = Charged::No;
     Ok(None)
 }
 
-/// After an error, keeps the current attempt in the state only if repeating it can help.
-fn keep_or_drop_attempt(session: &mut Session, error: &Error) {
+fn is_refused_for_good(error: &Error) -> bool {
+    use ErrorKind::{Exhausted, Locked, NotRegistered};
+    error.is_lost_race() || matches!(error.kind, Exhausted | Locked | NotRegistered)
+}
+
+/// Whether two data centers gave the last refusal. One node's word must not cost an attempt.
+fn is_confirmed(session: &Session) -> bool {
+    session.refused_by >= session.nodes.len().min(2)
+}
+
+/// After an error, keeps in the state only the attempts that may still return the key.
+fn keep_or_drop_attempts(session: &mut Session, error: &Error) {
+    let is_over = match error.kind {
+        ErrorKind::WrongPassword { remaining: 1.., .. } => {
+            // A proof that was sent before this guess is no longer needed.
+            let earlier = &mut session.state.earlier_attempts;
+            earlier.retain(|each| each.opened.is_none());
+            true
+        }
+        // A faulty node may have spoiled the last guess, and a further data center could show that.
+        ErrorKind::WrongPassword { verified, .. } => verified,
+        _ => is_refused_for_good(error) && is_confirmed(session),
+    };
     // Browsers repeat a request by themselves if its connection breaks. A refusal that counted no
     // guess may thus hide an earlier request that did.
     let was_never_sent = session.charged == Charged::No && !session.attempt_has_arrived;
-    if matches!(error.kind, ErrorKind::Locked | ErrorKind::NotRegistered) {
+    if is_over && matches!(error.kind, ErrorKind::Locked | ErrorKind::NotRegistered) {
         session.state.forget_attempts();
-    } else if is_final(error) || was_never_sent {
+    } else if is_over || was_never_sent {
         session.state.attempt = None;
     } else if let (Some(attempt), Charged::Yes) = (&mut session.state.attempt, session.charged) {
         attempt.charged = Charged::Yes;
@@ -125,21 +155,6 @@ fn explain(session: &Session, error: Error) -> Error {
             )
         }
         _ => error,
-    }
-}
-
-/// Whether repeating the attempt cannot help after this error.
-fn is_final(error: &Error) -> bool {
-    use ErrorKind::{Exhausted, Locked, NotRegistered, WrongPassword};
-    match error.kind {
-        // A faulty node may have spoiled the last guess, and a further data center could show that.
-        WrongPassword {
-            remaining,
-            verified,
-            ..
-        } => verified || remaining > 0,
-        Exhausted | Locked | NotRegistered => true,
-        _ => error.is_lost_race(),
     }
 }
 
