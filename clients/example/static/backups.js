@@ -138,6 +138,8 @@ export function explain(error) {
   }
   if (error instanceof sdk.UnavailableError) {
     const cost = error.charged === "no" ? "" : " The same password then costs no further guess.";
+    // The time also runs out if the app's own server or the worker hangs.
+    if (error.reason === "timeout") return `That took too long. Try again.${cost}`;
     return `Too few data centers answer. Try again when three are running.${cost}`;
   }
   if (error instanceof sdk.TokenError) return explain(error.cause);

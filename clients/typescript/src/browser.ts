@@ -4,7 +4,7 @@
  * @packageDocumentation
  */
 
-import { readBody } from "./fetch.js";
+import { download } from "./download.js";
 import { IndexedDbStorage } from "./indexed-db-storage.js";
 import { usePlatform } from "./platform.js";
 
@@ -12,14 +12,17 @@ export * from "./api.js";
 export * from "./passkey.js";
 export { IndexedDbStorage };
 
+/** Far more than the module has, even in a build for debugging. */
+const MAX_MODULE_BYTES = 64 << 20;
+
 // Bundlers find the two files by exactly these forms of `new URL` and `new Worker`.
 usePlatform({
   workerFile: "quorumvault-worker.js",
 
   async compile() {
-    const response = await download(new URL("./quorumvault.wasm", import.meta.url));
+    const file = await download(new URL("./quorumvault.wasm", import.meta.url), MAX_MODULE_BYTES);
     // compileStreaming would refuse a server that does not know the media type.
-    return WebAssembly.compile(await response.arrayBuffer());
+    return WebAssembly.compile(file);
   },
 
   startWorker(onReply, onError) {
@@ -34,19 +37,11 @@ usePlatform({
 
   async readText(location, relative, maxBytes) {
     const first = new Request(location).url;
-    const response = await download(relative === null ? first : new URL(relative, first));
-    const text = await readBody(response, maxBytes);
-    if (text === null) throw new RangeError(`it has more than ${maxBytes} bytes`);
-    return text;
+    const file = await download(relative === null ? first : new URL(relative, first), maxBytes);
+    return new TextDecoder().decode(file);
   },
 
   async defaultStorage(account) {
     return new IndexedDbStorage(account);
   },
 });
-
-async function download(url: string | URL): Promise<Response> {
-  const response = await fetch(url);
-  if (!response.ok) throw new Error(`${url} has the status ${response.status}`);
-  return response;
-}

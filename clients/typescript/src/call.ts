@@ -6,6 +6,7 @@ import { sendByFetch } from "./fetch.js";
 import {
   type Effect,
   type EffectResult,
+  isUnicode,
   type Send,
   type Step,
   type Task,
@@ -13,7 +14,9 @@ import {
   type VaultRole,
 } from "./messages.js";
 import { platform } from "./platform.js";
-import type { StateStorage, Unlock } from "./storage.js";
+import type { StateStorage } from "./storage.js";
+import { reasonOf, StorageSession } from "./storage-session.js";
+import { unlessAborted } from "./waiting.js";
 import type { Instance } from "./wasm.js";
 
 /** What the app provides for an account. */
@@ -27,8 +30,13 @@ export interface Account {
 const ERROR_AFTER: Partial<Record<Effect["type"], string>> = {
   load: "state",
   save: "state",
+  remove: "state",
+  stretch: "device",
   token: "token-failed",
 };
+
+/** How long an abort waits for the storage. After the last save, the caller needs the outcome. */
+const ABORT_WAIT_MS = 5_000;
 
 export async function runCall<Outcome>(
   task: Task,
@@ -36,39 +44,53 @@ export async function runCall<Outcome>(
   signal?: AbortSignal,
 ): Promise<Outcome> {
   signal?.throwIfAborted();
-  return new Call(await loadCore(), task, account).run(signal);
+  return new Call(await unlessAborted(loadCore(), signal), task, account).run(signal);
 }
 
 class Call {
   readonly #open = new Map<number, AbortController>();
   readonly #finished: { id: number; result: EffectResult }[] = [];
-  /** Loads and saves cannot be stopped, and the lock must outlast them. */
-  readonly #storing = new Set<Promise<void>>();
   readonly #causes = new Map<string, unknown>();
+  readonly #storage: StorageSession | null;
   #wake = () => {};
-  #unlock: Unlock | null = null;
+  #lastStorageEffect = -1;
+  #abortTimer: number | undefined;
+  #waitsForStorage = true;
   #background: Background | undefined;
 
   constructor(
     private readonly core: Instance,
     private readonly task: Task,
     private readonly account: Account | null,
-  ) {}
+  ) {
+    this.#storage = account && new StorageSession(account.storage, account.warn);
+  }
 
   async run<Outcome>(signal?: AbortSignal): Promise<Outcome> {
     const start = { op: "start", task: this.task };
     const { handle } = checked(this.core.invoke<{ handle: number }>(start)).ok;
-    const wake = () => this.#wake();
-    signal?.addEventListener("abort", wake);
+    const onAbort = () => this.#onAbort();
+    signal?.addEventListener("abort", onAbort);
     try {
       // The worker starts while the first requests are under way.
       if ("password" in this.task.operation) this.#background = new Background();
       return await this.#loop(handle, signal);
     } finally {
-      signal?.removeEventListener("abort", wake);
+      signal?.removeEventListener("abort", onAbort);
+      clearTimeout(this.#abortTimer);
       this.core.invoke({ op: "close", handle });
-      await this.#end();
+      for (const stop of this.#open.values()) stop.abort();
+      this.#background?.close();
+      await this.#storage?.close();
     }
+  }
+
+  #onAbort(): void {
+    this.#abortTimer = setTimeout(() => {
+      this.#waitsForStorage = false;
+      this.#wake();
+    }, ABORT_WAIT_MS);
+    this.#wake();
   }
 
   async #loop<Outcome>(handle: number, signal?: AbortSignal): Promise<Outcome> {
@@ -79,17 +101,16 @@ class Call {
       for (const warning of step.warnings) this.account?.warn(warning);
       if (step.error) throw toError(step.error, this.#causes.get(step.error.kind));
       if (step.outcome) return step.outcome;
-      signal?.throwIfAborted();
-      for (const effect of step.start) this.#start(effect);
+      if (!signal?.aborted) for (const effect of step.start) this.#start(effect);
     }
   }
 
-  /** An abort waits for a save: that may be the last one, and then the caller needs the outcome. */
   async #nextFinished(signal?: AbortSignal): Promise<object> {
     for (;;) {
       const finished = this.#finished.shift();
       if (finished) return finished;
-      if (this.#storing.size === 0) signal?.throwIfAborted();
+      const isStoring = this.#open.has(this.#lastStorageEffect);
+      if (!isStoring || !this.#waitsForStorage) signal?.throwIfAborted();
       await new Promise<void>((resolve) => {
         this.#wake = resolve;
       });
@@ -99,34 +120,23 @@ class Call {
   #start(effect: Effect): void {
     const stop = new AbortController();
     this.#open.set(effect.id, stop);
-    const running: Promise<void> = this.#perform(effect, stop.signal)
+    if (ERROR_AFTER[effect.type] === "state") this.#lastStorageEffect = effect.id;
+    void this.#perform(effect, stop.signal)
       .catch((error) => this.#failure(effect, error))
       .then((result) => {
         this.#open.delete(effect.id);
-        this.#storing.delete(running);
         if (!stop.signal.aborted) this.#finished.push({ id: effect.id, result });
         this.#wake();
       });
-    if (effect.type === "load" || effect.type === "save") this.#storing.add(running);
   }
 
   async #perform(effect: Effect, signal: AbortSignal): Promise<EffectResult> {
     if (effect.type === "sleep") return sleep(effect.ms, signal);
     if (effect.type === "stretch") return this.#stretch(effect.input);
-    if (this.account === null) throw new Error(`a call without an account has no ${effect.type}`);
-    const { storage, token } = this.account;
-    switch (effect.type) {
-      case "send":
-        return this.#send(effect, signal);
-      case "token":
-        return { type: "token", token: await token(effect.vault, effect.renew, signal) };
-      case "load":
-        this.#unlock ??= await storage.tryLock();
-        return this.#unlock ? { type: "loaded", state: await storage.load() } : { type: "in-use" };
-      case "save":
-        await storage.save(effect.state);
-        return { type: "done" };
-    }
+    if (!this.account || !this.#storage) throw new Error(`only an account has a ${effect.type}`);
+    if (effect.type === "send") return this.#send(effect, signal);
+    if (effect.type !== "token") return this.#storage.perform(effect, signal);
+    return { type: "token", token: await this.account.token(effect.vault, effect.renew, signal) };
   }
 
   async #stretch(input: string): Promise<EffectResult> {
@@ -150,22 +160,12 @@ class Call {
   /** The app's exceptions may quote secrets, so only their code or name goes into a message. */
   #failure(effect: Effect, error: unknown): EffectResult {
     this.#causes.set(ERROR_AFTER[effect.type] ?? "internal", error);
-    const { code, name = "an exception", message } = Object(error);
+    const { code, name, message } = Object(error);
     const isOurs = effect.type === "stretch" || error instanceof VaultError;
-    if (isOurs) return { type: "failed", detail: String(message) };
-    return { type: "failed", detail: typeof code === "string" ? code : String(name) };
-  }
-
-  async #end(): Promise<void> {
-    for (const stop of this.#open.values()) stop.abort();
-    this.#background?.close();
-    await Promise.all(this.#storing);
-    try {
-      await this.#unlock?.();
-    } catch {
-      // This must not cost the caller its result.
-      this.account?.warn("the lock of the state could not be released");
-    }
+    const text = isOurs ? message : typeof code === "string" ? code : name;
+    const detail = typeof text === "string" && isUnicode(text) ? text : "an exception";
+    const isOfStorage = ERROR_AFTER[effect.type] === "state";
+    return { type: "failed", detail, reason: isOfStorage ? reasonOf(error) : undefined };
   }
 }
 

@@ -1,6 +1,6 @@
 /** Loads the Rust core when it is first needed, and runs its slow requests in a worker. */
 
-import { VaultError } from "./errors.js";
+import { DeviceError } from "./errors.js";
 import { toError } from "./messages.js";
 import { platform, type WorkerHandle } from "./platform.js";
 import { Instance, type Reply, type Request } from "./wasm.js";
@@ -11,14 +11,20 @@ let shared: Instance | undefined;
 function compile(): Promise<WebAssembly.Module> {
   compiled ??= platform.compile().catch((cause) => {
     compiled = undefined; // The network may be back for the next call.
-    const advice = "check that it lies beside the script that contains this package";
-    throw new VaultError(`cannot load quorumvault.wasm (${cause}); ${advice}`, { cause });
+    const advice =
+      "check that it lies beside the script that contains this package, and may be loaded and run";
+    throw new DeviceError(`cannot load quorumvault.wasm (${cause}); ${advice}`, { cause });
   });
   return compiled;
 }
 
 export async function loadCore(): Promise<Instance> {
-  if (shared === undefined || shared.hasTrapped) shared = await Instance.create(await compile());
+  if (shared === undefined || shared.hasTrapped) {
+    shared = await Instance.create(await compile()).catch((cause) => {
+      const message = `cannot start quorumvault.wasm (${cause}); free some memory and try again`;
+      throw new DeviceError(message, { cause });
+    });
+  }
   return shared;
 }
 
@@ -34,31 +40,39 @@ export async function invoke<T>(request: Request, data?: Uint8Array): Promise<Re
 
 /** A worker for one call. Closing it gives back the 64 MiB of Argon2id. */
 export class Background {
-  readonly #worker: WorkerHandle;
+  readonly #worker: WorkerHandle | undefined;
   readonly #waiting: ((reply: Reply) => void)[] = [];
   readonly #failed: Promise<never>;
 
+  /** A failure to start matters only once the worker is needed, so `invoke` reports it. */
   constructor() {
     let fail: (cause: unknown) => void = () => {};
     this.#failed = new Promise((_, reject) => {
-      fail = (cause) => {
-        const advice = "check that the file lies beside quorumvault.wasm, and may be loaded";
-        reject(
-          new VaultError(`the worker ${platform.workerFile} has failed; ${advice}`, { cause }),
-        );
-      };
+      fail = (cause) => reject(workerError("has failed", cause));
     });
-    this.#failed.catch(() => {}); // It matters only once the worker is needed.
-    this.#worker = platform.startWorker((reply) => this.#waiting.shift()?.(reply), fail);
+    this.#failed.catch(() => {});
+    try {
+      this.#worker = platform.startWorker((reply) => this.#waiting.shift()?.(reply), fail);
+    } catch (cause) {
+      fail(cause);
+    }
   }
 
   async invoke<T>(request: Request): Promise<Reply<T>> {
-    this.#worker.postMessage({ module: await compile(), request });
-    const reply = new Promise<Reply>((resolve) => this.#waiting.push(resolve));
-    return checked(await Promise.race([reply, this.#failed])) as Reply<T>;
+    this.#worker?.postMessage({ module: await compile(), request });
+    const replied = new Promise<Reply>((resolve) => this.#waiting.push(resolve));
+    const reply = await Promise.race([replied, this.#failed]);
+    if (!(reply?.data instanceof Uint8Array)) throw workerError("gave a malformed answer");
+    return checked(reply) as Reply<T>;
   }
 
   close(): void {
-    this.#worker.terminate();
+    this.#worker?.terminate();
   }
+}
+
+export function workerError(what: string, cause?: unknown): DeviceError {
+  const advice =
+    "check that the file lies beside quorumvault.wasm and may be loaded, and that memory is free";
+  return new DeviceError(`the worker ${platform.workerFile} ${what}; ${advice}`, { cause });
 }

@@ -1,7 +1,11 @@
 /** Backup keys of 32 bytes, and their form as 64 digits. No vault is asked. */
 
 import { requireBytes, requireOptions, requireString } from "./arguments.js";
-import { Background, invoke } from "./core.js";
+import { Background, invoke, workerError } from "./core.js";
+import { within } from "./waiting.js";
+
+/** The search for typing errors takes seconds, so a worker that is silent for this long hangs. */
+const SEARCH_TIMEOUT_MS = 120_000;
 
 /** Options of {@link parseDigits}. */
 export interface ParseDigitsOptions {
@@ -42,7 +46,10 @@ export async function parseDigits(
   if (keyIds === undefined) return (await invoke(request)).data;
   const background = new Background();
   try {
-    return (await background.invoke(request)).data;
+    const reply = await within(SEARCH_TIMEOUT_MS, background.invoke(request), () => {
+      throw workerError("did not answer in time");
+    });
+    return reply.data;
   } finally {
     background.close();
   }

@@ -85,7 +85,7 @@ export class AlreadyRegisteredError extends ConflictError {
   }
 }
 
-/** The state has an interrupted registration. Resume or abandon it first. */
+/** The state has an interrupted registration, or a guess that `removeState` would throw away. */
 export class UnfinishedError extends VaultError {
   override name = "UnfinishedError";
 }
@@ -121,7 +121,10 @@ export type UnavailableReason =
   | "draining"
   | "busy";
 
-/** The vault could not answer in time. A new call with the same password continues the guess. */
+/**
+ * The vault, the token function or the worker did not answer in time. A new call with the same
+ * password continues the guess.
+ */
 export class UnavailableError extends VaultError {
   override name = "UnavailableError";
 
@@ -145,11 +148,39 @@ export class RollbackDetectedError extends VaultError {
 /** An answer contradicts what the client computed, pinned or got from another node. */
 export class TamperedError extends VaultError {
   override name = "TamperedError";
+  /** True if this is no attack: the state belongs to another account than the token. */
+  readonly otherAccount: boolean;
+
+  constructor(message: string, details: ErrorDetails & { otherAccount?: boolean } = {}) {
+    super(message, details);
+    this.otherAccount = details.otherAccount ?? false;
+  }
 }
 
-/** The storage failed (see `cause`), or the state is damaged, in use, too new or of another vault. */
+/** Why the state cannot be used. After `damaged`, call `Vault.removeState`. */
+export type StorageProblem =
+  | "damaged"
+  | "too-new"
+  | "other-vault"
+  | "in-use"
+  | "full"
+  | "inaccessible";
+
+/** The state cannot be used. If the storage has thrown an exception, that is the `cause`. */
 export class StorageError extends VaultError {
   override name = "StorageError";
+  /** What is wrong with the state. */
+  readonly reason: StorageProblem;
+
+  constructor(message: string, details: ErrorDetails & { reason?: StorageProblem } = {}) {
+    super(message, details);
+    this.reason = details.reason ?? "inaccessible";
+  }
+}
+
+/** This device cannot load or run the WebAssembly module or the worker, or it lacks the memory. */
+export class DeviceError extends VaultError {
+  override name = "DeviceError";
 }
 
 /** The connection file, or a file that it names, is missing or malformed. */

@@ -32,7 +32,7 @@ export async function sendByFetch(request: Send, cancelled: AbortSignal): Promis
 }
 
 /** The body as text; null, without reading on, if it has more than `maxBytes`. */
-export async function readBody(response: Response, maxBytes: number): Promise<string | null> {
+async function readBody(response: Response, maxBytes: number): Promise<string | null> {
   const reader = response.body?.getReader();
   const decoder = new TextDecoder();
   let text = "";

@@ -4,10 +4,10 @@ import { basename, dirname, join, resolve } from "node:path";
 import { platform } from "node:process";
 import { requireText } from "./arguments.js";
 import { StorageError } from "./errors.js";
-import { readText } from "./files.js";
+import { NotTextError, readText } from "./files.js";
+import { MAX_STATE_BYTES } from "./messages.js";
 import type { StateStorage, Unlock } from "./storage.js";
 
-const MAX_STATE_BYTES = 65_536;
 const PRIVATE_FILE = 0o600;
 const PRIVATE_FOLDER = 0o700;
 
@@ -29,10 +29,13 @@ const EXCLUSIVE_OPEN: Partial<Record<string, number>> = {
  */
 export class FileStorage implements StateStorage {
   readonly #path: string;
+  /** The name is fixed, so that the next write removes what a killed process has left. */
+  readonly #temporary: string;
 
   /** @param path - One file for each account. Missing folders are created. */
   constructor(path: string) {
     this.#path = resolve(requireText(path, "the path of a FileStorage"));
+    this.#temporary = join(dirname(this.#path), `.${basename(this.#path)}.new`);
   }
 
   /** {@inheritDoc StateStorage.tryLock} */
@@ -48,23 +51,30 @@ export class FileStorage implements StateStorage {
       return await readText(this.#path, MAX_STATE_BYTES);
     } catch (error) {
       if (hasCode(error, "ENOENT")) return null;
-      throw error instanceof RangeError ? new StorageError(error.message) : error;
+      if (error instanceof NotTextError)
+        throw new StorageError(error.message, { reason: "damaged" });
+      throw error;
     }
   }
 
   /** {@inheritDoc StateStorage.save} */
   async save(state: string): Promise<void> {
-    const folder = dirname(this.#path);
-    // The name is fixed, so that the next write removes what a killed process has left.
-    const temporary = join(folder, `.${basename(this.#path)}.new`);
-    await rm(temporary, { force: true });
+    await rm(this.#temporary, { force: true });
     try {
-      await writeNewFile(temporary, state);
-      await rename(temporary, this.#path);
+      await writeNewFile(this.#temporary, state);
+      await rename(this.#temporary, this.#path);
     } finally {
-      await rm(temporary, { force: true });
+      await rm(this.#temporary, { force: true });
     }
-    await syncFolder(folder);
+    await syncFolder(dirname(this.#path));
+  }
+
+  /** {@inheritDoc StateStorage.removeState} */
+  async removeState(): Promise<void> {
+    // The empty lock file stays. If it were replaced, two processes could each hold a lock.
+    await rm(this.#temporary, { force: true });
+    await rm(this.#path, { force: true });
+    await syncFolder(dirname(this.#path));
   }
 }
 

@@ -1,6 +1,9 @@
 import { open } from "node:fs/promises";
 
-/** Reads a UTF-8 file; throws if it has more than `maxBytes`. */
+/** The file could be read, but it is too long or not UTF-8. */
+export class NotTextError extends RangeError {}
+
+/** Reads a UTF-8 file of at most `maxBytes`. */
 export async function readText(path: string, maxBytes: number): Promise<string> {
   const file = await open(path, "r");
   try {
@@ -8,13 +11,19 @@ export async function readText(path: string, maxBytes: number): Promise<string> 
     let length = 0;
     while (length <= maxBytes) {
       const { bytesRead } = await file.read(buffer, length, buffer.length - length, null);
-      if (bytesRead === 0) {
-        return new TextDecoder("utf-8", { fatal: true }).decode(buffer.subarray(0, length));
-      }
+      if (bytesRead === 0) return decode(buffer.subarray(0, length), path);
       length += bytesRead;
     }
-    throw new RangeError(`${path} has more than ${maxBytes} bytes`);
+    throw new NotTextError(`${path} has more than ${maxBytes} bytes`);
   } finally {
     await file.close();
+  }
+}
+
+function decode(bytes: Uint8Array, path: string): string {
+  try {
+    return new TextDecoder("utf-8", { fatal: true }).decode(bytes);
+  } catch {
+    throw new NotTextError(`${path} is not UTF-8`);
   }
 }

@@ -54,6 +54,11 @@ export class IndexedDbStorage implements StateStorage {
   async save(state: string): Promise<void> {
     await transact("readwrite", (store) => store.put(state, this.#name));
   }
+
+  /** {@inheritDoc StateStorage.removeState} */
+  async removeState(): Promise<void> {
+    await transact("readwrite", (store) => store.delete(this.#name));
+  }
 }
 
 /** Runs one request. No connection stays open, so that nothing blocks a deletion of the database. */
@@ -63,6 +68,9 @@ async function transact<T>(
 ): Promise<T> {
   const database = await openDatabase();
   try {
+    if (!database.objectStoreNames.contains(STORE)) {
+      throw new StorageError(`other code has created the database ${DATABASE}; delete it`);
+    }
     return await new Promise((resolve, reject) => {
       // With the default durability, Chromium completes a transaction before it is on the disk.
       const transaction = database.transaction(STORE, mode, { durability: "strict" });

@@ -2,6 +2,8 @@
 
 import * as errors from "./errors.js";
 
+export const MAX_STATE_BYTES = 65_536;
+
 export type VaultRole = "current" | "previous";
 
 export interface Connection {
@@ -37,10 +39,14 @@ export interface Send {
   peer: unknown;
 }
 
-export type Effect = { id: number } & (
-  | Send
+export type StorageEffect =
   | { type: "load" }
   | { type: "save"; state: string }
+  | { type: "remove"; state: string };
+
+export type Effect = { id: number } & (
+  | Send
+  | StorageEffect
   | { type: "token"; vault: VaultRole; renew: boolean }
   | { type: "sleep"; ms: number }
   | { type: "stretch"; input: string }
@@ -71,7 +77,7 @@ export type EffectResult =
   | { type: "loaded"; state: string | null }
   | { type: "token"; token: string }
   | { type: "stretched"; output: string }
-  | { type: "failed"; detail: string };
+  | { type: "failed"; detail: string; reason?: "damaged" | "full" };
 
 export interface Step<Outcome> {
   start: Effect[];
@@ -113,8 +119,7 @@ const PLAIN_ERRORS = {
   "token-failed": errors.TokenError,
   refused: errors.RefusedError,
   "rollback-detected": errors.RollbackDetectedError,
-  tampered: errors.TamperedError,
-  state: errors.StorageError,
+  device: errors.DeviceError,
   "connection-file": errors.ConnectionFileError,
   "invalid-argument": errors.InvalidArgumentError,
   "damaged-file": errors.DamagedFileError,
@@ -131,6 +136,8 @@ export type Failure = {
   | { kind: "wrong-password"; remaining: number; verified: boolean; counted: number }
   | { kind: "already-registered"; registration_id: string }
   | { kind: "unavailable"; reason: errors.UnavailableReason; retry_after_ms: number | null }
+  | { kind: "tampered"; other_account?: boolean }
+  | { kind: "state"; reason: errors.StorageProblem }
   | { kind: "mistyped-digits"; positions: number[] }
 );
 
@@ -146,11 +153,20 @@ export function toError(failure: Failure, cause?: unknown): errors.VaultError {
       return new errors.AlreadyRegisteredError(message, failure.registration_id, details);
     case "unavailable":
       return new errors.UnavailableError(message, failure.reason, failure.retry_after_ms, details);
+    case "tampered":
+      return new errors.TamperedError(message, { ...details, otherAccount: failure.other_account });
+    case "state":
+      return new errors.StorageError(message, { ...details, reason: failure.reason });
     case "mistyped-digits":
       return new errors.MistypedDigitsError(message, failure.positions);
     default:
       return new PLAIN_ERRORS[failure.kind](message, details);
   }
+}
+
+/** The core refuses a whole message if one of its texts has half a surrogate pair. */
+export function isUnicode(text: string): boolean {
+  return !/\p{Surrogate}/u.test(text);
 }
 
 export function toBase64Url(bytes: Uint8Array): string {

@@ -49,7 +49,8 @@ export interface VaultOptions {
 export interface CallOptions {
   /**
    * Ends the call, which then throws the signal's reason. That is as safe as a kill: the next call
-   * continues the guess, and an interrupted registration waits for `resumeRegistration`.
+   * continues the guess, and an interrupted registration waits for `resumeRegistration`. If the
+   * storage is busy, the call first waits for it for up to 5 s.
    */
   signal?: AbortSignal;
   /** The time for this call, in place of the vault's `timeoutMs`. */
@@ -65,6 +66,12 @@ export interface RegisterOptions extends CallOptions {
    * default), this device's `own`, or `any`. Ask the user before you pass `any`.
    */
   replace?: "nothing" | "own" | "any";
+}
+
+/** Options of `Vault.removeState`. */
+export interface RemoveStateOptions extends CallOptions {
+  /** Remove the state whatever it holds. If it holds a right last guess, the key is lost. */
+  force?: boolean;
 }
 
 /** Options of `Vault.delete`. */

@@ -7,7 +7,9 @@
  * backups.
  *
  * A call runs `tryLock`, `load`, `save` any number of times, and then releases the lock. An error
- * of these methods becomes the `cause` of a `StorageError`.
+ * of these methods becomes the `cause` of a `StorageError`, whose `reason` is `inaccessible`. To give
+ * another reason, throw `new StorageError(message, { reason })`: `full` if there is no space, or
+ * `damaged` if the stored value can never be read again. A locked key store is not damaged.
  */
 export interface StateStorage {
   /**
@@ -23,6 +25,12 @@ export interface StateStorage {
 
   /** Replaces the text atomically, and resolves only when it would survive a power failure. */
   save(state: string): Promise<void>;
+
+  /**
+   * Removes the text durably, if there is one. The caller has the lock. If a storage lacks this
+   * method, `Vault.removeState` saves an empty state instead.
+   */
+  removeState?(): Promise<void>;
 }
 
 /** Releases the lock that {@link StateStorage.tryLock} took. */

@@ -11,6 +11,7 @@ import { InvalidArgumentError } from "./errors.js";
 import {
   type Connection,
   fromBase64Url,
+  isUnicode,
   type Operation,
   type RegisteredOutcome,
   type StatusOutcome,
@@ -20,6 +21,7 @@ import type {
   CallOptions,
   DeleteOptions,
   RegisterOptions,
+  RemoveStateOptions,
   Token,
   VaultOptions,
 } from "./options.js";
@@ -35,7 +37,8 @@ const MAX_TIMEOUT_MS = 2 ** 31 - 1;
  *
  * Calls that share a storage take turns, also between tabs and processes. Besides the errors that a
  * method names, each may throw `UnavailableError`, `DeniedError`, `SignInRequiredError`,
- * `TokenError`, `StorageError`, `TamperedError`, `RollbackDetectedError` or `RefusedError`.
+ * `TokenError`, `StorageError`, `TamperedError`, `RollbackDetectedError` or `RefusedError`. A call
+ * with a password may also throw `DeviceError`.
  */
 export class Vault {
   readonly #connection: Connection;
@@ -52,6 +55,7 @@ export class Vault {
    * Loads the WebAssembly module and reads the connection file. It asks no node yet.
    *
    * @throws `ConnectionFileError`, which names what is wrong.
+   * @throws `DeviceError` if the module cannot be loaded.
    */
   static async open(options: VaultOptions): Promise<Vault> {
     const name = requireText(requireOptions(options).account, "account");
@@ -174,6 +178,19 @@ export class Vault {
     await this.#call({ type: "delete", only }, options);
   }
 
+  /**
+   * Removes what this device keeps about the account. It asks no node, and the vault keeps the key.
+   * The device then acts as a new one.
+   *
+   * @throws `UnfinishedError` if a guess or a registration is unfinished, unless `force` is set.
+   * @throws `StorageError` if the state is too new or cannot be read now, unless `force` is set.
+   */
+  async removeState(options: RemoveStateOptions = {}): Promise<void> {
+    const { force = false } = requireOptions(options, ["force", "signal", "timeoutMs"]);
+    requireOneOf(force, [true, false], "force");
+    await this.#call({ type: "remove-state", force }, options);
+  }
+
   #call<Outcome>(operation: Operation, options: CallOptions): Promise<Outcome> {
     const timeout_ms = checkedTimeout(requireOptions(options).timeoutMs) ?? this.#timeoutMs;
     const task = { connection: this.#connection, timeout_ms, operation };
@@ -187,7 +204,8 @@ function tokenFunction(token: Token | undefined, clusterId: string, name: string
   }
   return async (renew: boolean, signal: AbortSignal) => {
     const text = typeof token === "string" ? token : await token({ clusterId, renew, signal });
-    return requireString(text, "the result of the token function");
+    if (typeof text === "string" && isUnicode(text)) return text;
+    throw new TypeError("the result of the token function must be a string of whole characters");
   };
 }
 

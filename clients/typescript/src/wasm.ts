@@ -89,6 +89,13 @@ export class Instance {
   }
 }
 
+/**
+ * A worker keeps its instance, whose memory never shrinks. So the 64 MiB that the core claims before
+ * it sends an attempt are the ones that Argon2id uses afterwards.
+ */
+let ofWorker: Promise<Instance> | undefined;
+
 export async function performJob({ module, request }: Job): Promise<Reply> {
-  return (await Instance.create(module)).invoke(request);
+  ofWorker ??= Instance.create(module);
+  return (await ofWorker).invoke(request);
 }

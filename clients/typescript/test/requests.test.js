@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { X509Certificate } from "node:crypto";
+import dns from "node:dns";
 import { once } from "node:events";
 import http from "node:http";
 import https from "node:https";
@@ -154,6 +155,12 @@ test("a handshake that takes too long counts as not sent", async (t) => {
   const address = await listen(t, net.createServer());
   const result = await pinned(address, certificate(t).cert, { connect_timeout_ms: 10 });
   assert.equal(result.cause, "connect-timeout");
+});
+
+test("a name lookup that hangs counts as not sent", async (t) => {
+  const lookup = t.mock.method(dns, "lookup", () => {});
+  const result = await pinned("localhost:9", certificate(t).cert, { connect_timeout_ms: 10 });
+  assert.deepEqual([result.cause, lookup.mock.callCount()], ["connect-timeout", 1]);
 });
 
 test("a connection is kept, and each request on it or on the next one is judged", async (t) => {

@@ -1,65 +1,11 @@
 import assert from "node:assert/strict";
 import { readdirSync, writeFileSync } from "node:fs";
-import https from "node:https";
 import { join } from "node:path";
 import { test } from "node:test";
 import { pathToFileURL } from "node:url";
 import * as sdk from "../dist/node.js";
-import { CLUSTER, certificate, deferred, listen, temporaryFolder } from "./support.js";
-
-const RECORD = {
-  state: "none",
-  pending: null,
-  era: 0,
-  limit: 10,
-  receipt: { cluster_id: CLUSTER, shard: 0, index: 1, version: 0, restore_epoch: 0 },
-};
-const INFO = {
-  cluster_id: CLUSTER,
-  name: "test",
-  opaque_public_key: "nGNQHrQfZQV83ry_amzCsHySG1bTiuJbHLelyrO1eVg",
-  suite: "OPAQUE-3DH-ristretto255-SHA512",
-  ksf: "argon2id-v19-t3-m65536-p4",
-  limit: 10,
-  node: 1,
-  nodes: [1, 2, 3, 4, 5].map((id) => ({ id, seat: id, dc: `dc${id}` })),
-};
-
-/** The connection to one node that has no key for any account. */
-async function emptyNode(t) {
-  const identity = certificate(t);
-  const server = https.createServer(identity, ({ url }, response) => {
-    response.end(JSON.stringify(url === "/v1/vault" ? INFO : RECORD));
-  });
-  const endpoints = [{ url: `https://${await listen(t, server)}`, node: 1, seat: 1 }];
-  return { cluster_id: CLUSTER, endpoints, ca_pem: identity.cert };
-}
-
-class MemoryStorage {
-  locked = false;
-  state = null;
-
-  async tryLock() {
-    if (this.locked) return null;
-    this.locked = true;
-    return () => {
-      this.locked = false;
-    };
-  }
-
-  async load() {
-    return this.state;
-  }
-
-  async save(state) {
-    this.state = state;
-  }
-}
-
-async function open(t, options) {
-  const defaults = { account: "alice", token: "token", storage: new MemoryStorage() };
-  return sdk.Vault.open({ connection: await emptyNode(t), ...defaults, ...options });
-}
+import { platform } from "../dist/platform.js";
+import { deferred, emptyNode, MemoryStorage, open, temporaryFolder } from "./support.js";
 
 test("calls that start together take turns", async (t) => {
   const vault = await open(t);
@@ -121,6 +67,19 @@ test("an exception of the app is the cause of the error, and is not quoted", asy
     assert.doesNotMatch(error.message, /hunter2/);
   }
   assert.equal(storage.locked, false);
+});
+
+test("a worker that cannot start is found before an attempt is saved or sent", async (t) => {
+  t.mock.method(platform, "startWorker", () => assert.fail("not allowed"));
+  const storage = new MemoryStorage();
+  const vault = await open(t, { storage });
+  await assert.rejects(vault.recover("a"), { name: "DeviceError", charged: "no" });
+  assert.doesNotMatch(String(storage.state), /ke1/);
+});
+
+test("a token with half a character is blamed on the token function", async (t) => {
+  const vault = await open(t, { token: () => "\ud800" });
+  await assert.rejects(vault.status(), { name: "TokenError" });
 });
 
 test("a lock that cannot be released costs a warning, and not the result", async (t) => {

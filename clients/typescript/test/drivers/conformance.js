@@ -11,6 +11,7 @@ const FEATURES = [
   "succession",
   "retired",
   "ranges",
+  "saved-attempts",
 ];
 
 const OUTCOMES = {

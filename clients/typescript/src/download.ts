@@ -1,0 +1,44 @@
+/** Fetches the page's own files in a browser: the WebAssembly module and the connection file. */
+
+import { within } from "./waiting.js";
+
+/** The limit is on silence and not on the whole download, so that a slow network still works. */
+const MAX_SILENCE_MS = 10_000;
+
+export async function download(
+  url: string | URL,
+  maxBytes: number,
+): Promise<Uint8Array<ArrayBuffer>> {
+  const stop = new AbortController();
+  const unlessSilent = <T>(work: Promise<T>) =>
+    within(MAX_SILENCE_MS, work, () => {
+      throw new Error(`${url} sent nothing for ${MAX_SILENCE_MS / 1000} s`);
+    });
+  try {
+    const response = await unlessSilent(fetch(url, { signal: stop.signal }));
+    if (!response.ok) throw new Error(`${url} has the status ${response.status}`);
+    const reader = response.body?.getReader();
+    const chunks = [];
+    for (let length = 0; reader; ) {
+      const { done, value } = await unlessSilent(reader.read());
+      if (done) break;
+      length += value.length;
+      if (length > maxBytes) throw new RangeError(`it has more than ${maxBytes} bytes`);
+      chunks.push(value);
+    }
+    return joined(chunks);
+  } catch (error) {
+    stop.abort();
+    throw error;
+  }
+}
+
+function joined(chunks: Uint8Array[]): Uint8Array<ArrayBuffer> {
+  const whole = new Uint8Array(chunks.reduce((sum, chunk) => sum + chunk.length, 0));
+  let at = 0;
+  for (const chunk of chunks) {
+    whole.set(chunk, at);
+    at += chunk.length;
+  }
+  return whole;
+}
