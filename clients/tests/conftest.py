@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import pytest
 
+from tests.support import sampling
 from tests.support.browser import chromium
 from tests.support.system.harness import vault5
 from tests.support.system.membership import until_linked
@@ -20,6 +21,11 @@ if TYPE_CHECKING:
     from playwright.sync_api import Browser
 
     from tests.support.system.harness import Vault5
+
+
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Apply the mark `sample` also in runs that leave out the folder tests/."""
+    sampling.mark_cases_outside_samples(items)
 
 
 class Site(NamedTuple):

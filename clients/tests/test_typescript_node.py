@@ -11,6 +11,7 @@ import timeit
 import pytest
 
 from clients.tests.support import HOST_SCENARIOS, ROOT, check_program, check_remote
+from clients.tests.typescript_devices import PACKAGE, User, listening, node_device
 from quorumvault import Vault
 from quorumvault._state import StateFile
 
@@ -69,3 +70,55 @@ def test_the_wait_for_a_key_is_of_the_same_order_as_in_python(vault, tmp_path):
     python_s, node_s = statistics.median(in_python), statistics.median(in_node)
     print(f"the median recovery takes {python_s:.2f} s in Python and {node_s:.2f} s in Node")  # noqa: T201
     assert node_s < 10 * python_s
+
+
+@pytest.mark.parametrize(
+    ("mebibytes", "error"), [(32, "DeviceError"), (64, "DeviceError"), (70, None)]
+)
+@pytest.mark.release
+def test_a_lack_of_memory_is_found_before_the_guess(tmp_path, mebibytes, error):
+    limit = f"--wasm-max-mem-pages={mebibytes * 16}"
+    with node_device(limit) as device, listening(tmp_path) as listeners:
+        user = User(device, listeners)
+        user.has_key()
+        assert user.call("recover")["error"] == error
+        assert ("attempt" in user.steps()) == (error is None)
+
+
+def test_argon2id_uses_the_memory_that_the_check_before_the_guess_has_claimed():
+    program = """
+        const { readFile } = await import("node:fs/promises");
+        const { performJob } = await import(`${args[0]}/wasm.js`);
+        const module = await WebAssembly.compile(await readFile(`${args[0]}/quorumvault.wasm`));
+        const { instantiate } = WebAssembly;
+        const instances = [];
+        WebAssembly.instantiate = async (...all) => {
+            instances.push(await instantiate(...all));
+            return instances.at(-1);
+        };
+        for (const input of ["", "A".repeat(86)]) {
+            const { ok } = await performJob({ module, request: { op: "stretch", input } });
+            const sizes = instances.map(({ exports }) => exports.memory.buffer.byteLength);
+            console.log(ok && sizes.reduce((sum, size) => sum + size));
+        }
+    """
+    claimed, used = map(int, run_node(program, str(PACKAGE / "dist")).split())
+    assert claimed == used > 64 << 20
+
+
+@pytest.mark.release
+def test_the_state_of_another_account_is_told_from_an_attack(vault, tmp_path):
+    program = """
+        const [connection, state, ...tokens] = args;
+        const storage = new sdk.FileStorage(state);
+        const open = (token) => sdk.Vault.open({ connection, account: "first", token, storage });
+        const [first, second] = await Promise.all(tokens.map(open));
+        await first.register("password");
+        const error = await second.recover("password").catch((thrown) => thrown);
+        await second.removeState();
+        const { state: after } = await second.status();
+        console.log(error instanceof sdk.TamperedError, error.otherAccount, error.charged, after);
+    """
+    tokens = vault.token("first"), vault.token("second")
+    said = run_node(program, str(vault.connection_file), str(tmp_path / "state.json"), *tokens)
+    assert said == "true true no none"
