@@ -28,8 +28,8 @@ class StateStore(Protocol):
     that method has returned. Their exceptions become `StateFileError`. To tell the app that the
     value is lost or that there is no space, raise one with the `reason` "damaged" or "full".
 
-    A store may also have a method `remove()`, which deletes the value durably. For a store without
-    it, `Vault.remove_state` saves an empty state.
+    A store may also have a method `remove_state()`, which deletes the value durably. For a store
+    without it, `Vault.remove_state` saves an empty state.
     """
 
     def acquire(self) -> bool:
@@ -84,7 +84,7 @@ class _StoredState(StateFile):
         self._call("write", lambda: self._store.save(text))
 
     def _erase(self) -> None:
-        remove = getattr(self._store, "remove", None)
+        remove = getattr(self._store, "remove_state", None)
         if remove is None:
             self.save(State())
         elif inspect.iscoroutinefunction(remove):

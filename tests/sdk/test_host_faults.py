@@ -288,7 +288,7 @@ def test_not_even_force_removes_a_state_that_is_in_use(served):
 
 def test_a_store_is_removed_by_its_own_method_or_else_emptied(served):
     class Removable(Device):
-        def remove(self):
+        def remove_state(self):
             self.value = None
 
     for store in (Device(), Removable()):
