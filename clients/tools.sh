@@ -27,7 +27,8 @@ from_conda() {
     folder=$tools/$1
     shift
     mkdir -p "$tools"
-    exec 9>"$folder.lock"
+    # One lock serves all folders, because two micromambas that fill their shared cache at once can fail.
+    exec 9>"$tools/.lock"
     if has flock; then flock 9; fi
     missing=""
     for package in "$@"; do
