@@ -31,15 +31,22 @@ nav:
       - backup/guide.md
       - backup/*
   - Operate:
-      - operate/plan.md
-      - operate/site.md
-      - operate/install.md
-      - operate/hsm.md
-      - operate/containers.md
-      - operate/kubernetes.md
-      - operate/monitor.md
+      - The first day:
+          - operate/plan.md
+          - operate/hsm.md
+          - operate/release.md
+          - operate/create.md
+          - operate/site.md
+          - operate/install.md
+          - operate/kubernetes.md
+          - operate/backups.md
+          - operate/monitor.md
+          - operate/checklist.md
       - operate/incidents.md
       - operate/replace.md
+      - operate/upgrade.md
+      - operate/certificates.md
+      - operate/disaster-recovery.md
       - operate/*
       - Runbooks:
           - runbooks/*

@@ -1,4 +1,4 @@
-# Builds the parts of a release that need other machines, and attaches them to a draft (docs/operate/release.md).
+# Builds the parts of a release that need other machines, and attaches them to a draft (docs/internals/releasing.md).
 name: Release
 
 on:

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Containers with systemd and sshd, to rehearse docs/operate/install.md.
+# Containers with systemd and sshd, for docs/operate/rehearsal.md.
 set -euo pipefail
 here=$(dirname "$0")
 usage="usage: machines.sh COMMAND

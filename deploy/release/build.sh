@@ -1,5 +1,5 @@
 #!/bin/bash
-# Build the last commit into dist/release (docs/operate/release.md).
+# Build the last commit into dist/release (docs/internals/releasing.md).
 #   build.sh KEY           everything, with checksums that the SSH key KEY signs
 #   build.sh --reproduce   only the wheels and the Debian package, unsigned, into dist/reproduced
 set -euo pipefail

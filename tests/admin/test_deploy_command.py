@@ -38,14 +38,14 @@ from quorumvault_engines.inputs.keys import private_pem
 from tests.support.docs.pages import blocks
 from tests.support.sdk.served_vault import skip_pauses
 
-PAGE = blocks("docs/operate/install.md")
+PAGE = blocks("docs/operate/install.md") | blocks("docs/operate/create.md")
 SEATS = range(1, 6)
 INVENTORY, NODE = Path("inventory.toml"), Path("config/node.toml")
 
 
 def written_by(commands, seat=None):
     """The name and the text of the file that these commands of the page write."""
-    commands = commands.replace("172.27.", "127.0.").replace("$N", str(seat))
+    commands = commands.replace("vault$N.example.com", "127.0.0.1$N").replace("$N", str(seat))
     commands = re.sub(r"\$CLONE.*deb", "quorumvault_2_amd64.deb", commands)
     return re.search(r"cat > (\S+) <<END\n(.*?)END\n", commands, re.DOTALL).groups()
 
@@ -57,7 +57,7 @@ def template(tmp_path_factory):
     done = CliRunner().invoke(app, ["cluster", "create", f"{folder}/vault", "--name=prod", *nodes])
     assert done.exit_code == 0
     (folder / "config").mkdir()
-    configuration, of_site = PAGE["4. Write the configuration"]
+    configuration, of_site = PAGE["2. Write the configuration"]
     files = dict([written_by(configuration), *(written_by(of_site, seat) for seat in SEATS)])
     settings = files["site-1.toml"].partition("machines")[0].replace("site-1", "vault")
     machines = "".join(f'{{ seat = {seat}, ssh = "admin@127.0.0.1{seat}" }},\n' for seat in SEATS)
@@ -306,7 +306,7 @@ def run_block(commands):
 
 def test_the_page_leaves_each_site_its_own_secrets_which_are_enough_to_deploy(activated):
     together = [dict(change.files) for change in planned(new_machines())]
-    run_block(PAGE["3. Create the vault"][1])
+    run_block(PAGE["3. Split the folder"][0])
 
     def secrets(folder):
         found = [*Path(folder).rglob("*key*"), *Path(folder).rglob("*.package")]
@@ -324,7 +324,7 @@ def test_the_page_leaves_each_site_its_own_secrets_which_are_enough_to_deploy(ac
 
 def test_the_page_hands_a_renewed_key_to_its_site_which_keeps_the_previous_one():
     previous = Path("vault/nodes/3/key.pem").read_bytes()
-    run_block(PAGE["3. Create the vault"][1] + "mv offline vault")
+    run_block(PAGE["3. Split the folder"][0] + "mv offline vault")
     assert CliRunner().invoke(app, ["certs", "renew", "vault", "--all"]).exit_code == 0
     renewed = Path("vault/nodes/3/key.pem").read_bytes()
     for seat in [*SEATS, 3]:

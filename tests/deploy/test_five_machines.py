@@ -1,8 +1,9 @@
-"""docs/operate/install.md runs as written, on five containers with systemd and sshd."""
+"""The manual runs as written for the Debian package, on five containers with systemd."""
 
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 from pathlib import Path
 
@@ -25,38 +26,47 @@ def at_sites(commands: str, nodes: dict[int, int]) -> str:
 
 def script() -> str:
     """Install, replace a machine, change an address and renew the certificates."""
-    page = blocks("docs/operate/install.md")
-    (package,) = page["1. Build the package"]
-    configuration, inventory = page["4. Write the configuration"]
-    (install,) = page["5. Install"]
-    _at_the_console, provision = page["6. Provision the HSMs"]
-    deploy, check = page["7. Start"]
-    (hand_out,) = page["Hand out changed files"]
-    begin_replacement, end_replacement = page["Replace a machine"]
-    change_address, deploy_address = page["Change an address"]
+    create, page, rehearsal, replace, move, certificates = (
+        blocks(f"docs/operate/{name}.md")
+        for name in ("create", "install", "rehearsal", "replace", "move", "certificates")
+    )
+    (package,) = page["1. Get the package"]
+    start_machines, provision = rehearsal["Rehearse the Debian package"]
+    configuration, inventory = page["2. Write the configuration"]
+    inventory = inventory.replace("machines =", 'ssh_config = "ssh/config"\nmachines =')
+    (install,) = page["3. Install"]
+    (deploy,) = page["5. Start"]
+    (check,) = create["5. Check the vault"]
+    begin_replacement, hand_out = replace["1. Give the seat to a new node"]
+    _compose, install_again = replace["3. Install the new node"]
+    (change_address,) = move["Change an address or host name"]
+    renew, _hand_out, _compose, load = certificates["Renew"]
 
     def as_coordinator(command: str) -> str:
         return f"mv offline vault\n{command}mv vault/offline .\n{at_sites(hand_out, REPLACED)}"
 
     steps = [
         package.replace("~/prod", '"$PROD"'),
-        *page["2. Get the machines"],
-        *page["3. Create the vault"],
+        start_machines,
+        *create["2. Create the keys"],
+        *create["3. Split the folder"],
+        *create["4. Create the tenants' keys"],
         configuration,
         at_sites(inventory + install + provision + deploy, FOUNDERS),
         check,
         "machines.sh down 4\nmachines.sh up 4\n",
         as_coordinator(begin_replacement),
-        at_sites(install + provision, {4: REPLACED[4]}),
-        end_replacement,
+        at_sites(install_again + provision + deploy, {4: REPLACED[4]}),
+        *replace["5. Wait"],
         "machines.sh move 5 6\n",
         as_coordinator(change_address),
-        deploy_address,
-        as_coordinator(page["Renew certificates"][0]),
-        at_sites(deploy, REPLACED),
+        "sed -i s/vault5.example.com/vault6.example.com/ site-5.toml\n",
+        at_sites(deploy, {5: REPLACED[5]}),
+        as_coordinator(renew),
+        at_sites(load, REPLACED),
         check,
     ]
-    return "".join(steps)
+    return re.sub(r"vault(\d|\$N)\.example\.com", r"172.27.0.1\1", "".join(steps))
 
 
 @pytest.fixture(autouse=True)

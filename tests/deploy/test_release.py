@@ -1,4 +1,4 @@
-"""`make release` and `make reproduce`, as docs/operate/release.md shows them."""
+"""`make release` and `make reproduce`, as the manual shows them."""
 
 import json
 import os
@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.docs.pages import ROOT, blocks
 
-PAGE = blocks("docs/operate/release.md")
+PAGE = blocks("docs/operate/release.md") | blocks("docs/internals/releasing.md")
 
 
 def shell(script, folder, **variables):

@@ -1,4 +1,4 @@
-"""docs/operate/site.md runs as written, with only Docker: five sites, one behind p11-kit."""
+"""The manual runs as written for Compose, with only Docker: five sites, one behind p11-kit."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from chaos.process.cluster import PortBlock
 from quorumvault.admin.certs import key_pair
 from tests.support.deploy.compose_stack import READY_S, SEATS, docker
 from tests.support.deploy.sites import (
+    CREATE,
     IMAGE,
-    INSTALL,
     NET,
     PAGE,
     SECOND_IMAGE,
@@ -21,16 +21,21 @@ from tests.support.deploy.sites import (
     answers,
     own_sites,
 )
+from tests.support.docs.pages import blocks
 from tests.support.system.released_vault import _renew, _unpack
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(2400)]
 
 BEHIND_P11_KIT = 3
-(INSTALL_SEAT,) = PAGE["4. Install the seat"]
-(PROVISION,) = PAGE["5. Provision the HSM"]
-START, READY, CHECK = PAGE["6. Start"]
-(START_SERVICES,) = PAGE["Probe and backups"]
+(INSTALL_SEAT,) = PAGE["3. Install the seat"]
+(PROVISION,) = PAGE["4. Provision the HSM"]
+START, READY, DOCTOR = PAGE["5. Start"]
+(CHECK,) = CREATE["5. Check the vault"]
+BACKUPS, CERTIFICATES, REPLACE, RESTORE, UPGRADE = (
+    blocks(f"docs/operate/{name}.md")
+    for name in ("backups", "certificates", "replace", "disaster-recovery", "upgrade")
+)
 
 
 @pytest.fixture
@@ -40,11 +45,12 @@ def sites():
 
 
 def create(sites: Sites) -> None:
-    sites.coordinator(PAGE["2. Create the vault"][1] + INSTALL["3. Create the vault"][1])
+    for step in ("2. Create the keys", "3. Split the folder", "4. Create the tenants' keys"):
+        sites.coordinator(*CREATE[step])
 
 
 def install(sites: Sites, seat: int) -> None:
-    """Steps 4 and 5. A restore asks the custodians for consent, which needs a terminal."""
+    """Steps 3 and 4. A restore asks the custodians for consent, which needs a terminal."""
     sites.at(seat, INSTALL_SEAT)
     provision = f"{PROVISION.strip()} --yes"
     if seat == BEHIND_P11_KIT:
@@ -70,7 +76,7 @@ def files(sites: Sites, seat: int) -> dict[str, bytes | None]:
     return {str(each): each.read_bytes() if each.is_file() else None for each in found}
 
 
-def test_five_sites_keep_a_key_through_every_task_of_the_page(sites):
+def test_five_sites_keep_a_key_through_every_task_of_the_manual(sites):
     create(sites)
     for seat in SEATS:
         sites.prepare(seat)
@@ -98,7 +104,7 @@ def survive_down_v(sites: Sites, key: str) -> None:
     for seat in (1, 2):
         sites.at(seat, "docker compose down -v")
     assert record(sites, "recover") == key
-    beside, apart = PAGE["When something is wrong"][0].splitlines()
+    beside, apart = DOCTOR.splitlines()
     for found in (sites.at(3, beside, succeeds=None), sites.at(1, apart, succeeds=None)):
         assert "[ok]   HSM stamp" in found, found
     assert "runs in another container" in sites.at(3, apart, succeeds=False)
@@ -110,7 +116,7 @@ def survive_down_v(sites: Sites, key: str) -> None:
 
 
 def upgrade_and_go_back(sites: Sites) -> None:
-    (upgrade,) = PAGE["Upgrade, or go back"]
+    _build, upgrade, _debian = UPGRADE["1. Install the new release"]
     for image in (SECOND_IMAGE, IMAGE):
         for seat in SEATS:
             sites.at(seat, upgrade, IMAGE=image)
@@ -123,7 +129,7 @@ def upgrade_and_go_back(sites: Sites) -> None:
 
 
 def renew(sites: Sites) -> None:
-    issue, load = PAGE["Renew the certificate"]
+    issue, _hand_out, load, _debian = CERTIFICATES["Renew"]
     assert "quorumvault-local reload" in sites.issue(issue)
     for seat in SEATS:
         issued = key_pair.certificate(sites.files / f"site-{seat}/nodes/{seat}/cert.pem")
@@ -142,7 +148,9 @@ def change_pin(sites: Sites) -> None:
 
 
 def replace(sites: Sites) -> None:
-    begin, clear, wait = PAGE["Replace the node"]
+    begin, _hand_out = REPLACE["1. Give the seat to a new node"]
+    clear, _debian = REPLACE["2. Clear the old machine"]
+    (wait,) = REPLACE["5. Wait"]
     sites.ids[4] = 6
     assert "quorumvault-local provision" in sites.issue(begin)
     assert "objects destroyed" in sites.at(4, clear.replace("destroy", "destroy --yes"))
@@ -156,7 +164,7 @@ def replace(sites: Sites) -> None:
 
 def back_up(sites: Sites) -> None:
     sites.prepare(SERVICES)
-    sites.at(SERVICES, START_SERVICES)
+    sites.at(SERVICES, BACKUPS["Start the backup service and the probe"][0])
     probe = f"http://{NET}.{SERVICES}:9091/metrics"
 
     def successes() -> int:
@@ -173,7 +181,10 @@ def back_up(sites: Sites) -> None:
 
 
 def lose_all_and_restore(sites: Sites) -> None:
-    set_aside, choose, load, destroy = PAGE["Restore the vault"]
+    (set_aside,) = RESTORE["1. Switch off the old nodes"]
+    choose = RESTORE["2. Choose the backup"][0].replace("s3://backups/vault", "backups")
+    load = RESTORE["3. Load it at each site"][-1]
+    (destroy,) = RESTORE["4. Finish"]
     sites.at(SERVICES, "docker compose stop backup probe")
     sites.at(1, set_aside)
     for seat in SEATS[1:]:

@@ -149,7 +149,8 @@ def _round_trip(settings: HsmSettings, seat: Seat, shards: int, data_dir: Path |
     except HsmError as error:
         step = next((step for kind, step in _STEPS if isinstance(error, kind)), "")
         return HsmFacts(
-            str(error), step or "check the device; docs/operate/hsm.md describes the requirements"
+            str(error),
+            step or "check the device; docs/reference/hsm-devices.md has the requirements",
         )
 
 

@@ -1,4 +1,4 @@
-"""Five real nodes, and the faults that the checks of docs/operate/monitor.md must show."""
+"""Five real nodes, and the faults that the checks of NodeNotReady.md must show."""
 
 from __future__ import annotations
 

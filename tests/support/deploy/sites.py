@@ -1,4 +1,4 @@
-"""Five sites and a sixth machine as Compose projects, run by the commands of docs/operate/site.md.
+"""Five sites and a sixth machine as Compose projects, run by the commands of the manual.
 
 The containers use the host's network, so each machine has its own address on loopback.
 """
@@ -30,7 +30,7 @@ from tests.support.machine import claim
 from tests.support.waiting import wait_until
 
 PAGE = blocks("docs/operate/site.md")
-INSTALL = blocks("docs/operate/install.md")
+CREATE = blocks("docs/operate/create.md")
 NET = "127.0.41"
 NAME = "quorumvault-test-site"
 IMAGE, SECOND_IMAGE = "quorumvault:test-site", "quorumvault:test-site-2"
@@ -77,8 +77,10 @@ class Sites:
         self, script: str, folder: Path, typed: str, *, succeeds: bool | None, **variables: object
     ) -> str:
         given = {"IMAGE": IMAGE, "CLONE": ROOT, "FILES": self.files} | variables
+        given["QUORUMVAULT_CONNECTION"] = "vault/operator/connection.json"
+        script = re.sub(r"vault(\d)\.example\.com", rf"{NET}.\1", script)
         done = subprocess.run(
-            ["/bin/bash", "-c", self._shell + script.replace("10.0.0.", f"{NET}.")],
+            ["/bin/bash", "-c", self._shell + script],
             cwd=folder,
             env=ENVIRONMENT | {name: str(value) for name, value in given.items()},
             input=typed,
@@ -102,17 +104,17 @@ class Sites:
         return self._run(script, folder, typed, succeeds=succeeds, **variables)
 
     def coordinator(self, script: str, *, succeeds: bool | None = True) -> str:
-        alias = PAGE["2. Create the vault"][0]
-        return self._run(alias + script, self.files, "", succeeds=succeeds)
+        _build, aliases = CREATE["1. Get the command"]
+        return self._run(aliases + script, self.files, "", succeeds=succeeds)
 
     def issue(self, script: str) -> str:
         """Run a command of the coordinator with the CA's key, and hand out the changed files."""
-        (hand_out,) = INSTALL["Hand out changed files"]
+        (hand_out,) = CREATE["Hand out changed files"]
         handing = "".join(f"N={seat} ID={node}\n{hand_out}" for seat, node in self.ids.items())
         return self.coordinator(f"mv offline vault\n{script}mv vault/offline .\n{handing}")
 
     def prepare(self, number: int) -> None:
-        self.at(number, f"{PAGE['3. Prepare the machine'][0]}echo ADDRESS={NET}.$N >> .env")
+        self.at(number, f"{PAGE['2. Prepare the machine'][0]}echo ADDRESS={NET}.$N >> .env")
 
     def words(self, seat: int) -> str:
         lists = sorted(self.files.glob(f"words/seat-{seat}-custodian-[123].words"))
@@ -130,7 +132,7 @@ class Sites:
         return self.at(seat, f"docker compose logs {service}")
 
     def wait_until_healthy(self) -> None:
-        status, _probe = PAGE["6. Start"][2].splitlines()
+        status = "quorumvault cluster status"
         pages = [f"http://{NET}.{seat}:9090/readyz" for seat in SEATS]
         wait_until(lambda: all(map(answers, pages)), "all five are ready", READY_S)
         wait_until(

@@ -70,7 +70,7 @@ optional file. {arrays} can be set only in the file.
 
 ## What a reload changes
 
-A [reload](../operate/incidents.md#reload) changes {reloadable}. It also rereads the certificates,
+A [reload](../operate/configure.md#reload) changes {reloadable}. It also rereads the certificates,
 keys and secrets that these settings name. Every other setting needs a restart.
 """
 INTRODUCTIONS: Final = {

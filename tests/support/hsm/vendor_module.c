@@ -1,4 +1,4 @@
-/* A PKCS#11 module that wraps SoftHSM and adds the restrictions that vendors document (docs/operate/hsm.md
+/* A PKCS#11 module that wraps SoftHSM and adds the restrictions that vendors document (docs/reference/hsm-devices.md
  * has the sources). Where a vendor names no return value, the one here is our choice.
  *
  * The text given to C_Initialize selects the profile. Tests inject faults through the exported
