@@ -191,6 +191,27 @@ def test_a_module_that_cannot_load_is_explained(app):
         assert cause in error["message"]
 
 
+def test_a_connection_file_that_the_browser_withholds_is_explained(app):
+    app.serve("connection.json", "{}")
+    without_cors = f"{app.own.origin.replace('localhost', '127.0.0.1')}/connection.json"
+    cases = [
+        (without_cors, "connect-src *", f"Access-Control-Allow-Origin for {app.own.origin}"),
+        (without_cors, policy(), "connect-src allows it"),
+        ("/missing.json", policy(), "has the status 404"),
+    ]
+    for url, app.policy, cause in cases:
+        error = app.run(f"await sdk.Vault.open({{ connection: '{url}', account, token }});")
+        assert (error["name"], error["charged"]) == ("ConnectionFileError", "no"), cause
+        assert cause in error["message"]
+
+
+def test_a_policy_that_lacks_the_nodes_is_named_as_a_cause(app, tab, demo_url):
+    app.policy = policy().replace(NODES, f"{tab.origin} {demo_url}")
+    error = app.run("await (await open()).status({ timeoutMs: 1000 });")
+    assert (error["name"], error["charged"]) == ("UnavailableError", "no")
+    assert "connect-src" in error["message"]
+
+
 def test_a_location_that_cannot_work_is_refused_and_changes_nothing(app):
     cases = {
         "'/worker.js'": "TypeError",

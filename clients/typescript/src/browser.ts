@@ -7,7 +7,7 @@
 import { download } from "./download.js";
 import { IndexedDbStorage } from "./indexed-db-storage.js";
 import { fetchFromPage } from "./page-fetch.js";
-import { pageFiles } from "./page-files.js";
+import { fetchAdvice, pageFiles } from "./page-files.js";
 import { usePlatform } from "./platform.js";
 
 export * from "./api.js";
@@ -22,8 +22,13 @@ usePlatform({
 
   async readText(location, relative, maxBytes) {
     const first = new Request(location).url;
-    const file = await download(relative === null ? first : new URL(relative, first), maxBytes);
-    return new TextDecoder().decode(file);
+    const url = relative === null ? first : new URL(relative, first).href;
+    try {
+      return new TextDecoder().decode(await download(url, maxBytes));
+    } catch (cause) {
+      if (!(cause instanceof TypeError)) throw cause;
+      throw new TypeError(`${cause.message}; ${fetchAdvice(url)}`, { cause });
+    }
   },
 
   async defaultStorage(account) {

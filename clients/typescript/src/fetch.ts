@@ -24,7 +24,8 @@ export async function sendByFetch(request: Send, cancelled: AbortSignal): Promis
   } catch {
     // fetch does not tell whether the request has left, so both causes mean "perhaps".
     if (stop.signal.aborted) return { type: "no-answer", cause: "timeout" };
-    const detail = "it is unreachable, has no public certificate, or does not allow this origin";
+    const detail =
+      "it is unreachable, has no public certificate, does not allow this origin, or is not in connect-src";
     return { type: "no-answer", cause: "network", detail };
   } finally {
     clearTimeout(timer);

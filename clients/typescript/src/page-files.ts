@@ -83,10 +83,7 @@ export const pageFiles: Pick<
     if (cause instanceof WebAssembly.CompileError) {
       return `check that ${url} is that file, and that script-src has 'wasm-unsafe-eval'`;
     }
-    if (cause instanceof TypeError) {
-      const cors = isForeign(url) ? " and sends Access-Control-Allow-Origin" : "";
-      return `check that ${url} is reachable${cors}, and that connect-src allows it`;
-    }
+    if (cause instanceof TypeError) return fetchAdvice(url);
     return `serve it at ${url}, or ${option}`;
   },
 
@@ -122,6 +119,12 @@ export const pageFiles: Pick<
     );
   },
 };
+
+/** What to check after `fetch` has thrown a TypeError, whose cause a browser hides from the page. */
+export function fetchAdvice(url: string): string {
+  const cors = isForeign(url) ? ` and sends Access-Control-Allow-Origin for ${self.origin}` : "";
+  return `check that ${url} is reachable${cors}, and that connect-src allows it`;
+}
 
 /** The module's default URL. A bundle that is no ES module has no `import.meta.url`. */
 function besideScript(): string | undefined {
