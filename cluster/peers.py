@@ -285,6 +285,7 @@ class PeerMessaging:
                 peer.pong_offset = item.sent_ns - now
             case Pong():
                 peer.rtt_ns = max(0, now - item.sent_ns)
+                core.ports.network.answered(peer.node_id, peer.rtt_ns)
             case SnapshotProgress():
                 core.check_shard(item.shard)
                 parts.sender.on_progress(peer.node_id, item, now)

@@ -134,6 +134,10 @@ class Network(Protocol):
         """Queue one host frame; False if it was dropped: the link is down or its buffer full."""
         ...
 
+    def answered(self, peer: NodeId, rtt_ns: int) -> None:
+        """The peer has answered a status heartbeat, which shows that frames reach it."""
+        ...
+
     def cut(self, peer: NodeId, reason: str) -> None:
         """Close the links with a peer that broke the protocol; it may connect again."""
         ...

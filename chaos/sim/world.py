@@ -449,6 +449,9 @@ class SimNetwork:
         own.moment("sent", frame)
         return taken
 
+    def answered(self, peer: NodeId, rtt_ns: int) -> None:
+        """Do nothing, because simulated links send no pings."""
+
     def cut(self, peer: NodeId, reason: str) -> None:
         """Record that a peer broke the protocol."""
         self.world.cuts.append((self.worker.id, peer, reason))

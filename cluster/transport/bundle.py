@@ -95,6 +95,11 @@ class LinkBundle:
             sent &= self.links[index].send(channel, part)
         return sent
 
+    def answered(self, round_trip_s: float) -> None:
+        """The peer has answered a heartbeat. With several links, it may have got it over any."""
+        if len(self.links) == 1:
+            self.first.answered(round_trip_s)
+
     def retire(self) -> None:
         """Take all links down at once; `stop` still has to follow."""
         for link in self.links.values():

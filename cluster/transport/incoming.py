@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from cluster.workers import WorkerSlot
 
 SILENCE_S: Final = 10.0
-"""The dialling end pings twice a second; after this time without any message, the link is dead."""
+"""The dialling end sends heartbeats or pings; a link without any message for this long is dead."""
 CLOSE_TIMEOUT_S: Final = 0.2
 
 _log = logging.getLogger("quorumvault.links")

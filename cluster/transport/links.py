@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from msgspec import Struct
 
+from cluster.limits import SECOND
 from cluster.membership.cluster_file import extends
 from cluster.raft.worker_frames import FrameJoiner
 from cluster.transport.authorizer import PeerAuthorizer
@@ -279,6 +280,11 @@ class PeerLinks:
         bundle = self._outgoing.get(to)
         return bundle is not None and bundle.send(channel, payload, shard)
 
+    def answered(self, peer: NodeId, round_trip_s: float) -> None:
+        """See `OutgoingLink.answered`."""
+        if peer in self._outgoing:
+            self._outgoing[peer].answered(round_trip_s)
+
     def route(self, peer: NodeId, record_id: bytes) -> int | None:
         """The `shard` for `send`, equal for all records of one link; None: not this worker's."""
         shard = shard_of(record_id, self._worker.total_shards)
@@ -375,6 +381,10 @@ class HostNetwork:
     def send(self, to: NodeId, frame: bytes) -> bool:
         """See `Network`."""
         return self._links.send(to, HOST_CHANNEL, frame)
+
+    def answered(self, peer: NodeId, rtt_ns: int) -> None:
+        """See `Network`."""
+        self._links.answered(peer, rtt_ns / SECOND)
 
     def cut(self, peer: NodeId, reason: str) -> None:
         """See `Network`."""

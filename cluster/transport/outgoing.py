@@ -1,9 +1,12 @@
 """An outgoing link to one worker of a peer.
 
 A link only sends; answers arrive over the peer's own link. Frames wait in a bounded buffer. If it
-is full, whole frames are dropped (Raft repeats what matters). Pings detect a dead peer within
-DEAD_AFTER_S, which is then dialled again after a short random pause. If the peer refuses this node,
-one more request gets the reason for this node's log, and tells if this node was replaced.
+is full, whole frames are dropped (Raft repeats what matters). If the peer refuses this node, one
+more request gets the reason for this node's log, and tells if this node was replaced.
+
+A link without a sign of life for DEAD_AFTER_S is dialled again after a short random pause. The
+usual sign is the peer's answer to a heartbeat of the Raft host. Other frames from the peer are
+none, because they use another connection. Only a link that gets no such answers sends pings.
 """
 
 from __future__ import annotations
@@ -47,8 +50,12 @@ if TYPE_CHECKING:
 CONNECT_TIMEOUT_S: Final = 3.0
 """TCP, TLS and upgrade are three round trips: 1.2 s at 400 ms."""
 PING_EVERY_S: Final = 0.5
+PING_AFTER_S: Final = 1.0
+"""Pings begin this long after the last answer to a heartbeat. Those are at most 0.8 s apart."""
+MAX_ROUND_TRIP_S: Final = 0.5
+"""A slower answer to a heartbeat says too little about the link's present state."""
 DEAD_AFTER_S: Final = 2.5
-"""A link is dead after this long without a pong and without progress in sending."""
+"""A link is dead after this long without an answer, a pong or progress in sending."""
 BACKOFF_MIN_MS: Final = 100
 BACKOFF_MAX_MS: Final = 500
 SLOW_WRITE_S: Final = 0.25
@@ -63,7 +70,10 @@ TCP_NOTSENT_LOWAT: Final = 25
 UNSENT_BYTES: Final = 128 * 1024
 """TCP_NOTSENT_LOWAT: limits the data that the kernel queues ahead of a ping."""
 
-check(PING_EVERY_S * 3 < DEAD_AFTER_S, "link: one lost ping must not make a peer count as dead")
+check(
+    PING_AFTER_S + PING_EVERY_S + MAX_ROUND_TRIP_S < DEAD_AFTER_S,
+    "link: one lost ping must not make a peer count as dead",
+)
 
 _log = logging.getLogger("quorumvault.links")
 
@@ -112,6 +122,7 @@ class OutgoingLink:
         self._connected = False
         self._ping_due = False
         self._heard = 0.0
+        self._no_ping_until = 0.0
         self._connection: asyncio.Task[str] | None = None
         self._cut_reason = ""
         self._stopping = False
@@ -183,6 +194,12 @@ class OutgoingLink:
         self._queued += size
         self._wake_sender.set()
         return True
+
+    def answered(self, round_trip_s: float) -> None:
+        """The peer has answered a heartbeat that this link carried, so no ping is needed yet."""
+        if round_trip_s <= MAX_ROUND_TRIP_S:
+            self._heard = asyncio.get_running_loop().time()
+            self._no_ping_until = self._heard + PING_AFTER_S
 
     def cut(self, reason: str) -> None:
         """Close this connection; the link connects again after the usual pause."""
@@ -413,16 +430,18 @@ class OutgoingLink:
         """Request pings, and end the connection after DEAD_AFTER_S without a sign of life."""
         loop = asyncio.get_running_loop()
         while True:
-            before = loop.time()
-            await asyncio.sleep(PING_EVERY_S)
+            next_ping = max(loop.time() + PING_EVERY_S, self._no_ping_until)
+            due = min(next_ping, self._heard + DEAD_AFTER_S)
+            await asyncio.sleep(due - loop.time())
             now = loop.time()
-            if now - before > 2 * PING_EVERY_S:
+            if now - due > PING_EVERY_S:
                 # This process was paused, so it has not read yet what the peer sent meanwhile.
                 self._heard = max(self._heard, now - DEAD_AFTER_S + PING_EVERY_S)
             elif now - self._heard > DEAD_AFTER_S:
                 raise LinkLostError(f"no sign of life for {DEAD_AFTER_S:g} s")
-            self._ping_due = True
-            self._wake_sender.set()
+            if now >= self._no_ping_until:
+                self._ping_due = True
+                self._wake_sender.set()
 
 
 _ENDS: Final = (

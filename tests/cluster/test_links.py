@@ -12,7 +12,7 @@ import ssl
 import subprocess
 import sys
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING, Self
+from typing import TYPE_CHECKING
 
 import aiohttp
 import pytest
@@ -43,6 +43,7 @@ from cluster.transport.outgoing import DEAD_AFTER_S, OutgoingLink
 from cluster.types import InvariantError
 from tests.support import ROOT
 from tests.support.cluster.link_mesh import CLUSTER_ID, LinkNode, Mesh, write_tls
+from tests.support.cluster.wire import Wire
 from tests.support.waiting import until
 
 if TYPE_CHECKING:
@@ -382,48 +383,6 @@ async def test_a_paused_peer_process_is_detected_and_reconnected(mesh: Mesh) -> 
         finally:
             process.kill()
     await one.heard.wait_for(lambda: one.heard.down == [2, 2])
-
-
-class Wire:
-    """A TCP proxy that can stop forwarding without closing a connection."""
-
-    def __init__(self, address: str) -> None:
-        self.host, _, port = address.rpartition(":")
-        self.port = int(port)
-        self.silent = False
-        self.connections = 0
-        self.tasks: set[asyncio.Task] = set()
-
-    async def __aenter__(self) -> Self:
-        self.server = await asyncio.start_server(self._accept, "127.0.0.1", 0)
-        self.address = f"127.0.0.1:{self.server.sockets[0].getsockname()[1]}"
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        self.server.close()
-        for task in self.tasks:
-            task.cancel()
-        await asyncio.gather(*self.tasks, return_exceptions=True)
-
-    async def _accept(self, reader, writer) -> None:
-        self.connections += 1
-        self.tasks.add(asyncio.current_task())
-        there, back = await asyncio.open_connection(self.host, self.port)
-        try:
-            await asyncio.gather(self._carry(reader, back), self._carry(there, writer))
-        except OSError:
-            pass
-        finally:
-            for end in (writer, back):
-                end.transport.abort()
-
-    async def _carry(self, reader, writer) -> None:
-        while data := await reader.read(65536):
-            if not self.silent:
-                writer.write(data)
-                await writer.drain()
-        if not self.silent:
-            writer.transport.abort()
 
 
 async def test_a_silent_connection_is_detected_without_rapid_reconnects(mesh: Mesh) -> None:

@@ -126,6 +126,19 @@ async def test_links_follow_a_peer_that_restarts_with_other_numbers_of_workers(n
         assert sent > before
 
 
+@pytest.mark.release
+async def test_answers_of_one_worker_do_not_hide_that_another_is_silent(nodes):
+    twos, (one,) = await nodes.start(2, 2), await nodes.start(1, 1)
+    await until(lambda: one.heard.up)
+    await until(lambda: twos[0].links._incoming._open)
+    for transport in twos[0].links._incoming._open:
+        transport.pause_reading()
+    async with asyncio.timeout(outgoing.DEAD_AFTER_S + 1):
+        while not one.heard.down:
+            one.links.answered(2, 0.01)
+            await asyncio.sleep(0.05)
+
+
 async def test_a_peer_is_down_while_one_of_its_workers_refuses_the_certificate(nodes):
     twos, (one,) = await nodes.start(2, 2), await nodes.start(1, 1)
     await until(lambda: one.heard.up)
