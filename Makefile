@@ -163,7 +163,7 @@ BUG_BANK := $(BIN)/python -m chaos.bugbank --seeds 12
 bug-bank: setup-test
 	$(BUG_BANK) $(ARGS)
 
-# Measures logins against their goals, on a quiet machine (docs/reference/performance.md). ARGS="--help".
+# Measures what calls cost the nodes, on a quiet machine (docs/reference/performance.md). ARGS="--help".
 .PHONY: bench bench-peers bench-latency bench-baselines
 bench bench-peers: setup
 	@deploy/system-packages.sh --bench

@@ -3,7 +3,8 @@
 import signal
 import tempfile
 import time
-from collections.abc import Callable
+from collections import defaultdict
+from collections.abc import Callable, Mapping
 from enum import StrEnum
 from functools import partial
 from pathlib import Path
@@ -13,21 +14,23 @@ import msgspec
 import typer
 
 from chaos.bench.builds import Build
+from chaos.bench.devices import DeviceRun
 from chaos.bench.etcd import Etcd
 from chaos.bench.etcd_client import MAX_CLIENTS
-from chaos.bench.goals import table
+from chaos.bench.figures import AnyRun, tables
 from chaos.bench.hashicorp import HashiCorpVault
 from chaos.bench.load import Accounts, BenchError, Load
-from chaos.bench.local_vault import LocalVault, Variant
-from chaos.bench.peers import PeerRun
+from chaos.bench.local_vault import FailoverRun, LocalVault, Variant
+from chaos.bench.overload import OverloadRun
 from chaos.bench.report import Run
 from quorumvault.errors import VaultError
 
-AnyRun = Run | PeerRun
+Step = Callable[[], Mapping[str, AnyRun]]
+"""Measures one system, and returns its runs by name."""
 
 
 class Part(StrEnum):
-    """What is measured; all others are compared with `logins`."""
+    """What is measured. `logins` is always: new devices, warm logins and idle nodes."""
 
     LOGINS = "logins"
     ETCD = "etcd"
@@ -35,6 +38,8 @@ class Part(StrEnum):
     APPROLE = "approle"
     SHARDS = "shards"
     WORKERS = "workers"
+    FAILOVER = "failover"
+    OVERLOAD = "overload"
 
 
 VARIANTS: Final = {"logins": Variant(), "shards": Variant(shards=2), "workers": Variant(workers=4)}
@@ -44,8 +49,8 @@ def main(
     parts: Annotated[list[Part] | None, typer.Argument(help="By default all.")] = None,
     *,
     other: Annotated[
-        Path | None,
-        typer.Option(exists=True, dir_okay=False, help="Another build's .venv/bin/python."),
+        str | None,
+        typer.Option(help="Also measure this commit, this checkout, or this .venv/bin/python."),
     ] = None,
     runs: Annotated[int, typer.Option(min=1, help="Rounds.")] = 3,
     seconds: Annotated[float, typer.Option(min=1, max=600, help="Duration of a run.")] = 10,
@@ -55,33 +60,25 @@ def main(
         Path, typer.Option(file_okay=False, help="For all data and report.json; on a real disk.")
     ] = Path("target/bench"),
 ) -> None:
-    """Measure this build against its goals. Exit code 1 if a part failed or a run is invalid."""
+    """Measure this build. Exit code 1 if a part failed or a run is invalid."""
     chosen = {Part.LOGINS, *(parts or Part)}
     load, accounts = Load(clients, seconds), max(accounts, clients)
     variants = {name: variant for name, variant in VARIANTS.items() if name in chosen}
-    if other is not None:
-        variants["other"] = Variant(build=Build(other.absolute()))
     folder.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=folder.resolve()) as temporary:
         root = Path(temporary)
+        if other is not None:
+            try:
+                variants["other"] = Variant(build=Build.of(other, root / "source"))
+            except BenchError as error:
+                raise typer.BadParameter(str(error), param_hint="--other") from error
         vaults = {
             name: LocalVault(root / name, variant, Accounts(accounts))
             for name, variant in variants.items()
         }
-        certificates = root / Part.LOGINS / "cluster"
-        peers = {
-            "etcd": Etcd(certificates, load, Accounts(accounts)),
-            "userpass": HashiCorpVault(certificates, load, "userpass"),
-            "approle": HashiCorpVault(certificates, load, "approle"),
-        }
-        steps: dict[str, Callable[[], AnyRun]] = {}
-        for name, vault in vaults.items():
-            steps[name] = partial(vault.measure, load)
-            if name == Part.LOGINS:
-                steps |= {
-                    x: partial(peer.measure, root) for x, peer in peers.items() if x in chosen
-                }
-        results: dict[str, list[AnyRun]] = {name: [] for name in steps}
+        steps = _steps(vaults, chosen, root, load, accounts)
+        planned = len(steps)
+        results: defaultdict[str, list[AnyRun]] = defaultdict(list)
         typer.echo(f"{clients} clients; the first round also registers {accounts:,} accounts")
         for number in range(1, runs + 1):
             typer.echo(f"round {number} of {runs}")
@@ -89,34 +86,71 @@ def main(
             reports = {name: vault.report() for name, vault in vaults.items() if vault.runs}
             encoded = msgspec.json.encode({"reports": reports, "runs": results})
             (folder / "report.json").write_bytes(msgspec.json.format(encoded))
-    typer.echo(f"\n{table(results)}\n\nAll figures: {folder / 'report.json'}")
-    valid = [run for each in results.values() for run in each if not run.invalid_because]
-    raise typer.Exit(int(len(valid) < runs * len(results)))
+    typer.echo(f"\n{tables(results)}\n\nAll figures: {folder / 'report.json'}")
+    is_valid = not any(run.invalid_because for each in results.values() for run in each)
+    raise typer.Exit(int(len(steps) < planned or not is_valid))
 
 
-def _round(steps: dict[str, Callable[[], AnyRun]], results: dict[str, list[AnyRun]]) -> None:
+def _steps(
+    vaults: dict[str, LocalVault], chosen: set[Part], root: Path, load: Load, accounts: int
+) -> list[tuple[str, Step]]:
+    """The steps of a round, each with the name of its system."""
+    builds = [name for name in ("logins", "other") if name in vaults]
+    steps: list[tuple[str, Step]] = [
+        (name, partial(vaults[name].measure, load, overload=Part.OVERLOAD in chosen))
+        for name in builds
+    ]
+    certificates = root / Part.LOGINS / "cluster"
+    peers = {
+        "etcd": Etcd(certificates, load, Accounts(accounts)),
+        "userpass": HashiCorpVault(certificates, load, "userpass"),
+        "approle": HashiCorpVault(certificates, load, "approle"),
+    }
+    steps += [(name, partial(peer.measure, root)) for name, peer in peers.items() if name in chosen]
+    steps += [(name, partial(vaults[name].measure, load)) for name in vaults if name not in builds]
+    if Part.FAILOVER in chosen:
+        steps += [(name, vaults[name].measure_failover) for name in builds]
+    return steps
+
+
+def _round(steps: list[tuple[str, Step]], results: defaultdict[str, list[AnyRun]]) -> None:
     """Run each step once. One that fails is removed, and the others continue."""
-    for name, step in list(steps.items()):
+    for system, step in list(steps):
         began = time.monotonic()
         try:
-            run = step()
+            runs = step()
         except (BenchError, VaultError, OSError) as error:
-            typer.echo(f"  {name} failed: {error}", err=True)
-            del steps[name]
+            typer.echo(f"  {system} failed: {error}", err=True)
+            steps.remove((system, step))
             continue
-        results[name].append(run)
-        typer.echo(f"  {name:9}{_summary(run)} ({time.monotonic() - began:.0f} s)")
-        for reason in run.invalid_because:
-            typer.echo(f"           invalid: {reason}")
+        typer.echo(f"  {system} ({time.monotonic() - began:.0f} s)")
+        for name, run in runs.items():
+            results[f"{system}.{name}" if name else system].append(run)
+            typer.echo(f"    {name or 'warm':17}{_summary(run)}")
+            for reason in run.invalid_because:
+                typer.echo(f"      invalid: {reason}")
 
 
 def _summary(run: AnyRun) -> str:
-    if isinstance(run, Run):
-        return (
-            f"{run.logins_per_second} logins/s; CPU each: nodes {run.node_cpu_ms_per_login} ms,"
-            f" client {run.client_cpu_ms_per_login} ms; idle {run.idle_cpu_percent} %;"
-            f" ceiling {run.busiest_thread_ceiling}/s"
-        )
+    match run:
+        case Run():
+            return (
+                f"{run.logins_per_second} logins/s; CPU each: nodes {run.node_cpu_ms_per_login} ms,"
+                f" client {run.client_cpu_ms_per_login} ms; idle {run.idle_cpu_percent} %;"
+                f" ceiling {run.busiest_thread_ceiling}/s"
+            )
+        case DeviceRun():
+            return (
+                f"{run.calls_per_second} calls/s; CPU each: nodes {run.node_cpu_ms} ms,"
+                f" SDK {run.client_cpu_ms} ms; {run.requests} requests, {run.handshakes} handshakes"
+            )
+        case OverloadRun():
+            return (
+                f"{run.completed} of {run.offered} calls/s completed;"
+                f" {sum(run.failures.values())} calls failed"
+            )
+        case FailoverRun():
+            return f"median {run.median_s} s, longest {run.max_s} s"
     return (
         f"{run.commits_per_second} calls/s; CPU each: members {run.member_cpu_ms_per_commit} ms,"
         f" client {run.client_cpu_ms_per_commit} ms"

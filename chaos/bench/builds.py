@@ -8,11 +8,15 @@ import re
 import shutil
 import subprocess
 import sys
+import time
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from chaos.bench.load import BenchError
+from quorumvault.admin import leaders
+from quorumvault.admin.client import AdminClient
+from quorumvault.admin.errors import AdminError
 from quorumvault_engines import _engines
 
 if TYPE_CHECKING:
@@ -36,12 +40,14 @@ class Build:
 
     @classmethod
     def of(cls, name: str, folder: Path) -> Build:
-        """Find a checkout that is set up, or unpack a commit into `folder`; raises BenchError.
+        """Find a checkout that is set up, or its interpreter; or unpack a commit into `folder`.
 
         A commit runs with this checkout's packages and compiled extension, so nothing is built.
+        Raises BenchError.
         """
-        if (python := Path(name, ".venv/bin/python").absolute()).exists():
-            return cls(python)
+        for python in (Path(name, ".venv/bin/python"), Path(name)):
+            if python.is_file():
+                return cls(python.absolute())
         argv = ["git", "-C", str(CHECKOUT), "archive", "--end-of-options", name]
         archive = subprocess.run(argv, capture_output=True, check=False)
         if archive.returncode:
@@ -83,3 +89,14 @@ class Build:
             if b"ready\n" not in (demo.stdout or ()):
                 raise BenchError(f"the vault did not start:\n{log.read_text(errors='replace')}")
             yield root / "connection.json"
+
+
+def balance_leaders(file: Path) -> None:
+    """Move the leaders to where they are after some minutes; raises BenchError."""
+    try:
+        operator = AdminClient.from_connection(file)
+        for _ in range(3):  # A leader that was just elected hands nothing over.
+            leaders.balance(operator)
+            time.sleep(1)
+    except AdminError as error:
+        raise BenchError(f"the leaders could not be balanced: {error}") from error

@@ -50,7 +50,7 @@ class Etcd(Peer):
         }
         return [f"--{name}={value}" for name, value in options.items()]
 
-    async def clients(self, closing: AsyncExitStack) -> list[Client]:
+    async def clients(self, closing: AsyncExitStack) -> dict[str, list[Client]]:
         """See `Peer`."""
         await self.until_healthy("/health")
         context = ssl.create_default_context(cafile=self.ca_file)
@@ -70,4 +70,5 @@ class Etcd(Peer):
             await members[(client + turn) % len(members)].compare_and_set(key, versions[key], value)
             versions[key] += 1
 
-        return [partial(write, client, itertools.count()) for client in range(self.load.clients)]
+        clients = range(self.load.clients)
+        return {"": [partial(write, client, itertools.count()) for client in clients]}

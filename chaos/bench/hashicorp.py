@@ -12,6 +12,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, Literal
 
+from chaos.bench.devices import AT_ONCE
 from chaos.bench.load import PASSWORD
 from chaos.bench.peers import MEMBERS, Client, Peer
 from chaos.plain_session import PlainSession
@@ -71,14 +72,25 @@ class HashiCorpVault(Peer):
         secret = (await self._call("auth/approle/role/bench/secret-id", {}))["data"]["secret_id"]
         return "/v1/auth/approle/login", {"role_id": "bench", "secret_id": secret}
 
-    async def clients(self, closing: AsyncExitStack) -> list[Client]:
+    async def clients(self, closing: AsyncExitStack) -> dict[str, list[Client]]:
         """See `Peer`."""
         await self._form_cluster()
         await self._call(f"sys/auth/{self.method}", {"type": self.method})
         if self.method == "approle":
             await self._call("auth/approle/role/bench", COUNTED_ROLE)
-        session = PlainSession(ssl.create_default_context(cafile=self.ca_file))
-        await closing.enter_async_context(session)
-        post = partial(session.request, "POST", f"https://{self.address(1)}")
+        context = ssl.create_default_context(cafile=self.ca_file)
+        shared = await closing.enter_async_context(PlainSession(context))
+
+        async def log_in(session: PlainSession, path: str, body: object) -> None:
+            url = f"https://{self.address(1)}"
+            await session.request("POST", url, path, "", json.dumps(body).encode())
+
+        async def connect_and_log_in(path: str, body: object) -> None:
+            async with PlainSession(context) as session:
+                await log_in(session, path, body)
+
         logins = [await self._new_account(f"user-{each}") for each in range(self.load.clients)]
-        return [partial(post, path, "", json.dumps(body).encode()) for path, body in logins]
+        return {
+            "": [partial(log_in, shared, *login) for login in logins],
+            "new_connections": [partial(connect_and_log_in, *login) for login in logins[:AT_ONCE]],
+        }

@@ -16,14 +16,11 @@ from urllib.parse import urlsplit
 
 import typer
 
-from chaos.bench.builds import Build
+from chaos.bench.builds import Build, balance_leaders
 from chaos.bench.load import BenchError
 from chaos.process.cluster import ClusterError, run
 from chaos.wan import DATA_CENTERS, Proxy, Wan, round_trip_ms
 from quorumvault import AsyncVault, VaultError
-from quorumvault.admin import leaders
-from quorumvault.admin.client import AdminClient
-from quorumvault.admin.errors import AdminError
 from quorumvault_engines._engines import opaque_registration_finish, opaque_registration_start
 
 PROFILE: Final = "world"
@@ -68,14 +65,6 @@ async def seen_from(seat: int, file: Path) -> AsyncIterator[Path]:
         delayed = file.with_name(f"from-{SEATS[seat]}.json")
         delayed.write_text(json.dumps(content))
         yield delayed
-
-
-def _settle(file: Path) -> None:
-    """Move the leaders to where they are in a vault that has run for some minutes."""
-    operator = AdminClient.from_connection(file)
-    for _ in range(3):  # A leader that was just elected hands nothing over.
-        leaders.balance(operator)
-        time.sleep(1)
 
 
 async def _accounts(file: Path, count: int) -> list[str]:
@@ -152,9 +141,9 @@ def main(
                 typer.echo(f"starting five nodes of {name}")
                 demo = build.demo(root / f"vault-{number}", "--wan", PROFILE, f"--shards={SHARDS}")
                 vaults[name] = build, stack.enter_context(demo)
-                _settle(vaults[name][1])
+                balance_leaders(vaults[name][1])
             typer.echo(f"\n{asyncio.run(_measure(vaults, calls))}")
-    except (AdminError, BenchError, ClusterError, VaultError, OSError) as error:
+    except (BenchError, ClusterError, VaultError, OSError) as error:
         typer.echo(error, err=True)
         raise typer.Exit(1) from error
 

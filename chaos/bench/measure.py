@@ -37,7 +37,7 @@ def measure(
         VaultError: the vault cannot be reached or refuses the registrations.
         BenchError: a client process ended.
     """
-    idle_percent, registrations = measure_idle(connection_file, load), None
+    idle_percent, registrations = measure_idle(connection_file, min(IDLE_S, load.seconds)), None
     if isinstance(accounts, int):
         accounts = Accounts(max(accounts, load.clients))
         say(f"registering {accounts.count:,} accounts")
@@ -52,20 +52,20 @@ def measure(
     return report_of(results, accounts.count, registrations, pgo=Nodes(connection_file).pgo())
 
 
-def measure_idle(connection_file: Path, load: Load) -> float | None:
+def measure_idle(connection_file: Path, seconds: float) -> float | None:
     """The CPU use of all nodes without load, in percent of one core."""
     pids = Nodes(connection_file).pids
     if not pids:
         return None
     meter = CpuMeter(pids)
-    time.sleep(min(IDLE_S, load.seconds))
+    time.sleep(seconds)
     cpu = meter.read()
     return ratio(cpu.servers_s, cpu.seconds, 100)
 
 
 def measure_registrations(connection_file: Path, accounts: Accounts) -> Registrations:
     """Register the accounts."""
-    _, usage = _observe(connection_file, lambda: asyncio.run(register(connection_file, accounts)))
+    _, usage = observe(connection_file, lambda: asyncio.run(register(connection_file, accounts)))
     return Registrations(
         per_second=ratio(accounts.count, usage.cpu.seconds),
         node_cpu_ms=ratio(usage.cpu.servers_s, accounts.count, 1000),
@@ -79,12 +79,12 @@ def measure_logins(
 ) -> Run:
     """Make one run."""
     with warm_clients(connection_file, accounts, load) as run:
-        tally, usage = _observe(connection_file, run)
+        tally, usage = observe(connection_file, run)
     return run_of(load, tally, usage, idle_percent)
 
 
-def _observe(connection_file: Path, work: Callable[[], T]) -> tuple[T, Usage]:
-    """The scrapes cost the nodes CPU time, so they are outside the measured interval."""
+def observe(connection_file: Path, work: Callable[[], T]) -> tuple[T, Usage]:
+    """Measure some work. Scrapes cost the nodes CPU time, so they are outside its interval."""
     nodes = Nodes(connection_file)
     before = nodes.metrics()
     meter = CpuMeter(nodes.pids)

@@ -48,8 +48,11 @@ class Peer(ABC):
         """The arguments of a member's program, which keeps its state in the folder `data`."""
 
     @abstractmethod
-    async def clients(self, closing: contextlib.AsyncExitStack) -> list[Client]:
-        """Wait until the members are ready, and connect; a client makes one call at a time."""
+    async def clients(self, closing: contextlib.AsyncExitStack) -> dict[str, list[Client]]:
+        """Wait until the members are ready, and return the clients of each run by its name.
+
+        A client makes one call at a time. The run on open connections has the empty name.
+        """
 
     def address(self, member: int, *, for_peers: bool = False) -> str:
         """Where a member listens to clients, or to the other members."""
@@ -61,8 +64,8 @@ class Peer(ABC):
             while not await answers(self.http, f"https://{self.address(member)}{path}"):  # noqa: ASYNC110
                 await asyncio.sleep(POLL_S)
 
-    def measure(self, folder: Path) -> PeerRun:
-        """Make one run below `folder`; raises BenchError."""
+    def measure(self, folder: Path) -> dict[str, PeerRun]:
+        """Make one run of each kind below `folder`; raises BenchError."""
         if (path := shutil.which(name := self.program)) is None:
             raise BenchError(f"{name} is not installed: run deploy/system-packages.sh --bench")
         ports, pids = PortBlock.reserve(), []
@@ -86,17 +89,20 @@ class Peer(ABC):
                 said = (root / "log").read_text(errors="replace")[-1000:]
                 raise BenchError(f"{name} failed ({error!r}); its log ends:\n{said}") from error
 
-    async def _run(self, pids: list[int]) -> PeerRun:
+    async def _run(self, pids: list[int]) -> dict[str, PeerRun]:
         SSLProtocol.max_size = TLS_BUFFER_BYTES
         connector = aiohttp.TCPConnector(ssl=ssl.create_default_context(cafile=self.ca_file))
         async with contextlib.AsyncExitStack() as closing:
             self.http = aiohttp.ClientSession(connector=connector, raise_for_status=True)
             async with asyncio.timeout(2 * READY_TIMEOUT_S), self.http:
                 clients = await self.clients(closing)
-            await repeat(clients, self.load.warm_up_s)
-            meter = CpuMeter(pids)
-            tally = await repeat(clients, self.load.seconds)
-            cpu = meter.read()
+            return {name: await self._load(pids, each) for name, each in clients.items()}
+
+    async def _load(self, pids: list[int], clients: list[Client]) -> PeerRun:
+        await repeat(clients, self.load.warm_up_s)
+        meter = CpuMeter(pids)
+        tally = await repeat(clients, self.load.seconds)
+        cpu = meter.read()
         return PeerRun(
             commits_per_second=round(len(tally.latencies_s) / self.load.seconds, 1),
             member_cpu_ms_per_commit=ratio(cpu.servers_s, tally.completed, 1000),

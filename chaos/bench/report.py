@@ -50,6 +50,12 @@ class Usage:
         """The work of all nodes together for one call."""
         return {name: ratio(self.grown(metric), calls) for name, metric in WORK.items()}
 
+    def working_s(self, idle_percent: float | None) -> float | None:
+        """The nodes' CPU time, less what they would have used without the work."""
+        if self.cpu.servers_s is None or idle_percent is None:
+            return None
+        return self.cpu.servers_s - idle_percent / 100 * self.cpu.seconds
+
     def ceiling(self, calls: int) -> float | None:
         """Calls per second at which the busiest main thread would fill a core."""
         return ratio(calls, max(self.cpu.threads_s.get("main", [0])))
@@ -145,9 +151,6 @@ def run_of(load: Load, tally: Tally, usage: Usage, idle_percent: float | None) -
     """Compute the figures of a run."""
     cpu, logins, latencies = usage.cpu, tally.completed, sorted(tally.latencies_s)
     commands = usage.grown("host_commands_applied_total")  # every node applies each command
-    working_s = None
-    if cpu.servers_s is not None and idle_percent is not None:
-        working_s = cpu.servers_s - idle_percent / 100 * cpu.seconds
     return Run(
         clients=load.clients,
         processes=min(load.processes, load.clients),
@@ -159,7 +162,7 @@ def run_of(load: Load, tally: Tally, usage: Usage, idle_percent: float | None) -
         failures=dict(tally.failures),
         client_cpu_ms_per_login=ratio(cpu.clients_s, logins, 1000) or 0.0,
         node_cpu_ms_per_login=ratio(cpu.servers_s, logins, 1000),
-        node_cpu_ms_per_login_without_idle=ratio(working_s, logins, 1000),
+        node_cpu_ms_per_login_without_idle=ratio(usage.working_s(idle_percent), logins, 1000),
         idle_cpu_percent=idle_percent,
         thread_cpu_ms_per_login={
             kind: ratio(sum(each), logins, 1000) for kind, each in cpu.threads_s.items()

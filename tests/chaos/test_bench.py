@@ -7,8 +7,9 @@ from collections import Counter
 import pytest
 
 from chaos.bench import cpu
-from chaos.bench.goals import table
+from chaos.bench.figures import tables
 from chaos.bench.load import Accounts, Load, Tally
+from chaos.bench.local_vault import FailoverRun
 from chaos.bench.peers import PeerRun
 from chaos.bench.report import Range, Usage, report_of, run_of
 
@@ -44,7 +45,8 @@ def test_one_flawed_run_makes_the_result_invalid(flaw, monkeypatch):
     monkeypatch.setattr("chaos.bench.report.stolen_without_io_percent", lambda: 5.1)
     runs = [run(4000), run(4000), run(**flaw)]
     assert not report_of(runs, 64, None, pgo=None).valid
-    assert "| ≥ 300 | invalid |" in table({"logins": runs})
+    (row,) = (each for each in tables({"logins": runs}).splitlines() if "logins/s" in each)
+    assert row.endswith(", invalid |")
 
 
 def test_cpu_time_stolen_only_during_disk_io_is_reported_and_the_run_stays_valid(monkeypatch):
@@ -55,10 +57,21 @@ def test_cpu_time_stolen_only_during_disk_io_is_reported_and_the_run_stays_valid
 
 def test_the_table_compares_results_within_each_round():
     etcd = [PeerRun(rate, 1, 1, []) for rate in (250, 800, 400)]
-    text = table({"logins": [run(1000), run(2000), run(3000)], "etcd": etcd, "workers": []})
-    assert "etcd's | 0.8 | 0.5 to 1.5 | ≥ 0.7 | met |" in text
-    assert "| 200 | 100 to 300 | ≥ 300 | missed |" in text
-    assert "busiest thread | | | | not measured |" in text
+    text = tables({"logins": [run(1000), run(2000), run(3000)], "etcd": etcd, "workers": []})
+    assert "against etcd | 0.8 (0.5 to 1.5) |" in text
+    assert "same cores | 200 (100 to 300) |" in text
+    assert "busiest thread | not measured |" in text
+
+
+def test_another_build_gets_a_column_and_so_does_the_ratio():
+    results = {
+        "logins": [run(3000)],
+        "other": [run(1000)],
+        "logins.failover": [FailoverRun(1.5, 2)],
+    }
+    text = tables(results)
+    assert "| warm login: nodes' CPU (ms) | 2 | 6 | 0.33 |" in text
+    assert "| failover (s) | 1.5 | not measured | not measured |" in text
 
 
 def test_clients_use_every_account_and_share_none():

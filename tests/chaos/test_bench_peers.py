@@ -30,9 +30,11 @@ def certificates(tmp_path):
     ids=["etcd", "userpass", "approle"],
 )
 def test_a_peer_answers_every_call(system, option, certificates, tmp_path):
-    run = system(certificates, LOAD, option).measure(tmp_path)
-    assert run.member_cpu_ms_per_commit > 0
-    assert not [reason for reason in run.invalid_because if "failed" in reason]
+    runs = system(certificates, LOAD, option).measure(tmp_path)
+    assert list(runs) == ([""] if system is Etcd else ["", "new_connections"])
+    for run in runs.values():
+        assert run.member_cpu_ms_per_commit > 0
+        assert not [reason for reason in run.invalid_because if "failed" in reason]
     assert list(tmp_path.iterdir()) == [certificates]
 
 
