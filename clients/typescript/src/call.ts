@@ -14,6 +14,7 @@ import {
   type VaultRole,
 } from "./messages.js";
 import { platform } from "./platform.js";
+import { Races } from "./races.js";
 import type { StateStorage } from "./storage.js";
 import { reasonOf, StorageSession } from "./storage-session.js";
 import { unlessAborted } from "./waiting.js";
@@ -51,6 +52,7 @@ class Call {
   readonly #open = new Map<number, AbortController>();
   readonly #finished: { id: number; result: EffectResult }[] = [];
   readonly #causes = new Map<string, unknown>();
+  readonly #races = new Races();
   readonly #storage: StorageSession | null;
   #wake = () => {};
   #lastStorageEffect = -1;
@@ -154,7 +156,7 @@ class Call {
         this.core.invoke({ op: "check_certificate", check: { peer: request.peer, certificate } }),
       );
     };
-    return platform.sendPinned(request, { authorityPem, checkCertificate }, signal);
+    return platform.sendPinned(request, { authorityPem, checkCertificate }, this.#races, signal);
   }
 
   /** The app's exceptions may quote secrets, so only their code or name goes into a message. */

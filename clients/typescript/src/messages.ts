@@ -26,6 +26,11 @@ export interface Operation {
   [field: string]: unknown;
 }
 
+export interface Race {
+  id: number;
+  places: number;
+}
+
 export interface Send {
   type: "send";
   vault: VaultRole;
@@ -37,6 +42,7 @@ export interface Send {
   connect_timeout_ms: number;
   max_answer_bytes: number;
   peer: unknown;
+  race?: Race | null;
 }
 
 export type StorageEffect =
@@ -56,6 +62,7 @@ export type NoAnswerCause =
   | "not-connected"
   | "connect-timeout"
   | "certificate"
+  | "outrun"
   | "timeout"
   | "lost"
   | "too-large"

@@ -51,19 +51,19 @@ declare module "node:http" {
 }
 
 declare module "node:https" {
+  export interface Trust {
+    ca: string;
+    minVersion: "TLSv1.3";
+    rejectUnauthorized: boolean;
+  }
   export class Agent {
     constructor(options: { keepAlive: boolean; timeout: number; maxCachedSessions: number });
+    freeSockets: Partial<Record<string, unknown[]>>;
+    getName(options: Trust & { host: string; port: string }): string;
   }
   export function request(
     url: string,
-    options: {
-      agent: Agent;
-      method: string;
-      headers: Record<string, string>;
-      ca: string;
-      minVersion: "TLSv1.3";
-      rejectUnauthorized: boolean;
-    },
+    options: Trust & { agent: Agent; method: string; headers: Record<string, string> },
   ): import("node:http").ClientRequest;
 }
 
@@ -87,6 +87,7 @@ declare module "node:tls" {
   export interface TLSSocket extends NodeEmitter {
     authorized: boolean;
     authorizationError: unknown;
+    prependOnceListener(event: "connect", listener: () => void): this;
     getPeerCertificate(): { raw: Uint8Array };
   }
 }

@@ -1,10 +1,11 @@
 /** Node's requests under the vault's own authority. Nothing is written to a peer before it is judged. */
 
 import type { IncomingMessage } from "node:http";
-import { Agent, request as httpsRequest } from "node:https";
+import { Agent, request as httpsRequest, type Trust } from "node:https";
 import type { TLSSocket } from "node:tls";
 import { type NoAnswerCause, type Send, type SendResult, toBase64Url } from "./messages.js";
 import type { Pinning } from "./platform.js";
+import type { Races } from "./races.js";
 
 /** A node closes an idle connection after 75 s. */
 const IDLE_MS = 60_000;
@@ -15,16 +16,31 @@ const IDLE_MS = 60_000;
  */
 const agent = new Agent({ keepAlive: true, timeout: IDLE_MS, maxCachedSessions: 0 });
 
-export function sendPinned(send: Send, pinning: Pinning, signal: AbortSignal): Promise<SendResult> {
+function hasIdleConnection(url: URL, trust: Trust): boolean {
+  const host = url.hostname.replace(/^\[|\]$/g, "");
+  const name = agent.getName({ host, port: url.port || "443", ...trust });
+  return Boolean(agent.freeSockets[name]?.length);
+}
+
+export function sendPinned(
+  send: Send,
+  pinning: Pinning,
+  races: Races,
+  signal: AbortSignal,
+): Promise<SendResult> {
+  const trust: Trust = {
+    ca: pinning.authorityPem,
+    minVersion: "TLSv1.3",
+    rejectUnauthorized: true, // Otherwise NODE_TLS_REJECT_UNAUTHORIZED could switch it off.
+  };
   return new Promise((resolve) => {
-    const request = httpsRequest(send.url, {
-      agent,
-      method: send.method,
-      headers: send.headers,
-      ca: pinning.authorityPem,
-      minVersion: "TLSv1.3",
-      rejectUnauthorized: true, // Otherwise NODE_TLS_REJECT_UNAUTHORIZED could switch it off.
-    });
+    // This comes first, because the agent closes an open connection whose request is destroyed.
+    const isConnected = hasIdleConnection(new URL(send.url), trust);
+    if (isConnected && !races.takePlace(send.race)) {
+      return resolve({ type: "no-answer", cause: "outrun" });
+    }
+    const { method, headers } = send;
+    const request = httpsRequest(send.url, { agent, method, headers, ...trust });
     let socket: TLSSocket | undefined;
     let certificate: string | null = null; // It is set when the request leaves.
 
@@ -43,6 +59,10 @@ export function sendPinned(send: Send, pinning: Pinning, signal: AbortSignal): P
     function fail(cause: NoAnswerCause, detail?: string): void {
       finish({ type: "no-answer", cause, detail });
       request.destroy();
+    }
+
+    function takePlace(): void {
+      if (!isConnected && !races.takePlace(send.race)) fail("outrun");
     }
 
     function judgeAndSend(peer: TLSSocket): void {
@@ -77,8 +97,10 @@ export function sendPinned(send: Send, pinning: Pinning, signal: AbortSignal): P
 
     request.on("socket", (assigned: TLSSocket) => {
       socket = assigned;
-      if (assigned.authorized) judgeAndSend(assigned);
-      else assigned.once("secureConnect", () => judgeAndSend(assigned));
+      if (assigned.authorized) return judgeAndSend(assigned);
+      // Node's own listener begins TLS, unless the socket has been destroyed by then.
+      assigned.prependOnceListener("connect", takePlace);
+      assigned.once("secureConnect", () => judgeAndSend(assigned));
     });
     request.on("response", receive);
     request.on("error", (error: Error & { code?: string }) => {

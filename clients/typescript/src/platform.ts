@@ -1,6 +1,7 @@
 /** What differs between browsers and Node. The entry point of each installs its own. */
 
 import type { Send, SendResult } from "./messages.js";
+import type { Races } from "./races.js";
 import type { StateStorage } from "./storage.js";
 import type { Job, Reply } from "./wasm.js";
 
@@ -29,7 +30,12 @@ export interface Platform {
   readText(location: string | URL, relative: string | null, maxBytes: number): Promise<string>;
   defaultStorage(account: string): Promise<StateStorage>;
   /** Absent where the platform cannot pin an authority. */
-  sendPinned?(request: Send, pinning: Pinning, signal: AbortSignal): Promise<SendResult>;
+  sendPinned?(
+    request: Send,
+    pinning: Pinning,
+    races: Races,
+    signal: AbortSignal,
+  ): Promise<SendResult>;
 }
 
 export let platform: Platform;

@@ -9,6 +9,7 @@ import { test } from "node:test";
 import tls from "node:tls";
 import { sendByFetch } from "../dist/fetch.js";
 import { sendPinned } from "../dist/pinned-https.js";
+import { Races } from "../dist/races.js";
 import { certificate, deferred, listen } from "./support.js";
 
 const LIMIT = 100;
@@ -27,9 +28,10 @@ function request(url, changes) {
   };
 }
 
-function pinned(address, authorityPem, { checkCertificate = () => {}, signal, ...changes } = {}) {
+function pinned(address, authorityPem, options = {}) {
+  const { checkCertificate = () => {}, races = new Races(), signal, ...changes } = options;
   const send = request(`https://${address}/`, changes);
-  return sendPinned(send, { authorityPem, checkCertificate }, signal ?? neverAborted());
+  return sendPinned(send, { authorityPem, checkCertificate }, races, signal ?? neverAborted());
 }
 
 const neverAborted = () => new AbortController().signal;
@@ -188,4 +190,78 @@ test("a kept connection is not used for a vault with another authority", async (
   const address = await listen(t, server);
   assert.equal((await pinned(address, identity.cert)).status, 200);
   assert.equal((await pinned(address, certificate(t).cert)).cause, "certificate");
+});
+
+test("a request that is cancelled in its handshake closes its connection", async (t) => {
+  const server = net.createServer();
+  const cancel = new AbortController();
+  const result = pinned(await listen(t, server), certificate(t).cert, { signal: cancel.signal });
+  const [socket] = await once(server, "connection");
+  await once(socket, "data");
+  cancel.abort();
+  await once(socket, "close");
+  assert.equal((await result).type, "no-answer");
+});
+
+/** A server that answers every request, and the sockets of its connections. */
+async function answeringPeer(t, identity) {
+  const sockets = [];
+  const server = https.createServer(identity, (_, response) => response.end());
+  server.on("connection", (socket) => sockets.push(socket));
+  return { address: await listen(t, server), sockets };
+}
+
+const endOf = (result) => result.cause ?? result.status;
+
+test("the first connections of a race go on, and a later one gets no byte", async (t) => {
+  const identity = certificate(t);
+  const racing = { races: new Races(), race: { id: 1, places: 2 } };
+  const near = [await answeringPeer(t, identity), await answeringPeer(t, identity)];
+  const far = net.createServer();
+  const farAddress = (await listen(t, far)).replace("127.0.0.1", "localhost");
+  const lookup = deferred();
+  t.mock.method(dns, "lookup", (_name, _options, found) => lookup.resolve(found));
+
+  const late = pinned(farAddress, identity.cert, racing);
+  const early = near.map(({ address }) => pinned(address, identity.cert, racing));
+  assert.deepEqual((await Promise.all(early)).map(endOf), [200, 200]);
+  const counts = near.map(({ sockets }) => sockets.length);
+  assert.deepEqual(counts, [1, 1]);
+
+  (await lookup.promise)(null, [{ address: "127.0.0.1", family: 4 }]);
+  const [socket] = await once(far, "connection");
+  await Promise.race([once(socket, "data"), once(socket, "close")]);
+  assert.equal(socket.bytesRead, 0);
+  assert.equal(endOf(await late), "outrun");
+});
+
+test("a request that cannot connect takes no place, and each race has its own", async (t) => {
+  const identity = certificate(t);
+  const races = new Races();
+  const run = async (address, id) =>
+    endOf(await pinned(address, identity.cert, { races, race: { id, places: 1 } }));
+  const [first, second] = [await answeringPeer(t, identity), await answeringPeer(t, identity)];
+  const stopped = net.createServer();
+  const refusing = await listen(t, stopped);
+  stopped.close();
+  assert.equal(await run(refusing, 1), "not-connected");
+  assert.equal(await run(first.address, 1), 200);
+  assert.equal(await run(second.address, 1), "outrun");
+  assert.equal(await run(second.address, 2), 200);
+});
+
+test("an open connection takes a place at once, and stays open if it is outrun", async (t) => {
+  const identity = certificate(t);
+  const peers = await Promise.all([1, 2, 3].map(() => answeringPeer(t, identity)));
+  const sendToAll = async (chosen, options) => {
+    const results = chosen.map(({ address }) => pinned(address, identity.cert, options));
+    return (await Promise.all(results)).map(endOf);
+  };
+  const known = peers.slice(1);
+  await sendToAll(known);
+  const racing = { races: new Races(), race: { id: 1, places: 1 } };
+  assert.deepEqual(await sendToAll(peers, racing), ["outrun", 200, "outrun"]);
+  assert.deepEqual(await sendToAll(known), [200, 200]);
+  const counts = known.map(({ sockets }) => sockets.length);
+  assert.deepEqual(counts, [1, 1]);
 });

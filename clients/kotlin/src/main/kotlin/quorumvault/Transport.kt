@@ -20,6 +20,7 @@ import java.security.cert.Certificate
 import java.security.cert.CertificateException
 import java.security.cert.CertificateFactory
 import java.util.Base64
+import java.util.concurrent.ConcurrentHashMap
 import javax.net.ssl.SSLContext
 import javax.net.ssl.SSLSocket
 import javax.net.ssl.TrustManagerFactory
@@ -56,6 +57,9 @@ internal fun certificatesIn(pem: String): List<Certificate> {
 internal class Transport : Closeable {
     private val idle = mutableListOf<Link>()
 
+    /** How many requests of each race have had their connection. */
+    private val connected = ConcurrentHashMap<Long, Int>()
+
     /** Returns the result of the effect `send`. */
     suspend fun send(request: Json, trust: Trust): Json {
         val url = try {
@@ -64,6 +68,10 @@ internal class Transport : Closeable {
             return noAnswer("not-connected", "the URL is malformed")
         }
         val reused = synchronized(idle) { idle.find { it.leadsTo(url, trust) }?.also(idle::remove) }
+        if (reused != null && !takePlace(request)) {
+            synchronized(idle) { idle.add(reused) }
+            return noAnswer("outrun")
+        }
         val link = reused ?: Link(url, trust)
         var isOpen = reused != null
         var answer: Json? = null
@@ -73,6 +81,8 @@ internal class Transport : Closeable {
                 if (isOpen) detached(ownThreads) { link.exchange(url, request) } else null
             }
             return answer ?: noAnswer(if (isOpen) "timeout" else "connect-timeout")
+        } catch (_: Outrun) {
+            return noAnswer("outrun")
         } catch (error: IOException) {
             return noAnswer(if (isOpen) "lost" else causeOf(error), error.message ?: error.javaClass.simpleName)
         } catch (error: CertificateException) {
@@ -87,7 +97,19 @@ internal class Transport : Closeable {
     /** Returns false if the time to connect has run out. */
     private suspend fun open(link: Link, request: Json): Boolean {
         val limit = request.milliseconds("connect_timeout_ms")
-        return withTimeoutOrNull(limit) { detached(ownThreads) { link.open(request["peer"], limit) } } != null
+        return withTimeoutOrNull(limit) {
+            detached(ownThreads) {
+                val socket = link.connect(limit)
+                if (!takePlace(request)) throw Outrun()
+                link.begin(socket, request["peer"])
+            }
+        } != null
+    }
+
+    /** Call this once when the request has its connection. Without a race it always has a place. */
+    private fun takePlace(request: Json): Boolean {
+        val race = request.get<Json?>("race") ?: return true
+        return connected.merge(race["id"], 1, Int::plus)!! <= race.int("places")!!
     }
 
     private fun causeOf(error: IOException): String = when {
@@ -96,6 +118,9 @@ internal class Transport : Closeable {
         else -> "not-connected"
     }
 }
+
+/** Other requests have taken all places of the race. */
+private class Outrun : Exception()
 
 private fun noAnswer(cause: String, detail: String? = null) =
     json("type" to "no-answer", "cause" to cause, "detail" to detail)
@@ -114,8 +139,10 @@ private class Link(private val origin: URL, private val trust: Trust) : Closeabl
     fun leadsTo(url: URL, trust: Trust) =
         url.protocol == origin.protocol && url.authority == origin.authority && trust === this.trust
 
-    fun open(peer: Json, timeoutMs: Long) {
-        val socket = connectThroughProxy(timeoutMs) ?: connect(host, port, timeoutMs)
+    /** Opens the TCP connection, and sends the node nothing. */
+    fun connect(timeoutMs: Long): Socket = connectThroughProxy(timeoutMs) ?: connect(host, port, timeoutMs)
+
+    fun begin(socket: Socket, peer: Json) {
         http = Http(if (origin.protocol == "http" && !trust.isPinned) socket else handshake(socket, peer))
     }
 

@@ -6,6 +6,7 @@ import android.security.keystore.KeyPermanentlyInvalidatedException
 import kotlinx.coroutines.CompletableDeferred
 import kotlinx.coroutines.Dispatchers
 import kotlinx.coroutines.async
+import kotlinx.coroutines.awaitAll
 import kotlinx.coroutines.cancelAndJoin
 import kotlinx.coroutines.coroutineScope
 import kotlinx.coroutines.launch
@@ -59,6 +60,7 @@ internal fun main() {
     stores()
     authorities()
     requests()
+    races()
     calls()
     exitProcess(if (failures == 0) 0 else 1)
 }
@@ -263,6 +265,57 @@ private fun requests() {
             same("connect-timeout", Transport().use { it.post("https://localhost:${silent.localPort}/", 100) })
         }
     }
+    for ((scheme, moment) in mapOf("https" to "in its handshake", "http" to "while it awaits its answer")) {
+        test("a request that is cancelled $moment closes its connection before the call ends") {
+            listen().use { silent ->
+                Transport().use { transport ->
+                    coroutineScope {
+                        val url = "$scheme://localhost:${silent.localPort}/"
+                        val request = launch(Dispatchers.IO) { transport.post(url) }
+                        silent.accept().use { socket ->
+                            socket.getInputStream().read()
+                            request.cancelAndJoin()
+                            socket.soTimeout = 3_000
+                            socket.getInputStream().readBytes()
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+private fun races() {
+    val ok = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
+    fun race(id: Long, places: Long) = json("id" to id, "places" to places)
+
+    test("of five requests that race for two places, two are sent") {
+        Server(listOf(ok.replace("OK", "OK\r\nConnection: close"))).use { server ->
+            val ends = Transport().use { transport ->
+                coroutineScope { List(5) { async { transport.post(server.url, race = race(1, 2)) } }.awaitAll() }
+            }
+            same(List(2) { "200 " } + List(3) { "outrun" }, ends.sorted())
+            same(2, server.requests.get())
+        }
+    }
+    test("a request that cannot connect takes no place, and one that is outrun sends no byte") {
+        val refusing = listen().use { "http://localhost:${it.localPort}/" }
+        Transport().use { transport ->
+            same("not-connected", transport.post(refusing, race = race(1, 1)))
+            Server(listOf(ok)).use { same("200 ", transport.post(it.url, race = race(1, 1))) }
+            listen().use { far ->
+                same("outrun", transport.post("https://localhost:${far.localPort}/", race = race(1, 1)))
+                far.accept().use { same(-1, it.apply { soTimeout = 3_000 }.getInputStream().read()) }
+            }
+        }
+    }
+    test("an open connection takes a place, and stays open if it is outrun") {
+        Server(listOf(ok, ok, ok.replace("200", "202"))).use { server ->
+            val races = listOf(null, race(1, 1), race(1, 1), race(2, 1))
+            val ends = Transport().use { transport -> races.map { transport.post(server.url, race = it) } }
+            same(listOf("200 ", "200 ", "outrun", "202 "), ends)
+        }
+    }
 }
 
 private fun calls() {
@@ -373,7 +426,7 @@ private fun connection(node: ServerSocket) =
 private val platformTrust = Trust(null)
 
 /** Returns the status and the body of the answer, or why there was none. */
-private suspend fun Transport.post(url: String, timeoutMs: Int = 30_000): String {
+private suspend fun Transport.post(url: String, timeoutMs: Int = 30_000, race: Json? = null): String {
     val request = json(
         "method" to "POST",
         "url" to url,
@@ -383,6 +436,7 @@ private suspend fun Transport.post(url: String, timeoutMs: Int = 30_000): String
         "timeout_ms" to timeoutMs,
         "connect_timeout_ms" to timeoutMs,
         "max_answer_bytes" to 5,
+        "race" to race,
     )
     val result: Json = send(request, platformTrust)
     return result.get<String?>("cause") ?: "${result.int("status")} ${result.get<String>("body")}"
