@@ -92,7 +92,8 @@ async def _measure(vaults: dict[str, tuple[Build, Path]], calls: int) -> str:
         argon2_s.append(_argon2_s())
         for name, (build, file) in vaults.items():
             async with seen_from(seat, file) as delayed:
-                argv = [str(build.python), str(PHONE), str(delayed)]
+                distances = {each: round_trip_ms(PROFILE, seat, each) for each in SEATS}
+                argv = [str(build.python), str(PHONE), str(delayed), json.dumps(distances)]
                 argv += accounts[name][(seat - 1) * calls : seat * calls]
                 lines = await run(argv, build.environment(), f"the phone of {name}")
             waits[name] += (Wait(seat, *map(float, line.split())) for line in lines.splitlines())

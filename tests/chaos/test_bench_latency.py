@@ -12,6 +12,7 @@ import pytest
 from chaos.bench.builds import Build
 from chaos.bench.latency import SEATS, Wait, limit_s, seen_from, table
 from chaos.bench.load import BenchError
+from chaos.bench.phone import DistantLoop
 
 
 def test_the_limit_is_the_round_trip_to_the_second_nearest_other_data_center_and_argon2():
@@ -45,6 +46,36 @@ async def test_the_first_answer_on_a_new_connection_takes_a_round_trip_more_for_
             took_s = time.monotonic() - began
             writer.close()
     assert took_s >= 2 * 0.100
+
+
+async def test_the_phone_waits_for_the_tcp_handshake_and_the_proxy_does_not_add_another(tmp_path):
+    async def echo(reader, writer):
+        writer.write(await reader.readexactly(1))
+        writer.close()
+
+    async def exchange(url):
+        began = time.monotonic()
+        reader, writer = await asyncio.open_connection(url.hostname, url.port)
+        connected_s = time.monotonic() - began
+        writer.write(b"x")
+        assert await reader.read() == b"x"
+        writer.close()
+        return connected_s, time.monotonic() - began
+
+    def phone(delayed):
+        url = urlsplit(json.loads(delayed.read_text())["endpoints"][0]["url"])
+        with asyncio.Runner(loop_factory=lambda: DistantLoop(delayed, {"5": 300})) as runner:
+            return runner.run(exchange(url))
+
+    async with await asyncio.start_server(echo, "127.0.0.1") as node:
+        sydney = {"seat": 5, "url": f"https://127.0.0.1:{node.sockets[0].getsockname()[1]}"}
+        file = tmp_path / "connection.json"
+        file.write_text(json.dumps({"endpoints": [sydney]}))
+        async with seen_from(3, file) as delayed:
+            # A busy machine only adds time, so the best of three is compared.
+            times = await asyncio.gather(*(asyncio.to_thread(phone, delayed) for _ in range(3)))
+    assert min(connected_s for connected_s, _ in times) >= 0.3
+    assert 2 * 0.3 <= min(answered_s for _, answered_s in times) < 3 * 0.3
 
 
 def test_a_name_that_is_no_commit_and_no_checkout_is_refused(tmp_path):
