@@ -8,20 +8,31 @@ import Foundation
 
 /// The effect `send`.
 struct Request: Decodable, Sendable {
+    struct Race: Decodable, Sendable {
+        let id: Int64
+        let places: Int
+    }
+
     let vault: String
     let method: String
     let url: String
     let headers: [String: String]
     let body: String?
-    let timeoutMs: Double
-    let connectTimeoutMs: Double
+    var timeoutMs: Double
+    var connectTimeoutMs: Double
     let maxAnswerBytes: Int
     let peer: Opaque
+    let race: Race?
 }
 
 /// The connections of one call. None outlives the call, so a phone that changes its network finds no dead ones.
 actor Transport {
+    /// Longer than a round trip to the other side of the earth. After it, a request goes on without a place.
+    private static let probePatience = Duration.seconds(1)
+
     private var idle: [String: [Link]] = [:]
+    /// How many requests of each race have had their connection.
+    private var connected: [Int64: Int] = [:]
     private var isClosed = false
 
     /// Returns the result of the effect. With `authorities`, in DER, no others are trusted.
@@ -31,6 +42,16 @@ actor Transport {
             return notSent("a proxy would get the token without TLS; add \(host) to no_proxy")
         }
         let origin = "\(request.vault) \(url.scheme ?? "") \(host) \(url.port ?? 0)"
+        var request = request
+        if let race = request.race {
+            let began = ContinuousClock.now
+            let patience = min(Self.probePatience, .milliseconds(min(request.connectTimeoutMs, request.timeoutMs) / 2))
+            let isConnected = idle[origin]?.last != nil ? true : await Probe.reaches(url, within: patience)
+            if isConnected && !takePlace(in: race) { return ["type": "no-answer", "cause": "outrun"] }
+            let spentMs = began.duration(to: .now) / .milliseconds(1)
+            request.timeoutMs -= spentMs
+            request.connectTimeoutMs -= spentMs
+        }
         let link = idle[origin]?.popLast() ?? Link(authorities: authorities)
         let result = await link.send(request, to: url)
         if link.isReusable && !isClosed { idle[origin, default: []].append(link) } else { link.close() }
@@ -41,6 +62,12 @@ actor Transport {
         isClosed = true
         for link in idle.values.joined() { link.close() }
         idle = [:]
+    }
+
+    private func takePlace(in race: Request.Race) -> Bool {
+        let earlier = connected[race.id] ?? 0
+        connected[race.id] = earlier + 1
+        return earlier < race.places
     }
 
     private func notSent(_ detail: String) -> Message {

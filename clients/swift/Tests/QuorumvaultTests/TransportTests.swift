@@ -1,0 +1,109 @@
+// Races and cancellation, against sockets on loopback.
+
+#if canImport(Glibc)
+    import Foundation
+    import XCTest
+
+    @testable import Quorumvault
+
+    final class TransportTests: XCTestCase {
+        func testTheFirstNodeOfARaceGetsTheRequestAndALaterOneNoByte() async throws {
+            let (transport, near, far) = (Transport(), Listener(), Listener())
+            async let won = transport.end(of: request(to: near, race: 1))
+            XCTAssertEqual(near.accept().readDataToEndOfFile(), Data())
+            try answer(near.accept())
+            let ends = try await [won, transport.end(of: request(to: far, race: 1))]
+            XCTAssertEqual(ends, ["answer", "outrun"])
+            XCTAssertEqual(far.accept().readDataToEndOfFile(), Data())
+            XCTAssertFalse(far.hasVisitor(withinMs: 0))
+        }
+
+        func testANodeThatRefusesTakesNoPlaceAndEachRaceHasItsOwn() async throws {
+            let transport = Transport()
+            let refused = try await transport.end(of: request(to: Listener(backlog: nil), race: 1))
+            XCTAssertEqual(refused, "not-connected")
+            for race: Int64 in [1, 2] {
+                let node = Listener()
+                async let end = transport.end(of: request(to: node, race: race))
+                _ = node.accept()
+                try answer(node.accept())
+                let found = try await end
+                XCTAssertEqual(found, "answer")
+            }
+        }
+
+        func testAProbeGivesUpOnASilentNode() async throws {
+            let silent = Listener(backlog: 0)
+            let first = await Probe.reaches(silent.url, within: .seconds(30))  // fills the backlog
+            let second = await Probe.reaches(silent.url, within: .milliseconds(50))
+            XCTAssertEqual([first, second], [true, false])
+        }
+
+        func testACancelledRequestClosesItsConnectionBeforeTheCallEnds() async throws {
+            let (transport, node) = (Transport(), Listener())
+            let sending = Task { try await transport.end(of: request(to: node, race: nil)) }
+            let connection = node.accept()
+            XCTAssertFalse(connection.availableData.isEmpty)
+            sending.cancel()
+            XCTAssertTrue(isReadable(connection.fileDescriptor, withinMs: 5000))
+            XCTAssertEqual(connection.availableData, Data())
+        }
+
+        private func answer(_ connection: FileHandle) throws {
+            XCTAssertTrue(connection.availableData.starts(with: Data("GET / ".utf8)))
+            try connection.write(contentsOf: Data("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n".utf8))
+        }
+    }
+
+    private func request(to node: Listener, race: Int64?) throws -> Request {
+        Request(
+            vault: "current", method: "GET", url: node.url.absoluteString, headers: [:], body: nil, timeoutMs: 30_000,
+            connectTimeoutMs: 30_000, maxAnswerBytes: 0,
+            peer: try JSONDecoder().decode(Opaque.self, from: Data("{}".utf8)),
+            race: race.map { Request.Race(id: $0, places: 1) })
+    }
+
+    private func isReadable(_ descriptor: Int32, withinMs: Int32) -> Bool {
+        var watched = pollfd(fd: descriptor, events: Int16(POLLIN), revents: 0)
+        return poll(&watched, 1, withinMs) == 1
+    }
+
+    extension Transport {
+        /// Returns "answer", or why there was none.
+        fileprivate func end(of request: Request) async -> String? {
+            let fields = await send(request, authorities: nil).fields
+            return (fields["cause"] ?? fields["type"]) as? String
+        }
+    }
+
+    /// A port on loopback. Without a backlog it refuses connections.
+    private final class Listener: Sendable {
+        let url: URL
+        private let descriptor: Int32
+
+        init(backlog: Int32? = 8) {
+            let opened = socket(AF_INET, Int32(SOCK_STREAM.rawValue), 0)
+            var address = sockaddr_in()
+            address.sin_family = sa_family_t(AF_INET)
+            address.sin_addr.s_addr = inet_addr("127.0.0.1")
+            var size = socklen_t(MemoryLayout<sockaddr_in>.size)
+            withUnsafeMutablePointer(to: &address) {
+                $0.withMemoryRebound(to: sockaddr.self, capacity: 1) {
+                    precondition(bind(opened, $0, size) == 0 && getsockname(opened, $0, &size) == 0)
+                }
+            }
+            if let backlog { listen(opened, backlog) }
+            descriptor = opened
+            url = URL(string: "http://127.0.0.1:\(UInt16(bigEndian: address.sin_port))/")!
+        }
+
+        deinit { close(descriptor) }
+
+        func hasVisitor(withinMs: Int32) -> Bool { isReadable(descriptor, withinMs: withinMs) }
+
+        func accept() -> FileHandle {
+            precondition(hasVisitor(withinMs: 30_000), "no connection came")
+            return FileHandle(fileDescriptor: Glibc.accept(descriptor, nil, nil), closeOnDealloc: true)
+        }
+    }
+#endif
