@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from cluster import limits
 from cluster.api import Counters
 from cluster.inbound import InboundRaft
+from cluster.late_copies import LateCopies
 from cluster.raft.durability import Durability
 from cluster.raft.elections import ElectionTimeouts
 from cluster.raft.forwarding import ProposalRouter
@@ -78,6 +79,7 @@ class HostComponents:
         self.shares = Shares(core, rules, self.hashes, self.gate)
         self.machine = _make_machine(core, rules, state)
         self.watchers = Watchers(call_soon)
+        self.late_copies = LateCopies(core.now())
         self.durability = Durability(core, self.memory, state.incarnation, on_durable)
         self.proposals = Proposals(shards, call_soon)
         self.router = ProposalRouter(core, self.proposals, state.incarnation)

@@ -257,6 +257,12 @@ class Host:
         record = self._core.overlay.record(shard, record_id)
         return record, Index(self._core.groups[shard].applied)
 
+    def may_be_late(self, record_id: RecordId, attempt_id: AttemptId, sent_after_ns: int) -> bool:
+        """Whether a request that was sent after this moment may be a late copy (I5)."""
+        return self._parts.late_copies.suspects(
+            self._shard_of(record_id), attempt_id, sent_after_ns
+        )
+
     def _shard_of(self, record_id: RecordId) -> ShardId:
         return ShardId(shard_of(record_id, self._core.config.shards))
 

@@ -86,6 +86,7 @@ class ReadyHandler:
         self._core.overlay.shards[shard].size = parsed.census.size
         parts.machine.endings[shard].load(group.applied, parsed.census.ended)
         parts.proposals.snapshot_installed(shard)
+        parts.late_copies.snapshot_installed(shard, self._core.now())
         self._durability.require_sync()
 
     def _write_entries(self, group: Group, ready: Ready) -> None:
@@ -161,6 +162,9 @@ class ReadyHandler:
     def deliver(self) -> None:
         """Step 6: report outcomes, whose entries are durable on a quorum and on this node."""
         parts, machine = self._parts, self._parts.machine
+        if machine.unlisted:
+            parts.late_copies.unlisted(machine.unlisted, self._core.now())
+            machine.unlisted = []
         outcomes, machine.outcomes = machine.outcomes, []
         for shard, index, seq, data, outcome in outcomes:
             parts.proposals.applied(shard, index, seq, data, outcome)

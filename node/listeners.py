@@ -228,6 +228,7 @@ class _Connection(asyncio.Protocol):
         self._request: web.BaseRequest | None = None
         self._deadline = 0.0
         self._timer: asyncio.TimerHandle | None = None
+        self.sent_after_ns = time.monotonic_ns()
 
     @property
     def is_made(self) -> bool:
@@ -245,6 +246,15 @@ class _Connection(asyncio.Protocol):
         """The node waits for the client: for a handshake, a complete request, or for it to read."""
         return self._request is None or not self._request.content.is_eof()
 
+    def has_ended(self) -> bool:
+        """Whether the client has closed the connection, even if asyncio has not read that yet."""
+        try:
+            return not self._socket.recv(1, socket.MSG_PEEK)
+        except BlockingIOError:
+            return False
+        except OSError:
+            return True
+
     def end(self) -> None:
         """Close it at once."""
         if self._transport is not None:
@@ -258,8 +268,9 @@ class _Connection(asyncio.Protocol):
         self._request = request
 
     def answered(self) -> None:
-        """The answer was written."""
+        """The answer is ready, and is written next."""
         self._request = None
+        self.sent_after_ns = time.monotonic_ns()
         self._deadline = time.monotonic() + UNREAD_S
         self._listener.mark_idle(self)
 
@@ -296,13 +307,37 @@ class _Connection(asyncio.Protocol):
         self._inner.resume_writing()
 
 
+def _connection_of(request: web.BaseRequest) -> _Connection | None:
+    """None if the connection is closed already."""
+    transport = request.transport
+    connection = None if transport is None else transport.get_protocol()
+    return connection if isinstance(connection, _Connection) else None
+
+
+def sent_after_ns(request: web.BaseRequest) -> int:
+    """A moment of the monotonic clock before which the client cannot have sent the request.
+
+    When a request arrives says nothing: it may have waited in the network, or in the socket of a
+    paused node. But a client sends it only after the node has answered the TLS handshake, or the
+    request before. So this is when the connection was accepted, or last had an answer ready. The
+    end of the handshake would be too late, because the request travels with the last message of it.
+    """
+    connection = _connection_of(request)
+    return 0 if connection is None else connection.sent_after_ns
+
+
+def client_has_left(request: web.BaseRequest) -> bool:
+    """Whether nobody can read the answer. It costs a system call."""
+    connection = _connection_of(request)
+    return connection is None or connection.has_ended()
+
+
 async def track_request(
     request: _Request, handler: Callable[[_Request], Awaitable[web.StreamResponse]]
 ) -> web.StreamResponse:
     """Answer a request with `handler`; meanwhile its connection is not closed for a new one."""
-    transport = request.transport
-    connection = None if transport is None else transport.get_protocol()
-    if not isinstance(connection, _Connection):  # the connection is closed already
+    connection = _connection_of(request)
+    if connection is None:
         return await handler(request)
     connection.begin(request)
     try:

@@ -143,7 +143,8 @@ class Problem(Exception):  # noqa: N818 - the name in RFC 9457
         """The HTTP headers of the problem."""
         headers: dict[str, str] = {}
         if KINDS[self.code].retryable and self.code is not Code.INTERNAL:
-            headers["Retry-After"] = str(self.retry_after_s or RETRY_AFTER_S)
+            wait_s = RETRY_AFTER_S if self.retry_after_s is None else self.retry_after_s
+            headers["Retry-After"] = str(wait_s)
         if self.code is Code.TOKEN:
             error = f', error="{self.bearer_error}"' if self.bearer_error else ""
             headers["WWW-Authenticate"] = f'Bearer realm="quorumvault"{error}'

@@ -339,15 +339,23 @@ class SimApi:
         return int((1 + 20 * self.world.random.random()) * MS)
 
     def ask(
-        self, at: NodeId, record_id: bytes, call: Call, done: Callable[[Reply], None]
+        self,
+        at: NodeId,
+        record_id: bytes,
+        call: Call,
+        done: Callable[[Reply], None],
+        held_ns: int = 0,
     ) -> SimRequest | None:
-        """Send a client's request to the record's worker; None if the node does not run."""
+        """Send a client's request to the record's worker; None if the node does not run.
+
+        The network holds the request back for `held_ns`.
+        """
         node = self._workers.get(self.world.machines[at].worker_for(record_id))
         if node is None:
             self.world.at(self.latency_ns(), lambda: done(Reply(at, 0, {}, sent=False)))
             return None
         request = SimRequest(self, node, done)
-        self.world.machines[at].soon(self.latency_ns(), partial(request.begin, call))
+        self.world.machines[at].soon(self.latency_ns() + held_ns, partial(request.begin, call))
         return request
 
     def check_witnesses(self, record_id: RecordId) -> None:

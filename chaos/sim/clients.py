@@ -1,7 +1,8 @@
 """The clients of a simulated run: they work at random nodes and record a history.
 
 As in the SDK, a retry sends the same attempt, registration or signature to another node. Without an
-answer in time, the outcome is unknown.
+answer in time, the outcome is unknown. Some attempts also go to a second node while the first is
+still open, and the network may hold that copy back until its era is over.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+import msgspec
 from msgspec import Struct
 
 from chaos.history import Event, History, Op, Phase, Reply, wrapped_name
@@ -20,8 +22,8 @@ from chaos.sim.account import contents, digest, element, ke1
 from chaos.sim.api import caller_of, received
 from chaos.sim.clock import SimClock
 from chaos.sim.event_loop import SimLoop
-from chaos.sim.plan import Job, Work
-from chaos.sim.units import CLUSTER
+from chaos.sim.plan import NODES, Job, Work
+from chaos.sim.units import CLUSTER, MS
 from cluster.levels import ATTRIBUTION_LEVEL
 from cluster.state_machine.commands import Prove
 from cluster.types import AttemptId, Era, NodeId, RecordId, RegistrationId
@@ -62,6 +64,10 @@ yet.
 """
 SIGN_IN_LIMITS: Final = SignInLimits(max_auth_age_s=15, guesses_per_sign_in=2)
 SIGN_IN_AGES_S: Final = (0, 0, 0, 1, 3, 6, 20)
+COPY_DELAYS_MS: Final = (None, None, None, None, 0, 30, 300, 3_000)
+"""How long the network holds the copy of an attempt; None: the attempt has no copy."""
+COPY_PATIENCE_MS: Final = 20_000
+"""A node may learn late, too, that the client has closed the connection of a copy."""
 LOST: Final = Reply(0, 0, {}, sent=True)
 """The reply if no answer came in time."""
 
@@ -78,9 +84,11 @@ class Ask:
     facts: dict[str, Any] = field(default_factory=dict)
     """Fields of its `invoke` event."""
 
-    def call(self, node: CallContext) -> Coroutine[Any, Any, Struct]:
-        """Handle the request at a node."""
-        decoded = (received(a) if isinstance(a, Struct) else a for a in self.arguments)
+    def call(self, sent_ns: int, node: CallContext) -> Coroutine[Any, Any, Struct]:
+        """Handle the request at a node, by whose clock it was sent at `sent_ns`."""
+        decoded = [received(a) if isinstance(a, Struct) else a for a in self.arguments]
+        if self.op == "attempt":
+            decoded.append(sent_ns)
         return self.handler(node, caller_of(self.account.record_id), *decoded)
 
 
@@ -154,6 +162,17 @@ class Clients:
         for place, seat in enumerate(job.nodes):
             client = self._client(PARALLEL_CLIENTS + job.number * 8 + place)
             client.add(job, partial(_Client.send, guess=guess, seat=seat))
+
+    def maybe_copy(self, job: Job, guess: SimGuess) -> None:
+        """Perhaps send the attempt to a second node too."""
+        delay, other = digest("copy", job.number, guess.id)[:2]
+        held_ms = COPY_DELAYS_MS[delay % len(COPY_DELAYS_MS)]
+        if self.plan.copies and held_ms is not None:
+            seat = NodeId(1 + (job.nodes[0] + other % (NODES - 1)) % NODES)
+            self._client(PARALLEL_CLIENTS + job.number * 8).add(
+                msgspec.structs.replace(job, patience_ms=COPY_PATIENCE_MS),
+                partial(_Client.send, guess=guess, seat=seat, held_ms=held_ms),
+            )
 
     def _client(self, number: int) -> _Client:
         return self._clients.setdefault(number, _Client(self, number))
@@ -230,7 +249,7 @@ class _Client:
                 break
         return reply
 
-    async def _send(self, job: Job, ask: Ask, seat: NodeId) -> Reply:
+    async def _send(self, job: Job, ask: Ask, seat: NodeId, held_ms: int = 0) -> Reply:
         clients = self._clients
         node = clients.injector.member(seat).id
         self._record(ask, node, "invoke", {})
@@ -240,7 +259,10 @@ class _Client:
             if not answered.done():
                 answered.set_result(reply)
 
-        request = clients.api.ask(node, ask.account.record_id, ask.call, answer)
+        if ask.op == "attempt":
+            clients.api.reference.sent(b64u_decode(ask.facts["attempt_id"]))
+        call = partial(ask.call, clients.world.machines[node].clock.monotonic_ns())
+        request = clients.api.ask(node, ask.account.record_id, call, answer, held_ms * MS)
         try:
             async with asyncio.timeout(job.patience_ms / 1000):
                 reply = await answered
@@ -273,11 +295,13 @@ class _Client:
         age_s = SIGN_IN_AGES_S[digest("sign-in", job.number)[0] % len(SIGN_IN_AGES_S)]
         auth_time = max(1, job.at_ms // 1000 - age_s)
 
-        async def attempt(node: CallContext, caller: Caller, body: messages.AttemptBody) -> Struct:
+        async def attempt(
+            node: CallContext, caller: Caller, body: messages.AttemptBody, sent_ns: int
+        ) -> Struct:
             level = self._clients.world.config(node.node_id).level
             if job.account % 4 == 1 and level >= ATTRIBUTION_LEVEL:
                 caller = replace(caller, limits=SIGN_IN_LIMITS, auth_time=auth_time)
-            return await Attempt(node, caller, body).answer()
+            return await Attempt(node, caller, body, sent_ns).answer()
 
         facts = {"attempt_id": b64u_encode(guess.id)}
         return Ask(
@@ -285,11 +309,12 @@ class _Client:
         )
 
     async def _guess(self, job: Job, guess: SimGuess) -> Reply:
+        self._clients.maybe_copy(job, guess)
         return await self._until_answered(job, self._ask_attempt(job, guess))
 
-    async def send(self, job: Job, guess: SimGuess, seat: NodeId) -> None:
+    async def send(self, job: Job, guess: SimGuess, seat: NodeId, held_ms: int = 0) -> None:
         """Send an attempt to one node, once."""
-        await self._send(job, self._ask_attempt(job, guess), seat)
+        await self._send(job, self._ask_attempt(job, guess), seat, held_ms)
 
     async def enrol(self, job: Job) -> None:
         """Register and activate."""

@@ -24,8 +24,9 @@ from cluster.types import MAX_EPOCH, NodeId
 NODES: Final = 5
 LANES: Final = 6
 """Clients; each has one operation open at a time."""
-FIRST_WORKERS_SEED: Final = 42
-"""The bug bank names lower seeds, so they stay as they are."""
+FIRST_FREE_SEED: Final = 42
+"""Lower seeds draw neither workers nor copies: the bug bank names them, so they stay as they are.
+"""
 
 Work = Literal[
     "enrol",
@@ -124,6 +125,8 @@ class Plan(Struct, frozen=True, forbid_unknown_fields=True):
     """Once its level allows it, a node draws 1 to this many workers at each start."""
     slowness: tuple[Slowness, ...] = ()
     """By seat; it lasts for the whole run, also after the healing."""
+    copies: bool = False
+    """Whether clients send some attempts to a second node too, where they may arrive late."""
 
 
 def to_json(plan: Plan) -> bytes:
@@ -144,7 +147,7 @@ def draw(seed: int, settings: Settings) -> Plan:
     """The plan of a seed."""
     rng = random.Random(seed)  # noqa: S311 - a seed reproduces, it does not protect
     low, high = rng.choice([(0.2, 1.0), (1, 10), (5, 40), (20, 120), (1, 200)])
-    has_workers = seed >= FIRST_WORKERS_SEED and seed % 3 == 0
+    has_workers = seed >= FIRST_FREE_SEED and seed % 3 == 0
     plan = Plan(
         seed=seed,
         settings=settings,
@@ -154,6 +157,7 @@ def draw(seed: int, settings: Settings) -> Plan:
         curious=rng.random() < 0.5,
         workers=settings.workers or (settings.shards if has_workers else 1),
         slowness=_slowness(seed) if settings.slow_devices else (),
+        copies=seed >= FIRST_FREE_SEED,
     )
     if settings.restores:
         plan = _with_disasters(rng, plan)

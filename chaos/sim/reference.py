@@ -88,6 +88,9 @@ class Reference:
         self.resets: list[Reset] = []
         self.ended: dict[RecordId, int] = {}
         """The last era that each record began without a key."""
+        self._sent_at: dict[bytes, int] = {}
+        self._unlisted_at: dict[bytes, int] = {}
+        """For each attempt: when a client last sent it, and when an era last ended with it."""
 
     def begin_with(self, store: ReadView) -> dict[RecordId, Record]:
         """Take the records of a restored store as the first state, and return them."""
@@ -163,6 +166,7 @@ class Reference:
                 self.records[shard][record_id] = (after, encoded_after)
                 if before is not None and after.era > before[0].era:
                     self._new_era(record_id, outcome, after)
+                    self._unlisted_at |= dict.fromkeys(before[0].attempts, self._world.now)
             elif isinstance(outcome, DeleteOutcome) and outcome.status is OutcomeStatus.SAME:
                 self.ended[record_id] = outcome.era + 1  # as nodes list a repeated deletion
             model = self._sign_ins[record_id]
@@ -193,8 +197,22 @@ class Reference:
                     outcome.grant.era,
                 )
                 self.charged.setdefault(charged, (shard, index))
+                self._check_sent_again(shard, index, outcome.attempt_id)
         elif isinstance(outcome, ExpireOutcome) and outcome.status is OutcomeStatus.DONE:
             self.expired[RegistrationId(outcome.registration_id)] = (shard, index)
+
+    def sent(self, attempt_id: bytes) -> None:
+        """A client sends the attempt now."""
+        self._sent_at[attempt_id] = self._world.now
+
+    def _check_sent_again(self, shard: int, index: int, attempt_id: bytes) -> None:
+        """An attempt counts again only if a client has sent it since its era ended (I5)."""
+        sent_at = self._sent_at.get(attempt_id)
+        if sent_at is not None and sent_at < self._unlisted_at.get(attempt_id, 0):
+            self._broken(
+                f"late-copy: entry {index} of shard {shard} counts attempt {attempt_id.hex()[:8]}"
+                " again, which no client has sent since the end of the era that counted it"
+            )
 
     def silent_until_now(self, node: int, incarnation: int) -> None:
         """Forget the refusals of a process that sent nothing: the next one has its incarnation."""

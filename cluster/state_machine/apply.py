@@ -71,6 +71,8 @@ class StateMachine:
         """Records that were locked since start."""
         self.touched: list[RecordId] = []
         """Records of applied commands, until the host takes them."""
+        self.unlisted: list[bytes] = []
+        """The attempts of the eras that ended, until the host takes them."""
         self.outcomes: list[tuple[ShardId, int, int, bytes, Outcome]] = []
         """(shard, index, seq, command, outcome) of own commands, until the host takes them."""
         self.commands_applied = 0
@@ -118,6 +120,8 @@ class StateMachine:
                 self._count(shard, before, after)
             if before is not None:
                 self._overlay.outbox.note((shard, index, number), command, before, outcome)
+                if after.era != before.era:
+                    self.unlisted += before.attempts
         elif before is not None and _deletes_again(command, outcome):
             self.endings[shard].note_deleted_again(index, record_id, before)
         row = self._overlay.row(record_id)

@@ -62,7 +62,11 @@ class ChargeState:
 class Attempt:
     """One request."""
 
-    def __init__(self, context: CallContext, caller: Caller, body: AttemptBody) -> None:
+    def __init__(
+        self, context: CallContext, caller: Caller, body: AttemptBody, sent_after_ns: int
+    ) -> None:
+        """The client sent the request after `sent_after_ns` of this machine's monotonic clock."""
+        self._sent_after_ns = sent_after_ns
         self._context = context
         self._caller = caller
         self._not_recent = sign_in.why_not_recent(caller, context.replica.clock())
@@ -142,6 +146,7 @@ class Attempt:
                 break
             if self._not_recent:
                 era = await self._era_without_new_guess(self._not_recent)
+            self._refuse_late_copy()
             result = await self._context.replica.propose(self._command(era))
             match result:
                 case NotAppended():
@@ -169,6 +174,27 @@ class Attempt:
             "the record kept changing; ask again",
             charged=self._so_far.charged,
         )
+
+    def _refuse_late_copy(self) -> None:
+        """Refuse a Charge that could count the attempt a second time (`cluster.late_copies`).
+
+        A Charge that cannot count in the record's present era is harmless, because it is stale in
+        any later one. It goes ahead, so that the client gets the real answer.
+        """
+        replica = self._context.replica
+        if not replica.may_be_late(self._record_id, self._attempt_id, self._sent_after_ns):
+            return
+        record, _ = replica.view(self._record_id)
+        proven = record.last_proof is not None and record.last_proof.attempt_id == self._attempt_id
+        remaining = state_of(record, self._context.cluster.limit).guesses_remaining
+        if remaining and not proven and self._attempt_id not in record.attempts:
+            raise Problem(
+                Code.BUSY,
+                "this request may be a late copy of an attempt that was counted already; if you "
+                "still need the answer, send it again",
+                charged=self._so_far.charged,
+                retry_after_s=0,
+            )
 
     def _command(self, era: int) -> Command:
         caller, most = self._caller, self._caller.limits.guesses_per_sign_in

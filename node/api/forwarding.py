@@ -39,6 +39,8 @@ class Call(Struct, array_like=True, gc=False):
     caller: Caller | bytes
     """For a tenant's call its Authorization header, which only worker 0 can check."""
     body: bytes
+    sent_after_ns: int
+    """See `node.listeners.sent_after_ns`; all workers have the same monotonic clock."""
 
 
 class _Refusal(Struct, array_like=True, gc=False):

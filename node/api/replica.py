@@ -23,7 +23,7 @@ from cluster.state_machine.commands import (
     SignIn,
 )
 from cluster.state_machine.record import Rules
-from cluster.types import Index, RecordId, ShardId
+from cluster.types import AttemptId, Index, RecordId, ShardId
 from node.problems import Charged, Code, Problem
 from quorumvault_engines.api import Receipt
 from quorumvault_engines.identifiers import account_hash, account_key, shard_of
@@ -79,6 +79,10 @@ class Replica:
         """
         record, index = self._host.view(RecordId(record_id))
         return record or self._absent, index
+
+    def may_be_late(self, record_id: bytes, attempt_id: bytes, sent_after_ns: int) -> bool:
+        """Whether the request may have been sent in an era that counted the attempt and ended."""
+        return self._host.may_be_late(RecordId(record_id), AttemptId(attempt_id), sent_after_ns)
 
     def attributed(
         self, caller: Caller, command: Attributable, sign_in: SignIn | None = None

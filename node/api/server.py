@@ -25,6 +25,7 @@ from node.api.fields import decode_body, decode_id, decode_query
 from node.api.forwarding import Call, Forwarder, charged_if_lost
 from node.api.openapi import document
 from node.api.operations import OPERATIONS, ApiOperation
+from node.listeners import client_has_left, sent_after_ns
 from node.problems import PROBLEM_CONTENT_TYPE, Charged, Code, Problem, malformed
 from quorumvault_engines.api import (
     KSF,
@@ -66,13 +67,13 @@ _HANDLERS: Final[dict[str, Callable[..., Awaitable[Struct]]]] = {
     "startRegistration": registrations.start,
     "putRegistration": registrations.put,
     "activateRegistration": registrations.activate,
-    "attempt": lambda context, caller, body: Attempt(context, caller, body).answer(),
     "prove": proofs.prove,
     "getRecord": records.look,
     "getEra": records.applied_era,
     "deleteRecord": records.delete,
 }
-"""Arguments: context, caller, and the path id, body and query if the operation has them."""
+"""All operations but the attempt. Arguments: context, caller, and the path id, body and query if
+the operation has them."""
 
 
 class Api:
@@ -182,7 +183,9 @@ class Api:
             if isinstance(call.caller, bytes):
                 authorization = call.caller.decode(errors=_ANY_TEXT)
                 return await self._perform_for_tenant(operation, authorization, query)
-            return await self._perform(operation, call.caller, path_id, query, call.body)
+            return await self._perform(
+                operation, call.caller, path_id, query, call.body, call.sent_after_ns
+            )
         except Exception as error:  # noqa: BLE001 - ends the request
             raise self._problem(error, operation, f"{call.method} {path}") from None
 
@@ -223,16 +226,25 @@ class Api:
         self._gate.check()
         # Neither a slow body nor a request without a token may occupy a slot.
         body = await self._body(request)
+        if operation.name == "attempt" and client_has_left(request):
+            raise asyncio.CancelledError  # as aiohttp would do, but only after the Charge has left
         caller = self._tokens.caller(request.headers.get("Authorization"), operation.scopes)
         workers = self._workers
         if workers is None or (owner := workers.owner(caller.record_id)) == workers.index:
-            return await self._perform(operation, caller, path_id, query, body)
+            sent_after = sent_after_ns(request)
+            return await self._perform(operation, caller, path_id, query, body, sent_after)
         return await self._slots.elsewhere(
             workers.ask(owner, operation, _call(request, caller, body))
         )
 
     async def _perform(
-        self, operation: ApiOperation, caller: Caller, path_id: list[str], query: str, body: bytes
+        self,
+        operation: ApiOperation,
+        caller: Caller,
+        path_id: list[str],
+        query: str,
+        body: bytes,
+        sent_after: int,
     ) -> bytes:
         self._rate.admit(caller.record_id)
         with self._slots:
@@ -242,11 +254,10 @@ class Api:
                 arguments.append(decode_body(operation.body, body))
             elif body:
                 raise malformed("body", "this call has none; leave it out")
-            handler = _HANDLERS[operation.name]
-            call = handler(self._context, caller, *arguments, **named)
             if operation.name == "attempt":
-                return encode(await self._counted(caller.tenant, call))
-            answer = await call
+                attempt = Attempt(self._context, caller, arguments[0], sent_after)
+                return encode(await self._counted(caller.tenant, attempt.answer()))
+            answer = await _HANDLERS[operation.name](self._context, caller, *arguments, **named)
             if operation.name == "prove":
                 self._context.metrics.tenant_proofs.labels(caller.tenant).inc()
             return encode(answer)
@@ -377,7 +388,8 @@ def _too_large(limit: int) -> Problem:
 
 
 def _call(request: web.BaseRequest, caller: Caller | bytes, body: bytes) -> Call:
-    return Call(request.method, request.raw_path.encode(errors=_ANY_TEXT), caller, body)
+    target = request.raw_path.encode(errors=_ANY_TEXT)
+    return Call(request.method, target, caller, body, sent_after_ns(request))
 
 
 def _request_id(request: web.BaseRequest) -> str:

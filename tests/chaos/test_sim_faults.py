@@ -54,10 +54,11 @@ class Bench:
         """Send an attempt; returns the list that will get the replies."""
         replies = []
         body = received(AttemptBody(self.account.ke1(number)))
+        caller, sent_ns = caller_of(self.account.record_id), node.clock.monotonic_ns()
         self.api.ask(
             node.id,
             self.account.record_id,
-            lambda context: Attempt(context, caller_of(self.account.record_id), body).answer(),
+            lambda context: Attempt(context, caller, body, sent_ns).answer(),
             replies.append,
         )
         return replies

@@ -15,6 +15,7 @@ from chaos.sim.plan import WORKS, Settings, draw, from_json, to_json
 from chaos.sim.run import run_plan, run_seed
 from chaos.sim.shrink import shrink
 from cluster.api import Give
+from cluster.late_copies import LateCopies
 from cluster.raft import boot, share_servers
 from cluster.types import Era, RegistrationId
 
@@ -87,8 +88,9 @@ BEFORE_A_RELEASE = [
 @pytest.mark.parametrize("seed", [*SEEDS, *BEFORE_A_RELEASE])
 def test_a_random_run_breaks_no_rule(seed):
     plan = draw(seed, Settings(workers=1, slow_devices=False))
-    # A finalize would change the timing that made these seeds fail.
-    verdict = run_plan(replace(plan, finalize_ms=None) if seed in BROKE_A_RULE_ONCE else plan)
+    if seed in BROKE_A_RULE_ONCE:  # these would change the timing that made the seed fail
+        plan = replace(plan, finalize_ms=None, copies=False)
+    verdict = run_plan(plan)
     assert not verdict.broken, verdict.broken
 
 
@@ -141,6 +143,16 @@ def test_a_share_given_before_the_ledger_is_durable_is_detected_with_a_short_pla
     assert short.rule == verdict.rule
     assert len(short.plan.faults) + len(short.plan.jobs) <= 4
     assert run_plan(short.plan).trace_hash == short.trace_hash
+
+
+@pytest.mark.release
+def test_a_late_copy_is_drawn_and_refused_and_would_be_noticed_if_it_counted(monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(LateCopies, "suspects", lambda *_: False)
+        verdict = failure(range(42, 50))
+        assert verdict.rule == "late-copy"
+        assert not run_plan(replace(verdict.plan, copies=False)).broken
+    assert not run_plan(verdict.plan).broken
 
 
 def test_a_vote_that_is_forgotten_is_noticed(monkeypatch):

@@ -4,18 +4,19 @@ from __future__ import annotations
 
 import asyncio
 import json
+import socket
 import time
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 
 import aiohttp
 import jwt
 import pytest
-from aiohttp import web
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from node.api.fields import KINDS
 from node.config.node_toml import Limits
+from node.listeners import Listeners
 from quorumvault_engines import _engines, identifiers
 from quorumvault_engines.api import (
     ActivationBody,
@@ -38,16 +39,13 @@ IDENTITY = bytes(32)
 
 @asynccontextmanager
 async def listening(world: World, node: int = 1):
-    runner = web.ServerRunner(
-        web.Server(world.nodes[node].api.serve, access_log=None, auto_decompress=False)
-    )
-    await runner.setup()
-    site = web.TCPSite(runner, "127.0.0.1", 0)
-    await site.start()
-    port = runner.addresses[0][1]
-    async with aiohttp.ClientSession(f"http://127.0.0.1:{port}") as session:
-        yield session
-    await runner.cleanup()
+    bound = socket.create_server(("127.0.0.1", 0))
+    url = f"http://127.0.0.1:{bound.getsockname()[1]}"
+    async with AsyncExitStack() as closing:
+        serve = world.nodes[node].api.serve
+        await Listeners({"client": bound}, 128).listen(closing, "client", serve, None)
+        async with aiohttp.ClientSession(url) as session:
+            yield session
 
 
 @pytest.fixture

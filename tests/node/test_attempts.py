@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import time
 
 import pytest
 
 from cluster.api import Applied, NotAppended, Unknown
+from cluster.late_copies import GENERATION_NS
 from cluster.state_machine.commands import Charge, ChargeOutcome, OutcomeStatus
 from cluster.types import Index, ShardId
+from node.api.attempts import MAX_ROUNDS_S
+from node.api.server import BODY_TIMEOUT_S
 from node.evaluation import combine
+from node.listeners import UNREAD_S
 from node.problems import Charged, Code, Problem
 from quorumvault_engines._engines import OpaqueOpenError
 from tests.support.node.node_world import LIMIT
@@ -185,6 +190,54 @@ async def test_a_proven_attempt_sent_again_is_superseded(phone):
     await phone.prove(phone.proof(answer, seed, ke1))
     problem = await refused(phone.attempt(ke1, 2))
     assert (problem.code, problem.charged) == (Code.SUPERSEDED, Charged.NO)
+
+
+@pytest.mark.parametrize("ending", ["recover", "register"])
+async def test_a_late_copy_is_refused_but_the_same_ke1_sent_anew_is_served(phone, ending):
+    await phone.register()
+    ke1, sent_ns = phone.guess(b"typo")[1], time.monotonic_ns()
+    await phone.attempt(ke1, 2)
+    await getattr(phone, ending)(2)
+    problem = await refused(phone.attempt(ke1, 1, sent_ns=sent_ns))
+    assert (problem.code, problem.charged) == (Code.BUSY, Charged.NO)
+    assert problem.headers() == {"Retry-After": "0"}
+    assert (await phone.look()).guesses_remaining == LIMIT
+    assert not (await phone.attempt(ke1, 1)).replayed
+
+
+@pytest.mark.parametrize(("jumped", "charged"), [(False, Charged.NO), (True, Charged.UNKNOWN)])
+async def test_a_copy_that_is_stale_is_not_proposed_again_in_the_next_era(
+    phone, world, jumped, charged
+):
+    await phone.register()
+    slow, ke1, sent_ns = world.nodes[1].host, phone.guess(b"typo")[1], time.monotonic_ns()
+    slow.held, slow.jumped = True, jumped
+    await phone.attempt(ke1, 4)
+    await phone.recover(4)
+    copy = asyncio.create_task(phone.attempt(ke1, 1, sent_ns=sent_ns))
+    await until(lambda: isinstance(slow.proposed[-1], Charge))
+    slow.held = False
+    slow.catch_up()
+    problem = await refused(copy)
+    assert (problem.code, problem.charged) == (Code.BUSY, charged)
+    assert (await phone.look()).guesses_remaining == LIMIT
+
+
+async def test_a_late_copy_that_cannot_count_gets_the_real_answer(phone):
+    await phone.register()
+    (state, ke1), sent_ns = phone.guess(), time.monotonic_ns()
+    await phone.attempt(ke1, 2)
+    await phone.recover(2)
+    answer = await phone.attempt(ke1, 2)
+    assert (await phone.attempt(ke1, 1, sent_ns=sent_ns)).replayed
+    await phone.prove(phone.proof(answer, phone.opened(state, answer)[1], ke1))
+    assert (await refused(phone.attempt(ke1, 1, sent_ns=sent_ns))).code is Code.SUPERSEDED
+    await phone.delete(answer.era + 1)
+    assert (await refused(phone.attempt(ke1, 1, sent_ns=sent_ns))).code is Code.NOT_REGISTERED
+
+
+def test_ended_eras_are_remembered_longer_than_a_connection_may_be_idle_before_a_charge():
+    assert GENERATION_NS / 1e9 > UNREAD_S + BODY_TIMEOUT_S + MAX_ROUNDS_S
 
 
 async def test_an_attempt_is_superseded_and_charged_if_the_peers_are_in_a_later_era(phone, world):

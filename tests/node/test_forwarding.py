@@ -50,6 +50,7 @@ async def two(world):
                 owner=owner,
                 entry=entry,
                 edge=edge,
+                phone=phone,
                 attempt=attempt,
                 end_owner=owner_runs.aclose,
                 port=port,
@@ -87,6 +88,14 @@ async def test_the_owning_worker_charges_and_the_request_is_counted_once(two):
     assert [counted(each, "tenant_guesses") for each in workers] == [0, 1]
 
 
+async def test_the_owning_worker_learns_how_early_the_request_may_have_been_sent(two):
+    await two.edge.ask(*two.attempt)
+    await two.phone.recover(3)
+    assert (await two.edge.problem(*two.attempt))["code"] == "busy"
+    status, body, _ = await two.edge.ask(*two.attempt)
+    assert (status, body["replayed"]) == (200, False)
+
+
 async def test_the_owning_worker_names_the_era_and_refuses_in_doubt(two):
     two.entry.host.records.clear()
     status, body, _ = await two.edge.ask("GET", "/v1/era")
@@ -97,7 +106,7 @@ async def test_the_owning_worker_names_the_era_and_refuses_in_doubt(two):
 
 def test_the_limits_of_a_sign_in_reach_the_owning_worker():
     caller = Caller("demo", "é", frozenset({"a"}), 1.5, bytes(32), SignInLimits(60, 3), 7)
-    sent = msgspec.msgpack.encode(forwarding.Call("GET", b"/", caller, b""))
+    sent = msgspec.msgpack.encode(forwarding.Call("GET", b"/", caller, b"", 0))
     assert msgspec.msgpack.decode(sent, type=forwarding.Call).caller == caller
 
 

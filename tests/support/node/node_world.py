@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import itertools
+import time
 from dataclasses import dataclass, field
 from uuid import UUID
 
@@ -32,6 +33,7 @@ from cluster.api import (
     ShareServer,
     Wait,
 )
+from cluster.late_copies import LateCopies
 from cluster.levels import HIGHEST_LEVEL
 from cluster.membership.cluster_file import ClusterFile, NodeEntry
 from cluster.state_machine import ledger
@@ -144,6 +146,7 @@ class TableHost:
         self.applied = 0
         self.records = {}
         self.rows = {}
+        self.late_copies = LateCopies(time.monotonic_ns())
         self.watchers = {}
         self.waiting = {}
         self.held = False
@@ -167,7 +170,10 @@ class TableHost:
             outcome = BarrierOutcome()
             if not isinstance(command, Barrier):
                 rid = command.record_id
-                record, outcome = apply_command(self.rules, self.records.get(rid), command)
+                before = self.records.get(rid)
+                record, outcome = apply_command(self.rules, before, command)
+                if before is not None and before.era != record.era:
+                    self.late_copies.unlisted(before.attempts, time.monotonic_ns())
                 row, _ = ledger.apply_outcome(self.rules, rid, self.rows.get(rid), outcome)
                 self.records[rid], self.rows[rid] = record, row
                 for callback in list(self.watchers.get(rid, [])):
@@ -201,6 +207,9 @@ class TableHost:
 
     def view(self, record_id):
         return self.records.get(record_id), self.applied
+
+    def may_be_late(self, record_id, attempt_id, sent_after_ns):
+        return self.late_copies.suspects(shard_of(record_id, SHARDS), attempt_id, sent_after_ns)
 
     def ledger_row(self, record_id):
         return self.rows.get(record_id)

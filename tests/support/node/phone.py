@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import time
 from dataclasses import dataclass
 
 import pytest
@@ -86,9 +87,9 @@ class Phone:
     def guess(self, password: bytes = b"right"):
         return _engines.opaque_login_start(password)
 
-    async def attempt(self, ke1: bytes, node: int = 1, *, verify: bool = False):
-        body = AttemptBody(ke1, verify)
-        return await Attempt(self.parts(node), self.caller, body).answer()
+    async def attempt(self, ke1: bytes, node: int = 1, *, verify: bool = False, sent_ns: int = 0):
+        body, sent_ns = AttemptBody(ke1, verify), sent_ns or time.monotonic_ns()
+        return await Attempt(self.parts(node), self.caller, body, sent_ns).answer()
 
     def opened(self, state: bytes, answer, password: bytes = b"right"):
         """(export key, seed): raises OpaqueOpenError for a wrong password."""
