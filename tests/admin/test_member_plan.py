@@ -62,8 +62,11 @@ def test_a_node_without_its_hsm_is_not_up() -> None:
     assert "bring back node 2, 3 first" in why
 
 
-def test_a_replacement_is_refused_if_no_node_answers() -> None:
-    assert "no node answers" in (cost({}) or "")
+def test_a_replacement_is_refused_if_the_nodes_report_too_few_shards() -> None:
+    seen = {node: changed(each, groups=each.groups[:1]) for node, each in statuses(ALL).items()}
+    assert "report only 1 of 2 shards" in (cost(seen) or "")
+    seen = {node: changed(each, groups=[]) for node, each in seen.items()}
+    assert "report only 0 of 2 shards" in (cost(seen) or "")
 
 
 def test_a_replacement_is_refused_while_a_shard_has_no_leader() -> None:

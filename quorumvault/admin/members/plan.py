@@ -125,7 +125,7 @@ def obstacle(
 ) -> str | None:
     """Why `old` must not be removed now, or None."""
     if len(shards) < cluster.shards:
-        return "no node answers, so the quorum is unknown; start the nodes, or try later"
+        return unreported(cluster, shards)
     for number, shard in shards.items():
         left = shard.voters - {old}
         there = left & set(alive)
@@ -146,6 +146,14 @@ def obstacle(
     if without:
         return f"shard {without[0]} has no leader now, so nothing can change; try again soon"
     return None
+
+
+def unreported(cluster: ClusterFile, shards: Mapping[int, Shard]) -> str:
+    """Say that nodes answer, but that none of them reports some shard."""
+    return (
+        f"the nodes that answer report only {len(shards)} of {cluster.shards} shards, so the "
+        "quorum is unknown; 'quorumvault cluster status' shows which node to repair"
+    )
 
 
 def leaderless(shards: Mapping[int, Shard]) -> list[int]:

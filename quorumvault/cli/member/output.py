@@ -61,8 +61,10 @@ def show_plan(change: Change, statuses: Mapping[int, StatusReport], output: Form
     from quorumvault.admin.members import plan
 
     shards = plan.shards_of(statuses)
-    if not shards:
+    if not statuses:
         raise Failure("no node answers at its admin address", Exit.CONNECTION)
+    if not shards:
+        raise Failure(plan.unreported(change.after, shards), Exit.CONNECTION)
     alive = plan.up(statuses)
     # The shards have different voters only during another change. Show the weakest shard.
     voters = min(
