@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
+import time
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
@@ -174,6 +175,13 @@ class Node:
             "configuration_refused",
             "1 when the last reload was refused and the earlier configuration is in use.",
         ).set_function(lambda: bool(self._reloader.failed))
+        self._hangups = metrics.gauge(
+            "sighup_timestamp_seconds",
+            "Unix time at which the last reload by SIGHUP with this result began, or 0.",
+            "result",
+        )
+        for result in ("accepted", "refused"):
+            self._hangups.labels(result)
         metrics.gauge(
             "clock_offset_seconds",
             "How far the clock is ahead of the median of all nodes; negative if behind.",
@@ -314,9 +322,14 @@ class Node:
         while True:
             await self._reload_requested.wait()
             self._reload_requested.clear()
-            with suppress(ConfigError, TrailError):  # both have been reported already
+            began = time.time()
+            try:
                 async with self._audit.act("SIGHUP", "reload") as result:
                     result["changed"] = ", ".join((await self._reloader.reload("SIGHUP")).changed)
+            except (ConfigError, TrailError):  # both have been reported already
+                self._hangups.labels("refused").set(began)
+            else:
+                self._hangups.labels("accepted").set(began)
 
     def _limit_shutdown(self) -> None:
         """Exit even if closing hangs: everything acknowledged is durable (I4)."""

@@ -11,6 +11,7 @@ import signal
 import ssl
 import time
 from contextlib import suppress
+from decimal import Decimal
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Final
 
@@ -83,7 +84,13 @@ def metrics(address: tuple[str, int], names: Sequence[str]) -> list[str]:
         if not any(line.startswith((name, METRIC_PREFIX + name)) for line in known):
             raise NotFoundError(f"no metric begins with {name!r}: see docs/reference/metrics.md")
     wanted = (*names, *(METRIC_PREFIX + name for name in names)) or ("",)
-    return [line for line in lines if line.startswith(wanted) and not line.startswith("#")]
+    return [_plain(line) for line in lines if line.startswith(wanted) and not line.startswith("#")]
+
+
+def _plain(sample: str) -> str:
+    """Write 1.34037504e+08 as 134037504, so that a person can compare sizes and times."""
+    name, _, value = sample.rpartition(" ")
+    return f"{name} {Decimal(value).normalize():f}"
 
 
 def _get(address: tuple[str, int], page: str) -> https.HttpResponse:
@@ -129,22 +136,34 @@ def process_id(config: NodeConfig) -> int | None:
 
 
 def reload(config: NodeConfig) -> dt.datetime:
-    """Signal the node to reload, wait until it uses its certificate file, and return the expiry."""
+    """Signal the node to reload, wait for its result, and return when its certificate expires."""
     pid = process_id(config)
     if pid is None or not is_running(config):
         raise UnreachableError("the node does not run: it reads its files when you start it")
     expiry = key_pair.certificate(config.tls_cert).not_valid_after_utc
+    signalled = time.time()
     os.kill(pid, signal.SIGHUP)
     deadline = time.monotonic() + RELOAD_S
     while time.monotonic() < deadline:
         time.sleep(POLL_S)
-        refused, expiries = (
-            [float(line.rpartition(" ")[2]) for line in metrics(config.listen.ops, [name])]
-            for name in ("configuration_refused", "tls_not_after")
-        )
-        if not any(refused) and expiry.timestamp() in expiries:
+        result = _reload_result(config.listen.ops, signalled)
+        if result == "accepted":
             return expiry
-    raise TimedOutError(
-        f"the node has not accepted its files within {RELOAD_S:.0f} s: its log says why "
-        "(docs/runbooks/ConfigurationRefused.md)"
-    )
+        if result == "refused":
+            raise InvalidInputError(
+                "the node has refused the reload, and keeps its configuration: its log says why "
+                "(docs/runbooks/ConfigurationRefused.md)"
+            )
+    raise TimedOutError(f"the node has not ended its reload within {RELOAD_S:.0f} s: read its log")
+
+
+def _reload_result(address: tuple[str, int], since: float) -> str | None:
+    """The result of a reload that began after `since`; an earlier one may have read older files."""
+    try:
+        lines = metrics(address, ["sighup_timestamp_seconds"])
+    except NotFoundError:
+        raise DegradedError(
+            "the node got the signal, but its release does not report the result: read its log"
+        ) from None
+    began, result = max((float(line.rpartition(" ")[2]), line.split('"')[1]) for line in lines)
+    return result if began >= since else None

@@ -139,7 +139,7 @@ def reload() -> None:
     config = _config()
     expiry = local_node.reload(config)
     print_message(
-        f"node {config.node_id} got the signal to reload; its certificate is valid until "
+        f"node {config.node_id} has reloaded; its certificate is valid until "
         f"{expiry:%Y-%m-%d %H:%M:%S} UTC"
     )
 

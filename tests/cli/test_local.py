@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import fcntl
 import shutil
+import socket
 import subprocess
 import sys
 
@@ -125,9 +126,26 @@ def test_a_running_node_shows_its_state_reloads_and_keeps_its_keys(ground):
         samples = dict(line.rsplit(" ", 1) for line in said.splitlines())
         assert float(samples.pop("quorumvault_configuration_refused")) == 0
         assert all(name.startswith("quorumvault_tls_not_after") for name in samples)
-        assert expiry.timestamp() in map(float, samples.values())
+        assert str(int(expiry.timestamp())) in samples.values()
         code, said = local(ground, "metrics", "build_info", "no_such")
         assert (code, "'no_such'" in said) == (7, True), said
+
+    running(ground, check)
+
+
+def test_a_reload_fails_if_only_the_node_refuses_the_change(ground):
+    """The command checks the files offline, but the node also contacts a new sink."""
+
+    def check() -> None:
+        accepted = ground.config.read_text()
+        with socket.socket() as closed:
+            closed.bind(("127.0.0.1", 0))
+            address = f"tcp://127.0.0.1:{closed.getsockname()[1]}"
+            ground.config.write_text(f'{accepted}\n[[sinks]]\nname = "a"\nsyslog = "{address}"\n')
+            code, said = local(ground, "reload")
+        assert (code, "the node has refused" in said) == (2, True), said
+        ground.config.write_text(accepted)
+        assert local(ground, "reload")[0] == 0
 
     running(ground, check)
 
