@@ -374,7 +374,7 @@ class Host:
     def status(self) -> HostStatus:
         """The present state; cheap enough to be called once a second."""
         if self._core.halted:
-            last = status(self._parts, waiting_for="a restart: it halted when its store was gone")
+            last = status(self._parts, waiting_for="its store: it halted when that was gone")
             groups = tuple(replace(each, role="follower", leader=0) for each in last.groups)
             return replace(last, groups=groups, batch_in_flight_ms=0.0)
         unstamped = "" if self._stamped else "the HSM to stamp this start"

@@ -1,4 +1,4 @@
-"""The lines of an audit trail and their hash chain (docs/operate/audit.md, Format)."""
+"""The lines of an audit trail and their hash chain (docs/reference/audit-format.md)."""
 
 from __future__ import annotations
 

@@ -85,7 +85,11 @@ def checks(inputs: HealthInputs) -> tuple[HealthCheck, ...]:
         HealthCheck("serving", not (inputs.draining or inputs.drained), _serving(inputs)),
         _files(inputs.lost_files),
         HealthCheck("hsm", inputs.hsm, "ok" if inputs.hsm else inputs.hsm_reason or "away"),
-        HealthCheck("raft", status.stepping, "ok" if status.stepping else status.waiting_for),
+        HealthCheck(
+            "raft",
+            status.stepping,
+            "ok" if status.stepping else f"waiting for {status.waiting_for}",
+        ),
         HealthCheck(
             "quorum",
             bool(status.groups) and not leaderless,

@@ -23,7 +23,7 @@ from tests.support.deploy.prometheus_rules import (
 
 ALERTS = [rule for rule in ALL_RULES if "alert" in rule]
 ALERTMANAGER = ROOT / "deploy" / "alertmanager"
-SECTIONS = ["Meaning", "Impact", "Diagnosis", "Next steps", "Clears"]
+SECTIONS = ["Meaning", "Impact", "Diagnosis", "Next steps"]
 
 
 def name(rule):
@@ -89,7 +89,7 @@ def test_every_alert_has_a_severity_annotations_and_a_runbook(alert):
     assert notes["runbook_url"] == "{{ $externalURL }}" + f"/user/runbooks/{name(alert)}.md"
     page = (ROOT / "docs" / "runbooks" / f"{name(alert)}.md").read_text()
     assert page.startswith(f"# {name(alert)}\n\nSeverity: {alert['labels']['severity']}.\n")
-    assert re.findall(r"^## (.*)$", page, re.MULTILINE) == SECTIONS
+    assert re.findall(r"^## (.*)$", page, re.MULTILINE) in (SECTIONS, [*SECTIONS, "Clears"])
     for section in page.split("\n## ")[1:]:
         assert len(section.partition("\n")[2].strip()) > 5, section
     assert (

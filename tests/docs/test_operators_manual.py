@@ -1,4 +1,4 @@
-"""The operators' manual stays short, and the commands that its pages repeat stay the same."""
+"""The operators' manual stays short, and its commands fit every installation."""
 
 from __future__ import annotations
 
@@ -6,6 +6,8 @@ import re
 
 import pytest
 
+from tests.support.deploy import listed_metrics
+from tests.support.docs import runbooks
 from tests.support.docs.pages import ROOT, blocks
 
 OPERATE = ROOT / "docs/operate"
@@ -34,3 +36,22 @@ def test_a_task_repeats_the_commands_of_the_installation_unchanged(source, headi
     """The trials with real machines run only one copy of these commands."""
     (commands,) = blocks(f"docs/operate/{source}.md")[heading]
     assert [name for name in tasks if commands not in (OPERATE / f"{name}.md").read_text()] == []
+
+
+@pytest.mark.parametrize("runbook", runbooks.ALL.values(), ids=runbooks.ALL)
+def test_a_runbook_has_only_commands_that_work_in_every_installation(runbook):
+    assert re.findall(r"curl |--config |--connection ", runbook.text) == []
+    metrics = listed_metrics.names()
+    for program, *words in runbook.commands:
+        assert program in {"quorumvault", "quorumvault-local"}
+        for name in words[1:] if words[0] == "metrics" else ():
+            assert any(each.startswith(f"quorumvault_{name}") for each in metrics), name
+
+
+@pytest.mark.parametrize("runbook", runbooks.PAGING.values(), ids=runbooks.PAGING)
+def test_a_paging_runbook_shows_output_and_each_step_needs_at_most_one_further_page(runbook):
+    assert runbook.commands
+    assert runbook.sample("Good") != runbook.sample("Bad")
+    steps = runbook.text.partition("## Next steps")[2]
+    for step in re.split(r"\n(?=\d\. |\| |- )", steps):
+        assert len(re.findall(r"\]\(", step)) <= 1, step

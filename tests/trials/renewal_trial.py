@@ -22,7 +22,7 @@ from tests.support.system.harness import vault5
 from tests.support.system.rotation import OLD_PYTHON, SteadyClients, reload, run
 from tests.support.waiting import wait_until
 
-PAGE = (ROOT / "docs/operate/external-ca.md").read_text()
+PAGE = (ROOT / "docs/reference/signing-command.md").read_text()
 RECIPE = PAGE.split("## HashiCorp Vault")[1]
 NODE_ROLE, OPERATOR_ROLE, SIGN = re.findall(r"(?s)```sh\n(.*?)```", RECIPE)[:3]
 ENGINES = """
