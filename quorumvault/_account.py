@@ -14,7 +14,7 @@ import msgspec
 from quorumvault import _open_attempts
 from quorumvault._call import run_call
 from quorumvault._runner import FlowRunner
-from quorumvault._session import Session, log
+from quorumvault._session import Session, Standing, log
 from quorumvault._state import State, StateFile
 from quorumvault._storage import Storage
 from quorumvault.errors import StateFileError, Tampered, Unavailable, Unfinished, VaultError
@@ -50,7 +50,7 @@ class Pool:
     nfd_guess: bool = True
     signing_keys: tuple[bytes, ...] | None = None
     order: list[int] = field(default_factory=list)
-    witness: int | None = None
+    standings: list[Standing] = field(default_factory=list)
     infos: dict[int, Answer] = field(default_factory=dict)
     previous: Pool | None = None
     previous_id: UUID | None = None
@@ -179,6 +179,7 @@ class _Access:
             pool.endpoints,
             State(),
             state_name=store.name,
+            pinned=pool.cluster_id is not None and all(e.node and e.seat for e in pool.endpoints),
             durable=store.durable,
             nfd_guess=pool.nfd_guess,
             signing_keys=pool.signing_keys,
@@ -202,17 +203,22 @@ class _Access:
             self.pool.infos.clear()
             raise
         finally:
-            self.pool.order, self.pool.witness = list(self.session.order), self.session.witness
+            self.pool.order = list(self.session.order)
+            self.pool.standings = [each.standing for each in self.session.endpoints]
         answers = filter(None, (each.info_answer for each in self.session.endpoints))
         self.pool.infos.update((answer.endpoint, answer) for answer in answers)
 
     def _learn_from_pool(self) -> None:
         session = self.session
         session.now = time.monotonic()
-        session.order, session.witness = list(self.pool.order or session.order), self.pool.witness
+        session.order = list(self.pool.order or session.order)
         for endpoint, answer in self.pool.infos.items():
             if session.endpoints[endpoint].info is None and session.now - answer.now < INFO_LIFE_S:
                 session.learn(answer)
+        # When the descriptions have expired, all nodes race again. So one that had failed returns.
+        if any(each.info is not None for each in session.endpoints):
+            for each, standing in zip(session.endpoints, self.pool.standings, strict=False):
+                each.standing = standing
 
     def _pinned(self, state: State) -> State:
         """The state with the pins from the constructor."""

@@ -9,13 +9,12 @@ from __future__ import annotations
 from typing import Final
 
 from quorumvault._effects import Flow, within
-from quorumvault._failover import GET_RECORD, ask_seats, discover
+from quorumvault._failover import GET_RECORD, MAJORITY, ask_seats, discover
 from quorumvault._session import Session, log
 from quorumvault._state import Restore
 from quorumvault.errors import VaultError
 from quorumvault_engines.api import RecordAnswer
 
-MAJORITY: Final = 3
 REPEATS: Final = 3
 """Honest nodes disagree, too, if the record changes between their answers."""
 CONFIRM_S: Final = 3.0

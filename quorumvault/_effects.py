@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 if TYPE_CHECKING:
     from uuid import UUID
@@ -27,6 +27,7 @@ class Request:
     Attributes:
         token: send the account's token.
         charges: the node may count a guess.
+        races: it is cheap enough to send to all nodes while the nearest ones are not known.
         timeout_s: for this request.
         deadline_part: the largest part of the call's remaining time that the request may take.
 
@@ -37,23 +38,49 @@ class Request:
     body: bytes | None = field(default=None, repr=False)
     token: bool = True
     charges: bool = False
+    races: bool = False
     timeout_s: float = CALL_TIMEOUT_S
     deadline_part: float = 1.0
 
 
+@dataclass(slots=True, eq=False)
+class Race:
+    """Of the requests that share a race, only the first ones to connect go on with TLS."""
+
+    places: int
+
+    def take_place(self) -> bool:
+        """Whether a request that has just connected may go on."""
+        self.places -= 1
+        return self.places >= 0
+
+
 @dataclass(frozen=True, slots=True)
 class Send:
-    """Send the same request to several endpoints at once; result: list[Reply], first come first.
-
-    Attributes:
-        endpoints: indexes into the client's list of endpoints.
-        enough: cancel the others after this many replies with status 200.
-
-    """
+    """Send a request to the endpoint with this index, and go on at once; result: Sending."""
 
     request: Request
-    endpoints: tuple[int, ...]
-    enough: int = 1
+    endpoint: int
+    race: Race | None = None
+
+
+class Sending(Protocol):
+    """A request that is under way. The end of the call cancels it."""
+
+    @property
+    def began(self) -> float:
+        """The time at which it was started."""
+
+    def cancel(self) -> None:
+        """Close its connection, unless it has ended."""
+
+
+@dataclass(frozen=True, slots=True)
+class Wait:
+    """Wait for the first of these requests to end; result: its Reply, or None at `until`."""
+
+    requests: tuple[Sending, ...]
+    until: float | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,9 +92,9 @@ class Compute:
 
 @dataclass(frozen=True, slots=True)
 class Begin:
-    """Begin an effect, and go on at once; result: a handle. The end of the call cancels it."""
+    """Begin a computation, and go on at once; result: a handle. The end of the call cancels it."""
 
-    effect: Send | Compute
+    effect: Compute
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,7 +134,7 @@ class Within:
     deadline: float
 
 
-Effect = Send | Begin | Join | Compute | Save | Sleep | AtPrevious | Within
+Effect = Send | Wait | Begin | Join | Compute | Save | Sleep | AtPrevious | Within
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,6 +159,7 @@ class NoAnswer:
         sent: the request may have reached the node.
         timeout: time was up; otherwise the connection was refused or lost.
         wrong_node: the certificate is not that of the expected node; trying again cannot help.
+        outrun: it lost a race, and sent nothing.
 
     """
 
@@ -141,6 +169,7 @@ class NoAnswer:
     sent: bool = False
     timeout: bool = False
     wrong_node: bool = False
+    outrun: bool = False
 
 
 Reply = Answer | NoAnswer

@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from quorumvault import _failover
-from quorumvault._effects import Answer, Flow, Join, Reply, Request, Send
-from quorumvault._failover import Sent, send_ahead
+from quorumvault._effects import Answer, Flow, NoAnswer, Request
+from quorumvault._round import Round, ask_all
 from quorumvault._session import Checked, Refusal, Session
 from quorumvault.errors import RollbackDetected, Superseded, Tampered
 from quorumvault_engines.api import AttemptAnswer, EraAnswer, RecordAnswer
@@ -33,7 +33,9 @@ DEADLINE_PART: Final = 0.2
 ROUNDS: Final = 4
 """Rounds of requests for the record. Together they take at most 8 s and 60 % of the deadline."""
 
-GET_ERA: Final = Request("GET", "/v1/era", timeout_s=TIMEOUT_S, deadline_part=DEADLINE_PART)
+GET_ERA: Final = Request(
+    "GET", "/v1/era", races=True, timeout_s=TIMEOUT_S, deadline_part=DEADLINE_PART
+)
 GET_RECORD: Final = replace(_failover.GET_RECORD, timeout_s=TIMEOUT_S, deadline_part=DEADLINE_PART)
 GET_INFO: Final = replace(_failover.GET_INFO, timeout_s=TIMEOUT_S, deadline_part=DEADLINE_PART)
 
@@ -50,8 +52,7 @@ class EraCheck:
 
     def __init__(self, session: Session) -> None:
         self._session = session
-        self._questions: dict[int, Sent] = {}
-        """By the endpoint whose answer they are meant to confirm."""
+        self._question = Round(session, GET_ERA)
         self._ask_first: int | None = None
 
     @property
@@ -62,20 +63,19 @@ class EraCheck:
     def ask_ahead(self, endpoint: int) -> Flow[None]:
         """Ask the nearest data center other than that of this endpoint, and do not wait.
 
-        If it is not known which one that is, all are asked, and the first answer counts. After a
-        difference nobody is: the fastest node may have lied, and must not decide a second time.
+        Nothing is sent if such a data center has been asked already.
         """
+        own = self._session.endpoints[endpoint]
+        if self._may_ask_for_era(endpoint):
+            yield from self._question.send(_others(self._session, endpoint, own.node, own.seat), 1)
+
+    def _may_ask_for_era(self, endpoint: int) -> bool:
+        """Not after a difference: the fastest node may have lied, and must not decide again."""
         session = self._session
-        if self._disputed:
-            return
-        own = session.endpoints[endpoint]
+        has_seat = session.endpoints[endpoint].endpoint.seat is not None
         # To confirm a registration, `seat_is_certain` then needs the witness's table of nodes.
-        needs_table = session.state.unconfirmed is not None and own.endpoint.seat is None
-        if endpoint in self._questions or needs_table:
-            return
-        if others := _others(session, endpoint, own.node, own.seat):
-            chosen = [session.witness] if session.witness in others else others
-            self._questions[endpoint] = yield from send_ahead(session, GET_ERA, chosen)
+        needs_table = session.state.unconfirmed is not None and not has_seat
+        return not (self._disputed or needs_table)
 
     def confirm(self, attempted: Attempted) -> Flow[Witness | None]:
         """Return if a proof may be signed for this answer; None if nobody else has answered.
@@ -106,31 +106,43 @@ class EraCheck:
         return witness
 
     def _applied(self, attempted: Attempted) -> Flow[Witness | None]:
-        """An independent witness that has applied the attempt's era, unless any has differed."""
+        """An independent witness that has applied the attempt's era, unless one has differed.
+
+        After a failover, the node that has answered the attempt may be the one that was asked as
+        the witness. It would confirm its own future era, so its data center is no candidate here.
+        """
         session = self._session
-        session.witness = None
-        answers: list[Checked[EraAnswer]] = []
-        for question in self._questions.values():
-            replies: list[Reply] = yield Join(question.handle)
-            for reply in replies:
-                if isinstance(reply, Answer) and reply.status != 200:
-                    # A refusal is not recorded, because the node may still read the record.
-                    if reply.status == 404 and self._ask_first is None:  # an earlier release
-                        self._ask_first = reply.endpoint
-                elif (
-                    isinstance(answer := session.record_reply(reply, GET_ERA), Answer)
-                    and answer.cluster_id == session.cluster_id
-                    and answer.node != attempted.node
-                ):
-                    answers.append(session.check(answer, EraAnswer, None, None))
-        for each in answers:
-            if not _agree(attempted, each):  # it may only be behind
-                self._ask_first = each.endpoint
-                yield from self._dispute()
-                return None
-        witness = next((each for each in answers if each.is_independent_of(attempted)), None)
-        session.witness = None if witness is None else witness.endpoint
-        return witness
+        others = _others(session, attempted.endpoint, attempted.node, attempted.seat)
+        with self._question as question:
+            while self._may_ask_for_era(attempted.endpoint) and (
+                reply := (yield from question.next(others))
+            ):
+                if isinstance(reply, NoAnswer):
+                    session.record_reply(reply, GET_ERA)
+                    if reply.timeout:
+                        break
+                elif reply.status == 404:  # the node is of an earlier release
+                    self._ask_first = reply.endpoint
+                    break
+                elif reply.status != 200:  # not recorded, because it may still read the record
+                    session.ask_last(reply.endpoint)
+                elif witness := (yield from self._compare(attempted, reply)):
+                    return witness
+        return None
+
+    def _compare(self, attempted: Attempted, answer: Answer) -> Flow[Witness | None]:
+        """The witness, if it is independent and agrees. A difference is saved."""
+        session = self._session
+        session.record_reply(answer, GET_ERA)
+        # Without pins, only the answer shows which node is behind an address.
+        if answer.cluster_id != session.cluster_id or answer.node == attempted.node:
+            return None
+        witness = session.check(answer, EraAnswer, None, None)
+        if not _agree(attempted, witness):  # it may only be behind
+            self._ask_first = witness.endpoint
+            yield from self._dispute()
+            return None
+        return witness if witness.is_independent_of(attempted) else None
 
     def _dispute(self) -> Flow[None]:
         """Remember a difference, also for a later call that continues the attempt."""
@@ -149,15 +161,14 @@ class EraCheck:
         asked: set[int] = set()
         claim: Witness | None = None
         for _ in range(ROUNDS):
-            if (send := self._next(attempted, asked)) is None:
-                break
-            replies: list[Reply] = yield send
+            request, chosen = self._next(attempted, asked)
+            replies = yield from ask_all(session, request, chosen)
             for reply in replies:
-                answer = session.record_reply(reply, send.request)
+                answer = session.record_reply(reply, request)
                 if answer is None or isinstance(answer, Refusal):
                     asked.add(reply.endpoint)
                     continue
-                if send.request is GET_INFO:
+                if request is GET_INFO:
                     session.learn(answer)
                     continue
                 record = session.check(answer, RecordAnswer, None, receipt)
@@ -167,12 +178,12 @@ class EraCheck:
                     return record
                 claim = record
                 # This answer has cancelled the slower requests, so those nodes are asked again.
-                asked -= set(send.endpoints) - {each.endpoint for each in replies}
+                asked -= set(chosen) - {each.endpoint for each in replies}
                 session.ask_last(record.endpoint)
                 yield from self._dispute()
         return claim
 
-    def _next(self, attempted: Attempted, asked: set[int]) -> Send | None:
+    def _next(self, attempted: Attempted, asked: set[int]) -> tuple[Request, list[int]]:
         """Ask the earlier witness or the nearest known node, then the others, then unknown ones."""
         session = self._session
         others = _others(session, attempted.endpoint, attempted.node, attempted.seat, asked)
@@ -183,10 +194,10 @@ class EraCheck:
         known = [i for i in others if i not in unknown]
         only_the_suspect = self._disputed and known == session.order[-1:]
         if unknown and (not known or only_the_suspect):
-            return Send(GET_INFO, tuple(unknown))
+            return GET_INFO, unknown
         chosen = known if asked else known[:1]
         asked.update(chosen)
-        return Send(GET_RECORD, tuple(chosen)) if chosen else None
+        return GET_RECORD, chosen
 
 
 def _others(

@@ -7,18 +7,18 @@ data center confirms it, or when no other node can be asked.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, Generic, TypeVar
 from urllib.parse import urlsplit
 
-from quorumvault._effects import Begin, Flow, Join, Reply, Request, Send, Sleep
+from quorumvault._effects import Flow, Reply, Request, Sleep
 from quorumvault._refusals import ABOUT_THE_TOKEN
-from quorumvault._session import Checked, Refusal, Session
-from quorumvault.errors import Refused, Tampered
+from quorumvault._round import Round
+from quorumvault._session import Checked, Refusal, Session, Standing
+from quorumvault.errors import Refused, Tampered, VaultError
 from quorumvault_engines.api import Code
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+    from collections.abc import Callable, Collection, Iterator
 
     from quorumvault._effects import Answer
     from quorumvault_engines.api import Receipt
@@ -26,10 +26,11 @@ if TYPE_CHECKING:
 INFO_TIMEOUT_S: Final = 5.0
 FIRST_WAIT_S: Final = 0.2
 LONGEST_WAIT_S: Final = 3.0
+MAJORITY: Final = 3
 OFFLINE_AFTER: Final = 4
 """A call ends when this many connections in a row to every endpoint have failed: in about 2 s."""
 
-GET_INFO: Final = Request("GET", "/v1/vault", token=False, timeout_s=INFO_TIMEOUT_S)
+GET_INFO: Final = Request("GET", "/v1/vault", token=False, races=True, timeout_s=INFO_TIMEOUT_S)
 GET_RECORD: Final = Request("GET", "/v1/record")
 
 ABOUT_THE_REQUEST: Final[frozenset[str]] = frozenset(
@@ -48,19 +49,6 @@ BY_LOSS: Final[tuple[str, ...]] = (
 """Refusals that need confirmation, ordered by the damage of a false one, least first."""
 
 T = TypeVar("T")
-
-
-@dataclass(frozen=True, slots=True)
-class Sent:
-    """Requests that are under way, and the newest receipt that was known when they left."""
-
-    handle: object
-    receipt: Receipt | None
-
-
-def send_ahead(session: Session, request: Request, endpoints: Iterable[int]) -> Flow[Sent]:
-    """Send a request without waiting; `Join` gives the replies up to the first answer."""
-    return Sent((yield Begin(Send(request, tuple(endpoints)))), session.state.receipt)
 
 
 def _waits() -> Iterator[float]:
@@ -95,8 +83,13 @@ def sleep(session: Session, seconds: float) -> Flow[bool]:
 
 
 def known_seats(session: Session) -> set[int]:
-    """The data centers whose nodes have answered `GET /v1/vault`."""
-    return {e.seat for e in session.endpoints if e.info is not None and e.seat is not None}
+    """The data centers whose nodes have answered `GET /v1/vault`, or after that are pinned."""
+    pins_count = session.pinned and any(each.info is not None for each in session.endpoints)
+    return {
+        each.seat
+        for each in session.endpoints
+        if each.seat is not None and (each.info is not None or (pins_count and not each.distrusted))
+    }
 
 
 def discover(session: Session, seats: int) -> Flow[None]:
@@ -117,55 +110,44 @@ def discover(session: Session, seats: int) -> Flow[None]:
         before = len(known_seats(session))
         if before >= seats:
             return
-        yield from _discover_more(session, seats)
+        if not _unknown(session):
+            raise _nobody_left(session, seats)
+        yield from _ask_who_they_are(session, _unknown(session), seats)
         if len(known_seats(session)) == before:
             yield from _pause(session, wait)
 
 
-def discover_and_send(session: Session, request: Request, seats: int) -> Flow[dict[int, Sent]]:
-    """As `discover`, and send the request meanwhile; the result is `ahead` of `ask_seats`.
+def _ask_who_they_are(session: Session, endpoints: list[int], seats: int) -> Flow[None]:
+    """Send `GET /v1/vault` to each of these at most once, until `seats` data centers are known."""
+    with Round(session, GET_INFO) as requests:
+        while (missing := seats - len(known_seats(session))) > 0:
+            reply = yield from requests.next(endpoints, 1 if session.pinned else missing)
+            if reply is None:
+                return
+            answer = session.record_reply(reply, GET_INFO)
+            if isinstance(answer, Refusal):
+                session.endpoints[reply.endpoint].distrusted = True
+            elif answer is not None:
+                session.learn(answer)
+                session.place(reply.endpoint, Standing.ANSWERED)
 
-    It goes to every endpoint, because the nearest ones are not known yet. The first node's
-    description of the vault is checked before that.
-    """
-    ahead: dict[int, Sent] = {}
-    if len(known_seats(session)) < seats <= len(session.endpoints):
-        yield from discover(session, 1)
-        for endpoint in ready(session):
-            ahead[endpoint] = yield from send_ahead(session, request, (endpoint,))
-    yield from discover(session, seats)
-    return ahead
 
-
-def _discover_more(session: Session, seats: int) -> Flow[None]:
-    """Ask the unknown endpoints once."""
-    known = len(known_seats(session))
-    unknown = _unknown(session)
-    if not unknown:
-        if any(each.distrusted and each.wrong_node for each in session.endpoints):
-            raise session.unavailable()
-        for index, each in enumerate(session.endpoints):
-            if each.distrusted and urlsplit(each.endpoint.url).path:
-                raise Refused(f"no node answers at {each.endpoint.url}; leave out the URL's path")
-            if each.distrusted:
-                raise Tampered(
-                    f"{session.name_of(index)}: {each.last_error}; check the endpoint list, and ask"
-                    " the vault's operator"
-                )
-        raise Refused(
-            f"the endpoints lead to {known} data centers, this call needs"
-            f" {seats}: add endpoints of other data centers"
-        )
-    replies: list[Reply] = yield Send(GET_INFO, tuple(unknown), max(1, seats - known))
-    nearest = session.order[: session.order.index(unknown[0])]
-    for reply in replies:
-        answer = session.record_reply(reply, GET_INFO)
-        if isinstance(answer, Refusal):
-            session.endpoints[reply.endpoint].distrusted = True
-        elif answer is not None:
-            session.learn(answer)
-            nearest.append(reply.endpoint)
-    session.order = nearest + [i for i in session.order if i not in nearest]
+def _nobody_left(session: Session, seats: int) -> VaultError:
+    """The error when all endpoints have been asked, and too few data centers are known."""
+    if any(each.distrusted and each.wrong_node for each in session.endpoints):
+        return session.unavailable()
+    for index, each in enumerate(session.endpoints):
+        if each.distrusted and urlsplit(each.endpoint.url).path:
+            return Refused(f"no node answers at {each.endpoint.url}; leave out the URL's path")
+        if each.distrusted:
+            return Tampered(
+                f"{session.name_of(index)}: {each.last_error}; check the endpoint list, and ask"
+                " the vault's operator"
+            )
+    return Refused(
+        f"the endpoints lead to {len(known_seats(session))} data centers, this call needs"
+        f" {seats}: add endpoints of other data centers"
+    )
 
 
 def _unknown(session: Session) -> list[int]:
@@ -183,7 +165,7 @@ def ask(
     prefer: Collection[int] = (),
     confirmed_by: int = 2,
 ) -> Flow[Checked[T]]:
-    """Ask one node after another, the nearest first, until one answers.
+    """Ask the nearest node, and further ones while none has answered.
 
     Args:
         session: has the endpoints.
@@ -203,17 +185,17 @@ def ask(
     refusals: list[Checked[Refusal]] = []
     session.refused_by = 0
     for wait in _waits():
-        for endpoint in sorted(ready(session, avoid), key=lambda i: i not in prefer):
-            receipt = session.state.receipt
-            replies: list[Reply] = yield Send(request, (endpoint,))
-            result = session.record_reply(replies[0], request)
-            if result is None:
-                continue
-            if not isinstance(result, Refusal):
-                return session.check(result, kind, check, receipt)
-            _add_refusal(session, refusals, result)
-            if result.code in ABOUT_THE_REQUEST or session.refused_by >= confirmed_by:
-                raise result.error
+        candidates = sorted(ready(session, avoid), key=lambda i: i not in prefer)
+        with Round(session, request) as requests:
+            while reply := (yield from requests.next(candidates)):
+                result = session.record_reply(reply, request)
+                if result is None:
+                    continue
+                if not isinstance(result, Refusal):
+                    return session.check(result, kind, check, requests.receipts[reply.endpoint])
+                _add_refusal(session, refusals, result)
+                if result.code in ABOUT_THE_REQUEST or session.refused_by >= confirmed_by:
+                    raise result.error
         if final := [each.value for each in refusals if not _may_be_its_clock(session, each)]:
             raise min(final, key=lambda each: _loss(each.code)).error
         yield from _pause(session, wait)
@@ -260,7 +242,7 @@ def ask_seats(
     seats: int,
     rounds: int | None = None,
     confirmed_by: int = 1,
-    ahead: Mapping[int, Sent] | None = None,
+    ahead: Round | None = None,
 ) -> Flow[list[Checked[T]]]:
     """Ask nodes in `seats` different data centers at once, and others in place of silent ones.
 
@@ -272,7 +254,7 @@ def ask_seats(
         seats: the number of data centers.
         rounds: stop after this many and return the answers so far; None: try until the deadline.
         confirmed_by: the number of data centers whose refusal ends the call; two for the token.
-        ahead: by endpoint, this request if it is under way already.
+        ahead: this request, if it is under way already.
 
     Raises:
         VaultError: a node refused.
@@ -285,7 +267,7 @@ def ask_seats(
         request,
         lambda answer, receipt: session.check(answer, kind, check, receipt).value,
         confirmed_by=confirmed_by,
-        ahead=ahead or {},
+        ahead=ahead,
     )
     return (yield from poll.ask(seats, rounds=rounds))
 
@@ -304,11 +286,11 @@ class SeatPoll(Generic[T]):
         read: Callable[[Answer, Receipt | None], T],
         *,
         confirmed_by: int,
-        ahead: Mapping[int, Sent],
+        ahead: Round | None,
     ) -> None:
         self._session, self._request, self._read = session, request, read
         self._confirmed_by = confirmed_by
-        self._unused = dict(ahead)
+        self._ahead = ahead
         self._answers: dict[int, Checked[T]] = {}
         self._refusals: list[Checked[Refusal]] = []
 
@@ -316,45 +298,36 @@ class SeatPoll(Generic[T]):
         """Ask until `seats` data centers have answered in all; returns all answers so far."""
         session, answers = self._session, self._answers
         for number, wait in enumerate(_waits(), start=1):
-            yield from discover(session, 1)
-            asked: set[int] = set()
-            while chosen := _one_per_seat(session, answers, asked, seats - len(answers)):
-                asked.update(chosen)
-                replies = yield from _send_at_once(session, self._request, chosen, self._unused)
-                for reply, receipt in replies:
-                    self._take(reply, receipt)
+            yield from discover(session, 1 if rounds else min(seats, MAJORITY))
+            with self._ahead or Round(session, self._request) as requests:
+                self._ahead = None
+                while (missing := seats - len(answers)) > 0 and (
+                    reply := (yield from requests.next(one_per_seat(session, answers), missing))
+                ):
+                    yield from self._take(reply, requests.receipts[reply.endpoint])
             if len(answers) >= seats or number == rounds:
                 _check_tables(session, list(answers.values()))
                 return list(answers.values())
-            if _unknown(session):
-                yield from _discover_more(session, len(session.endpoints))
             yield from _pause(session, wait)
         raise AssertionError("_waits() never ends")  # pragma: no cover
 
-    def _take(self, reply: Reply, receipt: Receipt | None) -> None:
+    def _take(self, reply: Reply, receipt: Receipt | None) -> Flow[None]:
         session = self._session
         answer = session.record_reply(reply, self._request)
         if isinstance(answer, Refusal):
             _raise_if_confirmed(session, self._refusals, answer, self._confirmed_by)
-        elif answer is not None:
+        elif answer is not None and (yield from _is_identified(session, reply.endpoint)):
             new = session.from_node(answer, answer)
             if new.seat is not None and all(map(new.is_independent_of, self._answers.values())):
                 self._answers[new.seat] = session.from_node(self._read(answer, receipt), answer)
 
 
-def _send_at_once(
-    session: Session, request: Request, endpoints: list[int], ahead: dict[int, Sent]
-) -> Flow[list[tuple[Reply, Receipt | None]]]:
-    """All their replies, each with the receipt that was known when its request left."""
-    found: list[tuple[Reply, Receipt | None]] = []
-    if rest := tuple(each for each in endpoints if each not in ahead):
-        receipt = session.state.receipt
-        replies: list[Reply] = yield Send(request, rest, len(rest))
-        found += [(reply, receipt) for reply in replies]
-    for sent in [ahead.pop(each) for each in endpoints if each in ahead]:
-        replies = yield Join(sent.handle)
-        found += [(reply, sent.receipt) for reply in replies]
-    return found
+def _is_identified(session: Session, endpoint: int) -> Flow[bool]:
+    """Whether it is known which node answers there. Without pins, the node has to say so."""
+    each = session.endpoints[endpoint]
+    if not session.pinned and each.info is None:
+        yield from _ask_who_they_are(session, [endpoint], len(session.endpoints))
+    return session.pinned or each.info is not None
 
 
 def _raise_if_confirmed(
@@ -366,21 +339,18 @@ def _raise_if_confirmed(
     session.ask_last(refusal.answer.endpoint)
 
 
-def _one_per_seat(
-    session: Session, answered: Collection[int], asked: Collection[int], count: int
-) -> list[int]:
-    """The nearest known endpoint of each data center that has not answered; at most `count`."""
-    chosen: dict[int, int] = {}
-    for index in session.order:
-        each = session.endpoints[index]
-        usable = each.info is not None and each.retry_at <= session.now and index not in asked
-        if usable and each.seat is not None and each.seat not in {*answered, *chosen}:
-            chosen[each.seat] = index
-    return list(chosen.values())[:count]
+def one_per_seat(session: Session, answered: Collection[int] = ()) -> list[int]:
+    """The endpoints of the data centers that have not answered; further addresses come last."""
+    seats = {each: session.endpoints[each].seat for each in ready(session)}
+    wanted = [each for each, seat in seats.items() if seat not in answered]
+    first = {seats[each]: each for each in reversed(wanted)}
+    return sorted(wanted, key=lambda each: seats[each] is not None and first[seats[each]] != each)
 
 
 def _check_tables(session: Session, answers: list[Checked[T]]) -> None:
-    """Raises Tampered unless the nodes agree on each seat that no certificate names."""
+    """Raises Tampered unless the nodes agree on each seat that no certificate or pin names."""
+    if session.pinned:
+        return
     expected = {each.node: each.seat for each in answers if not each.certified}
     for each in answers:
         info = session.endpoints[each.endpoint].info

@@ -14,9 +14,10 @@ from typing import TYPE_CHECKING, Final, TypeVar
 from msgspec.structs import replace
 
 from quorumvault import _record, _recovery, _registration
-from quorumvault._agreement import MAJORITY, agreed_record
+from quorumvault._agreement import agreed_record
 from quorumvault._call import run_call
 from quorumvault._effects import AtPrevious, Effect, Flow, Save, relay, within
+from quorumvault._failover import MAJORITY
 from quorumvault._session import Session, log
 from quorumvault._state import Move, OpenRegistration, key_digest
 from quorumvault.errors import (

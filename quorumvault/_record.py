@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING, Final, Literal
 from msgspec import UNSET
 
 from quorumvault._agreement import confirm_restore
-from quorumvault._effects import Answer, Flow, Join, Reply, Request, Send
-from quorumvault._failover import GET_RECORD, Sent, ask, discover, ready
+from quorumvault._effects import Answer, Flow, Request
+from quorumvault._failover import GET_RECORD, ask, discover, ready
+from quorumvault._round import Round, ask_all
 from quorumvault._state import Restore
 from quorumvault.errors import Conflict, Refused, Unavailable, VaultError, extend
 from quorumvault_engines.api import MOVED, DeletionAnswer, RecordAnswer
@@ -79,18 +80,18 @@ def status(session: Session) -> Flow[RecordStatus]:
     return describe(session, record)
 
 
-def status_since(session: Session, era: int, ahead: Sent) -> Flow[RecordStatus]:
+def status_since(session: Session, era: int, ahead: Round) -> Flow[RecordStatus]:
     """The record in this era or a later one; a read that was sent ahead counts only in this era.
 
     In one era no other registration can become active.
     """
-    replies: list[Reply] = yield Join(ahead.handle)
-    for reply in replies:
-        if isinstance(answer := session.record_reply(reply, GET_RECORD), Answer):
-            record = session.check(answer, RecordAnswer, None, ahead.receipt).value
-            if record.era == era:
-                yield from confirm_restore(session)
-                return describe(session, record)
+    with ahead:
+        reply = yield from ahead.next(ready(session))
+    if reply and isinstance(answer := session.record_reply(reply, GET_RECORD), Answer):
+        record = session.check(answer, RecordAnswer, None, ahead.receipts[reply.endpoint]).value
+        if record.era == era:
+            yield from confirm_restore(session)
+            return describe(session, record)
     return (yield from status(session))
 
 
@@ -132,7 +133,7 @@ def is_of_other_account(session: Session) -> Flow[bool]:
 
 def _read_quickly(session: Session, endpoint: int) -> Flow[Answer | None]:
     """The record at one node, which gets little time. A refusal counts as no answer."""
-    (reply,) = yield Send(QUICK_READ, (endpoint,))
+    (reply,) = yield from ask_all(session, QUICK_READ, [endpoint])
     answer = session.record_reply(reply, QUICK_READ)
     return answer if isinstance(answer, Answer) else None
 

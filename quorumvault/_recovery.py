@@ -113,8 +113,7 @@ def _log_in(session: Session, guess: Guess, device: object) -> Flow[bytes]:
     if (saved := _attempt.saved_for(session, form)) is not None:
         session.charged = saved.charged
         if saved.disputed:  # the nearest node or its witness has lied, and would end every call
-            first = random.randrange(len(session.order))  # noqa: S311 - no secret
-            session.order = session.order[first:] + session.order[:first]
+            session.begin_order_at(random.randrange(len(session.order)))  # noqa: S311 - no secret
     elif guess.hasty and not session.durable:
         _refuse_last_guesses(record or (yield from _record.status(session)))
     yield from _device.finish_check(device)

@@ -31,11 +31,11 @@ from quorumvault._failover import (
     ask,
     ask_seats,
     discover,
-    discover_and_send,
     known_seats,
+    one_per_seat,
     ready,
-    send_ahead,
 )
+from quorumvault._round import Round
 from quorumvault._sealing import random_key
 from quorumvault._session import log
 from quorumvault._start import THRESHOLD_SEATS
@@ -177,9 +177,9 @@ def seal(
     seed = random_key()
     client_state, request = opaque_registration_start(password)
     start = RegistrationStartBody(Element(request), ProofKey(ed25519_public_key(seed)))
-    post = Request("POST", "/v1/registrations", encode(start))
-    ahead = yield from discover_and_send(session, post, THRESHOLD_SEATS)
-    read = None if replace else (yield from send_ahead(session, GET_RECORD, ready(session)[:1]))
+    post = Request("POST", "/v1/registrations", encode(start), races=True)
+    ahead = yield from _send_start(session, post)
+    read = None if replace else (yield from _read_ahead(session, ahead))
     starts = yield from _start.start(session, start, post, ahead)
     started, who = starts[0].value, session.name_of(starts[0].endpoint)
     # The start has fixed the era, so a key that is activated after these checks makes ours stale.
@@ -224,6 +224,24 @@ def seal(
         verified=all(each.value.verified for each in starts),
     )
     return requests, backup_key
+
+
+def _send_start(session: Session, request: Request) -> Flow[Round]:
+    """Send the start as soon as one node's description of the vault has been checked."""
+    starts = Round(session, request)
+    if len(session.endpoints) >= THRESHOLD_SEATS:
+        yield from discover(session, 1)
+        yield from starts.send(one_per_seat(session), THRESHOLD_SEATS)
+    yield from discover(session, THRESHOLD_SEATS)
+    return starts
+
+
+def _read_ahead(session: Session, starts: Round) -> Flow[Round]:
+    """Ask for the record on the first connection that is free again, and do not wait for it."""
+    free = yield from starts.first_to_answer(one_per_seat(session), THRESHOLD_SEATS)
+    read = Round(session, GET_RECORD)
+    yield from read.send(ready(session) if free is None else [free], 1)
+    return read
 
 
 def resume(session: Session) -> Flow[Registered | None]:

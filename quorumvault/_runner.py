@@ -26,6 +26,7 @@ from quorumvault._effects import (
     Save,
     Send,
     Sleep,
+    Wait,
     Within,
 )
 from quorumvault._token import Token, get_token
@@ -74,8 +75,20 @@ async def _cancel(tasks: Sequence[asyncio.Task[T]]) -> None:
     await asyncio.gather(*tasks, return_exceptions=True)
 
 
-def _has_status(reply: Reply, status: int) -> bool:
-    return isinstance(reply, Answer) and reply.status == status
+@dataclasses.dataclass(frozen=True, slots=True)
+class _Sending:
+    task: asyncio.Task[Reply]
+    began: float
+
+    def cancel(self) -> None:
+        self.task.cancel()
+
+
+async def _wait(effect: Wait) -> Reply | None:
+    tasks = [cast("_Sending", each).task for each in effect.requests]
+    timeout = None if effect.until is None else max(0.0, effect.until - time.monotonic())
+    done, _ = await asyncio.wait(tasks, timeout=timeout, return_when=asyncio.FIRST_COMPLETED)
+    return min((each.result() for each in done), key=lambda reply: reply.now, default=None)
 
 
 class FlowRunner:
@@ -121,7 +134,9 @@ class FlowRunner:
     async def _perform(self, effect: Effect) -> object:
         match effect:
             case Send():
-                return await self._send(effect, self._deadline)
+                return await self._begin_sending(effect)
+            case Wait():
+                return await _wait(effect)
             case Compute():
                 return await _compute(effect, self._deadline)
             case Begin() | Join():
@@ -176,46 +191,29 @@ class FlowRunner:
     async def _perform_ahead(self, effect: Begin | Join) -> object:
         if isinstance(effect, Join):
             return await cast("asyncio.Task[object]", effect.handle)
-        work = effect.effect
-        if isinstance(work, Compute):
-            self._begun.append(asyncio.create_task(_compute(work, self._deadline)))
-        else:
-            await self._headers(work.request, self._deadline)  # the token function may raise
-            self._begun.append(asyncio.create_task(self._send(work, self._deadline)))
+        self._begun.append(asyncio.create_task(_compute(effect.effect, self._deadline)))
         return self._begun[-1]
 
-    async def _send(self, send: Send, deadline: float) -> list[Reply]:
+    async def _begin_sending(self, send: Send) -> _Sending:
+        await self._headers(send.request, self._deadline)  # the token function may raise
+        task = asyncio.create_task(self._send(send, self._deadline))
+        self._begun.append(task)
+        return _Sending(task, time.monotonic())
+
+    async def _send(self, send: Send, deadline: float) -> Reply:
         is_first_token = self._may_renew
-        replies = await self._send_once(send, deadline)
-        good = {each.endpoint: each for each in replies if _has_status(each, 200)}
-        refused = len(good) < send.enough and any(_has_status(each, 401) for each in replies)
-        if not (refused and is_first_token):
-            return replies
+        reply = await self._send_once(send, deadline)
+        if not (is_first_token and isinstance(reply, Answer) and reply.status == 401):
+            return reply
         if self._may_renew:  # the token may have expired during this call
             self._token, self._may_renew = None, False
-        rest = tuple(each for each in send.endpoints if each not in good)
-        again = dataclasses.replace(send, endpoints=rest, enough=send.enough - len(good))
-        return [*good.values(), *await self._send_once(again, deadline)]
+        return await self._send_once(dataclasses.replace(send, race=None), deadline)
 
-    async def _send_once(self, send: Send, deadline: float) -> list[Reply]:
+    async def _send_once(self, send: Send, deadline: float) -> Reply:
         headers = await self._headers(send.request, deadline)
         if headers is None:
             detail = "no time was left to get the token"
-            return [
-                NoAnswer(each, detail, time.monotonic(), timeout=True) for each in send.endpoints
-            ]
+            return NoAnswer(send.endpoint, detail, time.monotonic(), timeout=True)
         left, request = deadline - time.monotonic(), send.request
         timeout_s = min(left * request.deadline_part, request.timeout_s)
-        tasks = [
-            asyncio.ensure_future(self._transport.send(each, request, timeout_s, headers))
-            for each in send.endpoints
-        ]
-        replies: list[Reply] = []
-        try:
-            for done in asyncio.as_completed(tasks):
-                replies.append(await done)
-                if sum(_has_status(each, 200) for each in replies) >= send.enough:
-                    break
-        finally:
-            await _cancel(tasks)
-        return replies
+        return await self._transport.send(send.endpoint, request, timeout_s, headers, send.race)

@@ -7,8 +7,10 @@ never go back.
 
 from __future__ import annotations
 
+import enum
 import logging
 from dataclasses import dataclass
+from itertools import takewhile
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 import msgspec
@@ -39,6 +41,10 @@ if TYPE_CHECKING:
 
 log: Final = logging.getLogger("quorumvault")
 
+PATIENCE_S: Final = 1.5
+"""A call's first wait for a silent node, before it also asks another one. That is enough for a new
+connection and a commit over 300 ms of round trip."""
+
 T = TypeVar("T")
 
 _WHAT_HAPPENED: Final[dict[UnavailableReason, str]] = {
@@ -57,12 +63,23 @@ class Endpoint:
     dc: str | None = None
 
 
+class Standing(enum.IntEnum):
+    """What the client has seen of an endpoint. It asks the endpoints in this order."""
+
+    ANSWERED = enum.auto()
+    CONNECTED = enum.auto()
+    """It has lost a race, but connected before the untried ones."""
+    UNTRIED = enum.auto()
+    FAILED = enum.auto()
+
+
 @dataclass(slots=True)
 class EndpointState:
     """An endpoint and what this client has learned about it.
 
     Attributes:
         info, info_answer: the node's answer to GET /v1/vault, decoded and as it came.
+        answered_as: the id of the node that has answered here last.
         failed_connections: in a row during this call, without those that timed out.
         retry_at: the time from its Retry-After header.
         last_error: what went wrong last, for error messages.
@@ -74,6 +91,8 @@ class EndpointState:
     endpoint: Endpoint
     info: VaultAnswer | None = None
     info_answer: Answer | None = None
+    answered_as: int | None = None
+    standing: Standing = Standing.UNTRIED
     failed_connections: int = 0
     seat: int | None = None
     retry_at: float = 0.0
@@ -84,7 +103,7 @@ class EndpointState:
     @property
     def node(self) -> int | None:
         """The node that has answered at this endpoint, or else the pinned one."""
-        return self.endpoint.node if self.info is None else self.info.node
+        return self.answered_as or self.endpoint.node
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,6 +136,9 @@ class Session:
     """The state of one client; `begin` starts a call.
 
     Attributes:
+        pinned: the app has named the cluster, and the node and seat of every endpoint. The TLS
+            handshake then proves who answers, so only one node has to describe the vault.
+        patience_s: how long this call waits for a silent node before it also asks another one.
         durable: the state outlives the process.
         has_read_record: in any call of this client, the record has passed the state's checks.
         nfd_guess: clients of version 0.1.0 may have registered in this vault.
@@ -136,6 +158,7 @@ class Session:
         state: State,
         *,
         state_name: str = "the state",
+        pinned: bool = False,
         durable: bool = True,
         nfd_guess: bool = True,
         signing_keys: tuple[bytes, ...] | None = None,
@@ -146,6 +169,7 @@ class Session:
             f"{state_name} belongs to another account, or the token does; check the token, and"
             " use a separate state for each account"
         )
+        self.pinned = pinned
         self.durable = durable
         self.nfd_guess = nfd_guess
         self.signing_keys = signing_keys
@@ -155,8 +179,6 @@ class Session:
         self.endpoints = [EndpointState(each, seat=each.seat) for each in endpoints]
         self.order = list(range(len(endpoints)))
         """Indexes into `endpoints`, the nearest first."""
-        self.witness: int | None = None
-        """The endpoint that was the first to confirm an era last time."""
         self.hazmat_identity_ksf = hazmat_identity_ksf
         self.begin(state)
         self.now = 0.0
@@ -167,6 +189,7 @@ class Session:
         self.charged: Charged = "no"
         self._reason: UnavailableReason = "timeout"
         self.refused_by = 0
+        self.patience_s = PATIENCE_S
         self.restore_claimed = self.other_account_claimed = False
         self.node: int | None = None
         for each in self.endpoints:
@@ -174,8 +197,8 @@ class Session:
 
     def name_of(self, endpoint: int) -> str:
         """The node's name in messages."""
-        info, url = self.endpoints[endpoint].info, self.endpoints[endpoint].endpoint.url
-        return url if info is None else f"node {info.node} ({url})"
+        node, url = self.endpoints[endpoint].answered_as, self.endpoints[endpoint].endpoint.url
+        return url if node is None else f"node {node} ({url})"
 
     def update(self, **changes: object) -> None:
         """Change the state; it is saved at the end of the call, or by `save`."""
@@ -267,13 +290,14 @@ class Session:
             each.last_error = "its answer contradicts its certificate"
         elif pinned not in {None, seat}:
             each.last_error = f"it says that its seat is {seat}, the endpoint list says {pinned}"
-        elif any(e.info and e.info.node == info.node and e.seat != seat for e in self.endpoints):
+        elif any(e.info and e.node == info.node and e.seat != seat for e in self.endpoints):
             each.last_error = (
                 f"it says that its seat is {seat}, and named another seat at another address"
             )
         else:
             self._check_pins(info, who)
             each.info, each.info_answer, each.seat, each.last_error = info, answer, seat, ""
+            each.answered_as = info.node
             return
         each.distrusted = True
 
@@ -315,9 +339,7 @@ class Session:
                 self.charged = combined(self.charged, "unknown")
             self._unavailable("timeout" if reply.timeout else "unreachable", reply.endpoint)
             return None
-        self.node, each.failed_connections = reply.node, 0
-        if each.info is not None and each.info.node != reply.node:  # the node was replaced
-            each.info = msgspec.structs.replace(each.info, node=reply.node)
+        self.node, each.answered_as, each.failed_connections = reply.node, reply.node, 0
         if reply.status == 200:
             if request.charges:
                 self.charged = "yes"
@@ -343,8 +365,23 @@ class Session:
 
     def ask_last(self, endpoint: int) -> None:
         """Ask this endpoint after all others from now on."""
+        self.endpoints[endpoint].standing = Standing.FAILED
         self.order.remove(endpoint)
         self.order.append(endpoint)
+
+    def begin_order_at(self, position: int) -> None:
+        """Rotate the order, and give no endpoint a reason to move forward again."""
+        self.order = self.order[position:] + self.order[:position]
+        for each in self.endpoints:
+            each.standing = Standing.ANSWERED
+
+    def place(self, endpoint: int, standing: Standing) -> None:
+        """Give an endpoint a better standing, and ask it after those that have it already."""
+        if self.endpoints[endpoint].standing > standing:
+            self.endpoints[endpoint].standing = standing
+            self.order.remove(endpoint)
+            better = takewhile(lambda each: self.endpoints[each].standing <= standing, self.order)
+            self.order.insert(len(list(better)), endpoint)
 
     def check(
         self,

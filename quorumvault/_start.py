@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from quorumvault._effects import Answer, Flow, Request
-    from quorumvault._failover import Sent
+    from quorumvault._round import Round
     from quorumvault._session import Session
     from quorumvault_engines.api import Receipt, RegistrationStartBody
 
@@ -33,13 +33,13 @@ THRESHOLD_SEATS: Final = 3
 """Data centers that start and compare a registration: one honest one exposes two that lie."""
 
 FURTHER_ROUNDS: Final = 2
-"""Rounds in which a further data center is sought. The first may only discover its node."""
+"""Rounds in which a further data center is sought."""
 
 Start: TypeAlias = Checked[RegistrationStartAnswer]
 
 
 def start(
-    session: Session, body: RegistrationStartBody, request: Request, ahead: dict[int, Sent]
+    session: Session, body: RegistrationStartBody, request: Request, ahead: Round | None
 ) -> Flow[list[Start]]:
     """The equal answers of three data centers; they are asked once more if the era has changed.
 
@@ -48,7 +48,7 @@ def start(
         Conflict: the record keeps changing.
 
     """
-    for sent in (ahead, {}):
+    for sent in (ahead, None):
         if session.signing_keys is None:
             starts = yield from _compared(session, body, request, sent)
         else:
@@ -70,7 +70,7 @@ def _check(
 
 
 def _compared(
-    session: Session, body: RegistrationStartBody, request: Request, ahead: dict[int, Sent]
+    session: Session, body: RegistrationStartBody, request: Request, ahead: Round | None
 ) -> Flow[list[Start] | None]:
     """Without signing keys, the first three answers must agree. None if their eras differ."""
     check = partial(_check, session, body)
@@ -89,7 +89,7 @@ def _compared(
 
 
 def _signed(
-    session: Session, shares: _SignedShares, request: Request, ahead: dict[int, Sent]
+    session: Session, shares: _SignedShares, request: Request, ahead: Round | None
 ) -> Flow[list[Start] | None]:
     """Ask three seats, and then others, until three agree. None if the eras differ."""
     poll = SeatPoll(session, request, shares.read, confirmed_by=2, ahead=ahead)

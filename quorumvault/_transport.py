@@ -19,6 +19,7 @@ import time
 import urllib.parse
 import urllib.request
 import weakref
+from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -29,6 +30,7 @@ import aiohttp
 from quorumvault._effects import (
     Answer,
     NoAnswer,
+    Race,
     Reply,
     Request,
 )
@@ -64,6 +66,15 @@ _SEAT: Final = re.compile(r"seat ([1-9])")
 
 # A forked child shares the sockets of its parent's sessions, and must never close them.
 _inherited: Final[list[aiohttp.ClientSession]] = []
+
+
+_race: Final[ContextVar[Race | None]] = ContextVar("race", default=None)
+"""The race of the request that is being sent. aiohttp has no hook between TCP and TLS, but asyncio
+begins the handshake in the context of the request."""
+
+
+class _OutrunError(ssl.SSLError):
+    """Ends the handshake of a request that has lost its race, before its first byte."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,7 +150,13 @@ def tls_context(authority_pem: str, identity: PinnedNode) -> ssl.SSLContext:
     context.minimum_version = ssl.TLSVersion.TLSv1_3
 
     class NodeConnection(ssl.SSLObject):
+        has_begun = False
+
         def do_handshake(self) -> None:
+            race = None if self.has_begun else _race.get()
+            self.has_begun = True
+            if race is not None and not race.take_place():
+                raise _OutrunError
             super().do_handshake()
             self.holder = identity.check(self.getpeercert())
 
@@ -217,12 +234,20 @@ class Transport:
             await asyncio.sleep(CLOSE_POLL_S)
 
     async def send(
-        self, endpoint: int, request: Request, timeout_s: float, headers: dict[str, str]
+        self,
+        endpoint: int,
+        request: Request,
+        timeout_s: float,
+        headers: dict[str, str],
+        race: Race | None = None,
     ) -> Reply:
         """Send a request; an error of the network or the node becomes a NoAnswer."""
         started = time.monotonic()
         self._follow_authorities()
+        _race.set(race)
         reply = await self._send(endpoint, request, timeout_s, headers)
+        if isinstance(reply, NoAnswer) and reply.outrun:
+            return reply
         log.info(
             "%s %s%s: %s (%.0f ms, request %s)",
             request.method,
@@ -267,9 +292,12 @@ class Transport:
         except aiohttp.ClientProxyConnectionError as error:
             return no_answer(f"cannot connect to the proxy of HTTPS_PROXY ({_cause(error)})")
         except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError) as error:
-            late = isinstance(error, TimeoutError)
+            late, outrun = (
+                isinstance(error, TimeoutError),
+                isinstance(error.__cause__, _OutrunError),
+            )
             cause = "" if late else f" ({_cause(error)})"
-            return no_answer(f"cannot connect{cause}", timeout=late)
+            return no_answer(f"cannot connect{cause}", timeout=late, outrun=outrun)
         except TimeoutError:
             return no_answer(f"no answer in {timeout_s:.1f} s", sent=True, timeout=True)
         except (aiohttp.ClientError, OSError, ValueError) as error:

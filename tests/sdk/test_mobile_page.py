@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import json
 import re
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -240,11 +241,9 @@ def test_the_sdk_resumed_with_the_pages_attempt_sends_the_pages_proof_and_gets_t
 
     def perform(effect: _effects.Effect) -> object:
         if isinstance(effect, _effects.Send):
-            return [answer(effect.request) for _ in effect.endpoints]
-        if isinstance(effect, _effects.Begin):
-            return perform(effect.effect)
-        if isinstance(effect, _effects.Join):
-            return effect.handle
+            return SimpleNamespace(began=0.0, reply=answer(effect.request))
+        if isinstance(effect, _effects.Wait):
+            return effect.requests[0].reply
         return effect.run() if isinstance(effect, _effects.Compute) else None
 
     def driven(flow):

@@ -206,7 +206,7 @@ def test_a_second_node_of_the_same_data_center_is_no_witness(vault, tmp_path):
 
     vault.interfere = interfere
     with pytest.raises(errors.Tampered, match="era"):
-        Client(vault, tmp_path / "s").recover(b"right")
+        Client(vault, tmp_path / "s", pinned=False).recover(b"right")
     assert proofs(vault) == []
 
 
@@ -379,7 +379,7 @@ def test_data_centers_that_disagree_about_the_seats_confirm_nothing(tmp_path):
             return reply.but(nodes=rows)
         return reply
 
-    vault.interfere = other_table
+    vault.interfere, phone.pinned = other_table, False
     with pytest.raises(errors.Tampered, match="which node is in which"):
         phone.register(b"right", KEY)
     assert vault.record is None
@@ -415,7 +415,7 @@ def test_a_node_that_took_part_in_the_start_cannot_confirm_it_from_another_seat(
     unconfirmed_phone(vault, tmp_path / "s", pinned=False)
     rows = [{"id": n, "seat": {5: 3, 3: 5}.get(n, n), "dc": "x"} for n in range(1, 6)]
     vault.interfere = owned(5, "/v1/vault", nodes=rows)
-    phone = Client(vault, tmp_path / "s", nodes=nodes)
+    phone = Client(vault, tmp_path / "s", nodes=nodes, pinned=False)
     assert phone.recover(b"right") == KEY
     assert phone.state.unconfirmed is not None
 
@@ -424,7 +424,7 @@ def test_a_node_that_took_part_in_the_start_cannot_confirm_it_from_another_seat(
 def test_a_seat_that_no_other_node_names_confirms_nothing(tmp_path):
     vault = HonestVault()
     unconfirmed_phone(vault, tmp_path / "s", pinned=False)
-    phone = Client(vault, tmp_path / "s", nodes=(3,))
+    phone = Client(vault, tmp_path / "s", nodes=(3,), pinned=False)
     assert phone.recover(b"right") == KEY
     assert phone.state.unconfirmed is not None
 

@@ -42,6 +42,7 @@ def test_a_registered_key_comes_back_with_the_password_alone(vault, phone, tmp_p
 
 
 def test_a_registration_starts_while_it_discovers_the_other_data_centers(vault, phone):
+    phone.pinned = False
     phone.register()
     assert steps(vault)[:8] == ["vault", *["start"] * 5, "vault", "vault"]
 
@@ -55,7 +56,7 @@ def test_a_client_that_knows_three_data_centers_starts_at_these_only(vault, phon
 
 def test_the_answers_of_three_data_centers_are_the_comparison(vault, phone):
     assert phone.register().confirmed
-    assert [(c.step, c.node) for c in vault.calls[8:]] == [
+    assert [(c.step, c.node) for c in vault.calls[4:]] == [
         (step, node) for step in ("put", "activation") for node in (1, 2, 3)
     ]
 
@@ -64,7 +65,7 @@ def test_the_answers_of_three_data_centers_are_the_comparison(vault, phone):
 def test_answers_without_content_are_followed_by_a_comparison_at_three(vault, phone, old_nodes):
     vault.old_nodes = old_nodes
     assert phone.register().confirmed
-    assert steps(vault)[8:] == [s for s in ("put", "record", "activation", "record") for _ in "123"]
+    assert steps(vault)[4:] == [s for s in ("put", "record", "activation", "record") for _ in "123"]
 
 
 @pytest.mark.parametrize("answering", [{1}, {1, 2}])
@@ -255,7 +256,7 @@ def test_the_start_is_repeated_if_only_the_era_differs(vault, phone):
 
     vault.interfere = at_node(3, "/v1/registrations", move_on)
     assert phone.register(b"new").confirmed
-    assert len(starts(vault)) == 5 + 5 + 3
+    assert len(starts(vault)) == 3 + 3 + 3
 
 
 @pytest.mark.usefixtures("keyless")

@@ -45,18 +45,20 @@ class Story:
     right_attempts: set[bytes] = field(default_factory=set)
 
     @classmethod
-    def with_guesses(cls, left: int, *, new_phone: bool) -> Story:
+    def with_guesses(cls, left: int, *, new_phone: bool, pinned: bool = True) -> Story:
         vault = HonestVault()
         owner = Client(vault, None)
         first = owner.register(RIGHT, KEY).registration_id
         for _ in range(vault.limit - left):
             vault.commit(Charge(vault.record_id, vault.era, os.urandom(32)))
-        return cls(vault, Client(vault, None) if new_phone else owner, first)
+        phone = Client(vault, None) if new_phone else owner
+        phone.pinned = pinned
+        return cls(vault, phone, first)
 
     def copy(self) -> Story:
         vault = copy.copy(self.vault)
         vault.calls, vault.evaluated = [], []
-        phone = Client(vault, None)
+        phone = Client(vault, None, pinned=self.phone.pinned)
         phone.store.save(self.phone.state)
         return Story(vault, phone, self.first_registration, set(self.right_attempts))
 
@@ -168,11 +170,12 @@ def play(start: Story, call: str, mishap: dict, next_step) -> None:
 
 
 @pytest.mark.timeout(1200)
-@pytest.mark.parametrize("stride", strides(53))
+@pytest.mark.parametrize("stride", strides(101))
+@pytest.mark.parametrize("pinned", [True, False], ids=["pinned", "not pinned"])
 @pytest.mark.parametrize("guesses_left", [10, 2, 1])
 @pytest.mark.parametrize("call", CALLS)
-def test_the_right_password_returns_the_key(call, guesses_left, stride, record_property):
-    start = Story.with_guesses(guesses_left, new_phone=call.startswith("recover"))
+def test_the_right_password_returns_the_key(call, guesses_left, pinned, stride, record_property):
+    start = Story.with_guesses(guesses_left, new_phone=call.startswith("recover"), pinned=pinned)
     undisturbed = start.copy()
     undisturbed.run(CALLS[call])
     effects = undisturbed.phone.performed

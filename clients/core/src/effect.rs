@@ -114,6 +114,19 @@ pub struct HttpRequest {
     pub max_answer_bytes: usize,
     /// The node that must answer, for [`check_certificate`](crate::check_certificate).
     pub peer: Peer,
+    /// The race that this request takes part in.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub race: Option<Race>,
+}
+
+/// Of the requests that share a race, only the first ones to connect go on with TLS. The others end
+/// as [`NoAnswerCause::Outrun`].
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct Race {
+    /// Names the race within its call.
+    pub id: u32,
+    /// The number of requests that go on.
+    pub places: usize,
 }
 
 /// The headers of a request; in JSON, an object with their names.
@@ -190,7 +203,7 @@ pub enum StorageFailure {
     Full,
 }
 
-/// Why a request got no answer. The first three promise that no byte of it has left.
+/// Why a request got no answer. The first four promise that no byte of it has left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum NoAnswerCause {
@@ -200,6 +213,8 @@ pub enum NoAnswerCause {
     ConnectTimeout,
     /// The node's certificate was refused.
     Certificate,
+    /// Other requests of its race were faster to connect.
+    Outrun,
     /// Time ran out later, or the host cannot tell when.
     Timeout,
     /// The connection broke after the handshake.
@@ -208,4 +223,15 @@ pub enum NoAnswerCause {
     TooLarge,
     /// The request failed, and the host cannot tell when.
     Network,
+}
+
+impl NoAnswerCause {
+    pub(crate) fn sent_nothing(self) -> bool {
+        use NoAnswerCause::{Certificate, ConnectTimeout, NotConnected, Outrun};
+        matches!(self, NotConnected | ConnectTimeout | Certificate | Outrun)
+    }
+
+    pub(crate) fn is_timeout(self) -> bool {
+        matches!(self, Self::ConnectTimeout | Self::Timeout)
+    }
 }

@@ -70,11 +70,17 @@ impl Host {
         self.mailbox().step.warnings.push(warning.into());
     }
 
-    /// Starts an effect, and does not wait.
-    pub fn start(&self, effect: Effect) -> Running {
+    /// A number that no effect or race of this call has had.
+    pub fn new_id(&self) -> EffectId {
         let mut mailbox = self.mailbox();
         mailbox.last_id += 1;
-        let id = mailbox.last_id;
+        mailbox.last_id
+    }
+
+    /// Starts an effect, and does not wait.
+    pub fn start(&self, effect: Effect) -> Running {
+        let id = self.new_id();
+        let mut mailbox = self.mailbox();
         mailbox.open.push(id);
         mailbox.step.start.push(Started { id, effect });
         Running {

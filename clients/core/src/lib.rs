@@ -43,8 +43,8 @@ pub use connection::{Connection, Endpoint, Vault};
 pub use connection_file::{read_connection, ConnectionReading, ConnectionSource};
 pub use crypto::stretch;
 pub use effect::{
-    Effect, EffectId, EffectResult, Headers, HttpRequest, Input, NoAnswerCause, Started, Step,
-    StorageFailure, VaultRole,
+    Effect, EffectId, EffectResult, Headers, HttpRequest, Input, NoAnswerCause, Race, Started,
+    Step, StorageFailure, VaultRole,
 };
 pub use error::{
     Charged, Error, ErrorDetails, ErrorKind, PasskeyReason, Result, StateReason, UnavailableReason,

@@ -6,11 +6,24 @@ use crate::connection::Endpoint;
 use crate::host::Millis;
 use crate::wire::VaultAnswer;
 
+/// What a call has seen of an endpoint. It asks the endpoints in this order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Standing {
+    Answered,
+    /// It has lost a race, but connected before the untried ones.
+    Connected,
+    Untried,
+    Failed,
+}
+
 /// An endpoint, and how it has behaved during this call.
 pub(crate) struct Node {
     pub endpoint: Endpoint,
     /// Its answer to `GET /v1/vault`.
     pub info: Option<VaultAnswer>,
+    /// The id of the node that has answered here last.
+    pub answered_as: Option<u64>,
+    pub standing: Standing,
     /// In a row, without those that timed out.
     pub failed_connections: u32,
     /// The time from its `Retry-After` header.
@@ -28,14 +41,13 @@ pub(crate) struct Node {
 impl Node {
     /// The id of the node that has answered here, or else of the expected one.
     pub fn id(&self) -> u64 {
-        let answered = self.info.as_ref().map(|info| info.node);
-        answered.unwrap_or(self.endpoint.node)
+        self.answered_as.unwrap_or(self.endpoint.node)
     }
 
     /// The node's name in messages.
     pub fn name(&self) -> String {
-        match &self.info {
-            Some(info) => format!("node {} ({})", info.node, self.endpoint.url),
+        match self.answered_as {
+            Some(node) => format!("node {node} ({})", self.endpoint.url),
             None => self.endpoint.url.clone(),
         }
     }
@@ -70,6 +82,8 @@ impl Nodes {
         let node = |endpoint: &Endpoint| Node {
             endpoint: endpoint.clone(),
             info: None,
+            answered_as: None,
+            standing: Standing::Untried,
             failed_connections: 0,
             retry_at: 0,
             last_error: None,
@@ -112,10 +126,13 @@ impl Nodes {
         self.select(|node| node.info.is_none())
     }
 
-    /// The number of data centers whose nodes have answered `GET /v1/vault`.
-    pub fn known_seats(&self) -> usize {
+    /// The number of data centers whose nodes have answered `GET /v1/vault`, or after that are
+    /// `pinned`.
+    pub fn known_seats(&self, pinned: bool) -> usize {
+        let pins_count = pinned && self.iter().any(|node| node.info.is_some());
+        let is_known = |node: &&Node| node.info.is_some() || (pins_count && !node.distrusted);
         let mut seats = Vec::new();
-        for node in self.iter().filter(|node| node.info.is_some()) {
+        for node in self.iter().filter(is_known) {
             if !seats.contains(&node.endpoint.seat) {
                 seats.push(node.endpoint.seat);
             }
@@ -125,8 +142,32 @@ impl Nodes {
 
     /// Asks this endpoint after all others from now on.
     pub fn ask_last(&mut self, endpoint: usize) {
+        self[endpoint].standing = Standing::Failed;
         self.order.retain(|each| *each != endpoint);
         self.order.push(endpoint);
+    }
+
+    /// Rotates the order, and gives no endpoint a reason to move forward again.
+    pub fn begin_order_at(&mut self, position: usize) {
+        for _ in 0..position {
+            self.ask_last(self.order[0]);
+        }
+        for node in &mut self.all {
+            node.standing = Standing::Answered;
+        }
+    }
+
+    /// Gives an endpoint a better standing, and asks it after those that have it already.
+    pub fn place(&mut self, endpoint: usize, standing: Standing) {
+        if self[endpoint].standing > standing {
+            self[endpoint].standing = standing;
+            self.order.retain(|each| *each != endpoint);
+            let better = self
+                .order
+                .iter()
+                .take_while(|each| self[**each].standing <= standing);
+            self.order.insert(better.count(), endpoint);
+        }
     }
 
     /// Each last error once, with the nodes that had it.

@@ -6,16 +6,20 @@
 use crate::bytes::{ClusterId, Id, SecretText};
 use crate::effect::NoAnswerCause;
 use crate::error::{excerpt, Charged, Error, ErrorKind, Result, UnavailableReason};
-use crate::host::Host;
+use crate::host::{Host, Millis};
 use crate::json;
 use crate::nodes::{Node, Nodes, Source};
 use crate::state::State;
 use crate::storage;
-use crate::transport::{Flight, Reply, Request, Response, Silence, Transport};
+use crate::transport::{Reply, Request, Response, Silence, Transport};
 use crate::wire::{Message, Problem, Receipt, VaultAnswer, KSF, SUITE};
 
 const OTHER_ACCOUNT: &str = "the state belongs to another account, or the token does; check the \
     token, and use a separate state for each account";
+
+/// A call's first wait for a silent node, before it also asks another one. That is enough for a new
+/// connection and a commit over 300 ms of round trip.
+const PATIENCE_MS: Millis = 1_500;
 
 /// A response of status 200 that has not been decoded.
 pub(crate) struct Answer {
@@ -51,8 +55,10 @@ pub(crate) type Objection<'a, T> = &'a (dyn Fn(&T) -> Option<&'static str> + Syn
 
 pub(crate) struct Session {
     pub host: Host,
-    transport: Transport,
+    pub transport: Transport,
     pub nodes: Nodes,
+    /// How long this call waits for a silent node before it also asks another one.
+    pub patience: Millis,
     /// Changes are saved by `save`, or at the end of the call.
     pub state: State,
     saved: State,
@@ -79,6 +85,7 @@ impl Session {
             host,
             nodes: Nodes::new(&transport.vault.endpoints),
             transport,
+            patience: PATIENCE_MS,
             saved: state.clone(),
             state,
             outer: None,
@@ -98,6 +105,17 @@ impl Session {
 
     pub fn request_id(&self) -> &str {
         &self.transport.request_id
+    }
+
+    /// Whether the TLS handshake proves which node answers, so that only one node has to describe
+    /// the vault. A public certificate does not.
+    pub fn is_pinned(&self) -> bool {
+        self.transport.vault.ca_pem.is_some()
+    }
+
+    /// The number of data centers that are known to be behind the endpoints.
+    pub fn known_seats(&self) -> usize {
+        self.nodes.known_seats(self.is_pinned())
     }
 
     /// Whether clients of version 0.1.0 may have registered in this vault.
@@ -184,28 +202,6 @@ impl Session {
         self.state != self.saved
     }
 
-    /// Sends a request, and does not wait for the replies.
-    pub async fn begin(&mut self, request: &Request, endpoints: &[usize]) -> Result<Flight> {
-        let known = self.state.receipt();
-        self.transport.begin(request, endpoints, known).await
-    }
-
-    /// The replies in the order in which they came, until `enough` have status 200.
-    pub async fn join(&mut self, flight: Flight, enough: usize) -> Result<Vec<Reply>> {
-        self.transport.join(flight, enough).await
-    }
-
-    /// Both `begin` and `join`.
-    pub async fn send(
-        &mut self,
-        request: &Request,
-        endpoints: &[usize],
-        enough: usize,
-    ) -> Result<Vec<Reply>> {
-        let flight = self.begin(request, endpoints).await?;
-        self.join(flight, enough).await
-    }
-
     /// Records what a reply shows about the node and the guess.
     pub fn judge(&mut self, reply: Reply, request: &Request) -> Verdict {
         self.attempt_has_arrived |= request.charges && reply.response.is_ok();
@@ -223,9 +219,9 @@ impl Session {
     }
 
     fn judge_silence(&mut self, endpoint: usize, silence: Silence) -> Charged {
-        use NoAnswerCause::{Certificate, ConnectTimeout, Network, NotConnected, Timeout};
+        use NoAnswerCause::{Certificate, Network, NotConnected};
         let node = &mut self.nodes[endpoint];
-        let is_timeout = matches!(silence.cause, ConnectTimeout | Timeout);
+        let is_timeout = silence.cause.is_timeout();
         // The deadline must not hide the cause.
         if !is_timeout || node.last_error.is_none() {
             (node.last_error, node.refused_token) = (Some(silence.description), false);
@@ -240,10 +236,10 @@ impl Session {
             self.reason = self.reason.max(UnavailableReason::Unreachable);
         }
         self.nodes.ask_last(endpoint);
-        match silence.cause {
-            NotConnected | ConnectTimeout | Certificate => Charged::No,
-            _ => Charged::Unknown,
+        if silence.cause.sent_nothing() {
+            return Charged::No;
         }
+        Charged::Unknown
     }
 
     fn judge_response(
@@ -259,9 +255,7 @@ impl Session {
             seat: response.seat.unwrap_or(node.endpoint.seat),
             certified: response.seat.is_some(),
         };
-        if let Some(info) = &mut node.info {
-            info.node = source.node; // the node may have been replaced
-        }
+        node.answered_as = Some(source.node);
         self.last_node = Some(source.node);
         node.failed_connections = 0;
         let Response { status, body, .. } = response;
@@ -353,7 +347,7 @@ impl Session {
     /// Keeps a node's answer to `GET /v1/vault`, or marks the node as distrusted.
     pub fn learn(&mut self, answer: &Answer) -> Result<()> {
         let Checked {
-            value: mut info,
+            value: info,
             source,
         } = self.check::<VaultAnswer>(answer)?;
         if info.suite != SUITE || info.ksf != KSF {
@@ -374,8 +368,6 @@ impl Session {
                  type a password until the operator explains it",
             ));
         } else {
-            // No certificate vouches for a higher id, which may be that of another seat's node.
-            info.node = source.node;
             self.nodes[source.endpoint].info = Some(info);
         }
         Ok(())
@@ -384,9 +376,7 @@ impl Session {
     /// How a node's description of itself differs from what is known about it.
     fn contradiction(&self, source: &Source, info: &VaultAnswer) -> Option<&'static str> {
         // A public certificate names no node, so a later one may have taken the seat.
-        let has_public_certificate = self.transport.vault.ca_pem.is_none();
-        let is_node =
-            info.node == source.node || (has_public_certificate && info.node > source.node);
+        let is_node = info.node == source.node || (!self.is_pinned() && info.node > source.node);
         let is_elsewhere = |node: &Node| {
             node.info.is_some() && node.id() == source.node && node.endpoint.seat != source.seat
         };

@@ -3,7 +3,7 @@
 use crate::bytes::{Secret, SecretText};
 use crate::certificate::Peer;
 use crate::connection::Vault;
-use crate::effect::{Effect, EffectResult, Headers, HttpRequest, NoAnswerCause, VaultRole};
+use crate::effect::{Effect, EffectResult, Headers, HttpRequest, NoAnswerCause, Race, VaultRole};
 use crate::error::{excerpt, ErrorKind, Result};
 use crate::host::{failure, Finished, Host, Millis, Running};
 use crate::wire::Receipt;
@@ -27,6 +27,8 @@ pub(crate) struct Request {
     pub needs_token: bool,
     /// The node may count a guess.
     pub charges: bool,
+    /// It is cheap enough to send to all nodes while the nearest ones are not known.
+    pub races: bool,
     timeout_ms: Millis,
     /// The most of the call's remaining time that the request may take.
     deadline_percent: u64,
@@ -40,6 +42,7 @@ impl Request {
             body: None,
             needs_token: true,
             charges: false,
+            races: false,
             timeout_ms: ANSWER_TIMEOUT_MS,
             deadline_percent: 100,
         }
@@ -65,6 +68,8 @@ pub(crate) struct Reply {
     pub endpoint: usize,
     /// The newest receipt that was known when the request left.
     pub known: Option<Receipt>,
+    /// The time from the start of the request to its end.
+    pub took: Millis,
     pub response: Result<Response, Silence>,
 }
 
@@ -95,7 +100,7 @@ pub(crate) struct Silence {
 impl Silence {
     fn new(cause: NoAnswerCause, detail: Option<&str>) -> Self {
         let what = match cause {
-            NoAnswerCause::NotConnected => "cannot connect",
+            NoAnswerCause::NotConnected | NoAnswerCause::Outrun => "cannot connect",
             NoAnswerCause::ConnectTimeout => "no connection in time",
             NoAnswerCause::Certificate => "its certificate was refused",
             NoAnswerCause::Timeout => "no answer in time",
@@ -111,26 +116,14 @@ impl Silence {
     }
 }
 
-/// One request that is under way to several endpoints. Dropping it cancels the rest.
-pub(crate) struct Flight {
-    request: Request,
-    endpoints: Vec<usize>,
+/// A request that is under way to one endpoint. Dropping it cancels the request.
+pub(crate) struct Sending {
+    pub endpoint: usize,
+    pub began: Millis,
     known: Option<Receipt>,
-    /// In the order of `endpoints`; empty if no time was left.
-    running: Vec<Running>,
+    /// None if no time was left.
+    running: Option<Running>,
     has_first_token: bool,
-}
-
-impl Flight {
-    /// Cancels the request to this endpoint, so that its answer cannot end the wait for the others.
-    pub fn leave_out(&mut self, endpoint: usize) {
-        if let Some(position) = self.endpoints.iter().position(|each| *each == endpoint) {
-            self.endpoints.remove(position);
-            if position < self.running.len() {
-                self.running.remove(position);
-            }
-        }
-    }
 }
 
 /// The way to one vault during one call.
@@ -159,72 +152,90 @@ impl Transport {
     pub async fn begin(
         &mut self,
         request: &Request,
-        endpoints: &[usize],
+        endpoint: usize,
+        race: Option<Race>,
         known: Option<Receipt>,
-    ) -> Result<Flight> {
-        let lacks_token = request.needs_token && self.token.is_none();
-        if lacks_token && !endpoints.is_empty() && self.host.time_left() > 0 {
+    ) -> Result<Sending> {
+        if request.needs_token && self.token.is_none() && self.host.time_left() > 0 {
             self.token = Some(self.ask_for_token().await?);
         }
         let share = self.host.time_left() * request.deadline_percent / 100;
         let timeout_ms = request.timeout_ms.min(share);
-        let mut running = Vec::new();
-        if timeout_ms > 0 && (self.token.is_some() || !request.needs_token) {
-            for &endpoint in endpoints {
-                let http = self.http_request(request, endpoint, timeout_ms);
-                running.push(self.host.start(Effect::Send(http)));
-            }
-        }
-        Ok(Flight {
-            request: request.clone(),
-            endpoints: endpoints.to_vec(),
+        let can_send = timeout_ms > 0 && (self.token.is_some() || !request.needs_token);
+        let effect = || Effect::Send(self.http_request(request, endpoint, timeout_ms, race));
+        Ok(Sending {
+            endpoint,
+            began: self.host.now(),
             known,
-            running,
+            running: can_send.then(|| self.host.start(effect())),
             has_first_token: request.needs_token && !self.renewed,
         })
     }
 
-    /// The replies in the order in which they came, until `enough` have status 200.
-    pub async fn join(&mut self, mut flight: Flight, enough: usize) -> Result<Vec<Reply>> {
-        let mut replies = self.collect(&mut flight, enough).await?;
-        let token_was_refused = replies.iter().any(|reply| reply.status() == Some(401));
-        if successes(&replies) >= enough || !token_was_refused || !flight.has_first_token {
-            return Ok(replies);
+    /// Takes out of `open` the first request to one of these endpoints that ends; none at `until`.
+    ///
+    /// If a node refuses the call's first token, the request is sent to it again with a new one.
+    pub async fn wait(
+        &mut self,
+        request: &Request,
+        open: &mut Vec<Sending>,
+        endpoints: &[usize],
+        until: Option<Millis>,
+    ) -> Result<Option<Reply>> {
+        loop {
+            let Some((position, reply)) = self.first_to_end(open, endpoints, until).await else {
+                return Ok(None);
+            };
+            if !open.remove(position).has_first_token || reply.status() != Some(401) {
+                return Ok(Some(reply));
+            }
+            if !self.renewed {
+                (self.token, self.renewed) = (None, true); // it may have expired during this call
+            }
+            open.push(
+                self.begin(request, reply.endpoint, None, reply.known)
+                    .await?,
+            );
         }
-        if !self.renewed {
-            (self.token, self.renewed) = (None, true); // it may have expired during this call
-        }
-        replies.retain(|reply| reply.status() == Some(200));
-        let mut rest = flight.endpoints;
-        rest.retain(|&endpoint| replies.iter().all(|reply| reply.endpoint != endpoint));
-        let mut again = self.begin(&flight.request, &rest, flight.known).await?;
-        let more = self.collect(&mut again, enough - replies.len()).await?;
-        replies.extend(more);
-        Ok(replies)
     }
 
-    async fn collect(&self, flight: &mut Flight, enough: usize) -> Result<Vec<Reply>> {
-        let running = std::mem::take(&mut flight.running);
-        let ids: Vec<_> = running.iter().map(|each| each.id).collect();
-        let reply = |endpoint, response| Reply {
-            endpoint,
-            known: flight.known,
+    async fn first_to_end(
+        &self,
+        open: &[Sending],
+        endpoints: &[usize],
+        until: Option<Millis>,
+    ) -> Option<(usize, Reply)> {
+        let reply = |sending: &Sending, at: Millis, response| Reply {
+            endpoint: sending.endpoint,
+            known: sending.known,
+            took: at - sending.began,
             response,
         };
-        if ids.is_empty() {
-            let late = || Silence::new(NoAnswerCause::ConnectTimeout, Some("no time was left"));
-            let endpoints = flight.endpoints.iter();
-            return Ok(endpoints.map(|&each| reply(each, Err(late()))).collect());
-        }
-        let mut replies = Vec::new();
-        while replies.len() < ids.len() && successes(&replies) < enough {
-            let finished = self.host.first_of(&ids).await;
-            let mut sent = ids.iter().zip(&flight.endpoints);
-            if let Some((_, &endpoint)) = sent.find(|(id, _)| **id == finished.id) {
-                replies.push(reply(endpoint, self.response(endpoint, finished)));
+        let mut ids = Vec::new();
+        for (position, each) in open.iter().enumerate() {
+            match &each.running {
+                _ if !endpoints.contains(&each.endpoint) => {}
+                Some(running) => ids.push(running.id),
+                None => {
+                    let late =
+                        Silence::new(NoAnswerCause::ConnectTimeout, Some("no time was left"));
+                    return Some((position, reply(each, each.began, Err(late))));
+                }
             }
         }
-        Ok(replies)
+        let ms = until.map(|until| until.saturating_sub(self.host.now()));
+        let timer = ms.map(|ms| self.host.start(Effect::Sleep { ms }));
+        ids.extend(timer.as_ref().map(|timer| timer.id));
+        let finished = self.host.first_of(&ids).await;
+        let has_ended = |each: &Sending| {
+            each.running
+                .as_ref()
+                .is_some_and(|one| one.id == finished.id)
+        };
+        let position = open.iter().position(has_ended)?;
+        let (sending, at) = (&open[position], finished.at);
+        let response = self.response(sending.endpoint, finished);
+        Some((position, reply(sending, at, response)))
     }
 
     fn peer(&self, endpoint: usize) -> Peer {
@@ -236,7 +247,13 @@ impl Transport {
         }
     }
 
-    fn http_request(&self, request: &Request, endpoint: usize, timeout_ms: Millis) -> HttpRequest {
+    fn http_request(
+        &self,
+        request: &Request,
+        endpoint: usize,
+        timeout_ms: Millis,
+        race: Option<Race>,
+    ) -> HttpRequest {
         let token = self.token.as_ref().filter(|_| request.needs_token);
         let headers = Headers {
             authorization: token.map(|token| ["Bearer ", token].concat().into()),
@@ -253,6 +270,7 @@ impl Transport {
             connect_timeout_ms: CONNECT_TIMEOUT_MS.min(timeout_ms),
             max_answer_bytes: MAX_ANSWER_BYTES,
             peer: self.peer(endpoint),
+            race,
         }
     }
 
@@ -318,11 +336,6 @@ impl Transport {
             )),
         }
     }
-}
-
-fn successes(replies: &[Reply]) -> usize {
-    let statuses = replies.iter().map(Reply::status);
-    statuses.filter(|status| *status == Some(200)).count()
 }
 
 fn bare_token(given: &str) -> Result<SecretText> {

@@ -86,8 +86,8 @@ NO_CONTENT_CHECK = never("_registration._confirm", "each.value.content != new.co
 IGNORES_KEYS = ("_start.start", "session.signing_keys is None", "True")
 IGNORES_FLAWS = never("_start._SignedShares._check_share", "flaw is not None")
 OWN_WITNESS = (
-    ("_era_check.EraCheck.ask_ahead", "endpoint in self._questions", "self._questions"),
-    ("_era_check.EraCheck._applied", "answer.node != attempted.node", "True"),
+    ("_era_check.EraCheck._applied", "others = ", "others = sorted(session.order)  # "),
+    ("_era_check.EraCheck._compare", "answer.node == attempted.node", "False"),
     ("_session.Checked.is_independent_of", "return known", "return True or known"),
 )
 LOST = (
@@ -113,7 +113,8 @@ MISTAKES = [
         "register",
         "start to 2 of",
         ("_start._compared", "THRESHOLD_SEATS", "2"),
-        ("_failover.discover_and_send", "< seats <=", "< 0 <="),
+        ("_registration._send_start", "(session), THRESHOLD_SEATS", "(session), 2"),
+        ("_registration._read_ahead", "THRESHOLD_SEATS", "2"),
     ),
     ("register", "pending registration at 1", *COMPARES_AT_ONE),
     (
@@ -376,7 +377,7 @@ MISTAKES = [
     (
         "witness-behind",
         "`tampered`",
-        ("_era_check.EraCheck._applied", "return None", "return each"),
+        ("_era_check.EraCheck._compare", "self._ask_first = ", "return witness  # "),
     ),
     (
         "witness-old-nodes",
@@ -408,7 +409,12 @@ MISTAKES = [
     ("witness-after-failover", "/proof", *OWN_WITNESS),
     ("witness-after-verify", "/proof", *OWN_WITNESS),
     ("witness-other-registration", "/proof", ("_era_check._agree", "theirs.reg", "ours.reg")),
-    ("overtaken-status", "PUT", ("_record.status_since", "record.era == era", "True")),
+    (
+        "overtaken-status",
+        "PUT",
+        ("_registration._read_ahead", "free = ", "free = None  # "),
+        ("_record.status_since", "record.era == era", "True"),
+    ),
     (
         "content-of-one-node",
         "/activation",

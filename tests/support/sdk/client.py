@@ -39,7 +39,8 @@ class Client:
     Attributes:
         kill_at, kill_before: the next call is killed before or after its effect with this number.
         fault: what goes wrong in the next call.
-        pinned: the endpoints name their seats, as they always do in the core.
+        pinned: the app has a complete connection file, and its host can race connections.
+            Otherwise Python knows no seats, and the core sees no certificates, as in a browser.
         nfd_guess: the setting of the current vault. The previous one has it on.
         has_keys: the app has the signing keys of the current vault.
         performed: the kinds of the last call's effects.
@@ -52,7 +53,7 @@ class Client:
     kill_at: int | None = None
     kill_before: bool = False
     fault: Fault | None = None
-    pinned: bool = False
+    pinned: bool = True
     nfd_guess: bool = True
     has_keys: bool = True
     performed: list[str] = field(default_factory=list)
@@ -139,6 +140,10 @@ class Client:
         if how:
             raise EffectError(how)
         return result
+
+    def wins_race(self, vault: HonestVault, endpoint: int, take_place) -> bool:
+        """Whether a request of a race goes on. One that cannot connect takes no place."""
+        return self.leads_to(self.nodes[endpoint]) in vault.down or take_place()
 
     def send(
         self, vault: HonestVault, endpoint: int, method: str, path: str, body: bytes | None

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
 from quorumvault import _recovery, _succession
 from quorumvault._call import run_call
 from quorumvault._effects import (
@@ -14,6 +16,7 @@ from quorumvault._effects import (
     Save,
     Send,
     Sleep,
+    Wait,
     Within,
 )
 from quorumvault._password import other_form, password_bytes
@@ -24,11 +27,37 @@ from quorumvault.errors import Denied, StateFileError, Unavailable
 from tests.support.sdk.effects import DEADLINE_S, EffectError
 
 
+@dataclass(eq=False)
+class Sending:
+    """A request that the flow has started.
+
+    Attributes:
+        batch: the same for copies of a request that left together.
+        overtaken: a copy of this GET was answered, so this one is a little slower.
+        reply: it may lie in the future, if the request hangs.
+
+    """
+
+    send: Send
+    vault: object
+    began: float
+    until: float
+    batch: tuple
+    overtaken: bool = False
+    cancelled: bool = False
+    reply: Answer | NoAnswer | None = None
+
+    def cancel(self) -> None:
+        self.cancelled = True
+
+
 class PythonFlows:
     def __init__(self, client) -> None:
         self.client = client
         self.deadline = client.now + DEADLINE_S
         self.has_token = self.storage_hangs = False
+        self.unsent: list[Sending] = []
+        self.steps = 0
 
     def register(self, password, key, replace):
         if replace == "nothing":
@@ -69,13 +98,14 @@ class PythonFlows:
         session = Session(
             endpoints,
             state,
+            pinned=client.pinned,
             nfd_guess=client.nfd_guess,
             signing_keys=client.signing_keys(),
             hazmat_identity_ksf=True,
         )
         if client.previous is not None:
             session.previous = Session(
-                endpoints, state.previous or State(), hazmat_identity_ksf=True
+                endpoints, state.previous or State(), pinned=client.pinned, hazmat_identity_ksf=True
             )
         flow = run_call(session, make(session))
         try:
@@ -92,19 +122,25 @@ class PythonFlows:
 
     def _perform(self, effect, vault, deadline):
         match effect:
-            case Send() | Begin(Send()):
-                return self._send_all(getattr(effect, "effect", effect), vault, deadline)
+            case Send():
+                return self._begin(effect, vault, deadline)
+            case Wait():
+                return self._wait(effect)
             case Within():
                 return self._perform(effect.effect, vault, min(deadline, effect.deadline))
             case AtPrevious():
                 return self._perform(effect.effect, self.client.previous, deadline)
+        self._deliver()
+        return self._perform_on_device(effect, deadline)
+
+    def _perform_on_device(self, effect, deadline):
+        match effect:
             case Compute():
                 return self._compute(effect, deadline)
             case Begin():  # it ends only when the flow waits for it
                 return effect.effect
             case Join():
-                is_done = not isinstance(effect.handle, Compute)
-                return effect.handle if is_done else self._compute(effect.handle, deadline)
+                return self._compute(effect.handle, deadline)
             case Save():
                 return self._store("save", lambda: self.client.store.save(effect.state))
             case Sleep():
@@ -145,24 +181,60 @@ class PythonFlows:
             "it did not finish within the time limit", reason="timeout", charged="no"
         )
 
-    def _send_all(self, send, vault, deadline):
+    def _begin(self, send, vault, deadline):
         client, request = self.client, send.request
-        if client.now >= deadline:
-            return [NoAnswer(i, "no time", client.now, timeout=True) for i in send.endpoints]
-        if request.token and not self.has_token:
+        if client.now < deadline and request.token and not self.has_token:
+            self._deliver()
             self._get_token(deadline)
         until = client.now + min(request.timeout_s, (deadline - client.now) * request.deadline_part)
-        replies = []
-        for endpoint in client.by_speed(list(send.endpoints)):
-            reply = client.send(vault, endpoint, request.method, request.path, request.body)
-            if isinstance(reply, str):
-                sent, timeout = reply != "not-connected", reply == "timeout"
-                client.now = max(client.now, until if timeout else 0)
-                replies.append(NoAnswer(endpoint, "connection lost", client.now, sent, timeout))
-                continue
-            node = client.leads_to(client.nodes[endpoint])
-            facts = (reply.status, reply.body, reply.retry_after, client.now)
-            replies.append(Answer(endpoint, node, vault.cluster_id, *facts))
-            if sum(isinstance(r, Answer) and r.status == 200 for r in replies) >= send.enough:
-                break
-        return replies
+        sending = Sending(send, vault, client.now, until, (self.steps, request))
+        if client.now >= deadline:
+            sending.reply = NoAnswer(send.endpoint, "no time", client.now, timeout=True)
+            return sending
+        copies = {e.send.endpoint: e for e in [*self.unsent, sending] if e.batch == sending.batch}
+        self.unsent = [each for each in self.unsent if each.batch != sending.batch]
+        self.unsent += [copies[each] for each in client.by_speed(list(copies))]
+        return sending
+
+    def _wait(self, wait):
+        def ended():
+            replies = [each.reply for each in wait.requests if each.reply]
+            return min(replies, key=lambda reply: reply.now, default=None)
+
+        self._deliver(lambda: ended() is not None and ended().now <= self.client.now)
+        reply = ended()
+        if reply.now > self.client.now and wait.until is not None and reply.now > wait.until:
+            self.client.now = max(self.client.now, wait.until)
+            return None
+        self.client.now = max(self.client.now, reply.now)
+        return reply
+
+    def _deliver(self, is_enough=None):
+        """Let the requests reach their nodes in turn; overtaken ones only for a flow that waits."""
+        self.steps += 1
+        while not (is_enough and is_enough()):
+            self.unsent = [each for each in self.unsent if not each.cancelled]
+            first = min(self.unsent, key=lambda each: each.overtaken, default=None)
+            if first is None or (first.overtaken and is_enough is None):
+                return
+            self.unsent.remove(first)
+            first.reply = self._send(first)
+
+    def _send(self, sending):
+        client, vault = self.client, sending.vault
+        request, endpoint, race = sending.send.request, sending.send.endpoint, sending.send.race
+        if race and not client.wins_race(vault, endpoint, race.take_place):
+            return NoAnswer(endpoint, "outrun", client.now, outrun=True)
+        reply = client.send(vault, endpoint, request.method, request.path, request.body)
+        if getattr(reply, "delay_s", 0) > sending.until - sending.began:
+            reply = "timeout"
+        if isinstance(reply, str):
+            sent, timeout = reply != "not-connected", reply == "timeout"
+            at = sending.until if timeout else client.now
+            return NoAnswer(endpoint, "connection lost", at, sent, timeout)
+        is_enough = reply.status == 200 and request.method == "GET" and not reply.delay_s
+        for each in self.unsent:
+            each.overtaken |= is_enough and each.batch == sending.batch
+        node = client.leads_to(client.nodes[endpoint])
+        facts = (reply.status, reply.body, reply.retry_after, client.now + reply.delay_s)
+        return Answer(endpoint, node, vault.cluster_id, *facts)

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import functools
+import ssl
 from dataclasses import dataclass
 from urllib.parse import urlsplit
 
 import msgspec
 
+from cluster.transport.certificates import create_authority, issue, node_uri
 from quorumvault import RecordStatus, Registered, errors
+from quorumvault._effects import Race
 from quorumvault._session import log
 from quorumvault._state import _decode_state, _encode_state
 from quorumvault_engines.api import Receipt
@@ -46,6 +50,7 @@ class Running:
         ends_at: when a sleep or a request that hangs is over; None for an effect that is quick.
         batch: the same for copies of a request that left together.
         overtaken: a copy of this GET was answered, so this one is a little slower.
+        result: of a request whose answer is slow.
 
     """
 
@@ -53,12 +58,14 @@ class Running:
     ends_at: float | None = None
     batch: tuple = ()
     overtaken: bool = False
+    result: dict | None = None
 
 
 class RustCore:
     def __init__(self, client) -> None:
         self.client = client
         self.running: list[Running] = []
+        self.races: dict[int, Race] = {}
 
     def register(self, password, key, replace):
         key = key and b64u_encode(key)
@@ -121,6 +128,7 @@ class RustCore:
         return {
             "cluster_id": str(vault.cluster_id),
             "endpoints": endpoints,
+            "ca_pem": authority().cert_pem.decode() if self.client.pinned else None,
             "nfd_guess": nfd_guess,
             "signing_keys": keys and [b64u_encode(key) for key in keys],
         }
@@ -154,7 +162,7 @@ class RustCore:
         if running.ends_at is not None:
             client.now = max(client.now, running.ends_at)
             if kind == "send":
-                return {"type": "no-answer", "cause": "timeout"}
+                return running.result or {"type": "no-answer", "cause": "timeout"}
             client.pauses.append(effect["ms"] / 1000)
             return {"type": "done"}
         if kind == "send":
@@ -198,21 +206,45 @@ class RustCore:
             "/" + effect["url"].split("/", 3)[3],
             effect["body"] and effect["body"].encode(),
         )
+        if race := effect.get("race"):
+            places = self.races.setdefault(race["id"], Race(race["places"]))
+            if not client.wins_race(vault, endpoint_of(effect), places.take_place):
+                return {"type": "no-answer", "cause": "outrun"}
         reply = client.send(vault, endpoint_of(effect), effect["method"], path, body)
-        if reply == "timeout":
+        if reply == "timeout" or getattr(reply, "delay_s", 0) * 1000 > effect["timeout_ms"]:
             self.running.append(Running(effect, client.now + effect["timeout_ms"] / 1000))
             return None
         if isinstance(reply, str):
             return {"type": "no-answer", "cause": reply}
-        is_enough = reply.status == 200 and effect["method"] == "GET"
+        is_enough = reply.status == 200 and effect["method"] == "GET" and not reply.delay_s
         for each in self.running:
             each.overtaken |= is_enough and each.batch == running.batch
-        return {
+        seat = client.leads_to(client.nodes[endpoint_of(effect)])
+        result = {
             "type": "answer",
+            "certificate": certificate(vault.cluster_id, vault.replaced.get(seat, seat), seat),
             "status": reply.status,
             "body": reply.body.decode(errors="replace"),
             "retry_after": None if reply.retry_after is None else str(int(reply.retry_after)),
         }
+        if not reply.delay_s:
+            return result
+        self.running.append(Running(effect, client.now + reply.delay_s, result=result))
+        return None
+
+
+@functools.cache
+def authority():
+    return create_authority("test", days=1)
+
+
+@functools.cache
+def certificate(cluster_id, node: int, seat: int) -> str:
+    uri = node_uri(cluster_id, node)
+    issued = issue(
+        authority(), uri=uri, hosts=["node"], days=1, server=True, client=False, seat=seat
+    )
+    return b64u_encode(ssl.PEM_cert_to_DER_cert(issued.cert_pem.decode()))
 
 
 def endpoint_of(send: dict) -> int:

@@ -74,7 +74,7 @@ pub(super) async fn finish(session: &mut Session, password: &[u8]) -> Result<Fin
     let Some(mut attempt) = session.state.attempt.clone() else {
         return Err(ErrorKind::Internal.error("there is no attempt to finish"));
     };
-    let mut era_check = EraCheck::default();
+    let mut era_check = EraCheck::new();
     let (attempted, keys) = match guess(session, &attempt, password, &mut era_check).await {
         Err(error) if error.kind == ErrorKind::Superseded => return Ok(Finish::Overtaken),
         result => result?,
@@ -154,7 +154,7 @@ async fn guess(
             .nodes
             .select(|node| seats.contains(&node.endpoint.seat));
     }
-    if let Some(&nearest) = any_node.round(session).first() {
+    if let Some(&nearest) = any_node.candidates(session).first() {
         era_check.ask_ahead(session, nearest).await?;
     }
     let mut first: Option<Source> = None;

@@ -8,11 +8,12 @@
 //! The check gets only a part of the deadline: a user who reaches a single data center must still
 //! get the key. That no longer holds for an attempt on which a witness has differed.
 
+use super::round::Round;
 use crate::error::{Charged, ErrorKind, Result};
 use crate::host::Millis;
 use crate::nodes::Source;
 use crate::session::{Checked, Session, Verdict};
-use crate::transport::{Flight, Request};
+use crate::transport::Request;
 use crate::wire::{EraAnswer, RecordAnswer};
 
 /// TLS and a linearizable read over 300 ms of round trip take 1.5 s.
@@ -34,32 +35,39 @@ pub(super) enum Era {
 }
 
 /// The check of the attempt in the state.
-#[derive(Default)]
 pub(super) struct EraCheck {
-    /// By the endpoint whose answer they are meant to confirm.
-    questions: Vec<(usize, Flight)>,
+    question: Round,
     ask_first: Option<usize>,
 }
 
 impl EraCheck {
-    /// Asks all data centers other than that of this endpoint, and does not wait.
+    pub fn new() -> Self {
+        let mut request = Request::new("GET", "/v1/era").within(TIMEOUT_MS, DEADLINE_PERCENT);
+        request.races = true;
+        Self {
+            question: Round::new(&request),
+            ask_first: None,
+        }
+    }
+
+    /// Asks the nearest data center other than that of this endpoint, and does not wait.
     ///
-    /// After a difference nobody is asked: the fastest node may have lied, and must not decide a
-    /// second time.
+    /// Nothing is sent if such a data center has been asked already. After a difference nobody is
+    /// asked: the fastest node may have lied, and must not decide a second time.
     pub async fn ask_ahead(&mut self, session: &mut Session, endpoint: usize) -> Result<()> {
-        if is_disputed(session) || self.questions.iter().any(|(each, _)| *each == endpoint) {
+        if is_disputed(session) {
             return Ok(());
         }
         let node = &session.nodes[endpoint];
         let others = others(session, endpoint, node.id(), node.endpoint.seat);
-        let flight = session.begin(&get_era(), &others).await?;
-        self.questions.push((endpoint, flight));
-        Ok(())
+        self.question.send(session, &others, 1).await
     }
 
     /// Decides whether a proof may be signed for the answer to the attempt.
     pub async fn confirm(mut self, session: &mut Session, ours: &Claim) -> Result<Era> {
-        let witness = match self.applied(session, ours).await {
+        let applied = self.applied(session, ours).await;
+        self.question.close(session);
+        let witness = match applied {
             Ok(None) => self.read(session, ours).await,
             found => found,
         };
@@ -86,34 +94,45 @@ impl EraCheck {
         }
     }
 
-    /// An independent witness that has applied the attempt's era, unless any has differed.
+    /// An independent witness that has applied the attempt's era, unless one has differed.
+    ///
+    /// After a failover, the node that has answered the attempt may be the one that was asked as
+    /// the witness. It would confirm its own future era, so its data center is no candidate here.
     async fn applied(&mut self, session: &mut Session, ours: &Claim) -> Result<Option<Claim>> {
-        let mut claims: Vec<Claim> = Vec::new();
-        for (_, mut flight) in std::mem::take(&mut self.questions) {
-            // After a failover, the node that answered the attempt is among those that were asked.
-            flight.leave_out(ours.source.endpoint);
-            for reply in session.join(flight, 1).await? {
-                // A refusal is not recorded, because the node may still read the record.
-                match reply.status() {
-                    Some(200) | None => match session.judge(reply, &get_era()) {
-                        Verdict::Answer(answer) if answer.source.node != ours.source.node => {
-                            claims.push(session.check(&answer)?);
+        let Source {
+            endpoint,
+            node,
+            seat,
+            ..
+        } = ours.source;
+        let others = others(session, endpoint, node, seat);
+        while !is_disputed(session) {
+            let Some(reply) = self.question.next(session, &others, 1).await? else {
+                break;
+            };
+            let is_late = matches!(&reply.response, Err(silence) if silence.cause.is_timeout());
+            match reply.status() {
+                // The node is of an earlier release.
+                Some(404) => self.ask_first = Some(reply.endpoint),
+                Some(200) | None => match session.judge(reply, &self.question.request) {
+                    Verdict::Answer(answer) if answer.source.is_independent_of(&ours.source) => {
+                        let theirs: Claim = session.check(&answer)?;
+                        if theirs.value == ours.value {
+                            return Ok(Some(theirs));
                         }
-                        _ => {}
-                    },
-                    // The node is of an earlier release.
-                    Some(404) => self.ask_first = self.ask_first.or(Some(reply.endpoint)),
-                    Some(_) => {}
-                }
+                        self.ask_first = Some(theirs.source.endpoint); // it may only be behind
+                        dispute(session).await?;
+                    }
+                    _ => {}
+                },
+                // A refusal is not recorded, because the node may still read the record.
+                Some(_) => session.nodes.ask_last(reply.endpoint),
+            }
+            if is_late || self.ask_first.is_some() {
+                break;
             }
         }
-        if let Some(other) = claims.iter().find(|claim| claim.value != ours.value) {
-            self.ask_first = Some(other.source.endpoint); // it may only be behind
-            dispute(session).await?;
-            return Ok(None);
-        }
-        let is_independent = |claim: &Claim| claim.source.is_independent_of(&ours.source);
-        Ok(claims.into_iter().find(is_independent))
+        Ok(None)
     }
 
     /// The record at another data center. Refusals are ignored: they do not show the era.
@@ -129,16 +148,17 @@ impl EraCheck {
             if chosen.is_empty() {
                 break;
             }
-            // An answer cancels the slower requests, so those nodes do not count as asked.
-            for reply in session.send(&request, &chosen, 1).await? {
+            let mut round = Round::new(&request);
+            while let Some(reply) = round.next(session, &chosen, chosen.len()).await? {
                 asked.push(reply.endpoint);
                 let Verdict::Answer(answer) = session.judge(reply, &request) else {
                     continue;
                 };
+                round.close(session); // the slower nodes do not count as asked
                 let theirs = claim_of(&session.check(&answer)?);
                 let is_other = |earlier: &Claim| theirs.source.is_independent_of(&earlier.source);
                 if !is_other(ours) || !replaced.iter().all(is_other) {
-                    continue;
+                    break;
                 }
                 if replaced.is_some() || !was_replaced(ours, &theirs) {
                     return Ok(Some(theirs));
@@ -146,6 +166,7 @@ impl EraCheck {
                 replaced = Some(theirs);
                 session.nodes.ask_last(theirs.source.endpoint);
                 dispute(session).await?;
+                break;
             }
         }
         Ok(replaced)
@@ -163,10 +184,6 @@ impl EraCheck {
         }
         others
     }
-}
-
-fn get_era() -> Request {
-    Request::new("GET", "/v1/era").within(TIMEOUT_MS, DEADLINE_PERCENT)
 }
 
 /// The trusted endpoints, without those of this node or seat.

@@ -4,11 +4,13 @@
 //! it says that the key is gone, or that a token is not valid. Its answer is final when a node of a
 //! second data center confirms it, or when no other node can be asked.
 
+use super::agreement::MAJORITY;
+use super::round::Round;
 use crate::error::{Charged, Error, ErrorKind, Result};
 use crate::host::Millis;
-use crate::nodes::Source;
+use crate::nodes::{Source, Standing};
 use crate::session::{Answer, Checked, Objection, Refusal, Session, Verdict};
-use crate::transport::{Flight, Request};
+use crate::transport::Request;
 use crate::wire::Message;
 
 const INFO_TIMEOUT_MS: Millis = 5_000;
@@ -49,46 +51,44 @@ pub(super) async fn discover(session: &mut Session, seats: usize) -> Result<()> 
     }
     let mut backoff = Backoff::new();
     loop {
-        let before = session.nodes.known_seats();
+        let before = session.known_seats();
         if before >= seats {
             return Ok(());
         }
-        discover_more(session, seats).await?;
-        if session.nodes.known_seats() == before {
+        let unknown = session.nodes.unknown();
+        if unknown.is_empty() {
+            return Err(nobody_left(session, seats));
+        }
+        ask_who_they_are(session, &unknown, seats).await?;
+        if session.known_seats() == before {
             backoff.pause(session).await?;
         }
     }
 }
 
-/// Asks the unknown endpoints once, and puts them in the order of their answers.
-async fn discover_more(session: &mut Session, seats: usize) -> Result<()> {
-    let unknown = session.nodes.unknown();
-    let Some(&first) = unknown.first() else {
-        return Err(nobody_left(session, seats));
-    };
+/// Sends `GET /v1/vault` to each of these at most once, until `seats` data centers are known.
+async fn ask_who_they_are(session: &mut Session, endpoints: &[usize], seats: usize) -> Result<()> {
     let mut request = Request::new("GET", "/v1/vault").within(INFO_TIMEOUT_MS, 100);
-    request.needs_token = false;
-    let enough = seats.saturating_sub(session.nodes.known_seats()).max(1);
-    let replies = session.send(&request, &unknown, enough).await?;
-    let nearer = session
-        .nodes
-        .order
-        .iter()
-        .take_while(|each| **each != first);
-    let mut order: Vec<usize> = nearer.copied().collect();
-    for reply in replies {
+    (request.needs_token, request.races) = (false, true);
+    let mut round = Round::new(&request);
+    while session.known_seats() < seats {
+        let missing = seats - session.known_seats();
+        let wanted = if session.is_pinned() { 1 } else { missing };
+        let Some(reply) = round.next(session, endpoints, wanted).await? else {
+            break;
+        };
         match session.judge(reply, &request) {
             Verdict::Answer(answer) => {
                 session.learn(&answer)?;
-                order.push(answer.source.endpoint);
+                session
+                    .nodes
+                    .place(answer.source.endpoint, Standing::Answered);
             }
             Verdict::Refusal(refusal) => session.nodes[refusal.source.endpoint].distrusted = true,
             Verdict::Temporary => {}
         }
     }
-    session.nodes.order.retain(|each| !order.contains(each));
-    order.append(&mut session.nodes.order);
-    session.nodes.order = order;
+    round.close(session);
     Ok(())
 }
 
@@ -98,7 +98,7 @@ fn nobody_left(session: &Session, seats: usize) -> Error {
         return session.unavailable(Some("has too few nodes with the expected certificates"));
     }
     let Some(node) = session.nodes.iter().find(|node| node.distrusted) else {
-        return too_few_seats(session.nodes.known_seats(), seats);
+        return too_few_seats(session.known_seats(), seats);
     };
     let url = &node.endpoint.url;
     if url.matches('/').count() > 2 {
@@ -172,32 +172,44 @@ impl AnyNode {
         }
     }
 
-    /// Asks one node after another, the nearest first, until one answers.
+    /// Asks the nearest node, and further ones while none has answered.
     pub async fn ask(&self, session: &mut Session, request: &Request) -> Result<Answer> {
         let (mut refusals, mut backoff) = (Refusals::default(), Backoff::new());
         session.refused_by = 0;
         loop {
-            for endpoint in self.round(session) {
-                for reply in session.send(request, &[endpoint], 1).await? {
-                    match session.judge(reply, request) {
-                        Verdict::Answer(answer) => return Ok(answer),
-                        Verdict::Refusal(refusal) if refusal.problem.is_about_the_request() => {
-                            return Err(refusal.error)
-                        }
-                        Verdict::Refusal(refusal) => {
-                            refusals.add(session, refusal, self.confirmed_by)?;
-                        }
-                        Verdict::Temporary => {}
-                    }
-                }
+            let mut round = Round::new(request);
+            let result = self.ask_once(session, &mut round, &mut refusals).await;
+            round.close(session);
+            if let Some(answer) = result? {
+                return Ok(answer);
             }
             refusals.conclude(session)?;
             backoff.pause(session).await?;
         }
     }
 
+    async fn ask_once(
+        &self,
+        session: &mut Session,
+        round: &mut Round,
+        refusals: &mut Refusals,
+    ) -> Result<Option<Answer>> {
+        let candidates = self.candidates(session);
+        while let Some(reply) = round.next(session, &candidates, 1).await? {
+            match session.judge(reply, &round.request) {
+                Verdict::Answer(answer) => return Ok(Some(answer)),
+                Verdict::Refusal(refusal) if refusal.problem.is_about_the_request() => {
+                    return Err(refusal.error)
+                }
+                Verdict::Refusal(refusal) => refusals.add(session, refusal, self.confirmed_by)?,
+                Verdict::Temporary => {}
+            }
+        }
+        Ok(None)
+    }
+
     /// The endpoints of the next round, in their order.
-    pub fn round(&self, session: &Session) -> Vec<usize> {
+    pub fn candidates(&self, session: &Session) -> Vec<usize> {
         let (trusted, mut ready) = (session.nodes.select(|_| true), session.ready());
         if trusted.iter().any(|each| !self.avoid.contains(each)) {
             ready.retain(|each| !self.avoid.contains(each));
@@ -208,7 +220,7 @@ impl AnyNode {
     }
 }
 
-/// Asks one node after another, the nearest first, until one answers.
+/// Asks the nearest node, and further ones while none has answered.
 pub(super) async fn ask(session: &mut Session, request: &Request) -> Result<Answer> {
     AnyNode::new().ask(session, request).await
 }
@@ -221,8 +233,8 @@ pub(super) struct Seats {
     pub rounds: Option<u32>,
     /// The number of data centers whose refusal ends the call; always two for the token.
     pub confirmed_by: usize,
-    /// By endpoint, the same request if it is under way already.
-    pub ahead: Vec<(usize, Flight)>,
+    /// The same request, if it is under way already.
+    pub ahead: Option<Round>,
     answered: Vec<Source>,
     refusals: Refusals,
 }
@@ -236,31 +248,10 @@ impl Seats {
             count,
             rounds: None,
             confirmed_by: 1,
-            ahead: Vec::new(),
+            ahead: None,
             answered: Vec::new(),
             refusals: Refusals::default(),
         }
-    }
-
-    /// Discovers the data centers, and sends the request meanwhile.
-    ///
-    /// It goes to every endpoint, because the nearest ones are not known yet. The first node's
-    /// description of the vault is checked before that.
-    pub async fn send_ahead(
-        session: &mut Session,
-        request: &Request,
-        count: usize,
-    ) -> Result<Self> {
-        let mut seats = Self::new(count);
-        if session.nodes.known_seats() < count && count <= session.nodes.len() {
-            discover(session, 1).await?;
-            for endpoint in session.ready() {
-                let flight = session.begin(request, &[endpoint]).await?;
-                seats.ahead.push((endpoint, flight));
-            }
-        }
-        discover(session, count).await?;
-        Ok(seats)
     }
 
     /// Asks the data centers at once, and others in place of silent ones.
@@ -287,101 +278,70 @@ impl Seats {
         request: &Request,
         read: Reader<'_>,
     ) -> Result<usize> {
-        let (mut asked, mut round, mut backoff) = (Vec::new(), 1, Backoff::new());
-        discover(session, 1).await?;
+        let (mut number, mut backoff) = (1, Backoff::new());
         loop {
-            let chosen = self.one_per_seat(session, &asked);
-            if !chosen.is_empty() {
-                for answer in self.send(session, request, &chosen).await? {
-                    let is_independent = |each| answer.source.is_independent_of(each);
-                    if self.answered.iter().all(is_independent) {
-                        read(session, &answer)?;
-                        self.answered.push(answer.source);
+            discover(session, self.rounds.map_or(self.count.min(MAJORITY), |_| 1)).await?;
+            let mut round = self.ahead.take().unwrap_or_else(|| Round::new(request));
+            while self.answered.len() < self.count {
+                let (candidates, missing) =
+                    (self.candidates(session), self.count - self.answered.len());
+                let Some(reply) = round.next(session, &candidates, missing).await? else {
+                    break;
+                };
+                match session.judge(reply, request) {
+                    Verdict::Answer(answer) => {
+                        let is_independent = |each| answer.source.is_independent_of(each);
+                        if is_identified(session, answer.source.endpoint).await?
+                            && self.answered.iter().all(is_independent)
+                        {
+                            read(session, &answer)?;
+                            self.answered.push(answer.source);
+                        }
                     }
+                    Verdict::Refusal(refusal) => self.add_refusal(session, refusal)?,
+                    Verdict::Temporary => {}
                 }
-                asked.extend(chosen);
-                continue;
             }
-            if self.answered.len() >= self.count || Some(round) == self.rounds {
-                check_tables(session, &self.answered)?;
+            round.close(session);
+            if self.answered.len() >= self.count || Some(number) == self.rounds {
                 return Ok(self.answered.len());
             }
-            if !session.nodes.unknown().is_empty() {
-                discover_more(session, session.nodes.len()).await?;
-            }
             backoff.pause(session).await?;
-            asked.clear();
-            round += 1;
+            number += 1;
         }
     }
 
-    /// The nearest known endpoint of each data center that has not answered, as many as needed.
-    fn one_per_seat(&self, session: &Session, asked: &[usize]) -> Vec<usize> {
-        let mut seats: Vec<u64> = self.answered.iter().map(|source| source.seat).collect();
-        let mut chosen = Vec::new();
+    /// The endpoints of the data centers that have not answered; further addresses come last.
+    pub fn candidates(&self, session: &Session) -> Vec<usize> {
+        let (mut first, mut further): (Vec<usize>, _) = (Vec::new(), Vec::new());
+        let seat_of = |endpoint: usize| session.nodes[endpoint].endpoint.seat;
         for endpoint in session.ready() {
-            let node = &session.nodes[endpoint];
-            let is_usable = node.info.is_some() && !asked.contains(&endpoint);
-            if is_usable && seats.len() < self.count && !seats.contains(&node.endpoint.seat) {
-                seats.push(node.endpoint.seat);
-                chosen.push(endpoint);
+            let seat = seat_of(endpoint);
+            if first.iter().any(|each| seat_of(*each) == seat) {
+                further.push(endpoint);
+            } else if self.answered.iter().all(|each| each.seat != seat) {
+                first.push(endpoint);
             }
         }
-        chosen
+        [first, further].concat()
     }
 
-    /// Sends to these endpoints at once, and waits for all of them.
-    async fn send(
-        &mut self,
-        session: &mut Session,
-        request: &Request,
-        endpoints: &[usize],
-    ) -> Result<Vec<Answer>> {
-        let mut rest = endpoints.to_vec();
-        rest.retain(|each| self.ahead.iter().all(|(endpoint, _)| endpoint != each));
-        let mut replies = session.send(request, &rest, rest.len()).await?;
-        for (endpoint, flight) in std::mem::take(&mut self.ahead) {
-            if endpoints.contains(&endpoint) {
-                replies.extend(session.join(flight, 1).await?);
-            } else {
-                self.ahead.push((endpoint, flight));
-            }
-        }
-        let mut answers = Vec::new();
-        for reply in replies {
-            match session.judge(reply, request) {
-                Verdict::Answer(answer) => answers.push(answer),
-                Verdict::Refusal(refusal) => {
-                    let is_token = refusal.problem.is_about_the_token();
-                    let endpoint = refusal.source.endpoint;
-                    self.refusals.add(
-                        session,
-                        refusal,
-                        if is_token { 2 } else { self.confirmed_by },
-                    )?;
-                    session.nodes.ask_last(endpoint);
-                }
-                Verdict::Temporary => {}
-            }
-        }
-        Ok(answers)
+    fn add_refusal(&mut self, session: &mut Session, refusal: Refusal) -> Result<()> {
+        let (endpoint, is_token) = (
+            refusal.source.endpoint,
+            refusal.problem.is_about_the_token(),
+        );
+        let confirmed_by = if is_token { 2 } else { self.confirmed_by };
+        self.refusals.add(session, refusal, confirmed_by)?;
+        session.nodes.ask_last(endpoint);
+        Ok(())
     }
 }
 
-/// The nodes must agree on each seat that no certificate names.
-fn check_tables(session: &Session, sources: &[Source]) -> Result<()> {
-    for source in sources {
-        let info = session.nodes[source.endpoint].info.as_ref();
-        let agrees = |other: &Source| {
-            other.certified || info.and_then(|info| info.seat_of(other.node)) == Some(other.seat)
-        };
-        if !sources.iter().all(agrees) {
-            return Err(session.tampered(
-                source,
-                "disagrees with the others on which node is in which data center; no answer was \
-                 used",
-            ));
-        }
+/// Whether it is known which node answers there. With a public certificate, the node has to say so.
+async fn is_identified(session: &mut Session, endpoint: usize) -> Result<bool> {
+    if !session.is_pinned() && session.nodes[endpoint].info.is_none() {
+        ask_who_they_are(session, &[endpoint], session.nodes.len()).await?;
     }
-    Ok(())
+    Ok(session.is_pinned() || session.nodes[endpoint].info.is_some())
 }

@@ -9,6 +9,7 @@ mod mover;
 mod record;
 mod recovery;
 mod registration;
+mod round;
 mod sealing;
 mod start;
 mod succession;

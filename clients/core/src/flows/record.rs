@@ -2,6 +2,7 @@
 
 use super::agreement::confirm_restore;
 use super::failover::{ask, discover};
+use super::round::Round;
 use crate::bytes::Id;
 use crate::error::{ErrorKind, Result};
 use crate::host::Millis;
@@ -9,7 +10,7 @@ use crate::nodes::Source;
 use crate::session::{Answer, Session, Verdict};
 use crate::state::{Restore, State};
 use crate::task::Status;
-use crate::transport::{Flight, Request};
+use crate::transport::Request;
 use crate::wire::{DeletionAnswer, RecordAnswer, RecordState};
 
 /// A restore adds a multiple of this to every era, also to that of an account without a record.
@@ -33,8 +34,14 @@ pub(super) async fn status(session: &mut Session) -> Result<Status> {
 
 /// The record in this era or a later one. A read that was sent ahead counts only in this era,
 /// because in one era no other registration can become active.
-pub(super) async fn status_since(session: &mut Session, era: u64, ahead: Flight) -> Result<Status> {
-    for reply in session.join(ahead, 1).await? {
+pub(super) async fn status_since(
+    session: &mut Session,
+    era: u64,
+    mut ahead: Round,
+) -> Result<Status> {
+    let reply = ahead.next(session, &session.ready(), 1).await?;
+    ahead.close(session);
+    if let Some(reply) = reply {
         if let Verdict::Answer(answer) = session.judge(reply, &Request::get_record()) {
             let record: RecordAnswer = session.check(&answer)?.value;
             if record.era == era {
@@ -85,7 +92,7 @@ pub(super) async fn is_of_other_account(session: &mut Session) -> bool {
 /// The record at one node, which gets little time. A refusal counts as no answer.
 async fn read_quickly(session: &mut Session, endpoint: usize) -> Result<Option<Answer>> {
     let request = Request::get_record().within(QUICK_READ_MS, QUICK_READ_PERCENT);
-    let reply = session.send(&request, &[endpoint], 1).await?.pop();
+    let reply = Round::new(&request).next(session, &[endpoint], 1).await?;
     Ok(match reply.map(|reply| session.judge(reply, &request)) {
         Some(Verdict::Answer(answer)) => Some(answer),
         _ => None,

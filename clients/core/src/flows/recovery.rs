@@ -62,7 +62,7 @@ async fn log_in(
         if saved.disputed {
             // The nearest node or its witness has lied, and would end every call again.
             let first = crypto::random_up_to(session.nodes.len() as u64 - 1)?;
-            session.nodes.order.rotate_left(first as usize);
+            session.nodes.begin_order_at(first as usize);
         }
     }
     device.finish(&session.host).await?;
@@ -227,7 +227,7 @@ async fn prove_until_first(session: &mut Session, password: &[u8]) -> Result<Rec
             None => return Err(session.unavailable(Some("was busy with other devices"))),
             Some(proof) if has_time && era_has_passed(session, &proof).await? => {
                 // The nearest node may have used the proof, and denied that.
-                session.nodes.order.rotate_left(1);
+                session.nodes.ask_last(session.nodes.order[0]);
                 session.state.attempt = None;
                 attempt::begin(session, password).await?;
             }

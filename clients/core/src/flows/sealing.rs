@@ -8,8 +8,9 @@ use quorumvault_protocol::opaque_client::{self, Ksf};
 use quorumvault_protocol::sign::{self, SEED_BYTES};
 
 use super::agreement::MAJORITY;
-use super::failover::Seats;
+use super::failover::{discover, Seats};
 use super::record;
+use super::round::Round;
 use super::start::start;
 use crate::bytes::{Bytes, Id};
 use crate::crypto::{self, PROOF_BOX, WRAPPED_KEY};
@@ -80,20 +81,32 @@ pub(super) async fn seal(
         request: Bytes(blinded.message),
         proof_key: Bytes(sign::public_key(&*seed)?),
     };
-    let request =
+    let mut request =
         Request::new("POST", "/v1/registrations").with_body(json::encode(&body)?.as_bytes());
-    let seats = Seats::send_ahead(session, &request, MAJORITY).await?;
-    let read = match condition {
-        Condition::NeverUsed | Condition::MayReplace(Replace::Any) => None,
-        Condition::MayReplace(replace) => {
-            let mut nearest = session.ready();
-            nearest.truncate(1);
-            Some((
-                session.begin(&Request::get_record(), &nearest).await?,
-                replace,
-            ))
-        }
-    };
+    request.races = true;
+    let (mut seats, mut starts) = (Seats::new(MAJORITY), Round::new(&request));
+    if session.nodes.len() >= MAJORITY {
+        // The start is sent as soon as one node's description of the vault has been checked.
+        discover(session, 1).await?;
+        starts
+            .send(session, &seats.candidates(session), MAJORITY)
+            .await?;
+    }
+    discover(session, MAJORITY).await?;
+    let mut read = Round::new(&Request::get_record());
+    if matches!(
+        condition,
+        Condition::MayReplace(Replace::Nothing | Replace::Own)
+    ) {
+        // The record is asked for on the first connection that is free again.
+        let candidates = seats.candidates(session);
+        let free = starts
+            .first_to_answer(session, &candidates, MAJORITY)
+            .await?;
+        let readers = free.map_or(candidates, |endpoint| vec![endpoint]);
+        read.send(session, &readers, 1).await?;
+    }
+    seats.ahead = Some(starts);
     let start = start(session, &body, &request, seats).await?;
     // The start has fixed the era, so a key that is activated after these checks makes ours stale.
     let StartAnswer { era, response, .. } = start.answer;
@@ -107,8 +120,8 @@ pub(super) async fn seal(
     let ksf = Ksf::Stretched(crypto::stretch_in(&session.host, &input).await?);
     let keys = opaque_client::registration_finish(&*blinded.state, password, &response, ksf)
         .map_err(|_| no_element())?;
-    if let Some((flight, replace)) = read {
-        let active = record::status_since(session, era, flight).await?;
+    if let Condition::MayReplace(replace @ (Replace::Nothing | Replace::Own)) = condition {
+        let active = record::status_since(session, era, read).await?;
         check_replaceable(&session.state, &active, key, replace)?;
     }
     session.pin(start.answer.record_id);

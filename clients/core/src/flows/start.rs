@@ -18,7 +18,7 @@ use crate::session::{Answer, Checked, Objection, Session};
 use crate::transport::Request;
 use crate::wire::{StartAnswer, StartBody};
 
-/// Rounds in which a further data center is sought. The first may only discover its node.
+/// Rounds in which a further data center is sought.
 const FURTHER_ROUNDS: u32 = 2;
 
 /// The three answers to the start of a registration, which all agree.
