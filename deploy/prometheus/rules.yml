@@ -73,7 +73,7 @@ groups:
           summary: "Node {{ $labels.node }} ({{ $labels.dc }}) is not ready"
           description: >-
             Node {{ $labels.node }} ({{ $labels.dc }}) runs, but a check of /readyz has failed for
-            five minutes. `/readyz?verbose` names it.
+            five minutes. `quorumvault-local ready` names it.
           runbook_url: "{{ $externalURL }}/user/runbooks/NodeNotReady.md"
       - alert: ClientsRefused
         expr: |-

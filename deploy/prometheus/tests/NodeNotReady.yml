@@ -23,7 +23,7 @@ tests:
               summary: "Node 1 (frankfurt) is not ready"
               description: >-
                 Node 1 (frankfurt) runs, but a check of /readyz has failed for five minutes.
-                `/readyz?verbose` names it.
+                `quorumvault-local ready` names it.
               runbook_url: /user/runbooks/NodeNotReady.md
   - name: "near miss"
     interval: 1m
@@ -57,7 +57,7 @@ tests:
               summary: "Node 1 (frankfurt) is not ready"
               description: >-
                 Node 1 (frankfurt) runs, but a check of /readyz has failed for five minutes.
-                `/readyz?verbose` names it.
+                `quorumvault-local ready` names it.
               runbook_url: /user/runbooks/NodeNotReady.md
       - eval_time: 60m
         alertname: NodeNotReady
