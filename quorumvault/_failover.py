@@ -316,18 +316,20 @@ class SeatPoll(Generic[T]):
         answer = session.record_reply(reply, self._request)
         if isinstance(answer, Refusal):
             _raise_if_confirmed(session, self._refusals, answer, self._confirmed_by)
-        elif answer is not None and (yield from _is_identified(session, reply.endpoint)):
+        elif answer is not None and (yield from _is_identified(session, answer)):
             new = session.from_node(answer, answer)
             if new.seat is not None and all(map(new.is_independent_of, self._answers.values())):
                 self._answers[new.seat] = session.from_node(self._read(answer, receipt), answer)
 
 
-def _is_identified(session: Session, endpoint: int) -> Flow[bool]:
-    """Whether it is known which node answers there. Without pins, the node has to say so."""
-    each = session.endpoints[endpoint]
-    if not session.pinned and each.info is None:
-        yield from _ask_who_they_are(session, [endpoint], len(session.endpoints))
-    return session.pinned or each.info is not None
+def _is_identified(session: Session, answer: Answer) -> Flow[bool]:
+    """Whether it is known which node has answered. Unless the pins prove that, it has to say so."""
+    each = session.endpoints[answer.endpoint]
+    if session.pinned and answer.seat in {None, each.seat}:
+        return True
+    if each.info is None:
+        yield from _ask_who_they_are(session, [answer.endpoint], len(session.endpoints) + 1)
+    return each.info is not None
 
 
 def _raise_if_confirmed(

@@ -10,6 +10,7 @@ from chaos.conformance.vault import CLUSTER
 from chaos.conformance.wire import problem
 from cluster.transport.certificates import create_authority, operator_uri
 from quorumvault import AsyncVault, Endpoint, Vault, errors
+from quorumvault._transport import PinnedNode
 from tests.support.sdk.served_vault import skip_pauses
 
 QUICK = {"hazmat_identity_ksf": True}
@@ -47,6 +48,25 @@ def test_the_blocking_client_registers_and_recovers(served):
         assert not vault.abandon_registration()
         vault.delete()
     vault.close()  # a second call does nothing
+
+
+@pytest.mark.slow
+def test_only_the_winners_of_a_race_get_a_handshake(served, monkeypatch):
+    monkeypatch.setattr("quorumvault._session.PATIENCE_S", 60)  # a busy machine is no silent node
+    handshakes, check = [], PinnedNode.check
+    monkeypatch.setattr(PinnedNode, "check", lambda *both: handshakes.append(1) or check(*both))
+    endpoints = [Endpoint(url, node, node) for node, url in served.urls.items()]
+
+    def costs(call, state_file):
+        served.vault.calls.clear()
+        handshakes.clear()
+        options = {"cluster_id": CLUSTER, "state_file": served.folder / state_file}
+        with Vault(endpoints, ca_file=served.ca, token="t", **options, **QUICK) as vault:
+            call(vault, "right")
+        return len(served.vault.calls), len(handshakes)
+
+    assert costs(Vault.register, "first.json") == (11, 3)
+    assert costs(Vault.recover, "second.json") == (4, 2)
 
 
 async def test_the_blocking_client_works_inside_a_running_loop(served):

@@ -291,7 +291,7 @@ impl Seats {
                 match session.judge(reply, request) {
                     Verdict::Answer(answer) => {
                         let is_independent = |each| answer.source.is_independent_of(each);
-                        if is_identified(session, answer.source.endpoint).await?
+                        if is_identified(session, &answer.source).await?
                             && self.answered.iter().all(is_independent)
                         {
                             read(session, &answer)?;
@@ -338,10 +338,14 @@ impl Seats {
     }
 }
 
-/// Whether it is known which node answers there. With a public certificate, the node has to say so.
-async fn is_identified(session: &mut Session, endpoint: usize) -> Result<bool> {
-    if !session.is_pinned() && session.nodes[endpoint].info.is_none() {
-        ask_who_they_are(session, &[endpoint], session.nodes.len()).await?;
+/// Whether it is known which node has answered. Unless the pins prove that, it has to say so.
+async fn is_identified(session: &mut Session, source: &Source) -> Result<bool> {
+    let node = &session.nodes[source.endpoint];
+    if session.is_pinned() && source.seat == node.endpoint.seat {
+        return Ok(true);
     }
-    Ok(session.is_pinned() || session.nodes[endpoint].info.is_some())
+    if node.info.is_none() {
+        ask_who_they_are(session, &[source.endpoint], session.nodes.len() + 1).await?;
+    }
+    Ok(session.nodes[source.endpoint].info.is_some())
 }
