@@ -32,7 +32,7 @@ for each; do
     shift
     case $each in
     -Wl,*) set -- "$@" $(echo "${each#-Wl,}" | tr , ' ') ;;
-    -l* | -m64 | -nodefaultlibs) ;;
+    -l* | -m* | -nodefaultlibs) ;;
     *) set -- "$@" "$each" ;;
     esac
 done
