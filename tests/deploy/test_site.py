@@ -32,6 +32,8 @@ BEHIND_P11_KIT = 3
 (PROVISION,) = PAGE["4. Provision the HSM"]
 START, READY, DOCTOR = PAGE["5. Start"]
 (CHECK,) = CREATE["5. Check the vault"]
+BESIDE = "COMPOSE_PROJECT_NAME=beside"
+"""docker-compose 1.29 cannot `run` a service of the host's network in a project where it is up."""
 BACKUPS, CERTIFICATES, REPLACE, RESTORE, UPGRADE = (
     blocks(f"docs/operate/{name}.md")
     for name in ("backups", "certificates", "replace", "disaster-recovery", "upgrade")
@@ -107,8 +109,8 @@ def survive_down_v(sites: Sites, key: str) -> None:
     beside, apart = DOCTOR.splitlines()
     for found in (sites.at(3, beside, succeeds=None), sites.at(1, apart, succeeds=None)):
         assert "[ok]   HSM stamp" in found, found
-    assert "runs in another container" in sites.at(3, apart, succeeds=False)
-    destroy = "docker compose run --rm node quorumvault-local destroy --yes"
+    assert "runs in another container" in sites.at(3, f"{BESIDE} {apart}", succeeds=False)
+    destroy = f"{BESIDE} docker compose run --rm node quorumvault-local destroy --yes"
     assert "the node is running" in sites.at(3, destroy, succeeds=False)
     for seat in (1, 2):
         sites.at(seat, START)
@@ -176,7 +178,7 @@ def back_up(sites: Sites) -> None:
 
     wait_until(lambda: successes() == 5, "the probe logs in at every node", READY_S)
     listing = "docker compose run --rm backup cluster backups /var/lib/quorumvault-backups"
-    script = f"{listing} && echo there is a backup"
+    script = f"{BESIDE} {listing} && echo there is a backup"
     wait_until(lambda: "there is a" in sites.at(SERVICES, script, succeeds=None), timeout_s=READY_S)
 
 
@@ -252,7 +254,8 @@ def test_a_wrong_pin_is_tried_once_however_often_the_container_is_made_anew(site
     for _ in range(2):
         sites.write_secret(1, "pin", "a wrong PIN")
         start_anew()
-    sites.at(1, "docker compose run --rm node quorumvault-local doctor", succeeds=False)
+    sites.at(1, "docker compose stop node")
+    assert "PIN" in sites.at(1, DOCTOR.splitlines()[1], succeeds=False)
     assert token.stat().st_mtime_ns == tried
 
     sites.write_secret(1, "pin", right)
