@@ -8,6 +8,9 @@ of the change. The files are checked in the same way as when the node starts.
 While its certificate is due for renewal, a node also looks for a new one by itself. It must not
 wait for an admin call, because an expired certificate would make that call impossible. In this case
 it reads only the TLS files, so that it never applies a node.toml that somebody is still editing.
+
+A node in Kubernetes loads its TLS files in the same way whenever the kubelet replaces them. That
+happens a minute or two after their Secret has changed, so a reload by the operator comes too early.
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from cluster.transport.certificates import CertificateError, TlsFiles
-from node.config import tls_files
+from node.config import public_certificate, tls_files
 from node.config.node_toml import ConfigError
 from node.config.reload_plan import ReloadPlan, plan
 from node.config.running import RunningConfig, read_config
@@ -34,7 +37,7 @@ if TYPE_CHECKING:
 READ_S: Final = 10.0
 """Time limit for reading a few small files; a disk that takes longer is considered dead."""
 WATCH_S: Final = 2.0
-"""How often a node reads its TLS files while its certificate is due for renewal."""
+"""How often a node looks for renewed TLS files."""
 ALARM: Final = "configuration"
 """The alarm of a refused reload begins with this word."""
 
@@ -77,6 +80,9 @@ class Reloader:
         self._seen_error = ""
         """The error from the last read of the TLS files. It is reported if the next read repeats
         it."""
+        self._kubelet_links = tls_files.kubelet_links(running.config)
+        self._loaded_versions: list[Path] = []
+        """Where those links pointed when the files were last accepted."""
 
     def adopt(self, cluster: ClusterFile) -> None:
         """Use a newer cluster file for later checks; this node may have other addresses in it."""
@@ -124,8 +130,10 @@ class Reloader:
             await self.load_renewal()
 
     async def load_renewal(self) -> None:
-        """If the certificate in use is due for renewal and the files have a new one, load it."""
-        if not tls_files.is_due(self.running.pair.chain, self._entry, dt.datetime.now(dt.UTC)):
+        """Load new TLS files, if the kubelet has replaced them or the certificate in use is due."""
+        versions = [link.resolve() for link in self._kubelet_links]
+        is_due = tls_files.is_due(self.running.pair.chain, self._entry, dt.datetime.now(dt.UTC))
+        if versions == self._loaded_versions and not is_due:
             return
         async with self._lock:
             try:
@@ -143,6 +151,7 @@ class Reloader:
                 self._seen_error = line
             else:
                 self._seen_error = self._renewal_error = ""
+                self._loaded_versions = versions
 
     def _record_refusal(self, who: str, line: str) -> None:
         text = f"by {who}: {line}"
@@ -178,6 +187,9 @@ class Reloader:
     def _plan_renewal(self) -> ReloadPlan:
         running, config = self.running, self.running.config
         pair = tls_files.read(TlsFiles(config.tls_ca, config.tls_cert, config.tls_key))
+        if self._kubelet_links:
+            public = public_certificate.read(config, pair.own)
+            return self._checked(replace(running, pair=pair, public=public))
         if pair.chain == running.pair.chain:
             return ReloadPlan((), (), running)
         return self._checked(replace(running, pair=pair))

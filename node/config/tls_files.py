@@ -7,6 +7,7 @@ tried first in a TLS handshake with itself, in memory.
 
 from __future__ import annotations
 
+import os
 import ssl
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final
@@ -43,6 +44,7 @@ if TYPE_CHECKING:
 
     from cluster.membership.cluster_file import ClusterFile, NodeEntry
     from cluster.transport.certificates import TlsFiles
+    from node.config.node_toml import NodeConfig
 
 APPLE_MAX_DAYS: Final = 825
 APPLE_TOLERANCE_S: Final = 3600
@@ -301,6 +303,15 @@ def due_at(chain: Sequence[x509.Certificate]) -> dt.datetime:
     """When the last third of the validity begins; an intermediate may shorten the validity."""
     ends = min(each.not_valid_after_utc for each in chain)
     return ends - (ends - chain[0].not_valid_before_utc) / 3
+
+
+def kubelet_links(config: NodeConfig) -> list[Path]:
+    """Return the links by which a kubelet switches the node's TLS files to their next version.
+
+    Each volume of a Secret or ConfigMap has one. Outside Kubernetes, the list is empty.
+    """
+    files = filter(None, (config.tls_ca, config.tls_cert, config.public_cert))
+    return sorted(filter(os.path.islink, {file.with_name("..data") for file in files}))
 
 
 def is_due(chain: Sequence[x509.Certificate], entry: NodeEntry | None, now: dt.datetime) -> bool:

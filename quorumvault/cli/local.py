@@ -133,6 +133,7 @@ def validate(context: typer.Context) -> None:
 @app.command()
 def reload() -> None:
     """Check the configuration and the certificate, and let the running node load them."""
+    from node.config.tls_files import kubelet_links
     from quorumvault.admin import local_node
 
     _delegate("validate", f"--config={_path()}", "--strict", "--offline")
@@ -142,6 +143,11 @@ def reload() -> None:
         f"node {config.node_id} has reloaded; its certificate is valid until "
         f"{expiry:%Y-%m-%d %H:%M:%S} UTC"
     )
+    if kubelet_links(config):
+        print_message(
+            "Kubernetes may take two minutes to deliver a changed Secret, and the node then loads "
+            "its certificates by itself: repeat this command to see the new date"
+        )
 
 
 @app.command(context_settings=_PASSING)

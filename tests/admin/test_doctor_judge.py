@@ -68,6 +68,23 @@ def test_file_permissions_are_checked(secret, mode, owner, level):
     assert judge.file(facts, 1000).level == level
 
 
+@pytest.mark.parametrize(
+    ("mode", "owner", "own_group", "step"),
+    [
+        (0o440, 0, True, ""),
+        (0o440, 0, False, "chown 1000 /k && chmod 0600 /k"),
+        (0o644, 0, True, "chown 1000 /k && chmod 0600 /k"),
+        (0o440, 1000, True, "chmod 0600 /k"),
+    ],
+)
+def test_a_secret_of_kubernetes_passes_and_no_advice_locks_the_node_out(
+    mode, owner, own_group, step
+):
+    facts = FileFacts("tls.key_file", "/k", True, "", mode, owner, own_group)
+    finding = judge.file(facts, 1000)
+    assert (finding.level == "ok", finding.next_step) == (not step, step)
+
+
 def test_another_user_and_a_folder_that_cannot_be_written_are_warnings():
     assert levels(judge.user(UserFacts(0, 0, "/c", cluster_folder_writable=True))) == {}
     found = levels(judge.user(UserFacts(0, 1000, "/c", cluster_folder_writable=False)))

@@ -68,6 +68,9 @@ class Ground:
         )
         self.events = EventLog(log)
         self.wrong: Exception | None = None
+        self.start()
+
+    def start(self) -> None:
         cluster = cluster_file()
         self.reloader = Reloader(
             self.path,
@@ -157,6 +160,59 @@ async def test_only_an_expired_node_loads_a_new_authority_and_certificate_togeth
     write_tls(ground.root, create_authority("next"), NODE)
     await ground.reloader.load_renewal()
     assert len(ground.used) == loads
+
+
+def deliver(ground, files: dict[str, bytes]) -> None:
+    """Write a new version of a Secret's volume, as the kubelet does."""
+    version = ground.root / f"..{os.urandom(4).hex()}"
+    version.mkdir()
+    for name in ("ca.pem", "cert.pem", "key.pem", "public.pem"):
+        path = ground.root / name
+        (version / name).write_bytes(files.get(name) or path.read_bytes())
+    (ground.root / "..new").symlink_to(version.name)
+    (ground.root / "..new").replace(ground.root / "..data")
+    for file in version.iterdir():
+        (ground.root / file.name).unlink(missing_ok=True)
+        (ground.root / file.name).symlink_to(f"..data/{file.name}")
+
+
+def public_pem() -> bytes:
+    issued = reissue(create_authority("public"), NODE, ["a.test"])
+    return issued.cert_pem + issued.key_pem
+
+
+@pytest.fixture
+def pod(ground):
+    deliver(ground, {"public.pem": public_pem()})
+    ground.edit("[log]", '[clients]\ncert_file = "public.pem"\nkey_file = "public.pem"\n[log]')
+    ground.start()
+    return ground
+
+
+async def test_each_new_version_of_a_secret_is_loaded_although_nothing_is_due(pod):
+    new, authorities = pod.renewed(), pod.authority.cert_pem + create_authority("next").cert_pem
+    pod.edit('"info"', '"debug"')
+    for files in (
+        {},
+        {"cert.pem": new.cert_pem, "key.pem": new.key_pem},
+        {"ca.pem": authorities},
+        {"public.pem": public_pem()},
+    ):
+        deliver(pod, files)
+        await pod.reloader.load_renewal()
+    changes = [each.changed for each in pod.used]
+    assert changes == [("tls.cert", "tls.key"), ("tls.ca",), ("clients.cert",)]
+
+
+async def test_an_unusable_secret_raises_an_alarm_until_it_is_corrected(pod):
+    good = pod.tls.cert.read_bytes()
+    deliver(pod, {"cert.pem": pod.renewed().cert_pem})
+    for _ in range(2):
+        await pod.reloader.load_renewal()
+    assert "is not the key of tls.cert_file" in pod.reloader.failed
+    deliver(pod, {"cert.pem": good})
+    await pod.reloader.load_renewal()
+    assert (pod.used, pod.reloader.alarms) == ([], [])
 
 
 # ---- changes

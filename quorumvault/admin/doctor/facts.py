@@ -43,6 +43,8 @@ class FileFacts(Struct, frozen=True):
     error: str = ""
     mode: int = 0
     owner: int = 0
+    own_group: bool = False
+    """Whether the current user is in the file's group."""
 
 
 class UserFacts(Struct, frozen=True):

@@ -68,7 +68,8 @@ def file(key: str, path: Path, *, secret: bool) -> FileFacts:
             found = os.fstat(opened.fileno())
     except OSError as error:
         return FileFacts(key, str(path), secret, error=error.strerror or str(error))
-    return FileFacts(key, str(path), secret, "", found.st_mode & 0o7777, found.st_uid)
+    own_group = found.st_gid in (os.getegid(), *os.getgroups())
+    return FileFacts(key, str(path), secret, "", found.st_mode & 0o7777, found.st_uid, own_group)
 
 
 def files(config: NodeConfig) -> list[FileFacts]:

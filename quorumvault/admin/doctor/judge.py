@@ -83,12 +83,15 @@ def file(facts: FileFacts, me: int) -> Finding:
         step = f"correct {facts.key}, or give the node's user read permission"
         return fail(check, f"{facts.path} cannot be read ({facts.error})", step)
     found = f"{facts.path}, mode {facts.mode:04o}"
+    protect = f"chmod 0600 {facts.path}"
+    if me not in (0, facts.owner):
+        protect = f"chown {me} {facts.path} && {protect}"
     if facts.secret and facts.mode & 0o007:
-        return fail(
-            check, f"{found}: everybody on this machine can read it", f"chmod 0600 {facts.path}"
-        )
-    if facts.secret and facts.mode & 0o070:
-        return warn(check, f"{found}: its group can read it", f"chmod 0600 {facts.path}")
+        return fail(check, f"{found}: everybody on this machine can read it", protect)
+    # Kubernetes has no other way to give a Secret to a pod that does not run as root.
+    is_lent_by_root = (facts.owner, facts.mode) == (0, 0o440) and facts.own_group
+    if facts.secret and facts.mode & 0o070 and not is_lent_by_root:
+        return warn(check, f"{found}: its group can read it", protect)
     if not facts.secret and facts.mode & 0o002:
         return fail(
             check, f"{found}: everybody on this machine can change it", f"chmod 0644 {facts.path}"
