@@ -300,21 +300,22 @@ def machine() -> MachineFacts:
     return MachineFacts(
         open_files=open_files(),
         core_bytes=resource.getrlimit(resource.RLIMIT_CORE)[0],
-        memory_available=_memory_available(),
+        memory_available=memory_available(Path("/sys/fs/cgroup")),
         version=f"quorumvault {describe(VERSION, commit())}",
         python=platform.python_version(),
     )
 
 
-def _memory_available() -> int:
-    """Available memory in bytes, within the limit of the container."""
+def memory_available(cgroup: Path) -> int:
+    """Available memory in bytes, within the limit of the container.
+
+    What the container uses already counts as available, because it is the node and its page cache.
+    """
     available = os.sysconf("SC_AVPHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
     with contextlib.suppress(OSError, ValueError, StopIteration):
         rows = Path("/proc/meminfo").read_text("ascii").splitlines()
         row = next(row for row in rows if row.startswith("MemAvailable:"))
         available = int(row.split()[1]) * 1024
     with contextlib.suppress(OSError, ValueError):
-        group = Path("/sys/fs/cgroup")
-        most = int((group / "memory.max").read_text("ascii"))
-        available = min(available, most - int((group / "memory.current").read_text("ascii")))
+        available = min(available, int((cgroup / "memory.max").read_text("ascii")))
     return available
