@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import shutil
 import subprocess
 import sys
 import tomllib
@@ -27,6 +28,8 @@ pytestmark = pytest.mark.slow
 
 CHART = ROOT / "deploy/helm/quorumvault"
 PAGE = ROOT / "docs/operate/kubernetes.md"
+NODE = "StatefulSet/vault-node-3"
+SERVICES = "probe.enabled=true,backup.enabled=true,backup.url=s3://backups/vault"
 
 
 class Site:
@@ -44,18 +47,19 @@ class Site:
         pem = key.public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo).decode()
         example = re.search(r"(?s)```yaml\n(.*?)```", PAGE.read_text())[1]
         values = yaml.safe_load(example) | {
+            "nodeId": 3,
             "clusterFile": "\ufeff" + (root / "cluster.json").read_text().replace("\n", "\r\n"),
-            "files": {"my-app.pem": pem},
+            "files": {"my-app.pem": pem, "probe.pem": pem},
             "hsm": {"module": str(softhsm_module()), "tokenLabel": "site's $token"},
         }
         (root / "site.yaml").write_text(yaml.safe_dump(values))
 
-    def helm(self, *arguments):
-        argv = ["helm", *arguments, CHART, "-f", self.root / "site.yaml"]
+    def helm(self, *arguments, chart=CHART):
+        argv = ["helm", *arguments, chart, "-f", self.root / "site.yaml"]
         return subprocess.run(argv, capture_output=True, text=True, check=False)
 
-    def render(self, settings):
-        done = self.helm("template", "--set", settings, "vault")
+    def render(self, settings, *options, chart=CHART):
+        done = self.helm("template", "--set", settings, *options, "vault", chart=chart)
         assert done.returncode == 0, done.stderr
         found = yaml.safe_load_all(done.stdout)
         return {f"{each['kind']}/{each['metadata']['name']}": each for each in found}
@@ -92,8 +96,15 @@ class Site:
         return container
 
     def argv(self, container, *args):
-        words = [*container["command"], *(args or container["args"])]
+        variables = [f"{each['name']}={each['value']}" for each in container["env"]]
+        words = ["env", *variables, *container["command"], *(args or container["args"])]
         return [self.local(each) for each in words if each not in ("tini", "--")]
+
+
+def pods(objects):
+    """The templates of all pods, by their workload."""
+    specs = {name: each.get("spec", {}) for name, each in objects.items()}
+    return {name: spec["template"] for name, spec in specs.items() if "template" in spec}
 
 
 @pytest.fixture(scope="module")
@@ -128,6 +139,86 @@ def test_services_have_the_ports_of_the_cluster_file(site):
     assert [each["replacement"] for each in labels] == ["quorumvault", "3", site.entry.dc]
 
 
+def test_the_values_of_managed_clusters_reach_every_pod(site):
+    objects = site.render(
+        f"{SERVICES},podAnnotations.a=b,podLabels.c=d,priorityClassName=high,"
+        "serviceAccount.name=own,podSecurityContext.runAsUser=1000680000,"
+        "podSecurityContext.runAsGroup=null,podSecurityContext.fsGroup=null,"
+        "service.externalTrafficPolicy=Local,service.loadBalancerClass=internal"
+    )
+    assert len(pods(objects)) == 4
+    for pod in pods(objects).values():
+        metadata, spec = pod["metadata"], pod["spec"]
+        assert (metadata["annotations"]["a"], metadata["labels"]["c"]) == ("b", "d")
+        assert (spec["priorityClassName"], spec["serviceAccountName"]) == ("high", "own")
+        assert spec["securityContext"] == {
+            "runAsUser": 1000680000,
+            "runAsNonRoot": True,
+            "fsGroupChangePolicy": "OnRootMismatch",
+            "seccompProfile": {"type": "RuntimeDefault"},
+        }
+    service = objects["Service/vault"]["spec"]
+    assert (service["externalTrafficPolicy"], service["loadBalancerClass"]) == ("Local", "internal")
+    selector = service["selector"].items()
+    selected = [
+        n for n, pod in pods(objects).items() if selector <= pod["metadata"]["labels"].items()
+    ]
+    assert selected == [NODE]
+
+
+def test_a_release_without_a_node_has_only_the_services(site):
+    settings = "node.enabled=false,nodeId=0,clusterFile=,config=,serviceMonitor.enabled=true"
+    assert set(site.render(f"{SERVICES},{settings}")) == {
+        "Deployment/vault-backup",
+        "Deployment/vault-probe",
+        "Service/vault-probe",
+        "ServiceMonitor/vault-probe",
+    }
+
+
+def test_the_network_policy_never_opens_the_ops_port_to_everybody(site):
+    def rules(settings):
+        policy = site.render(f"networkPolicy.enabled=true,{settings}")["NetworkPolicy/vault"]
+        ingress = policy["spec"]["ingress"]
+        return {each["port"]: rule.get("from") for rule in ingress for each in rule["ports"]}
+
+    assert rules("") == {8443: None, 7443: None, 9443: None}
+    named = rules("networkPolicy.opsFrom[0].ipBlock.cidr=10.0.0.0/8")
+    assert named[9090] == [{"ipBlock": {"cidr": "10.0.0.0/8"}}]
+
+
+def test_a_pod_in_maintenance_is_ready_only_in_a_new_release(site):
+    def is_probed(*options):
+        pod = pods(site.render("maintenance=true", *options))[NODE]
+        return "readinessProbe" in pod["spec"]["containers"][0]
+
+    assert (is_probed(), is_probed("--is-upgrade")) == (False, True)
+
+
+def test_the_defaults_of_release_0_3_give_the_same_node(site, tmp_path):
+    """`helm upgrade --reuse-values` takes them instead of the present defaults."""
+    chart = shutil.copytree(CHART, tmp_path / "chart")
+    show = ["git", "-C", ROOT, "show", "225aa137:deploy/helm/quorumvault/values.yaml"]
+    (chart / "values.yaml").write_bytes(subprocess.check_output(show))
+    reused, fresh = site.render("workers=1", chart=chart), site.render("workers=1")
+    for pod in pods(fresh).values():
+        assert pod["spec"].pop("priorityClassName") == ""
+    assert reused == fresh
+
+
+@pytest.mark.parametrize(
+    ("setting", "message"),
+    [
+        ("tlsFiles.cert=tls.crt", "tls/tls.crt is missing: put it into the Secret quorumvault-tls"),
+        ("hsm.module=/opt/no's.so", "/opt/no's.so is missing: add it to the image"),
+    ],
+)
+def test_the_validation_names_a_missing_file(site, setting, message):
+    argv = site.argv(site.mount(site.render(setting), "Job/vault-validate"))
+    done = subprocess.run(argv, capture_output=True, text=True, check=False)
+    assert (done.returncode, message in done.stderr) == (2, True), done.stderr
+
+
 @pytest.mark.parametrize(
     ("setting", "message"),
     [
@@ -137,6 +228,10 @@ def test_services_have_the_ports_of_the_cluster_file(site):
         ("image=", "image is empty"),
         ("config=", "no [[tenants]]"),
         (r"files.node\.toml=x", "choose another name"),
+        (r"podLabels.app\.kubernetes\.io/name=x", "choose another label"),
+        ("node.enabled=false", "would run nothing"),
+        ("backup.enabled=true", "backup.url is empty"),
+        ("backup.enabled=true,backup.url=backups", "neither a URL nor an absolute path"),
     ],
 )
 def test_wrong_values_are_refused(site, setting, message):
@@ -149,11 +244,11 @@ def test_the_rendered_commands_validate_provision_and_run_a_node(site, monkeypat
     softhsm.write_text(site.local((CHART / "../../image/softhsm2.conf").read_text()))
     monkeypatch.setenv("SOFTHSM2_CONF", str(softhsm))
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
-    objects, workload = site.render("maintenance=true"), "StatefulSet/vault-node-3"
+    objects = site.render("maintenance=true")
     subprocess.run(site.argv(site.mount(objects, "Job/vault-validate")), check=True)
-    argv = site.argv(site.mount(objects, workload), "sh", "/etc/quorumvault/config/provision.sh")
+    argv = site.argv(site.mount(objects, NODE), "sh", "/etc/quorumvault/config/provision.sh")
     subprocess.run(argv, input="\n".join(site.words), text=True, check=True)
-    container = site.mount(site.render("maintenance=false"), workload)
+    container = site.mount(site.render("maintenance=false"), NODE)
     url = f"http://{site.entry.ops}{container['livenessProbe']['httpGet']['path']}"
 
     def is_alive():

@@ -1,3 +1,18 @@
+{{- define "quorumvault.anyAddress" -}}
+{{ if .Values.ipv6 }}[::]{{ else }}0.0.0.0{{ end }}
+{{- end }}
+
+{{- define "quorumvault.tlsPaths" -}}
+{{- range $name := list "ca" "cert" "key" }}
+{{- $file := get ($.Values.tlsFiles | default dict) $name | default (print $name ".pem") }}
+{{ $name }}: {{ isAbs $file | ternary $file (print "/etc/quorumvault/tls/" $file) | toJson }}
+{{- end }}
+{{- end }}
+
+{{- define "quorumvault.provision" -}}
+quorumvault-local provision{{ if .Values.hsm.softhsm }} --init-token{{ end }}
+{{- end }}
+
 {{- define "quorumvault.nodeToml" -}}
 {{- if not (contains "[[tenants]]" .Values.config) }}
   {{- fail "config has no [[tenants]]: add the issuer of your tokens (docs/apps/tokens.md)" }}
@@ -18,48 +33,23 @@ token_label = {{ include "quorumvault.tokenLabel" . | toJson }}
 pin_file = "/etc/quorumvault/pin/pin"
 
 [tls]
-ca_file = "/etc/quorumvault/tls/ca.pem"
-cert_file = "/etc/quorumvault/tls/cert.pem"
-key_file = "/etc/quorumvault/tls/key.pem"
+{{- range $name, $path := include "quorumvault.tlsPaths" . | fromYaml }}
+{{ $name }}_file = {{ toJson $path }}
+{{- end }}
 
 [listen]
-client = "0.0.0.0:8443"
-peer = "0.0.0.0:7443"
-admin = "0.0.0.0:9443"
-ops = "0.0.0.0:9090"
+client = "{{ include "quorumvault.anyAddress" . }}:8443"
+peer = "{{ include "quorumvault.anyAddress" . }}:7443"
+admin = "{{ include "quorumvault.anyAddress" . }}:9443"
+ops = "{{ include "quorumvault.anyAddress" . }}:9090"
 {{ end }}
 
-{{- define "quorumvault.provision" -}}
-# Imports the seat's keys; three custodians type their words.
-set -eu
-{{- if .Values.hsm.softhsm }}
-mkdir -p /var/lib/quorumvault-token/tokens
-set -- --init-token --so-pin-file /etc/quorumvault/provision/so-pin "$@"
-{{- end }}
-exec quorumvault hsm provision --node {{ .Values.nodeId | int64 }} --cluster-file /var/lib/quorumvault/cluster.json \
-    --package /etc/quorumvault/provision/package --pin-file /etc/quorumvault/pin/pin \
-    --module {{ .Values.hsm.module | replace "'" "'\\''" | squote }} \
-    --token-label {{ include "quorumvault.tokenLabel" . | replace "'" "'\\''" | squote }} "$@"
-{{ end }}
-
-{{- define "quorumvault.start" -}}
-# A node that has run saves newer cluster files itself, and must never go back to an older one.
-set -eu
-home=/var/lib/quorumvault
-if [ ! -e $home/data ]; then
-    cp /etc/quorumvault/config/cluster.json $home/cluster.json
-    sync $home/cluster.json $home
-fi
-exec "$@"
-{{ end }}
-
-{{/* The data of the ConfigMap. */}}
+{{/* The data of the ConfigMap. provision.sh remains because the manual of release 0.3.0 names it. */}}
 {{- define "quorumvault.files" -}}
 {{- $own := dict
   "cluster.json" .Values.clusterFile
   "node.toml" (include "quorumvault.nodeToml" .)
-  "provision.sh" (include "quorumvault.provision" .)
-  "start.sh" (include "quorumvault.start" .)
+  "provision.sh" (printf "exec %s \"$@\"\n" (include "quorumvault.provision" .))
 }}
 {{- range keys .Values.files }}
   {{- if hasKey $own . }}

@@ -1,3 +1,13 @@
+{{/*
+`helm upgrade --reuse-values` also reuses the defaults of the older chart. So every template must work
+without the values that release 0.3.0 lacks, which is why they are read as (.Values.a).b.
+*/}}
+
+{{/* Not empty if the release has a node. */}}
+{{- define "quorumvault.hasNode" -}}
+{{ if or (not .Values.node) .Values.node.enabled }}true{{ end }}
+{{- end }}
+
 {{/* This node's entry in the cluster file, as JSON. */}}
 {{- define "quorumvault.entry" -}}
 {{- $nodes := (.Values.clusterFile | trimPrefix "\ufeff" | fromJson).nodes }}
@@ -27,49 +37,23 @@
 {{ .Release.Name }}-node-{{ .Values.nodeId | int64 }}
 {{- end }}
 
+{{/* What comes before `quorumvault-local` in a command. */}}
+{{- define "quorumvault.prefix" -}}
+kubectl -n {{ .Release.Namespace }} exec -it {{ include "quorumvault.statefulSet" . }}-0 --
+{{- end }}
+
+{{/* A size such as 20Gi or 1Ti, in GiB. */}}
+{{- define "quorumvault.gib" -}}
+{{ mul (regexFind "^[0-9]+" .) (ternary 1024 1 (hasSuffix "Ti" .)) }}
+{{- end }}
+
 {{- define "quorumvault.labels" -}}
 app.kubernetes.io/name: quorumvault
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
-{{/* What the pods of the node and of the validation share; their own volumes follow. */}}
-{{- define "quorumvault.pod" -}}
-automountServiceAccountToken: false
-# A node would read the variables of a Service named quorumvault-* as settings.
-enableServiceLinks: false
-securityContext:
-  runAsNonRoot: true
-  runAsUser: 10001
-  runAsGroup: 10001
-  fsGroup: 10001
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile: {type: RuntimeDefault}
-{{ pick .Values "imagePullSecrets" "nodeSelector" "tolerations" | toYaml }}
-volumes:
-  - {name: tmp, emptyDir: {medium: Memory, sizeLimit: 16Mi}}
-  - {name: tls, secret: {secretName: {{ .Values.secrets.tls | quote }}, defaultMode: 0440}}
-  - {name: pin, secret: {secretName: {{ .Values.secrets.pin | quote }}, defaultMode: 0440}}
-  {{- range .Values.extraVolumes }}
-  - {{ toJson . }}
-  {{- end }}
-{{- end }}
-
-{{/* The same for their containers; their own mounts follow. */}}
-{{- define "quorumvault.container" -}}
-image: {{ required "image is empty: push the image of deploy/image/build.sh, and set REPOSITORY:TAG" .Values.image | quote }}
-securityContext:
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities: {drop: [ALL]}
-terminationMessagePolicy: FallbackToLogsOnError
-env: {{ toJson .Values.extraEnv }}
-volumeMounts:
-  - {name: tmp, mountPath: /tmp}
-  - {name: config, mountPath: /etc/quorumvault/config, readOnly: true}
-  # Without subPath, so that a renewed Secret reaches the running pod.
-  - {name: tls, mountPath: /etc/quorumvault/tls, readOnly: true}
-  - {name: pin, mountPath: /etc/quorumvault/pin, readOnly: true}
-  {{- range .Values.extraVolumeMounts }}
-  - {{ toJson . }}
-  {{- end }}
+{{/* Takes the root and a name. The node's selectors must not match the backup service or the probe. */}}
+{{- define "quorumvault.labelsOf" -}}
+app.kubernetes.io/name: quorumvault-{{ last . }}
+app.kubernetes.io/instance: {{ (first .).Release.Name | quote }}
 {{- end }}

@@ -1,3 +1,4 @@
+{{- if include "quorumvault.hasNode" . }}
 {{- $entry := include "quorumvault.entry" . | fromJson }}
 {{- range $kind, $service := dict "node" .Values.service "client" .Values.clientService }}
 {{- $all := eq $kind "node" }}
@@ -15,8 +16,13 @@ metadata:
   annotations: {{ toJson $service.annotations }}
 spec:
   type: {{ $service.type }}
-  {{- with $service.loadBalancerSourceRanges }}
-  loadBalancerSourceRanges: {{ toJson . }}
+  {{- range $key := list "loadBalancerSourceRanges" "loadBalancerClass" "externalTrafficPolicy" }}
+  {{- with get $service $key }}
+  {{ $key }}: {{ toJson . }}
+  {{- end }}
+  {{- end }}
+  {{- if $.Values.ipv6 }}
+  ipFamilyPolicy: PreferDualStack
   {{- end }}
   # A node becomes ready only after its peers reach it, and clients choose among the nodes themselves.
   publishNotReadyAddresses: true
@@ -25,5 +31,6 @@ spec:
     {{- range ternary (list "client" "peer" "admin" "ops") (list "client") $all }}
     - {name: {{ . }}, port: {{ get $entry . | splitList ":" | last | atoi }}, targetPort: {{ . }}}
     {{- end }}
+{{- end }}
 {{- end }}
 {{- end }}

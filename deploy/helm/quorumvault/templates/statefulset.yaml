@@ -1,3 +1,5 @@
+{{- if include "quorumvault.hasNode" . }}
+{{- include "quorumvault.checkChanges" . }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -11,13 +13,14 @@ spec:
     matchLabels: {{- include "quorumvault.labels" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "quorumvault.labels" . | nindent 8 }}
-      annotations:
-        checksum/config: {{ include "quorumvault.files" . | sha256sum | quote }}
+      {{- $checksum := printf "checksum/config: %q" (include "quorumvault.files" . | sha256sum) }}
+      {{- include "quorumvault.podMetadata" (list . (include "quorumvault.labels" .) $checksum) | nindent 6 }}
     spec:
       terminationGracePeriodSeconds: 30 # drain_s, and 16 s to hand over and close
       affinity: {{ toJson .Values.affinity }}
+      serviceAccountName: {{ include "quorumvault.serviceAccount" . | quote }}
       {{- include "quorumvault.pod" . | nindent 6 }}
+      {{- include "quorumvault.nodeVolumes" (list . false) | nindent 6 }}
         - {name: config, configMap: {name: {{ .Release.Name | quote }}}}
         {{- if .Values.maintenance }}
         - name: provision
@@ -25,16 +28,32 @@ spec:
         {{- end }}
       containers:
         - name: node
-          command: [tini, "--", sh, /etc/quorumvault/config/start.sh]
+          # A node that has run saves newer cluster files itself, and must never go back to an older one.
+          command:
+            - tini
+            - --
+            - sh
+            - -euc
+            - |
+              home=/var/lib/quorumvault
+              if [ ! -e $home/data ]; then
+                cp /etc/quorumvault/config/cluster.json $home && sync $home/cluster.json $home || exit
+              fi
+              {{- if and .Values.maintenance .Values.hsm.softhsm }}
+              mkdir -p /var/lib/quorumvault-token/tokens
+              {{- end }}
+              exec "$@"
+            - start
           {{- if .Values.maintenance }}
           args: [sleep, infinity]
           {{- else }}
           args: [quorumvault, node, run, --config, /etc/quorumvault/config/node.toml]
-          {{- $size := .Values.persistence.size }}
-          {{- $gib := mul (regexFind "^[0-9]+" $size) (ternary 1024 1 (hasSuffix "Ti" $size)) }}
+          {{- $gib := include "quorumvault.gib" .Values.persistence.size }}
           # A start checks the whole store, and may copy it: 30 minutes, and 50 s for each GiB.
           startupProbe: {httpGet: {path: /livez, port: ops}, periodSeconds: 5, timeoutSeconds: 3, failureThreshold: {{ add 360 (mul 10 $gib) }}}
           livenessProbe: {httpGet: {path: /livez, port: ops}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
+          {{- end }}
+          {{- if not (and .Values.maintenance .Release.IsInstall) }}
           readinessProbe: {httpGet: {path: /readyz, port: ops}, periodSeconds: 5, timeoutSeconds: 3}
           {{- end }}
           ports:
@@ -43,7 +62,7 @@ spec:
             - {name: admin, containerPort: 9443}
             - {name: ops, containerPort: 9090}
           resources: {{ toJson .Values.resources }}
-          {{- include "quorumvault.container" . | nindent 10 }}
+          {{- include "quorumvault.nodeContainer" . | nindent 10 }}
             - {name: data, mountPath: /var/lib/quorumvault}
             {{- if .Values.hsm.softhsm }}
             - {name: token, mountPath: /var/lib/quorumvault-token}
@@ -63,3 +82,4 @@ spec:
         {{- end }}
     {{- end }}
     {{- end }}
+{{- end }}
