@@ -56,11 +56,12 @@ test-all:
 # The long trials that guard a release, in parts that two clones can run at once (CONTRIBUTING.md).
 # A part of MARKED runs the tests marked `release` in its paths, except where another part has a longer path.
 CLIENT_PARTS := typescript mobile phones languages clients
-MARKED := containers upgrades images sites machines packages nodes simulations backups libraries $(CLIENT_PARTS)
+MARKED := containers upgrades images sites kubernetes machines packages nodes simulations backups libraries $(CLIENT_PARTS)
 PATHS.containers := tests/deploy/test_compose.py tests/chaos/test_driver_docker.py
 PATHS.upgrades := tests/deploy/test_compose_release.py
 PATHS.images := tests/deploy/test_compose_build.py
 PATHS.sites := tests/deploy/test_site.py
+PATHS.kubernetes := tests/deploy/test_kubernetes.py
 PATHS.machines := tests/deploy
 PATHS.packages := tests/deploy/test_release.py
 PATHS.nodes := tests/system tests/console

@@ -10,7 +10,7 @@
 #                and rclone (as storages for backups)
 #   --release    also nginx and SeaweedFS (as storages for backups), Canaille (an identity provider),
 #                opencryptoki (a PKCS#11 library), NTFS, ext2 and Debian's rclone (as targets of
-#                restores), Firefox, WebKitGTK with Xvfb, and those of --bench
+#                restores), Firefox, WebKitGTK with Xvfb, Kubernetes, and those of --bench
 #   --bench      only etcd and HashiCorp Vault, for comparison
 #   --base       only mmdebstrap and Debian's keys, for image/base.sh
 set -eu
@@ -70,7 +70,7 @@ lock_folders() {
     flock 9
 }
 
-# Installs the package $2 in a folder of its own, named after $1, unless its program $3 is there.
+# Installs the packages $2 in a folder of their own, named after $1, unless their program $3 is there.
 from_conda_forge() {
     lock_folders
     folder=/usr/local/lib/quorumvault-$1
@@ -79,7 +79,8 @@ from_conda_forge() {
         fail "please install $1 (as root: micromamba create -p $folder -c conda-forge $2), then run this again"
     fi
     say "installing $1 from conda-forge"
-    micromamba create -q -y -p "$folder" -c conda-forge "$2" >&2 || exit 1
+    # shellcheck disable=SC2086 # a list of package names
+    micromamba create -q -y -p "$folder" -c conda-forge $2 >&2 || exit 1
 }
 
 # Debian 12 has no Helm.
@@ -121,6 +122,15 @@ for_a_release() {
     from_conda_forge seaweedfs seaweedfs weed
     unpack nginx nginx nginx libnginx-mod-http-dav-ext
     unpack opencryptoki pkcsslotd opencryptoki libopencryptoki0
+}
+
+# Docker brings containerd, runc and iptables.
+for_kubernetes() {
+    from_conda_forge kubernetes "kubernetes-server kubernetes-node kubernetes-client etcd" kubelet
+    [ -x /usr/lib/cni/bridge ] || need containernetworking-plugins
+    [ -x /usr/sbin/dnsmasq ] || need dnsmasq-base
+    [ -x /sbin/mkfs.xfs ] || need xfsprogs
+    has ip || need iproute2
 }
 
 for_the_disks() {
@@ -179,7 +189,7 @@ case $what in
 --test-all) for_the_vault && for_the_tests && for_all_tests ;;
 --release)
     for_the_vault && for_the_tests && for_all_tests && for_a_release && for_the_disks && for_the_sign_ins &&
-        for_other_browsers && for_the_peers
+        for_other_browsers && for_the_peers && for_kubernetes
     ;;
 --bench) for_the_peers ;;
 --base) for_the_base ;;
