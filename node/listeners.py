@@ -8,6 +8,9 @@ like that, the new one is refused. asyncio limits the time of the TLS handshake 
 later requests. This module limits the rest: the first request, and an answer that the client does
 not read.
 
+Clients find the nearest node by opening TCP connections to all nodes, and close the slower ones
+without sending a byte. Such a connection is dropped before it gets a place, TLS state or a worker.
+
 With several workers, worker 0 accepts all connections and passes those of the others on.
 """
 
@@ -16,6 +19,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import socket
+import sys
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -54,6 +58,8 @@ PAUSE_S: Final = 0.2
 """How long accepting stops when the process has no free file descriptor."""
 SHORT_PAUSE_S: Final = 0.01
 """How long accepting stops when the listener has just closed a connection to free a descriptor."""
+SILENT_S: Final = 1
+"""How long the kernel keeps a client's connection from the node while no byte has arrived."""
 CLOSE_S: Final = 1.0
 """How long a connection may stay open after its last request when the node stops."""
 CLIENT_HEADERS: Final = {"max_field_size": LARGEST_TOKEN_BYTES + 256, "max_headers": 128}
@@ -61,6 +67,23 @@ CLIENT_HEADERS: Final = {"max_field_size": LARGEST_TOKEN_BYTES + 256, "max_heade
 _OUT_OF_FILES: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM})
 _Request = TypeVar("_Request", bound=web.BaseRequest)
 Handler: TypeAlias = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]
+
+
+def accept_with_first_byte(bound: socket.socket) -> None:
+    """Do not wake the node for a silent connection before SILENT_S is over; only Linux can."""
+    if sys.platform == "linux":
+        with suppress(OSError):  # some sandboxes lack the option, which only saves time
+            bound.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, SILENT_S)
+
+
+def _has_ended(connected: socket.socket) -> bool:
+    """Whether the other side has closed or reset the connection, and nothing is left to read."""
+    try:
+        return not connected.recv(1, socket.MSG_PEEK | socket.MSG_DONTWAIT)
+    except BlockingIOError:
+        return False
+    except OSError:
+        return True
 
 
 class Listener:
@@ -148,7 +171,9 @@ class Listener:
                     self._loop.remove_reader(self._socket)
                     self._pause = self._loop.call_later(pause_s, self._resume)
                 return
-            if self._deal is None or not self._deal(accepted):
+            if _has_ended(accepted):
+                accepted.close()
+            elif self._deal is None or not self._deal(accepted):
                 self._take(accepted)
 
     def _take(self, accepted: socket.socket) -> None:
@@ -248,12 +273,7 @@ class _Connection(asyncio.Protocol):
 
     def has_ended(self) -> bool:
         """Whether the client has closed the connection, even if asyncio has not read that yet."""
-        try:
-            return not self._socket.recv(1, socket.MSG_PEEK)
-        except BlockingIOError:
-            return False
-        except OSError:
-            return True
+        return _has_ended(self._socket)
 
     def end(self) -> None:
         """Close it at once."""

@@ -55,6 +55,7 @@ from node.exits import (
     EXIT_UNEXPECTED,
     StartRefused,
 )
+from node.listeners import accept_with_first_byte
 from node.move import ShardMover
 from node.stores import open_store
 from node.wait_for_space import StopRequested, wait_for_space
@@ -285,6 +286,8 @@ def _listener(name: str, host: str, port: int) -> socket.socket:
         raise StartRefused(
             f"{where}: cannot listen there ({error.strerror}); correct it", EXIT_CONFIGURATION
         ) from error
+    if name == "client":
+        accept_with_first_byte(listener)
     return listener
 
 

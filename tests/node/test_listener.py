@@ -5,8 +5,11 @@ from __future__ import annotations
 import asyncio
 import os
 import resource
+import select
 import socket
 import ssl
+import struct
+import sys
 from contextlib import ExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -17,8 +20,8 @@ import pytest
 import trustme
 from aiohttp import web
 
-from node import listeners
-from node.listeners import Listener, track_request
+from node import listeners, start
+from node.listeners import Listener, accept_with_first_byte, track_request
 from tests.support.node.api_client import until_closed
 from tests.support.waiting import until
 
@@ -125,6 +128,23 @@ def brief(monkeypatch: pytest.MonkeyPatch) -> None:
     """Short time limits."""
     monkeypatch.setattr(listeners, "ARRIVAL_S", 1.0)
     monkeypatch.setattr(listeners, "UNREAD_S", 1.5)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux holds silent connections back")
+@pytest.mark.parametrize("reset", [False, True])
+async def test_the_loser_of_a_race_never_takes_a_place_and_is_not_counted(reset: bool) -> None:
+    async with ground(1) as here:
+        accept_with_first_byte(here.listener._socket)
+        reader, writer = await here.asks(b"hold")
+        await until(lambda: here.held)
+        with socket.create_connection(("127.0.0.1", here.port)) as loser:
+            assert not select.select([here.listener._socket], [], [], 0)[0]
+            loser.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", reset, 0))
+        here.release.set()
+        await answered(reader)
+        writer.write(GET % b"")
+        await answered(reader)
+        assert (here.open, here.closed) == (1, {})
 
 
 @pytest.mark.slow
@@ -311,3 +331,11 @@ async def test_stopping_does_not_wait_for_handshakes() -> None:
         assert await until_closed(reader)
         with pytest.raises(ConnectionRefusedError):
             await here.plain()
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux holds silent connections back")
+def test_only_the_client_port_holds_silent_connections_back() -> None:
+    for name in ("client", "peer", "admin", "ops"):
+        with start._listener(name, "127.0.0.1", 0) as bound:
+            held_s = bound.getsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT)
+            assert bool(held_s) == (name == "client")

@@ -70,13 +70,15 @@ def it_does_not_end_and_no_budget_grows(vault: Vault5) -> Iterator[None]:
 
 @contextmanager
 def crowd(vault: Vault5, listener: str, count: int = CROWD) -> Iterator[list[socket.socket]]:
-    """Open idle connections to node 1."""
+    """Open idle connections to node 1; a client's first byte makes the node accept it at once."""
     host, _, port = getattr(vault.cluster.nodes[NODE].entry, listener).rpartition(":")
     with ExitStack() as leaving:
-        yield [
-            leaving.enter_context(socket.create_connection((host, int(port)), timeout=20))
-            for _ in range(count)
-        ]
+        opened = []
+        for _ in range(count):
+            opened.append(leaving.enter_context(socket.create_connection((host, int(port)), 20)))
+            if listener == "client":
+                opened[-1].sendall(b"\x16")
+        yield opened
 
 
 def ops(vault: Vault5, path: str) -> requests.Response:
