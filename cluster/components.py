@@ -16,6 +16,7 @@ from cluster.raft.leadership import Leadership, Transfers
 from cluster.raft.proposals import Proposals
 from cluster.raft.rollback_check import PeerMemory, StartGate
 from cluster.raft.share_servers import Shares
+from cluster.raft.stamp_waits import StampWaits
 from cluster.raft.state import Group, HostState, Peer
 from cluster.reconcile import Reconciler
 from cluster.snapshots.compaction import Compaction
@@ -80,10 +81,13 @@ class HostComponents:
         self.machine = _make_machine(core, rules, state)
         self.watchers = Watchers(call_soon)
         self.late_copies = LateCopies(core.now())
-        self.durability = Durability(core, self.memory, state.incarnation, on_durable)
+        self.timeouts = ElectionTimeouts(core.raft, seat, shards, ports.random)
+        self.stamp_waits = StampWaits(core, self.memory)
+        self.durability = Durability(
+            core, self.memory, self.timeouts, self.stamp_waits, state.incarnation, on_durable
+        )
         self.proposals = Proposals(shards, call_soon)
         self.router = ProposalRouter(core, self.proposals, state.incarnation)
-        self.timeouts = ElectionTimeouts(core.raft, seat, shards, ports.random)
         self.leadership = Leadership(core)
         self.transfers = Transfers(core)
         self.grace = Grace(config.grace_s, self.machine, shards)

@@ -1,21 +1,35 @@
 """The Raft host of one node. It runs in turns, each in the order that keeps acknowledged data safe.
 
-A turn runs after frames arrived, a tick, or a finished batch (raft-host.md, One turn):
+raft-rs decides what the log contains, but it never touches a disk or a socket. For each shard it
+hands out a *Ready*: entries to store, messages to send, and committed entries to apply. The host
+does that work for all shards at once, so that one fsync serves them all. Raft's promises hold only
+if the host keeps the order below (raft-host.md, One turn).
 
-1. Receive frames and step the Raft messages in them (`cluster.peers`).
-2. Tick, if a tick is due (`cluster.timers`).
-3. Forward this node's commands to the leaders. While a batch is being written, stop here.
-4. Propose: append the commands for the shards that this node leads (`cluster.raft.forwarding`).
-5. Take every Ready (`cluster.ready`).
-6. Deliver the outcomes of applied commands, and send the messages that may leave now.
-7. Write a batch, or keep the writes for a later turn (`cluster.raft.durability`).
-8. The disk thread makes the batch durable. Meanwhile, turns do steps 1 to 3.
-9. Then tell raft-rs, write the HSM stamp, and send the messages that waited.
-10. Cut the logs, once a second (`cluster.snapshots.compaction`).
+**Take in.** A turn passes the peers' messages to raft-rs (`cluster.peers`), runs the timers
+(`cluster.timers`), and forwards this node's commands to their leaders (`cluster.raft.forwarding`).
+None of that writes anything, so it goes on while the disk is busy.
 
-Disk, HSM, network, time and randomness are handed in (`cluster.ports`).
+**Take the Readies, unless a batch is being written.** The leader appends the queued commands, and
+the host moves the contents of each Ready into the next batch (`cluster.ready`). Without the pause,
+unwritten entries would pile up in memory behind a stalled disk. That node would also go on sending
+heartbeats, so nobody would take over the shards that it can no longer serve.
 
-Rules (a) to (e) are in raft-host.md, Rolled-back disks.
+**Deliver the outcomes.** Committed entries are applied in memory, and waiting requests learn their
+outcome at once. That is safe before the write: an entry is handed out as committed only when a
+quorum and this node have it on disk, so a crash merely applies it again. A *share* for a guess
+needs more than that, and waits for the write (`cluster.raft.share_servers`).
+
+**Write, then speak.** The disk thread makes the batch durable, and only then do votes and
+acknowledgements leave (`cluster.raft.durability`). A node that acknowledged an entry and lost it in
+a crash could help to elect a leader without that entry. If the entry was a counted guess, the guess
+would be free.
+
+Two gates come before all of this. A starting node says nothing until the HSM has recorded its
+start, and it runs no Raft until its peers have confirmed that its disk has not gone back in time
+(`cluster.raft.rollback_check`).
+
+Disk, HSM, network, time and randomness are handed in (`cluster.ports`), so the simulator runs this
+same code.
 """
 
 from __future__ import annotations
@@ -87,13 +101,14 @@ class Host:
         self._ready_handler = ReadyHandler(self._parts, self._messaging)
         self._timers = HostTimers(self._parts, self._messaging)
         self._stamped = False
-        """The HSM has this start's incarnation: the node may talk to its peers (rule a)."""
+        """The HSM has recorded this start. Until then, a copy of the disk from before the start
+        would pass for the current one, so the node must not promise its peers anything."""
         self._tick_due = False
 
     # ---- start
 
     def start(self) -> None:
-        """Write the incarnation to disk, stamp it into the HSM, then greet the peers (rule a)."""
+        """Write the incarnation to disk, stamp it into the HSM, and then greet the peers."""
         boot, self._boot = self._boot, None  # free the log entries in it: raft-rs has its own copy
         check(boot is not None, "host: start is called once")
         if boot is None:
@@ -104,7 +119,8 @@ class Host:
         for group in core.groups.values():
             self._parts.reconciler.compare_revision(group)
         if boot.founding:
-            durability.dirty = {group.shard for group in core.groups.values()}
+            for group in core.groups.values():
+                durability.group_changed(group.shard)
             if boot.sharded_ledger:
                 durability.batch.put("meta", META_SHARDED_LEDGER, b"")
         if not boot.incarnation_on_disk:
@@ -175,13 +191,13 @@ class Host:
         now = core.now()
         ticked, self._tick_due = self._tick_due, False
         if self._stamped:
-            more = self._messaging.receive(now)  # 1
+            more = self._messaging.receive(now)
             if ticked:
-                self._timers.tick(now)  # 2 and 10
+                self._timers.tick(now)
             if parts.gate.open:
-                parts.router.send(now)  # 3
+                parts.router.send(now)
                 if not parts.durability.busy:
-                    more = self._make_batch(now) or more  # 4 to 8
+                    more = self._make_batch(now) or more
             if more:
                 core.ports.wake()
         elif ticked:
@@ -189,22 +205,22 @@ class Host:
         if parts.shares.in_doubt != self._in_doubt:
             self._in_doubt = not self._in_doubt
             self._on_doubt(self._in_doubt)
-        self._flush(marks=ticked)  # 6
+        self._flush(marks=ticked)
         calls, self._calls = self._calls, []
         for call in calls:
             call()
 
     def _make_batch(self, now: int) -> bool:
-        """Steps 4 to 8; True if there is more to do at once."""
+        """Take the Readies, deliver the outcomes, and write; True if more is left to do."""
         parts = self._parts
         parts.spare_slots.clear_next()
         if self._core.room is not SpaceLevel.FULL:
             parts.receiver.ledger_changed(parts.ledger_receiver.apply_merges())
             parts.receiver.stage_next()
-        parts.router.append()  # 4
-        taken = self._ready_handler.take_all(now)  # 5
-        self._ready_handler.deliver()  # 6
-        parts.durability.write_or_defer(now)  # 7 and 8
+        parts.router.append()
+        taken = self._ready_handler.take_all(now)
+        self._ready_handler.deliver()
+        parts.durability.write_or_defer(now)
         return taken and not parts.durability.busy and bool(self._core.raft.has_ready())
 
     def _tick_unstamped(self, now: int) -> None:
@@ -284,7 +300,7 @@ class Host:
         return self._core.overlay.durable_row(record_id)
 
     def share_verdict(self, record_id: RecordId, era: Era, attempt_id: AttemptId) -> ShareVerdict:
-        """Whether this node may give its share for the attempt now (I1, I2, I3)."""
+        """Whether this node may give its share for the attempt now."""
         return self._parts.shares.verdict(self._shard_of(record_id), record_id, era, attempt_id)
 
     def sync_ledger_row(self, record_id: RecordId) -> None:

@@ -1,17 +1,19 @@
-"""Checks the Raft messages of peers and hands them to raft-rs (rules d and e).
+"""Checks the Raft messages of peers, and hands them to raft-rs.
 
-Rules (a) to (e) are in raft-host.md, Rolled-back disks.
+raft-rs trusts its peers and its own disk. Two kinds of message show that a disk has gone back in
+time although the checks at the start found nothing: one that acknowledges entries which this node
+does not have, and one that contradicts an entry which this node has committed.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 import msgspec
 
 from cluster.membership.changes import change_error, decode_change
 from cluster.next_step import replace_node
-from cluster.raft.messages import FrameError
+from cluster.raft.messages import FrameError, RaftHeader
 from cluster.raft.state import LEADER
 from cluster.state_machine.log_entry import NORMAL_ENTRY, check_entry
 from cluster.storage.disk_space import SpaceLevel
@@ -30,19 +32,6 @@ SNAPSHOT = 7
 HEARTBEAT = 8
 HEARTBEAT_RESPONSE = 9
 PRE_VOTE_REQUEST = 17
-
-
-class _Header(NamedTuple):
-    """`MultiRaft.peek` of one Raft message."""
-
-    kind: int
-    sender: int
-    to: int
-    term: int
-    at: int
-    """The index of the message; for an append, the index of the entry before the new ones."""
-    log_term: int
-    commit: int
 
 
 class InboundRaft:
@@ -72,7 +61,7 @@ class InboundRaft:
 
     def _step(self, peer: Peer, shard: ShardId, message: bytes) -> None:
         raft = self._core.raft
-        header = _Header(*raft.peek(message))
+        header = RaftHeader.of(raft, message)
         self._check_rolled_back(peer, shard, header)
         if self._core.room is SpaceLevel.FULL and header.kind in (APPEND, SNAPSHOT):
             return
@@ -123,8 +112,8 @@ class InboundRaft:
             )
         return why is not None
 
-    def _check_contradicted(self, peer: Peer, shard: ShardId, header: _Header) -> None:
-        """Rule (e): notice a leader whose log lacks an entry that is committed here.
+    def _check_contradicted(self, peer: Peer, shard: ShardId, header: RaftHeader) -> None:
+        """Notice a leader whose log lacks an entry that is committed here.
 
         raft-rs refuses such an append silently, again and again. This node may be the only one that
         still has the entry, so it stays up. But it raises an alarm and gives no shares (I9) until
@@ -144,8 +133,8 @@ class InboundRaft:
                 " with an old directory, and replace them",
             )
 
-    def _check_rolled_back(self, peer: Peer, shard: ShardId, header: _Header) -> None:
-        """Rule (d): stop if the peer has acknowledged more of this log than this node has.
+    def _check_rolled_back(self, peer: Peer, shard: ShardId, header: RaftHeader) -> None:
+        """Stop if the peer has acknowledged more of this log than this node has.
 
         The peer must be the sender that the message names; otherwise any peer could stop this node.
         """

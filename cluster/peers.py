@@ -1,4 +1,4 @@
-"""Frames from and to the peers: steps 1 and 6 of a turn.
+"""Receives the peers' frames at the beginning of a turn, and sends frames at its end.
 
 A peer's frames are taken only after its Hello was accepted since this node started, and only frames
 of that incarnation: a frame from before a restart must not be taken for a new one. A frame that
@@ -199,7 +199,7 @@ class PeerMessaging:
         peer.inbox_bytes += len(payload)
 
     def receive(self, now: int) -> bool:
-        """Step 1: handle frames, in turns from all peers; True if some are left."""
+        """Handle frames, in turns from all peers; True if some are left."""
         taken = 0
         waiting = [peer for peer in self._core.peers.values() if peer.inbox]
         while waiting and taken < TURN_INPUT_BYTES:
@@ -268,7 +268,7 @@ class PeerMessaging:
             case RaftMessages():
                 self._on_raft_messages(peer, item)
             case Marks():
-                core.electing.update(parts.memory.merge(peer.node_id, item.marks))
+                parts.stamp_waits.watch(parts.memory.merge(peer.node_id, item.marks))
             case Forward():
                 core.check_shard(item.shard)
                 parts.router.on_forward(peer, item)

@@ -1,11 +1,12 @@
-"""Steps 5 and 6 of a turn: take every Ready, then deliver the outcomes.
+"""Moves the contents of each Ready into the batch, and then delivers the outcomes.
 
-For each Ready, in this order: hard state, snapshot, new entries, committed entries, messages.
-A leader's messages leave at once, because its own disk is only one vote of the quorum; so do those
-that depend on no new write. All others wait for the batch.
-No message leaves with a term or vote that the HSM has not stamped (rule b).
+A Ready is handled in this order: term and vote, snapshot, new entries, committed entries, messages.
+Each of these builds on the state that the one before has left.
 
-Rules (a) to (e) are in raft-host.md, Rolled-back disks.
+Most messages must wait until the batch is durable (`cluster.raft.durability`). A leader's messages
+need not: raft-rs counts the leader's own copy of an entry only when the host reports it as written,
+so the followers can write at the same time. But no message at all leaves with a term or vote that
+the HSM has not stamped.
 """
 
 from __future__ import annotations
@@ -40,9 +41,9 @@ class ReadyHandler:
         self._messaging = messaging
 
     def take_all(self, now: int) -> bool:
-        """Step 5; False if no shard had more than heartbeats. No batch may be under way."""
+        """False if no shard had more than heartbeats. No batch may be under way."""
         core = self._core
-        if not core.unstamped:
+        if not self._durability.unstamped:
             for to, (messages, leads) in core.raft.take_heartbeats().items():
                 if (peer := core.peers.get(NodeId(to))) is not None:
                     peer.outbox.add_messages(
@@ -59,7 +60,7 @@ class ReadyHandler:
         old_term = group.term
         if ready.hard_state is not None:
             group.term, group.vote, group.commit = ready.hard_state
-            durability.dirty.add(group.shard)
+            durability.group_changed(group.shard)
         if ready.snapshot is not None:
             self._install_snapshot(group, ready.snapshot)
         if ready.entries:
@@ -79,7 +80,7 @@ class ReadyHandler:
         self._core.overlay.outbox.note_snapshot(shard, applied, group.applied)
         parts.hashes.forget(shard)
         parts.reconciler.members_changed(group)
-        self._core.stale_timeouts.add(shard)
+        parts.timeouts.mark_stale([shard])
         parts.ledger_receiver.snapshot_installed(shard)
         parts.machine.full[shard] = parsed.census.full
         parts.machine.states[shard] = parsed.census.states
@@ -102,7 +103,7 @@ class ReadyHandler:
             if kind == NORMAL_ENTRY and self._core.level < ATTRIBUTION_LEVEL:
                 self._core.received_level = max(self._core.level, entry_level(data))
         group.last_index, group.last_term = ready.entries[-1][0], ready.entries[-1][1]
-        self._durability.dirty.add(group.shard)
+        self._durability.group_changed(group.shard)
 
     def _apply(self, group: Group, ready: Ready, now: int) -> None:
         parts, shard = self._parts, group.shard
@@ -115,18 +116,18 @@ class ReadyHandler:
                     group.erase_index = index
             else:
                 parts.reconciler.apply(group, index, kind, data)
-                self._core.stale_timeouts.add(shard)
+                parts.timeouts.mark_stale([shard])
             group.applied, group.applied_term = index, term
             if parts.hashes.due(shard, index):
                 parts.hashes.record(shard, index, encode_hash(records.hash), now)
         self._core.counters.entries_applied += len(ready.committed)
         parts.router.applied(shard, group.applied)
-        self._durability.dirty.add(shard)
+        self._durability.group_changed(shard)
 
     def _update_leader(self, group: Group, ready: Ready, old_term: int) -> None:
         """The role of this node, the leader, or its term has changed."""
         parts, before = self._parts, (group.leader, old_term)
-        self._core.stale_timeouts.add(group.shard)
+        parts.timeouts.mark_stale([group.shard])
         if group.term != old_term:
             group.awaited.clear()
         if ready.role is not None:
@@ -160,7 +161,7 @@ class ReadyHandler:
             group.awaiting_disk.extend(ready.persisted_messages)
 
     def deliver(self) -> None:
-        """Step 6: report outcomes, whose entries are durable on a quorum and on this node."""
+        """Report the outcomes, whose entries are durable on a quorum and on this node."""
         parts, machine = self._parts, self._parts.machine
         if machine.unlisted:
             parts.late_copies.unlisted(machine.unlisted, self._core.now())

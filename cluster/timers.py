@@ -1,4 +1,4 @@
-"""Step 2 of a turn: Raft's tick, and everything else that is due after some time (I10).
+"""Runs Raft's tick, and everything else that is due after some time (I10).
 
 Most parts know their own periods. Until the start gate is open, only status heartbeats, timeouts
 and stamps go on.
@@ -18,7 +18,6 @@ from cluster.limits import (
     SLOW_DISK_MS,
     SLOW_DISK_NS,
 )
-from cluster.raft.stamp_waits import waiting_shards
 from cluster.raft.state import LEADER
 from cluster.state_hash import encode_hash
 from cluster.state_machine.commands import Attributed, Barrier, Expire
@@ -52,7 +51,7 @@ class HostTimers:
         parts.gate.tick(now)
         if parts.gate.open:
             self.update_campaigns()
-            core.raft.tick_all(waiting_shards(core, parts.memory, now))
+            core.raft.tick_all(parts.stamp_waits.waiting_shards(parts.durability.unstamped, now))
         parts.proposals.tick(now)
         parts.leadership.tick(now)
         parts.transfers.tick(now)
@@ -71,17 +70,16 @@ class HostTimers:
         condition = (core.hsm, core.room, core.reluctant, core.config.revision)
         if condition != self._condition:
             self._condition = condition
-            core.stale_timeouts.update(core.groups)
-        if not core.stale_timeouts:
+            timeouts.mark_stale(core.groups)
+        if not (stale := timeouts.take_stale()):
             return
         outdated = core.outdated()
-        for shard in sorted(core.stale_timeouts):
+        for shard in stale:
             group = core.groups[shard]
             able = core.hsm and group.stamped == group.durable
             timeouts.allow_campaign(group.shard, allowed=able and core.room is not SpaceLevel.FULL)
             reluctant = not able or core.reluctant or group in outdated
             timeouts.update(group.shard, group.term, reluctant=reluctant)
-        core.stale_timeouts.clear()
 
     def reconcile_soon(self) -> None:
         """Compare the members with a new cluster file in the next tick."""

@@ -3,8 +3,6 @@
 It reads everything once and recomputes counts and hashes. It refuses, in one line, an empty
 directory if the node has run before or founds a restored vault, a directory older than the stamp,
 one of another node, and a damaged one. It writes nothing.
-
-Rules (a) to (e) are in raft-host.md, Rolled-back disks.
 """
 
 from __future__ import annotations
@@ -248,7 +246,7 @@ def _check_identity(
 
 
 def _check_stamp(groups: tuple[GroupState, ...], stamp: Stamp, first_era: int) -> None:
-    """Compare the disk with the stamp (rule b)."""
+    """Compare the disk with the stamp."""
     if stamp.shards and len(stamp.shards) != len(groups):
         raise BootRefused("the HSM's stamp has another number of shards: check the token's label")
     for group, stamped in zip(groups, stamp.shards, strict=False):

@@ -1,10 +1,27 @@
-"""Steps 7 to 9 of a turn: write the batch, then the HSM stamp, then send what waited for both.
+"""Writes the batch, then the HSM stamp, and only then sends the messages that waited for them.
 
-No message leaves before the writes that it depends on are durable. A message that depends on a new
-term or vote also waits until the HSM stamp contains them. So an acknowledged entry is never lost
-(I4), and no vote is given twice (I8).
+A Raft message is a promise. "I have this entry" lets the leader commit it, and "I vote for you"
+lets a candidate lead. A node that made a promise and forgot it could lose an acknowledged change
+(rule I4) or elect two leaders in one term (I8). There are two ways to forget, and so a message
+waits in up to two queues of its `Group`:
 
-Rules (a) to (e) are in raft-host.md, Rolled-back disks.
+- A crash forgets what is not on disk. So the message stays in `awaiting_disk` until the batch with
+  its entries, term and vote has been written with fsync.
+- An operator, or a hypervisor, can put back an older copy of the disk, which no fsync prevents. So
+  if the term or vote has changed, the message stays in `awaiting_stamp` until the HSM has them too.
+  The next start compares the disk with that *stamp*, and refuses a disk that is behind.
+
+The stamp comes after the fsync and never before it. Otherwise a crash between the two would leave
+an honest disk behind its stamp, and the node could never start again. Entries are not stamped,
+because an HSM is too slow for that. The peers remember them instead (`rollback_check`).
+
+One batch holds all changes of all shards: log entries, records, ledger rows, and the index up to
+which they are applied. If the records and that index were written apart, a crash between them would
+apply a command twice or not at all.
+
+Not every change is worth an fsync. Applying a committed entry can be repeated from the log, so such
+changes may wait 100 ms for a later batch. A share cannot be taken back, so a request for one calls
+`require_sync`.
 """
 
 from __future__ import annotations
@@ -15,13 +32,17 @@ from cluster import state_hash
 from cluster.limits import LAZY_PUTS_NS, MARKS_NS, MS, STAMP_RETRY_NS, TICK_MS
 from cluster.ports import Batch
 from cluster.raft.hsm_stamp import Stamped, encode_stamp
+from cluster.raft.messages import RaftHeader
 from cluster.schema import encode_row, group_key
 from cluster.types import check
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+    from collections.abc import Set as AbstractSet
 
+    from cluster.raft.elections import ElectionTimeouts
     from cluster.raft.rollback_check import PeerMemory
+    from cluster.raft.stamp_waits import StampWaits
     from cluster.raft.state import Group, HostState, TermVote
     from cluster.schema import ShardMark
     from cluster.types import RecordId
@@ -37,22 +58,30 @@ class Durability:
         self,
         core: HostState,
         memory: PeerMemory,
+        timeouts: ElectionTimeouts,
+        stamp_waits: StampWaits,
         incarnation: int,
         on_durable: Callable[[list[RecordId] | None], None],
     ) -> None:
         self._core = core
         self._memory = memory
+        self._timeouts = timeouts
+        self._stamp_waits = stamp_waits
         self._on_durable = on_durable
         self.incarnation = incarnation
         self.batch = Batch()
         """Pending writes of log, snapshots and meta; `_submit` adds records and ledger rows."""
-        self.dirty: set[int] = set()
+        self._dirty: set[int] = set()
         """Shards whose `GroupRow` must be written."""
+        self._unstamped: set[int] = set()
+        """The shards for which `group.stamped` differs from `group.durable`."""
         self._unpersisted: list[tuple[int, int]] = []
         """(shard, number) of the Readies in the batch."""
         self._advance: list[tuple[int, int]] = []
         """(shard, applied index) to report to raft-rs."""
         self._in_flight: list[tuple[Group, TermVote, int, ShardMark, bool]] | None = None
+        """What each shard will have on disk after the batch that is being written. There is at most
+        one such batch, and the groups may change again while it is under way."""
         self._submitted_at = 0
         self._deferred_since: int | None = None
         self._must_sync = False
@@ -65,11 +94,20 @@ class Durability:
         """A batch is being written: no Ready may be taken."""
         return self._in_flight is not None
 
+    @property
+    def unstamped(self) -> AbstractSet[int]:
+        """The shards whose durable term or vote the HSM has not stamped."""
+        return self._unstamped
+
     def age_ms(self, now: int) -> float:
         """Time since the write of the current batch began."""
         return (now - self._submitted_at) / MS if self.busy else 0.0
 
-    # ---- steps 7 and 8
+    # ---- before the write
+
+    def group_changed(self, shard: int) -> None:
+        """Write the shard's term, vote, indexes and members with the next batch."""
+        self._dirty.add(shard)
 
     def add_ready(self, group: Group, number: int, *, must_sync: bool, applied: bool) -> None:
         """Note that a Ready of this group is in the batch."""
@@ -84,7 +122,7 @@ class Durability:
 
     def write_or_defer(self, now: int) -> None:
         """Write the batch, or keep it for a later turn if nothing in it is urgent."""
-        something = bool(self.dirty or self.batch.ops or self._core.overlay.ledger_changed)
+        something = bool(self._dirty or self.batch.ops or self._core.overlay.ledger_changed)
         if self._deferred_since is None and (something or self._memory.dirty):
             self._deferred_since = now
         overdue = False
@@ -102,7 +140,7 @@ class Durability:
         batch, self.batch = self.batch, Batch()
         batch.level = core.level
         in_flight = []
-        for shard in sorted(self.dirty):
+        for shard in sorted(self._dirty):
             group = core.groups[shard]
             records = core.overlay.shards[shard]
             row = group.row(records.slot, records.count, state_hash.encode_hash(records.hash))
@@ -111,7 +149,7 @@ class Durability:
             in_flight.append((group, term_vote, group.applied, group.next_mark(), group.ledger))
         core.overlay.write(batch)
         self._memory.write(batch)
-        self.dirty = set()
+        self._dirty = set()
         self._must_sync = False
         self._deferred_since = None
         self._in_flight = in_flight
@@ -119,7 +157,7 @@ class Durability:
         core.counters.batches += 1
         core.ports.disk.submit(batch, self._durable)
 
-    # ---- step 9
+    # ---- after the write
 
     def _durable(self) -> None:
         check(self._in_flight is not None, "disk: a batch was reported durable that was not given")
@@ -130,9 +168,9 @@ class Durability:
             group.durable_applied = applied
             group.durable_ledger = ledger
             if group.stamped != term_vote:
-                self._core.unstamped.add(group.shard)
-                self._core.electing.add(group.shard)
-                self._core.stale_timeouts.add(group.shard)
+                self._unstamped.add(group.shard)
+                self._stamp_waits.watch([group.shard])
+                self._timeouts.mark_stale([group.shard])
             if group.mark != mark:
                 group.mark = marks[group.shard] = mark
         self._complete()
@@ -164,12 +202,12 @@ class Durability:
             self._core.send(group.shard, group.awaiting_stamp)
             group.awaiting_stamp.clear()
 
-    # ---- the stamp (rule b)
+    # ---- the stamp
 
     def stamp(self) -> None:
         """Write a stamp if the last one lacks the durable term or vote of a shard."""
         core = self._core
-        if self._stamping or not core.unstamped:
+        if self._stamping or not self._unstamped:
             return
         stamped = [(group, group.durable) for group in core.groups.values()]
         self.write_stamp(lambda ok: self._stamped(ok, stamped))
@@ -208,15 +246,19 @@ class Durability:
             if group.stamped != term_vote:
                 group.stamped = term_vote
                 self._drop_old_terms(group)
-                self._core.stale_timeouts.add(group.shard)
+                self._timeouts.mark_stale([group.shard])
             if group.stamped == group.durable:
-                self._core.unstamped.discard(group.shard)
+                self._unstamped.discard(group.shard)
             self._release(group)
         self.stamp()
 
     def _drop_old_terms(self, group: Group) -> None:
-        peek = self._core.raft.peek
-        kept = [each for each in group.awaiting_stamp if peek(each[1])[3] >= group.term]
+        """The stamp has only the latest vote, so it does not cover messages of earlier terms."""
+        kept = [
+            (to, message)
+            for to, message in group.awaiting_stamp
+            if RaftHeader.of(self._core.raft, message).term >= group.term
+        ]
         group.awaiting_stamp.clear()
         group.awaiting_stamp.extend(kept)
 

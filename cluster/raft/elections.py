@@ -19,7 +19,7 @@ from cluster.limits import (
 from cluster.types import NodeId
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Iterable, Mapping, Sequence
     from random import Random
 
     from cluster.types import Seat, ShardId
@@ -48,6 +48,16 @@ class ElectionTimeouts:
         self._set = dict.fromkeys(shards, (NO_TERM, False))
         """By shard: (term, reluctant) as last set."""
         self._may_campaign = dict.fromkeys(shards, True)
+        self._stale: set[int] = set()
+
+    def mark_stale(self, shards: Iterable[int]) -> None:
+        """The term, members or stamp of these shards have changed since their timeout was set."""
+        self._stale.update(shards)
+
+    def take_stale(self) -> list[int]:
+        """The shards that were marked since the last call, in ascending order."""
+        stale, self._stale = self._stale, set()
+        return sorted(stale)
 
     def allow_campaign(self, shard: ShardId, *, allowed: bool) -> None:
         """Forbid elections while this node cannot stamp its own vote, or allow them again.

@@ -1,4 +1,4 @@
-"""Takes commands to the leader and into its log, in steps 3 and 4 of a turn.
+"""Takes commands to the leader and into its log.
 
 raft-rs forwards a proposal from a follower silently, and may drop it silently. So raft-rs gets
 proposals on the leader only, and this file forwards them. A command is forwarded once, and every
@@ -193,7 +193,7 @@ class ProposalRouter:
         )
 
     def send(self, now: int) -> None:
-        """Step 3: send this node's commands to each leader, or queue them if this node leads."""
+        """Send this node's commands to each leader, or queue them if this node leads."""
         core, own = self._core, self._core.config.node_id
         for shard in sorted(self._proposals.ready):
             group = core.groups[shard]
@@ -257,7 +257,7 @@ class ProposalRouter:
             self._refuse(group.shard, reason, each)
 
     def append(self) -> None:
-        """Step 4: for each shard that this node leads, append the queued commands as one entry."""
+        """For each shard that this node leads, append the queued commands as one entry."""
         for shard in sorted(self._queue.ready):
             made, dropped = self._queue.append(self._core.raft, shard)
             for term, index, taken in made:

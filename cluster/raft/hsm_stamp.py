@@ -1,10 +1,9 @@
-"""The HSM stamp: what the HSM remembers of this node's disk, to detect a rolled-back one (I8, I9).
+"""The HSM stamp: what the HSM remembers of this node's disk, to detect a rolled-back one.
 
-Rule (a): every start takes the next incarnation. Rule (b): when the term or vote of a shard
-changes, the state of all shards is stamped before any message that depends on the change is sent. A
-data directory that is behind its stamp was rolled back: the node could vote twice in a term.
-
-Rules (a) to (e) are in raft-host.md, Rolled-back disks.
+The stamp is written at every start, with the number of that start, which is the *incarnation*. It
+is written again when the term or vote of a shard changes, before any message that depends on the
+change is sent. A data directory that is behind its stamp was rolled back. The node then refuses to
+start, because it could vote twice in a term (rule I8).
 """
 
 from __future__ import annotations

@@ -4,15 +4,13 @@ A frame is msgpack: a version, the sender's incarnation, and items of the types 
 in it is unknown, the whole frame is refused and the link is cut, so that two versions never
 understand only part of a frame. The sender is the node in the link's certificate, not one that the
 frame names.
-
-Rules (a) to (e) are in raft-host.md, Rolled-back disks.
 """
 
 # ruff: noqa: TC001 - msgspec reads the annotations at run time
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Annotated, Final, Literal
+from typing import TYPE_CHECKING, Annotated, Final, Literal, NamedTuple, Self
 
 import msgspec
 from msgspec import Meta, Struct
@@ -28,6 +26,7 @@ from cluster.limits import (
 )
 from cluster.schema import U64, ShardMark, ShardNumber
 from cluster.state_machine.commands import Id32
+from quorumvault_engines._engines import MultiRaft
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -42,6 +41,24 @@ Refusal = Literal["not-leader", "dropped", "busy", "malformed"]
 
 TransferState = Literal["going", "failed", "done"]
 """State of a snapshot transfer at its receiver."""
+
+
+class RaftHeader(NamedTuple):
+    """The fields of a Raft message that the host checks before raft-rs gets the message."""
+
+    kind: int
+    sender: int
+    to: int
+    term: int
+    at: int
+    """The index of the message; for an append, the index of the entry before the new ones."""
+    log_term: int
+    commit: int
+
+    @classmethod
+    def of(cls, raft: MultiRaft, message: bytes) -> Self:
+        """Read the header without stepping the message."""
+        return cls(*raft.peek(message))
 
 
 class Hello(Struct, frozen=True, array_like=True, tag=1, forbid_unknown_fields=True, gc=False):
@@ -65,7 +82,7 @@ class Welcome(Struct, frozen=True, array_like=True, tag=2, forbid_unknown_fields
     """The highest seen before this Hello; 0: none."""
     marks: Annotated[list[ShardMark], Meta(max_length=256)]
     voter: bool = True
-    """The sender is a voter of every shard, so its answer counts for the start (rule c). A node
+    """The sender is a voter of every shard, so its answer counts for the start. A node
     that just joined remembers nothing yet."""
 
 
@@ -104,7 +121,7 @@ class Accepted(Struct, frozen=True, array_like=True, tag=6, forbid_unknown_field
 
 
 class Marks(Struct, frozen=True, array_like=True, tag=7, forbid_unknown_fields=True):
-    """What the sender has made durable, for the shards where it changed (rule c)."""
+    """What the sender has made durable, for the shards where it changed."""
 
     marks: Annotated[list[ShardMark], Meta(max_length=256)]
 

@@ -1,14 +1,26 @@
-"""Detects a rolled-back disk or a second process by what the peers remember (rule c).
+"""Detects a rolled-back disk, or a second process of a node, by what the peers remember.
 
-Every node tells the others what it made durable in each shard (a mark), and they keep the maximum.
-A starting node handles and sends no Raft message until enough voters have returned its marks. It
-goes on only if its disk still has all of that: a lost vote or acknowledged entry would break I4 and
-I8.
+Raft assumes that a disk never goes back in time. A restored snapshot of a virtual machine does
+just that: the node has forgotten entries that it acknowledged. Suppose that a guess was committed
+on nodes 1, 2 and 3, and node 3 then returns with yesterday's disk. Nodes 3, 4 and 5 are a majority
+that has never heard of the guess, and can elect a leader that overwrites it. So such a node must
+not take part, and nothing on its own disk can tell it so.
 
-A greeting carries an incarnation and a random nonce. A lower incarnation, or the same one with
-another nonce, comes from an older copy or a second process.
+The HSM's stamp catches a disk that lacks a start or a vote (`hsm_stamp`). But the stamp is written
+only at starts and elections, and a software token may be rolled back together with the disk. The
+peers cover the time between. Every node tells the others how far its disk has got in each shard,
+which is a *mark*, and they keep the highest (`PeerMemory`). A starting node asks for its own marks
+back, and neither handles nor sends a Raft message until it has compared them with its disk
+(`StartGate`). If the disk is behind, the node stops, and the operator has to replace it.
 
-Rules (a) to (e) are in raft-host.md, Rolled-back disks.
+A second process with the same node id would vote twice in one term. So a greeting carries the
+number of the node's start, its *incarnation*, and a random nonce. A peer refuses a lower
+incarnation than it has seen, or the same one with another nonce.
+
+These checks cannot notice that all five nodes were rolled back together, and a mark reaches the
+peers' disks a little after the write that it reports. `cluster.inbound` catches some of the rest
+while the node runs. The ledger bounds the guesses whatever happens to the log, as long as the
+node's own disk is current.
 """
 
 from __future__ import annotations

@@ -1,9 +1,23 @@
-"""Who gives shares, and for which attempts (I1, I2, I3, I9).
+"""Decides whether this node may give its share for a guess. This is where guesses are limited.
 
-A node is a share server of a shard while it is a voter with a complete, durable ledger and a
-working HSM, and nothing contradicts its state. It gives its share for an attempt only if its
-applied record lists the attempt in the era asked for, and its own ledger has the attempt too,
-durably.
+To test a password, a client needs shares from three data centers, and a share cannot be taken
+back. So everything that makes the guess count has to be permanent before the share leaves (rule
+I2). `Shares.verdict` demands three things, and each one closes a way to a free guess:
+
+1. **The record lists the attempt**, as this node has applied it. The charge is then committed on
+   three disks. If a node gave its share as soon as the charge was proposed, an attacker could cut
+   off the leader, collect the shares, and see the charge vanish at the next election.
+2. **This node's own ledger lists it too.** The record is only as honest as the log, which a
+   compromised leader can forge. The ledger counts by itself (`cluster.state_machine.ledger`).
+3. **That ledger row is on disk.** Otherwise an attacker could take ten shares, crash the node, feed
+   it a log without those attempts, and begin again with an empty row.
+
+If one of these may still come true, the verdict is `Wait`. A crash at any point can cost the user
+a guess, but it cannot give anybody one.
+
+A node that cannot be sure of its own state gives no shares at all: while it starts, while a peer
+contradicts it, or while it is new and has not merged the ledgers of other seats. A node that does
+give shares of a shard is called a *share server*.
 """
 
 from __future__ import annotations

@@ -1,9 +1,8 @@
 """The state that the parts of one host share: shards, peers, ports and counters.
 
 A `Group` keeps three versions of its state apart: what raft-rs has, what is on disk, and what the
-HSM has stamped. The host's rules are about the differences between them.
-
-Rules (a) to (e) are in raft-host.md, Rolled-back disks.
+HSM has stamped. A change passes through them in that order, so the HSM is never ahead of the disk,
+nor the disk of raft-rs. A message waits until the versions that it relies on have caught up.
 """
 
 from __future__ import annotations
@@ -70,7 +69,7 @@ class Group:
         self.durable_applied = row.applied
         self.durable_ledger = row.ledger
         self.mark = self.next_mark()
-        """What the peers store about this node's disk (rule c)."""
+        """What the peers store about this node's disk, to notice if it is rolled back."""
         # ---- as the HSM has it
         self.stamped: TermVote = (row.term, row.vote)
         # ---- messages that may not be sent yet
@@ -193,17 +192,11 @@ class HostState:
     """Free disk space. SHORT: the node avoids leadership; FULL: it takes no entries."""
     contradicted: dict[ShardId, int] = field(default_factory=dict)
     """Shards for which some leader's log lacked an entry that is committed here, with the commit
-    index at that time (rule e)."""
+    index at that time."""
     halted: bool = False
     """See `Host.halt`."""
     sibling_in_doubt: bool = False
     """The state of another worker of this node is contradicted."""
-    unstamped: set[int] = field(default_factory=set)
-    """Shards whose durable term or vote the HSM has not stamped."""
-    stale_timeouts: set[int] = field(default_factory=set)
-    """Shards whose term, members or stamp changed since their election timeout was set."""
-    electing: set[int] = field(default_factory=set)
-    """Shards whose election may be waiting for a stamp."""
     slow_disk_until: int = 0
     alarms: Alarms = field(default_factory=Alarms)
     received_level: int = FIRST_LEVEL

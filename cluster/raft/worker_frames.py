@@ -101,7 +101,7 @@ class FrameJoiner:
         return encode_frame(HostFrame(frame.incarnation, items))
 
     def _join_welcome(self, sender: WorkerSlot, last: Welcome, needed: int) -> list[Welcome]:
-        """One worker can refuse, but only all can accept: each has some of the marks (rule c)."""
+        """One worker can refuse, but only all can accept: each has some of the marks."""
         if not last.accepted:
             self._welcomes.pop(sender, None)
             return [last]

@@ -1,4 +1,4 @@
-"""Step 10 of a turn: cut the log, in memory and on disk.
+"""Cuts the log, in memory and on disk.
 
 The log is cut when it is too long. Within ten minutes after an Activate, Delete or Expire it is
 also cut up to that entry, even in a quiet shard: the erased registration is still in the entries
@@ -72,7 +72,7 @@ class Compaction:
         kept = (group.last_index - index) / (group.last_index - group.truncated_index)
         group.log_bytes = int(group.log_bytes * kept)
         group.truncated_index, group.truncated_term = index, term or 0
-        self._durability.dirty.add(group.shard)
+        self._durability.group_changed(group.shard)
         raft.compact(group.shard, index)
 
 

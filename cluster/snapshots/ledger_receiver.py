@@ -386,7 +386,7 @@ class LedgerReceiver:
                 overlay.put_row(record_id, own, row)
                 changed.append(record_id)
         self._core.groups[shard].ledger = True
-        self._durability.dirty.add(shard)
+        self._durability.group_changed(shard)
         del self._shards[shard]
         return changed
 

@@ -23,7 +23,7 @@ from cluster.limits import (
     STAGE_RECORDS_PER_BATCH,
 )
 from cluster.membership.changes import snapshot_members_error
-from cluster.raft.messages import FrameError, SnapshotProgress
+from cluster.raft.messages import FrameError, RaftHeader, SnapshotProgress
 from cluster.raft.proposals import NO_NODE
 from cluster.schema import log_key, record_prefix
 from cluster.snapshots.contents import Parsed, parse
@@ -105,10 +105,11 @@ class SnapshotReceiver:
         except SnapshotDamagedError as error:
             raise FrameError(str(error)) from error
         shard = group.shard
-        _, _, _, sent_in, index, term, _ = self._core.raft.peek(message)
+        header = RaftHeader.of(self._core.raft, message)
+        index, term = header.at, header.log_term
         if (manifest.shard, manifest.index, manifest.term) != (shard, index, term):
             raise FrameError("it sent a snapshot whose manifest is of another shard or position")
-        if not self._may_offer(peer, group, sent_in) or self._has_foreign_members(
+        if not self._may_offer(peer, group, header.term) or self._has_foreign_members(
             peer, group, manifest, message
         ):
             return
@@ -298,7 +299,8 @@ class SnapshotReceiver:
     def _awaits_leader(self, shard: ShardId, stage: _Stage) -> bool:
         """Whether the term of the offer is over, and the next leader is not known yet."""
         status = self._core.raft.status(shard)
-        return status.leader == NO_NODE and self._core.raft.peek(stage.message)[3] < status.term
+        sent_in = RaftHeader.of(self._core.raft, stage.message).term
+        return status.leader == NO_NODE and sent_in < status.term
 
     def _write(self, shard: ShardId, table: Table, packed: bytes, level: int) -> None:
         self._core.received_level = max(self._core.level, level)
@@ -329,7 +331,7 @@ class SnapshotReceiver:
         group.voters = tuple(NodeId(node) for node in status.voters)
         group.learners = tuple(NodeId(node) for node in status.learners)
         group.revision = max(group.revision, manifest.revision)
-        self._durability.dirty.add(shard)
+        self._durability.group_changed(shard)
         self._core.counters.snapshots_installed += 1
         self._incoming.remove(stage.file)
         self._report(shard, *stage.offer, "done")

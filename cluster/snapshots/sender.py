@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from cluster.limits import SNAPSHOT_HOLD_BYTES, SNAPSHOT_REUSE_NS, SNAPSHOT_STALL_NS
+from cluster.raft.messages import RaftHeader
 from cluster.raft.state import LEADER
 from cluster.snapshots.file_transfers import FileBuilder
 from cluster.snapshots.snapshot_file import SnapshotManifest, build, encode_manifest
@@ -114,7 +115,7 @@ class SnapshotSender:
         if group.shard not in self._offers:
             return
         for to, message in messages:
-            if self._core.raft.peek(message)[0] == MSG_SNAPSHOT:
+            if RaftHeader.of(self._core.raft, message).kind == MSG_SNAPSHOT:
                 name = self._offers[group.shard].manifest.name
                 self._transfers[group.shard, NodeId(to)] = _Transfer(name, self._core.now())
 

@@ -1,18 +1,33 @@
-"""Each node's own record of the attempts that it gave shares for, safe against any log (I1).
+"""Each node's own count of the attempts that it may give shares for, safe against any log (I1).
 
-The record state machine keeps I1 if the log is honest. A forged, rolled-back or equivocated log can
-contain anything. So each node also keeps one row per account that is never replicated, never
-replaced by a snapshot, and durable in the same batch as the state. Between two proofs that the node
-itself verified, it gives shares for at most `limit` attempts. crypto.md, Ledger, lists the
-transitions. They are safe in any order, because:
+The record limits the guesses only if the log is honest. But Raft believes its leader. A compromised
+leader can send each follower another log, or a snapshot in which the list of attempts is empty
+again, and so on for ever. So each node also keeps one row per account that is never replicated and
+never replaced by a snapshot. The node adds an attempt to the row only while the row has fewer than
+`limit`, and gives a share only for an attempt in the row.
 
-- `floor` never decreases, and equals birth era + 1 while a registration is current. A registration
-  that was replaced, expired or deleted therefore never becomes current again, with an empty list.
-- While a registration is current, only a proof empties its `ids`: one verified here with the row's
-  own proof key, whose signed era is greater than that of the last proof.
-- Without a current registration, there is neither `proved` nor `ids`.
-- A restore forgets floors and proofs. So registrations and proofs count only in the epoch of their
-  era; the restored registration is current from the start (restore.md, Ledgers).
+**What a forged log gains.** An honest node gives shares for at most `limit` attempts between two
+proofs, whatever it is told. An evaluation takes three shares, so an attacker can at best spread
+different guesses over the nodes. With a limit of 10, five honest nodes give 50 shares, which is 16
+guesses. With one compromised seat, four nodes give 40 shares and a guess needs two of them: 20
+guesses. With two seats it is 30. Three seats need no honest share, and can guess without limit.
+
+That bound holds because the log has no way to empty a row:
+
+- A proof empties it, but the node verifies the signature itself, with the proof key in the row.
+  Only the right password opens the private half of that key.
+- An old proof could be replayed. So a proof signs its era, and counts only if that era is greater
+  than that of `proved`.
+- A new registration starts with an empty row, and its OPRF key is another one, so guesses at it say
+  nothing about the old password. The log cannot put its own proof key beside the old id, because
+  the id is a hash that covers the key.
+- The log could switch to another registration and back again. So `floor` never decreases, and a
+  registration that was born below it never becomes current again.
+- A restore from a backup forgets floors and proofs. So registrations and proofs count only in the
+  epoch of their era, and the restored registration is current from the start (restore.md, Ledgers).
+
+When the log asks for something that these rules forbid, the row stays as it is and the node raises
+an alarm. An honest log never does that. crypto.md, Ledger, has the transitions as a table.
 
 Only outcomes that had an effect (DONE) change a row, and REPLAYED for a charge. All functions are
 pure; an unchanged row is returned as the same object.
@@ -76,9 +91,12 @@ class LedgerRow(Struct, frozen=True, array_like=True, tag=1, forbid_unknown_fiel
     """One account in the ledger of one node; never deleted. The tag is the format version."""
 
     floor: Counter
+    """The lowest birth era that can still become current: that of `current` plus one, if any."""
     current: Current | None
+    """Without it, `proved` and `ids` are empty too."""
     proved: Proved | None
     ids: Annotated[tuple[Id32, ...], Meta(max_length=MAX_ROW_IDS)]
+    """The attempts since `proved`. Only a merge can put more than `limit` here."""
 
 
 NO_ROW: Final = LedgerRow(0, None, None, ())

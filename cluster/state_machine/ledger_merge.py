@@ -1,10 +1,18 @@
-"""Builds the ledger of a replacement node from its own rows and those of other seats (I1).
+"""Builds the ledger of a replacement node from its own rows and those of three other seats.
 
-crypto.md, Ledger of a replacement node. The replaced node's ledger is gone, so the attempts that
-its seat gave shares for must come from the others. Every evaluation took `threshold` seats, so the
-rows of that many other seats always include one of them. A dishonest seat can do limited harm. If
-it sends an impossible row, its whole file is refused. A count that is too low is covered by the
-bound (crypto.md, Bound), and one that is too high only denies shares.
+A replacement has the keys of its seat, but the ledger of the old node is gone. If it began with an
+empty one, every replacement would give an attacker with a forged log a fresh set of shares. It
+cannot trust the log to fill the gap either, because the ledger exists to distrust the log.
+
+So it asks other seats. Every evaluation that the old node took part in needed shares from two of
+the four other seats. Any three of those four include one of the two, so every such attempt is in at
+least one of three ledgers. The merge takes the most restrictive view: the highest floor, the latest
+proof, and all attempts since that proof.
+
+A dishonest seat can do limited harm. It cannot invent a proof to empty the list, because
+`row_error` verifies each one, and a seat with an impossible row is not used at all. It can hide the
+attempts that only it knows, which the bound allows for (crypto.md, Bound). And it can add attempts,
+which denies shares but gives no guess.
 """
 
 from __future__ import annotations

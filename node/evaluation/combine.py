@@ -1,12 +1,23 @@
-"""Collects the shares of several nodes and combines them into an evaluation (I1, I5, I9).
+"""Collects the shares of several nodes, and combines them into the evaluation of a password.
 
-The two nearest peers are asked first, and this node itself once it has applied the charge. Two more
-peers are asked after a short delay, or one at once when a peer declines. A share counts only if it
-is for the registration and era of this node's own outcome, and each seat counts once. With
-`thorough` all nodes are asked: then four or five shares must lie on one polynomial.
+No node has the key of a registration. Each seat can compute a *share* of the evaluation, and any
+three shares give the whole. This file limits nothing: each peer decides by itself whether it gives
+a share (`cluster.raft.share_servers`), so a dishonest node gains no guess by skipping this code.
 
-`ShareCollection` gathers shares; the pure functions at the end combine them. This code charges
-nothing, and a peer decides itself whether it gives a share.
+What can go wrong here hurts the owner instead. Any three group elements combine to some result, and
+to the client a wrong result looks exactly like a wrong password. So:
+
+- A share counts only if it is for the registration and era of this node's own outcome. The peers
+  are asked while the charge is still being committed, to save a round trip, and another device may
+  change the record in that time. Shares of two registrations would combine to nonsense.
+- Each seat counts once, because a node and its replacement have the same share.
+- With `thorough`, all nodes are asked. A fourth share shows that one is wrong, and a fifth shows
+  which. A client asks for that before it tells the user that the password is wrong.
+
+Ordinarily only the two nearest peers are asked, and this node itself once it has applied the
+charge. Two more peers are asked after a short delay, or one at once when a peer declines.
+
+`ShareCollection` gathers the shares, and the pure functions at the end combine them.
 """
 
 from __future__ import annotations
