@@ -320,6 +320,10 @@ class Host:
         """The nodes that give shares of the shard: one for each seat, nearest first."""
         return self._parts.shares.servers(shard)
 
+    def fewest_share_servers(self) -> int:
+        """The number of share servers of the shard that has the fewest."""
+        return self._parts.shares.fewest_servers()
+
     def nodes_heard(self) -> int:
         """The number of nodes that this one hears, itself included."""
         now = self._core.now()

@@ -45,6 +45,8 @@ TICK_S: Final = TICK_MS / 1000
 SWITCH_INTERVAL_S: Final = 0.0005
 """How long a thread waits for Python's interpreter lock before it asks for it. A login waits
 for the HSM thread twice, and that for a busy loop; Python's default is 5 ms."""
+IDLE_DISK_CHECK_S: Final = 0.2
+"""How often the store and the disk's free space are checked, and also in the tick after a batch."""
 DISK_WATCHDOG_S: Final = 30.0
 """A disk that needs longer for one batch has failed; the node must restart on a good one."""
 
@@ -172,7 +174,7 @@ class Runtime:
         self._on_tick_late = on_tick_late
         self._turn_scheduled = False
         self._tick: asyncio.TimerHandle | None = None
-        self._next_tick = 0.0
+        self._next_tick = self._next_disk_check = 0.0
         self._store = store
         self._room = SpaceLevel.ENOUGH
         self._disk = DiskThread(store, self._loop, self._on_durable, on_commit)
@@ -272,14 +274,23 @@ class Runtime:
     # ---- the loop
     def _on_tick(self) -> None:
         now = self._loop.time()
-        self._on_tick_late(max(0.0, now - self._next_tick))
+        late_s = max(0.0, now - self._next_tick)
+        self._on_tick_late(late_s)
+        # A turn at the end of this call saves a round of the loop. But after a stall, the frames
+        # that have arrived meanwhile must come first.
+        turn_now = not self._turn_scheduled and late_s < TICK_S
+        self._turn_scheduled |= turn_now
         if self._disk.busy_s() > DISK_WATCHDOG_S:
             self._fail_stop.fail(
                 f"the disk did not finish a batch in {DISK_WATCHDOG_S:g} s: check it"
             )
-        self._halt_without_store()
-        self._call_host(self._check_disk_space)
+        if now >= self._next_disk_check:
+            self._next_disk_check = now + IDLE_DISK_CHECK_S
+            self._halt_without_store()
+            self._call_host(self._check_disk_space)
         self._call_host(self._host.on_tick)
+        if turn_now:
+            self._turn()
         self._next_tick += TICK_S
         if self._next_tick <= now:
             self._next_tick = now + TICK_S  # missed ticks are dropped
@@ -288,6 +299,7 @@ class Runtime:
 
     def _on_durable(self, done: Callable[[], None]) -> None:
         """A batch counts as durable only if it is in the file that the next start opens (I4)."""
+        self._next_disk_check = 0.0
         if not self._halt_without_store():
             self._call_host(done)
 
@@ -298,9 +310,9 @@ class Runtime:
         return gone
 
     def _check_disk_space(self) -> None:
-        """Runs in every tick, because another process may fill the disk at any time.
+        """Runs on an idle node too, because another process may fill the disk at any time.
 
-        It reads the store, so an idle node also stops within a tick if the store is overwritten.
+        It reads the store, so an idle node also stops if the store is overwritten.
         """
         room = space_level(self._room, self._store.space())
         if room is not self._room:

@@ -158,7 +158,7 @@ def assemble(
             hsm_reason=hsm.reason,
             draining=gate.draining,
             drained=gate.drained,
-            share_servers=min(len(host.share_servers(group.shard)) for group in status.groups),
+            share_servers=host.fewest_share_servers(),
             threshold=cluster.threshold,
             lost_files=(),
         )

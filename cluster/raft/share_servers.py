@@ -107,6 +107,17 @@ class Shares:
             nearest.setdefault(server.seat, server)
         return list(nearest.values())
 
+    def fewest_servers(self) -> int:
+        """The shortest length of `servers` among all shards, without the cost of ordering them."""
+        core, now = self._core, self._core.now()
+        seats = {
+            shard: {peer.seat for peer in core.peers.values() if is_server(core, peer, shard, now)}
+            for shard in core.groups
+        }
+        for shard in self.served(core.groups.values()):
+            seats[shard].add(core.config.seats[core.config.node_id])
+        return min(map(len, seats.values()))
+
     def verdict(
         self, shard: ShardId, record_id: RecordId, era: Era, attempt_id: AttemptId
     ) -> ShareVerdict:

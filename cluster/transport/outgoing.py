@@ -122,7 +122,7 @@ class OutgoingLink:
         self._connected = False
         self._ping_due = False
         self._heard = 0.0
-        self._no_ping_until = 0.0
+        self._watch: asyncio.TimerHandle | None = None
         self._connection: asyncio.Task[str] | None = None
         self._cut_reason = ""
         self._stopping = False
@@ -197,9 +197,9 @@ class OutgoingLink:
 
     def answered(self, round_trip_s: float) -> None:
         """The peer has answered a heartbeat that this link carried, so no ping is needed yet."""
-        if round_trip_s <= MAX_ROUND_TRIP_S:
+        if self._connected and round_trip_s <= MAX_ROUND_TRIP_S:
             self._heard = asyncio.get_running_loop().time()
-            self._no_ping_until = self._heard + PING_AFTER_S
+            self._check_life_at(self._heard + PING_AFTER_S)
 
     def cut(self, reason: str) -> None:
         """Close this connection; the link connects again after the usual pause."""
@@ -266,6 +266,8 @@ class OutgoingLink:
         self._queued = 0
         self._wake_sender.clear()
         self._ping_due = False
+        if self._watch is not None:
+            self._watch.cancel()
         if self._connected:
             self._connected = False
             self._on_change()
@@ -346,7 +348,6 @@ class OutgoingLink:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._receive(websocket))
                 group.create_task(self._send(websocket))
-                group.create_task(self._watch())
         except* LinkLostError as lost:
             reason = str(lost.exceptions[0])
         raise LinkLostError(reason)
@@ -372,6 +373,7 @@ class OutgoingLink:
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         connection.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, UNSENT_BYTES)
         self._heard = asyncio.get_running_loop().time()
+        self._check_life_at(self._heard + PING_EVERY_S)
         self.connects += 1
         self._connected = True
         if self.last_reason:
@@ -426,22 +428,24 @@ class OutgoingLink:
             self.frames += 1
         return b"".join(parts)
 
-    async def _watch(self) -> None:
-        """Request pings, and end the connection after DEAD_AFTER_S without a sign of life."""
-        loop = asyncio.get_running_loop()
-        while True:
-            next_ping = max(loop.time() + PING_EVERY_S, self._no_ping_until)
-            due = min(next_ping, self._heard + DEAD_AFTER_S)
-            await asyncio.sleep(due - loop.time())
-            now = loop.time()
-            if now - due > PING_EVERY_S:
-                # This process was paused, so it has not read yet what the peer sent meanwhile.
-                self._heard = max(self._heard, now - DEAD_AFTER_S + PING_EVERY_S)
-            elif now - self._heard > DEAD_AFTER_S:
-                raise LinkLostError(f"no sign of life for {DEAD_AFTER_S:g} s")
-            if now >= self._no_ping_until:
-                self._ping_due = True
-                self._wake_sender.set()
+    def _check_life_at(self, due: float) -> None:
+        """Each answer moves the check, so a healthy link never wakes an idle node."""
+        if self._watch is not None:
+            self._watch.cancel()
+        self._watch = asyncio.get_running_loop().call_at(due, self._check_life, due)
+
+    def _check_life(self, due: float) -> None:
+        """Request a ping, or end the connection after DEAD_AFTER_S without a sign of life."""
+        now = asyncio.get_running_loop().time()
+        if now - due > PING_EVERY_S:
+            # This process was paused, so it has not read yet what the peer sent meanwhile.
+            self._heard = max(self._heard, now - DEAD_AFTER_S + PING_EVERY_S)
+        elif now - self._heard > DEAD_AFTER_S:
+            self.cut(f"no sign of life for {DEAD_AFTER_S:g} s")
+            return
+        self._ping_due = True
+        self._wake_sender.set()
+        self._check_life_at(min(now + PING_EVERY_S, self._heard + DEAD_AFTER_S))
 
 
 _ENDS: Final = (

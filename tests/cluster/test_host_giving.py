@@ -126,7 +126,9 @@ def test_a_node_without_its_hsm_stops_being_a_share_server_and_tells_its_peers()
     assert len(world.nodes[1].host.share_servers(0)) == 5
     world.nodes[2].host.set_hsm(working=False)
     assert isinstance(verdict(world, 2, account, 1), NotAShareServer)
+    assert world.nodes[1].host.fewest_share_servers() == 5
     world.until(lambda: len(world.nodes[1].host.share_servers(0)) == 4, seconds=2)
+    assert world.nodes[1].host.fewest_share_servers() == 4
     world.nodes[2].host.set_hsm(working=True)
     world.until(lambda: len(world.nodes[1].host.share_servers(0)) == 5, seconds=2)
 

@@ -244,6 +244,9 @@ class TableHost:
         self.watchers.setdefault(record_id, []).append(callback)
         return lambda: self.watchers[record_id].remove(callback)
 
+    def fewest_share_servers(self):
+        return len(self.share_servers(0))
+
     def share_servers(self, _shard):
         found = [
             ShareServer(
