@@ -44,10 +44,15 @@ def _tasks(folder: Path) -> Iterator[_Task]:
         yield _Task(int(path.name), head.partition("(")[2], int(fields[1]), is_kernel, cpu_s)
 
 
+def process_cpu_s(pid: int) -> float:
+    """The clock of clock_getcpuclockid(3); raises OSError if the process has ended."""
+    return time.clock_gettime(~pid << 3 | 2)
+
+
 def _exact_cpu_s(process: _Task) -> float:
-    """Ticks of 10 ms are too coarse for idle nodes; this is the clock of clock_getcpuclockid(3)."""
+    """Ticks of 10 ms are too coarse for idle nodes."""
     try:
-        return time.clock_gettime(~process.id << 3 | 2)
+        return process_cpu_s(process.id)
     except OSError:
         return process.cpu_s
 

@@ -1,7 +1,7 @@
 """Measures how many recoveries a vault completes when twice as many arrive as it can serve.
 
 A call costs the SDK about as much CPU time as the nodes, so on shared cores the devices could not
-overload the vault. The nodes are therefore slowed down: they run for only a part of the time.
+overload the vault. The nodes are therefore slowed down: together they get only a part of a core.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
+from chaos.bench.cpu import process_cpu_s
 from chaos.bench.load import BenchError, Tally
 from chaos.bench.measure import observe
 from chaos.bench.nodes import Nodes
@@ -27,9 +28,11 @@ if TYPE_CHECKING:
     from chaos.bench.devices import Devices, Outcome
     from chaos.bench.load import Load
 
-RUNNING_S: Final = 0.01
-PAUSED_S: Final = 0.04
-"""Far below any timeout of a node or a client."""
+NODE_CORES: Final = 0.3
+SLICE_S: Final = 0.01
+"""The nodes run for this long at a time. The pause that follows is far below any timeout."""
+CATCH_UP_S: Final = 0.1
+"""The nodes may make up for a delay of this length, but cannot save up for a burst."""
 SATURATING_DEVICES: Final = 8
 """They keep the slowed nodes busy, and still get their answers too soon to repeat a request."""
 OVERLOAD: Final = 2
@@ -55,16 +58,28 @@ class OverloadRun(Struct, frozen=True):
 
 @contextlib.contextmanager
 def slowed(pids: Collection[int]) -> Iterator[None]:
-    """Pause and continue these processes in turn; afterwards they run."""
+    """Hold these processes to NODE_CORES by pausing them; afterwards they run."""
     done = threading.Event()
 
+    def send(sign: signal.Signals) -> None:
+        for pid in pids:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, sign)
+
+    def cost_s() -> float:
+        """The time in which NODE_CORES would have given them the CPU time that they have used."""
+        return sum(map(process_cpu_s, pids)) / NODE_CORES
+
     def alternate() -> None:
-        while not done.is_set():
-            for sign, seconds in ((signal.SIGSTOP, PAUSED_S), (signal.SIGCONT, RUNNING_S)):
-                for pid in pids:
-                    with contextlib.suppress(ProcessLookupError):
-                        os.kill(pid, sign)
-                time.sleep(seconds)
+        due, before = time.monotonic(), cost_s()
+        while not done.wait(SLICE_S):
+            now = cost_s()
+            due, before = due + now - before, now
+            if (pause_s := due - time.monotonic()) > 0:
+                send(signal.SIGSTOP)
+                time.sleep(pause_s)
+                send(signal.SIGCONT)
+            due = max(due, time.monotonic() - CATCH_UP_S)
 
     thread = threading.Thread(target=alternate)
     thread.start()

@@ -110,10 +110,10 @@ class Shares:
     def fewest_servers(self) -> int:
         """The shortest length of `servers` among all shards, without the cost of ordering them."""
         core, now = self._core, self._core.now()
-        seats = {
-            shard: {peer.seat for peer in core.peers.values() if is_server(core, peer, shard, now)}
-            for shard in core.groups
-        }
+        seats: dict[int, set[int]] = {}
+        for group in core.groups.values():
+            peers = core.peers.values()
+            seats[group.shard] = {x.seat for x in peers if is_server(core, x, group.shard, now)}
         for shard in self.served(core.groups.values()):
             seats[shard].add(core.config.seats[core.config.node_id])
         return min(map(len, seats.values()))
