@@ -110,20 +110,25 @@ class EraCheck:
 
         After a failover, the node that has answered the attempt may be the one that was asked as
         the witness. It would confirm its own future era, so its data center is no candidate here.
+
+        A malicious leader can hold up every read of the record, but not this question. So all data
+        centers get it before the check gives up: at once, if one is late or does not know it.
         """
         session = self._session
         others = _others(session, attempted.endpoint, attempted.node, attempted.seat)
+        wanted = 1
         with self._question as question:
             while self._may_ask_for_era(attempted.endpoint) and (
-                reply := (yield from question.next(others))
+                reply := (yield from question.next(others, wanted))
             ):
                 if isinstance(reply, NoAnswer):
                     session.record_reply(reply, GET_ERA)
                     if reply.timeout:
-                        break
+                        wanted = len(others)
                 elif reply.status == 404:  # the node is of an earlier release
-                    self._ask_first = reply.endpoint
-                    break
+                    wanted = len(others)
+                    if self._ask_first is None:
+                        self._ask_first = reply.endpoint
                 elif reply.status != 200:  # not recorded, because it may still read the record
                     session.ask_last(reply.endpoint)
                 elif witness := (yield from self._compare(attempted, reply)):

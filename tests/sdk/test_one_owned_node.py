@@ -139,6 +139,26 @@ def test_the_next_data_center_is_asked_while_the_nearest_one_is_silent(vault, tm
     assert proofs(vault) == []
 
 
+@pytest.mark.parametrize("pinned", [True, False])
+@pytest.mark.parametrize("nearer", ["silent", "old"])
+def test_every_data_center_is_asked_for_its_era_before_a_proof_is_signed_without_a_witness(
+    vault, tmp_path, pinned, nearer
+):
+    """The liar leads the shard, so it can hold up every read of the record, but not of the era."""
+    liar = owned(1, "/v1/attempts", era=vault.era + 1)
+
+    def interfere(call, answer):
+        if call.step == "era" and call.node != 5 and nearer == "old":
+            return problem(404, "not-found")
+        hangs = call.step == "record" or (call.step == "era" and call.node != 5)
+        return dataclasses.replace(answer(), delay_s=3600) if hangs else liar(call, answer)
+
+    vault.interfere = interfere
+    with pytest.raises(errors.Unavailable, match="confirms the era"):
+        Client(vault, tmp_path / "s", pinned=pinned).recover(b"right")
+    assert proofs(vault) == []
+
+
 def test_a_signed_proof_is_repeated_without_looking_up_the_era_again(vault, tmp_path):
     vault.interfere = lambda call, answer: None if call.path.endswith("/proof") else answer()
     phone = Client(vault, tmp_path / "s")

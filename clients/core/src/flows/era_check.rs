@@ -98,6 +98,9 @@ impl EraCheck {
     ///
     /// After a failover, the node that has answered the attempt may be the one that was asked as
     /// the witness. It would confirm its own future era, so its data center is no candidate here.
+    ///
+    /// A malicious leader can hold up every read of the record, but not this question. So all data
+    /// centers get it before the check gives up: at once, if one is late or does not know it.
     async fn applied(&mut self, session: &mut Session, ours: &Claim) -> Result<Option<Claim>> {
         let Source {
             endpoint,
@@ -106,14 +109,15 @@ impl EraCheck {
             ..
         } = ours.source;
         let others = others(session, endpoint, node, seat);
+        let mut wanted = 1;
         while !is_disputed(session) {
-            let Some(reply) = self.question.next(session, &others, 1).await? else {
+            let Some(reply) = self.question.next(session, &others, wanted).await? else {
                 break;
             };
             let is_late = matches!(&reply.response, Err(silence) if silence.cause.is_timeout());
             match reply.status() {
                 // The node is of an earlier release.
-                Some(404) => self.ask_first = Some(reply.endpoint),
+                Some(404) => self.ask_first = self.ask_first.or(Some(reply.endpoint)),
                 Some(200) | None => match session.judge(reply, &self.question.request) {
                     Verdict::Answer(answer) if answer.source.is_independent_of(&ours.source) => {
                         let theirs: Claim = session.check(&answer)?;
@@ -129,7 +133,7 @@ impl EraCheck {
                 Some(_) => session.nodes.ask_last(reply.endpoint),
             }
             if is_late || self.ask_first.is_some() {
-                break;
+                wanted = others.len();
             }
         }
         Ok(None)
