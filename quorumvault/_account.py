@@ -32,9 +32,20 @@ if TYPE_CHECKING:
     from quorumvault_engines.api import Bytes32
 
 INFO_LIFE_S: Final = 300.0
-"""For so long a node's description of the vault serves other accounts too."""
+"""For so long, later calls use what earlier ones have learned about the nodes. Then the nodes race
+again, so that a near node that had failed returns."""
 
 T = TypeVar("T")
+
+
+@dataclass(slots=True)
+class _Knowledge:
+    """What the calls since one moment have learned about the nodes."""
+
+    since: float = field(default_factory=time.monotonic)
+    order: list[int] = field(default_factory=list)
+    standings: dict[int, Standing] = field(default_factory=dict)
+    infos: dict[int, Answer] = field(default_factory=dict)
 
 
 @dataclass(slots=True)
@@ -49,9 +60,7 @@ class Pool:
     hazmat_identity_ksf: bool
     nfd_guess: bool = True
     signing_keys: tuple[bytes, ...] | None = None
-    order: list[int] = field(default_factory=list)
-    standings: list[Standing] = field(default_factory=list)
-    infos: dict[int, Answer] = field(default_factory=dict)
+    knowledge: _Knowledge = field(default_factory=_Knowledge)
     previous: Pool | None = None
     previous_id: UUID | None = None
     """The cluster id of the previous vault. A retired vault has an id here, but no pool."""
@@ -195,30 +204,40 @@ class _Access:
     @contextlib.contextmanager
     def during_call(self, state: State) -> Iterator[None]:
         """Begin with what the pool knows of the nodes, and give back what the call has learned."""
-        self.session.begin(self._pinned(state))
+        session = self.session
+        session.begin(self._pinned(state))
+        session.now = time.monotonic()
+        if session.now - self.pool.knowledge.since >= INFO_LIFE_S:
+            self.pool.knowledge = _Knowledge(session.now)
+        known = self.pool.knowledge
         try:
-            self._learn_from_pool()
+            self._learn_from(known)
             yield
         except Tampered:
-            self.pool.infos.clear()
+            known.infos.clear()
             raise
         finally:
-            self.pool.order = list(self.session.order)
-            self.pool.standings = [each.standing for each in self.session.endpoints]
-        answers = filter(None, (each.info_answer for each in self.session.endpoints))
-        self.pool.infos.update((answer.endpoint, answer) for answer in answers)
+            known.order = list(session.order)
+            known.standings = dict(enumerate(each.standing for each in session.endpoints))
+        answers = filter(None, (each.info_answer for each in session.endpoints))
+        known.infos.update((answer.endpoint, answer) for answer in answers)
 
-    def _learn_from_pool(self) -> None:
+    def _learn_from(self, known: _Knowledge) -> None:
         session = self.session
-        session.now = time.monotonic()
-        session.order = list(self.pool.order or session.order)
-        for endpoint, answer in self.pool.infos.items():
-            if session.endpoints[endpoint].info is None and session.now - answer.now < INFO_LIFE_S:
+        session.order = list(known.order or session.order)
+        for each in session.endpoints:
+            if each.info_answer is not None and each.info_answer.now < known.since:
+                each.info = each.info_answer = None
+        for endpoint, answer in known.infos.items():
+            if session.endpoints[endpoint].info is None:
                 session.learn(answer)
-        # When the descriptions have expired, all nodes race again. So one that had failed returns.
-        if any(each.info is not None for each in session.endpoints):
-            for each, standing in zip(session.endpoints, self.pool.standings, strict=False):
-                each.standing = standing
+        standings = known.standings if any(each.info for each in session.endpoints) else {}
+        for endpoint, each in enumerate(session.endpoints):
+            each.standing = standings.get(endpoint, Standing.UNTRIED)
+            # A node that has failed stays last, but must not race in every later call: a request
+            # that finds an open connection cannot lose a race, so all those nodes would get it.
+            if each.standing is Standing.FAILED:
+                each.standing = Standing.CONNECTED
 
     def _pinned(self, state: State) -> State:
         """The state with the pins from the constructor."""

@@ -68,7 +68,7 @@ class Standing(enum.IntEnum):
 
     ANSWERED = enum.auto()
     CONNECTED = enum.auto()
-    """It has lost a race, but connected before the untried ones."""
+    """It has lost a race but connected before the untried ones, or failed in an earlier call."""
     UNTRIED = enum.auto()
     FAILED = enum.auto()
 

@@ -173,7 +173,13 @@ class _Response(aiohttp.ClientResponse):
         transport = connection.transport
         tls = None if transport is None else transport.get_extra_info("ssl_object")
         self.holder = getattr(tls, "holder", None)
-        return await super().start(connection)
+        try:
+            return await super().start(connection)
+        except BaseException:
+            # aiohttp would end TLS in good order, and wait for a silent node to do the same.
+            if transport is not None:
+                transport.abort()
+            raise
 
 
 class Transport:

@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
+from dataclasses import replace
+from functools import partial
+
 import jwt
 import pytest
 
@@ -24,6 +28,12 @@ def open_vault(served, *, kind=Vault, nodes=(1, 2, 3, 4, 5), **options):
         "timeout_s": 20.0,
     }
     return kind([served.urls[n] for n in nodes], **(arguments | QUICK | options))
+
+
+def pinned_vault(served, **options):
+    endpoints = [Endpoint(url, node, node) for node, url in served.urls.items()]
+    usual = {"ca_file": served.ca, "token": "t", "state_file": None, "cluster_id": CLUSTER}
+    return Vault(endpoints, **usual | QUICK | options)
 
 
 async def test_the_async_client_registers_and_recovers(served):
@@ -55,18 +65,81 @@ def test_only_the_winners_of_a_race_get_a_handshake(served, monkeypatch):
     monkeypatch.setattr("quorumvault._session.PATIENCE_S", 60)  # a busy machine is no silent node
     handshakes, check = [], PinnedNode.check
     monkeypatch.setattr(PinnedNode, "check", lambda *both: handshakes.append(1) or check(*both))
-    endpoints = [Endpoint(url, node, node) for node, url in served.urls.items()]
 
     def costs(call, state_file):
         served.vault.calls.clear()
         handshakes.clear()
-        options = {"cluster_id": CLUSTER, "state_file": served.folder / state_file}
-        with Vault(endpoints, ca_file=served.ca, token="t", **options, **QUICK) as vault:
+        with pinned_vault(served, state_file=served.folder / state_file) as vault:
             call(vault, "right")
         return len(served.vault.calls), len(handshakes)
 
     assert costs(Vault.register, "first.json") == (11, 3)
     assert costs(Vault.recover, "second.json") == (4, 2)
+
+
+def test_the_connection_to_a_silent_node_is_closed_without_its_help(unstarted, monkeypatch):
+    monkeypatch.setattr("quorumvault._session.PATIENCE_S", 0.05)
+    handle, paused = unstarted.handle, []
+
+    async def pause_the_first(node, request):
+        if request.path == "/v1/record" and not paused:
+            loop = asyncio.get_running_loop()
+            paused.append(partial(loop.call_soon_threadsafe, request.transport.abort))
+            request.transport.pause_reading()  # so it does not answer the end of TLS either
+            await asyncio.Event().wait()
+        return await handle(node, request)
+
+    unstarted.handle = pause_the_first
+    unstarted.start()
+    with pinned_vault(unstarted) as vault:
+        vault.status()
+        sockets = list(vault._vault._account.pool.transport._sockets)
+    still_open = [each for each in sockets if each.fileno() != -1]
+    (end_at_the_node,) = paused
+    end_at_the_node()
+    assert still_open == []
+
+
+@pytest.mark.parametrize("same_account", [True, False])
+def test_a_node_that_has_failed_returns_when_the_knowledge_of_the_nodes_expires(
+    served, monkeypatch, same_account
+):
+    monkeypatch.setattr("quorumvault._session.PATIENCE_S", 60)
+    with pinned_vault(served) as vault:
+
+        def node_asked():
+            account = vault if same_account else vault.for_account(token="u", state_file=None)
+            account.status()
+            return served.vault.calls[-1].node
+
+        def only(node):
+            busy = problem(503, "busy", retry_after=0)
+            served.vault.interfere = lambda call, answer: answer() if call.node == node else busy
+
+        only(5)
+        assert node_asked() == 5
+        served.vault.interfere = None
+        assert node_asked() == 5
+
+        monkeypatch.setattr("quorumvault._account.INFO_LIFE_S", 0)
+        served.vault.interfere = lambda call, answer: (
+            replace(answer(), delay_s=5) if (call.node, call.step) == (5, "vault") else answer()
+        )
+        assert node_asked() != 5
+
+
+def test_calls_after_an_outage_of_all_nodes_are_lean_again(served, monkeypatch):
+    monkeypatch.setattr("quorumvault._session.PATIENCE_S", 60)
+    skip_pauses(monkeypatch)
+    with pinned_vault(served, state_file=served.folder / "state.json") as vault:
+        vault.register("right")
+        served.vault.interfere = lambda *_: problem(503, "busy", retry_after=0)
+        with pytest.raises(errors.Unavailable):
+            vault.status()
+        served.vault.interfere = None
+        served.vault.calls.clear()
+        vault.recover("right")
+    assert [call.step for call in served.vault.calls].count("era") == 1
 
 
 async def test_the_blocking_client_works_inside_a_running_loop(served):
