@@ -59,6 +59,12 @@ def init_token(
     loaded.call(partial(_init_token, loaded, token_label, so_pin, pin))
 
 
+def require_blank_token(module: Path, *, token_label: str, init_args: str = "") -> None:
+    """Raise what `init_token` would raise about the device, and change nothing; blocks."""
+    loaded = get_module(module, init_args)
+    loaded.call(partial(_blank_slot, loaded, token_label))
+
+
 def provision(
     settings: HsmSettings,
     *,
@@ -194,14 +200,18 @@ def _destroy_all(token: OpenToken) -> int:
     return len(keys) + len(of_workers) + stamps.destroy(token)
 
 
-def _init_token(module: Module, label: str, so_pin: Pin, pin: Pin) -> None:
+def _blank_slot(module: Module, label: str) -> int:
     module.reinitialise()
     if slots.tokens(module, label):
         raise TokenExists(label, module.path)
     slot = slots.blank_slot(module)
     if slot is None:
         raise TokenMissing("(a blank one)", module.path)
-    slots.init_token(module, slot, so_pin.reveal(), label)
+    return slot
+
+
+def _init_token(module: Module, label: str, so_pin: Pin, pin: Pin) -> None:
+    slots.init_token(module, _blank_slot(module, label), so_pin.reveal(), label)
     module.reinitialise()  # SoftHSM gives the new token another slot
     found = slots.tokens(module, label)
     if len(found) != 1:

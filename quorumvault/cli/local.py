@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from quorumvault.admin.errors import InvalidInputError
+from quorumvault.admin.errors import InvalidInputError, translating
 from quorumvault.cli import __main__ as process
 from quorumvault.cli import command, run_program
 from quorumvault.cli.exits import EXIT_CODES, Exit, Failure, failing
@@ -204,6 +204,7 @@ def provision(
     _require(config.hsm_module, "install the PKCS#11 library, or correct hsm.module")
     if init_token:
         so_pin_file = so_pin_file or config.hsm_pin_file.with_name("so-pin")
+        _require_blank_token(config)
         for each in (config.hsm_pin_file, so_pin_file):
             _generate_pin(each)
         options += ["--init-token", f"--so-pin-file={so_pin_file}"]
@@ -214,6 +215,17 @@ def provision(
 def _require(path: Path, step: str) -> None:
     if not path.exists():
         raise Failure(f"{path} is missing, so nothing was changed: {step}", Exit.USAGE)
+
+
+def _require_blank_token(config: NodeConfig) -> None:
+    """Check this before a PIN is generated, which would be wrong for a token that exists."""
+    from hsm.provisioning import require_blank_token
+    from quorumvault.admin.seats import HSM_ERRORS
+
+    with translating(HSM_ERRORS):
+        require_blank_token(
+            config.hsm_module, token_label=config.hsm_token_label, init_args=config.hsm_init_args
+        )
 
 
 def _generate_pin(path: Path) -> None:

@@ -23,6 +23,8 @@ VERBATIM: Final = ".verbatim"
 MARK: Final = "\ufeff"
 
 _FILE_SUFFIXES: Final = (".der", ".json", ".key", ".pem", ".txt", VERBATIM)
+_FILE_NAMES: Final = ("pin", "so-pin")
+"""The names that the installations give to the PIN files."""
 _EARLIER: Final = f"(if version 0.1.0 set the secret from this file, add {VERBATIM} to its name)"
 _ENCODINGS: Final = (
     ((codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE), "utf-32"),  # first: starts like UTF-16's mark
@@ -57,7 +59,7 @@ def read_bytes(
     """The content of a file, or of stdin for None; never reads much more than `limit`.
 
     People give a secret in place of its file. So if a `secret` file does not exist, the error names
-    only the nearest folder that does, unless the suffix shows that the path is meant as one.
+    only the nearest folder that does, unless the name shows that the path is meant as one.
     """
     where = place(path, what)
     try:
@@ -67,7 +69,7 @@ def read_bytes(
             with path.open("rb") as file:
                 data = file.read(limit + 1)
     except OSError as error:
-        if secret and path and path.suffix not in _FILE_SUFFIXES and not os.path.lexists(path):
+        if secret and path and not _is_file_name(path) and not os.path.lexists(path):
             folder = next(filter(os.path.isdir, path.absolute().parents))
             raise InputError(
                 f"{what} cannot be read ({error.strerror}); give the path of a file, not the"
@@ -84,6 +86,10 @@ def read_bytes(
         size = f"{limit} bytes" if limit % (1 << 20) else f"{limit >> 20} MiB"
         raise InputError(f"{where} is over {size}; is it the right file?")
     return data
+
+
+def _is_file_name(path: Path) -> bool:
+    return path.suffix in _FILE_SUFFIXES or path.name in _FILE_NAMES
 
 
 def decode_text(data: bytes, where: str) -> str:

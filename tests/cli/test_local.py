@@ -90,6 +90,23 @@ def test_provision_names_a_missing_file_and_creates_nothing(blank, missing):
     assert files(blank) == before
 
 
+@pytest.mark.parametrize("name", ["pin", "so-pin"])
+def test_no_pin_is_made_up_for_a_token_that_exists(ground, name):
+    """The operator would take it for the token's PIN, and the node would try it."""
+    (ground.root / name).unlink()
+    before = files(ground)
+    package = f"--package={ground.authority}/seats/seat-1.package"
+    code, said = local(ground, "provision", "--init-token", package, *words(ground))
+    assert (code, "exists already" in said) == (8, True), said
+    assert files(ground) == before
+
+
+@pytest.mark.parametrize("arguments", [["provision"], ["destroy", "--yes"], ["doctor"]])
+def test_a_missing_pin_file_is_named(blank, arguments):
+    code, said = local(blank, *arguments)
+    assert (code, f"{blank.root / 'pin'} cannot be read" in said) == (2, True), said
+
+
 @pytest.mark.parametrize("new", [None, "1234-pin\n"])
 def test_a_missing_or_unchanged_new_pin_is_refused(ground, new):
     if new:
