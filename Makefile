@@ -71,7 +71,7 @@ PATHS.libraries := tests
 PATHS.typescript := $(wildcard clients/tests/test_typescript_*.py) clients/tests/test_example.py
 PATHS.mobile := $(wildcard clients/tests/test_kotlin*.py clients/tests/test_swift*.py)
 PATHS.phones := clients/tests/test_phone_libraries.py
-PATHS.languages := clients/tests/test_between_languages.py
+PATHS.languages := clients/tests/test_between_languages.py clients/tests/test_request_counts.py
 PATHS.clients := clients/tests
 below = $(filter $(addsuffix /%,$1),$(foreach part,$(MARKED),$(PATHS.$(part))))
 

@@ -1,8 +1,10 @@
-"""Five real nodes, a web server and browsers, for the tests of all languages."""
+"""Five real nodes, a web server, browsers and drivers, for the tests of all languages."""
 
 from __future__ import annotations
 
 import functools
+import subprocess
+import sys
 import threading
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -10,6 +12,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import pytest
 
+from clients.tests.languages import KOTLIN, Chromium, Driver, Python, WithoutTls
+from clients.tests.support import ROOT, tools
 from tests.support import sampling
 from tests.support.browser import chromium
 from tests.support.browser_tab import BROWSERS, open_tab
@@ -73,3 +77,34 @@ def tab(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
     """Each of three browsers in turn. A module cannot use both this fixture and `browser`."""
     with open_tab(request.param, tmp_path_factory.mktemp(request.param)) as opened:
         yield opened
+
+
+@pytest.fixture(scope="module")
+def python():
+    return Python()
+
+
+@pytest.fixture(scope="module")
+def node():
+    return Driver("node", ROOT / "clients/typescript/test/drivers/node.js")
+
+
+@pytest.fixture(scope="module")
+def kotlin():
+    return Driver(*KOTLIN)
+
+
+@pytest.fixture(scope="module", name="chromium")
+def in_chromium(browser, site):
+    (site.folder / "between-languages").symlink_to(ROOT / "clients/typescript")
+    with browser.new_context(ignore_https_errors=True) as context:
+        yield Chromium(context, f"{site.origin}/between-languages/")
+
+
+@pytest.fixture(scope="module")
+def swift(vault):
+    build = ["make", "-s", "-C", ROOT / "clients", "build-swift"]
+    subprocess.check_call(build)
+    program = ROOT / "clients/swift/Drivers/.build/debug/Driver"
+    driver = Driver(tools("swift") / "bin/with-swift", program)
+    return driver if sys.platform == "darwin" else WithoutTls(driver, vault)

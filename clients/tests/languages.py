@@ -7,19 +7,26 @@ the three packages know `add-passkey` and `use-passkey`, with the fields of `Pas
 from __future__ import annotations
 
 import base64
+import contextlib
 import shlex
+import ssl
 import sys
 import threading
 from pathlib import Path
 
 import msgspec
+from msgspec.structs import replace
 
 from chaos.conformance.clients import Program
 from chaos.conformance.contract import Result, Task
+from chaos.process.forwarder import forward
 from quorumvault import file_encryption
 from tests.support import ROOT
 
 TASK_TIMEOUT_S = 120
+KOTLIN_BUILD = ROOT / "clients/kotlin/build"
+JAVA = ("java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
+KOTLIN = (*JAVA, "-cp", f"{KOTLIN_BUILD}/*:{KOTLIN_BUILD}/lib/*", "tests.DriverKt")
 
 
 class FileTask(Task, frozen=True, kw_only=True):
@@ -103,3 +110,23 @@ class Chromium:
             "readSource": lambda: base64.b64encode(Path(task.source).read_bytes()).decode(),
             "writeTarget": lambda text: Path(task.target).write_bytes(base64.b64decode(text)),
         }
+
+
+class WithoutTls:
+    """Swift cannot pin an authority on Linux, so it reaches the nodes through forwarders."""
+
+    def __init__(self, driver, vault) -> None:
+        self._driver, self._vault, self.kill = driver, vault, driver.kill
+
+    def run(self, task):
+        tls, stack = ssl.create_default_context(cafile=task.ca_file), contextlib.AsyncExitStack()
+
+        def forwarded(endpoint):
+            forwarder = forward(endpoint.url.removeprefix("https://"), tls)
+            return replace(endpoint, url=self._vault.call(stack.enter_async_context(forwarder)))
+
+        try:
+            endpoints = tuple(map(forwarded, task.endpoints))
+            return self._driver.run(replace(task, endpoints=endpoints, ca_file=None, ca_pem=None))
+        finally:
+            self._vault.call(stack.aclose())

@@ -11,8 +11,6 @@ import itertools
 import json
 import os
 import ssl
-import subprocess
-import sys
 import unicodedata
 from pathlib import Path
 
@@ -23,10 +21,8 @@ from chaos.conformance.contract import Access, Endpoint, Task
 from chaos.conformance.listeners import Listeners
 from chaos.conformance.vault import HonestVault
 from chaos.conformance.wire import Call, Reply, parse
-from chaos.process.forwarder import forward
-from clients.tests.languages import Chromium, Driver, FileTask, PasskeyTask, Python
-from clients.tests.support import ROOT, tools
-from clients.tests.test_kotlin import DRIVER as KOTLIN
+from clients.tests.languages import FileTask, PasskeyTask
+from clients.tests.support import ROOT
 from cluster.transport.certificates import create_authority
 from quorumvault_engines.stream import FIRST_PLAIN_BYTES, SEGMENT_BYTES
 from tests.support.sdk import released_states
@@ -116,57 +112,6 @@ def listeners(vault, tmp_path_factory):
     served.start()
     yield served
     served.stop()
-
-
-class WithoutTls:
-    """Swift cannot pin an authority on Linux, so it reaches the nodes through forwarders."""
-
-    def __init__(self, driver, vault) -> None:
-        self._driver, self._vault, self.kill = driver, vault, driver.kill
-
-    def run(self, task):
-        tls, stack = ssl.create_default_context(cafile=task.ca_file), contextlib.AsyncExitStack()
-
-        def forwarded(endpoint):
-            forwarder = forward(endpoint.url.removeprefix("https://"), tls)
-            return replace(endpoint, url=self._vault.call(stack.enter_async_context(forwarder)))
-
-        try:
-            endpoints = tuple(map(forwarded, task.endpoints))
-            return self._driver.run(replace(task, endpoints=endpoints, ca_file=None, ca_pem=None))
-        finally:
-            self._vault.call(stack.aclose())
-
-
-@pytest.fixture(scope="module")
-def python():
-    return Python()
-
-
-@pytest.fixture(scope="module")
-def node():
-    return Driver("node", ROOT / "clients/typescript/test/drivers/node.js")
-
-
-@pytest.fixture(scope="module")
-def kotlin():
-    return Driver(*KOTLIN)
-
-
-@pytest.fixture(scope="module")
-def chromium(browser, site):
-    (site.folder / "between-languages").symlink_to(ROOT / "clients/typescript")
-    with browser.new_context(ignore_https_errors=True) as context:
-        yield Chromium(context, f"{site.origin}/between-languages/")
-
-
-@pytest.fixture(scope="module")
-def swift(vault):
-    build = ["make", "-s", "-C", ROOT / "clients", "build-swift"]
-    subprocess.check_call(build)
-    program = ROOT / "clients/swift/Drivers/.build/debug/Driver"
-    driver = Driver(tools("swift") / "bin/with-swift", program)
-    return driver if sys.platform == "darwin" else WithoutTls(driver, vault)
 
 
 class User:

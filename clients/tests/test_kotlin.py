@@ -17,6 +17,7 @@ from pathlib import Path
 
 import pytest
 
+from clients.tests.languages import JAVA, KOTLIN, KOTLIN_BUILD
 from clients.tests.support import (
     HOST_SCENARIOS,
     ROOT,
@@ -28,21 +29,17 @@ from clients.tests.support import (
 )
 from quorumvault.admin import app_file
 
-BUILD = ROOT / "clients/kotlin/build"
-JAVA = ("java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
-DRIVER = (*JAVA, "-cp", f"{BUILD}/*:{BUILD}/lib/*", "tests.DriverKt")
-
 pytestmark = pytest.mark.slow
 
 
 def test_the_package_conforms_in_one_jvm():
-    check_remote(lambda url: relay(url, DRIVER), HOST_SCENARIOS)
+    check_remote(lambda url: relay(url, KOTLIN), HOST_SCENARIOS)
 
 
 @pytest.mark.release
 @pytest.mark.timeout(1800)
 def test_the_package_passes_all_scenarios_with_a_jvm_for_each_task():
-    check_program(shlex.join(DRIVER), "*")
+    check_program(shlex.join(KOTLIN), "*")
 
 
 class Tunnel(socketserver.StreamRequestHandler):
@@ -80,7 +77,7 @@ def test_requests_go_through_the_systems_proxy(vault, tmp_path):
             "-Dhttp.nonProxyHosts=",
         ]
         try:
-            command = [DRIVER[0], *settings, *DRIVER[1:]]
+            command = [KOTLIN[0], *settings, *KOTLIN[1:]]
             output = subprocess.check_output(command, input=json.dumps(task), text=True)
         finally:
             proxy.shutdown()
@@ -90,20 +87,20 @@ def test_requests_go_through_the_systems_proxy(vault, tmp_path):
 
 @pytest.mark.parametrize("name", ["LICENSE", "clients/THIRD-PARTY-NOTICES.txt"])
 def test_the_jar_has_the_licence_notices(name):
-    with zipfile.ZipFile(BUILD / "quorumvault.jar") as jar:
+    with zipfile.ZipFile(KOTLIN_BUILD / "quorumvault.jar") as jar:
         assert jar.read(f"META-INF/quorumvault/{(ROOT / name).name}") == (ROOT / name).read_bytes()
 
 
 def test_the_jar_has_the_rules_for_r8_and_no_tests():
-    with zipfile.ZipFile(BUILD / "quorumvault.jar") as jar:
+    with zipfile.ZipFile(KOTLIN_BUILD / "quorumvault.jar") as jar:
         assert b"quorumvault.Native" in jar.read("META-INF/proguard/quorumvault.pro")
         assert {name.split("/")[0] for name in jar.namelist()} == {"META-INF", "quorumvault"}
 
 
 @pytest.mark.release
 def test_the_ten_lines_of_the_page_run_outside_the_checkout(vault, tmp_path):
-    shutil.copytree(BUILD / "lib", tmp_path / "lib")
-    shutil.copy(BUILD / "quorumvault.jar", tmp_path / "lib")
+    shutil.copytree(KOTLIN_BUILD / "lib", tmp_path / "lib")
+    shutil.copy(KOTLIN_BUILD / "quorumvault.jar", tmp_path / "lib")
     connection = app_file.content(vault.connection_file)
     (tmp_path / "connection.json").write_text(json.dumps(connection))
     (tmp_path / "Main.kt").write_text(first_example("docs/apps/kotlin.md", "kotlin"))

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from clients.tests.languages import JAVA, KOTLIN_BUILD
 from clients.tests.support import ROOT, tools
-from clients.tests.test_kotlin import BUILD, JAVA
 from tests.support.docs.pages import blocks
 
 if TYPE_CHECKING:
@@ -71,7 +71,10 @@ def members(jar: Path) -> set[tuple[str, str]]:
 
 def test_an_app_on_kotlin_2_1_fakes_the_vault_without_the_native_library(tmp_path):
     package = tmp_path / "quorumvault.jar"
-    with zipfile.ZipFile(BUILD / "quorumvault.jar") as whole, zipfile.ZipFile(package, "w") as part:
+    with (
+        zipfile.ZipFile(KOTLIN_BUILD / "quorumvault.jar") as whole,
+        zipfile.ZipFile(package, "w") as part,
+    ):
         for name in whole.namelist():
             if "/native/" not in name:
                 part.writestr(name, whole.read(name))
@@ -91,14 +94,14 @@ def test_an_app_on_kotlin_2_1_fakes_the_vault_without_the_native_library(tmp_pat
 
 
 def test_the_package_runs_on_the_standard_library_of_kotlin_2_1():
-    command = [*JAVA, "-cp", f"{BUILD}/*:{libraries('oldest-kotlin')}", "tests.ChecksKt"]
+    command = [*JAVA, "-cp", f"{KOTLIN_BUILD}/*:{libraries('oldest-kotlin')}", "tests.ChecksKt"]
     subprocess.check_call(command, cwd=ROOT / "clients")
 
 
 def test_an_app_can_construct_every_exception():
     constructors = [
         (owner, line)
-        for owner, line in members(BUILD / "quorumvault.jar")
+        for owner, line in members(KOTLIN_BUILD / "quorumvault.jar")
         if line.startswith(f"public quorumvault.{owner}(") and "quorumvault.Json" not in line
     ]
     source = (ROOT / "clients/kotlin/src/main/kotlin/quorumvault/VaultException.kt").read_text()
@@ -122,4 +125,4 @@ def test_an_app_that_was_compiled_against_release_0_3_still_links(tmp_path):
         if hidden.isdisjoint([owner.partition("$")[0], *re.findall(r"quorumvault\.(\w+)", line)])
     }
     assert any("register$default" in line for _, line in promised)
-    assert promised - members(BUILD / "quorumvault.jar") == set()
+    assert promised - members(KOTLIN_BUILD / "quorumvault.jar") == set()

@@ -15,7 +15,7 @@ import pytest
 
 from chaos.conformance.trial import PASSWORD
 from chaos.conformance.vault import CLUSTER, PREVIOUS_CLUSTER, HonestVault
-from clients.tests import test_kotlin, test_swift
+from clients.tests import languages, test_swift
 from clients.tests.phone_sweep import (
     SLACK_S,
     Case,
@@ -26,7 +26,7 @@ from clients.tests.phone_sweep import (
 from clients.tests.steered_phone import TOKEN, App, running
 from tests.support.sdk import released_states
 
-KOTLIN = App((*test_kotlin.DRIVER[:-1], "tests.SteeredKt"), tls=True)
+KOTLIN = App((*languages.KOTLIN[:-1], "tests.SteeredKt"), tls=True)
 STATE_KEY = bytes(32)
 
 pytestmark = pytest.mark.slow

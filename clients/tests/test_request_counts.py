@@ -1,0 +1,116 @@
+"""The requests and TLS connections of a new device in each language, as real nodes see them.
+
+With -s, the test prints the figures of docs/reference/performance.md.
+"""
+
+from __future__ import annotations
+
+import http.client
+import json
+import os
+import ssl
+import sys
+from collections import Counter
+from contextlib import AsyncExitStack, closing
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from chaos.bench.relay import counting_relays
+from chaos.conformance.contract import Task
+from quorumvault.admin import app_file
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.slow, pytest.mark.release, pytest.mark.timeout(1800)]
+
+ACCOUNTS = 5
+"""A client asks further nodes if one is slow, as on a busy machine, so the leanest call counts."""
+
+PINNING = ("python", "node", "kotlin", *(["swift"] if sys.platform == "darwin" else []))
+
+
+class Logs:
+    """The requests in the logs of all nodes."""
+
+    def __init__(self, vault) -> None:
+        self._vault, self._seen = vault, Counter()
+
+    def new_routes(self):
+        """Count the routes of the requests since the last call."""
+        mark = os.urandom(8).hex()
+        for node in self._vault.ids:
+            self._write_out(node, mark)
+        logs = (node.log.read_text() for node in self._vault.cluster.nodes.values())
+        lines = (line for log in logs for line in log.splitlines() if '"route"' in line)
+        routes = Counter(json.loads(line)["route"] for line in lines)
+        new, self._seen = routes - self._seen, routes
+        return new - Counter({"GET /v1/vault": len(self._vault.ids)})
+
+    def _write_out(self, node, mark):
+        """A node writes its log in the background, so wait for the line of one more request."""
+        tls = ssl.create_default_context(cafile=self._vault.ca_file)
+        address = self._vault.url(node).removeprefix("https://")
+        with closing(http.client.HTTPSConnection(address, context=tls)) as connection:
+            connection.request("GET", "/v1/vault", headers={"X-Request-Id": mark})
+            connection.getresponse().read()
+        wait_until(lambda: mark in self._vault.cluster.nodes[node].log.read_text())
+
+
+def perform(vault, driver, operation, account, folder):
+    """Make one call on a new device, and return the number of its TLS connections."""
+    folder.mkdir()
+    stack = AsyncExitStack()
+    file, counts = vault.call(stack.enter_async_context(counting_relays(vault.connection_file)))
+    try:
+        fields = app_file.content(file) | {
+            "id": 0,
+            "scenario": "",
+            "operation": operation,
+            "password": "correct horse",
+            "backup_key": "07" * 32 if operation == "register" else None,
+            "replace": False,
+            "device": "phone",
+            "state_dir": str(folder),
+            "token": vault.token(account),
+            "ca_file": vault.ca_file,
+            "ca_pem": Path(vault.ca_file).read_text(),
+        }
+        result = driver.run(msgspec.convert(fields, Task))
+    finally:
+        vault.call(stack.aclose())
+    assert result.outcome == "ok", result.message
+    return counts.handshakes
+
+
+def leanest_calls(vault, driver, folder):
+    """The fewest requests and TLS connections of each operation. Preflights are only printed."""
+    logs, calls = Logs(vault), {"register": [], "recover": []}
+    logs.new_routes()
+    for _ in range(ACCOUNTS):
+        account = os.urandom(8).hex()
+        for operation, found in calls.items():
+            connections = perform(vault, driver, operation, account, folder / (operation + account))
+            routes = logs.new_routes()
+            preflights = sum(routes[each] for each in routes if each.startswith("OPTIONS"))
+            found.append((routes.total() - preflights, connections))
+            print(f"\n{operation}: {found[-1]}, {preflights} preflights, {dict(routes)}")  # noqa: T201
+    return {operation: min(found) for operation, found in calls.items()}
+
+
+@pytest.mark.parametrize("language", PINNING)
+def test_a_client_that_pins_the_authority_sends_only_what_it_needs(
+    request, vault, tmp_path, language
+):
+    calls = leanest_calls(vault, request.getfixturevalue(language), tmp_path)
+    assert calls == {"register": (11, 3), "recover": (4, 2)}
+
+
+@pytest.mark.parametrize(
+    "language", [each for each in ("swift", "chromium") if each not in PINNING]
+)
+def test_a_client_that_cannot_pin_sends_no_more_than_its_limit(request, vault, tmp_path, language):
+    """It asks all nodes and takes the first answers, so the count depends on their order."""
+    calls = leanest_calls(vault, request.getfixturevalue(language), tmp_path)
+    assert calls["register"][0] <= 23
+    assert calls["recover"][0] <= 11
