@@ -30,6 +30,8 @@ class Devices:
         self.ended_s: list[float] = []
         """When each call succeeded, from the start of the order."""
         self.failures: Counter[str] = Counter()
+        self.late_s = 0.0
+        """The longest time by which this process was behind its rate."""
 
     async def _one_call(self) -> None:
         self.started += 1
@@ -59,6 +61,7 @@ class Devices:
         """Begin calls on time, however many are under way; those are cancelled at the end."""
         calls: list[asyncio.Task[None]] = []
         while (now := time.monotonic()) < self._until:
+            self.late_s = max(self.late_s, now - self._began - len(calls) / per_second)
             due = int((now - self._began) * per_second) + 1
             calls += [asyncio.create_task(self._one_call()) for _ in range(due - len(calls))]
             await asyncio.sleep(self._began + due / per_second - now)
@@ -75,5 +78,6 @@ if __name__ == "__main__":
         devices = Devices(order["file"], order["call"], order["accounts"], order["seconds"])
         rate = order["per_second"]
         asyncio.run(devices.at_rate(rate) if rate else devices.in_turn(order["at_once"]))
-        result = {name: getattr(devices, name) for name in ("started", "ended_s", "failures")}
+        names = ("started", "ended_s", "failures", "late_s")
+        result = {name: getattr(devices, name) for name in names}
         print(json.dumps(result), flush=True)  # noqa: T201

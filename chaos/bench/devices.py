@@ -40,6 +40,7 @@ class Outcome(Struct, frozen=True):
     started: int
     ended_s: list[float]
     failures: dict[str, int]
+    late_s: float
 
 
 class DeviceRun(Struct, frozen=True):
@@ -68,7 +69,10 @@ class Devices:
     def of(cls, build: Build, accounts: Accounts) -> Iterator[Devices]:
         """Start the process. It recovers the keys of `accounts`, and registers new accounts."""
         argv, pipe = [str(build.python), str(SCRIPT)], subprocess.PIPE
-        with subprocess.Popen(argv, env=build.environment(), stdin=pipe, stdout=pipe) as process:
+        # Linux may divide the CPU by session, so this process has its own, as each node does.
+        with subprocess.Popen(
+            argv, env=build.environment(), stdin=pipe, stdout=pipe, start_new_session=True
+        ) as process:
             try:
                 yield cls(process, accounts)
             finally:

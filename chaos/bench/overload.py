@@ -38,8 +38,8 @@ SATURATING_DEVICES: Final = 8
 OVERLOAD: Final = 2
 DURATIONS: Final = 6
 """The overload lasts this many runs: by default twice the time after which the SDK gives up."""
-MAX_CLIENT_CORES: Final = 0.9
-"""The process of the devices has one thread."""
+MAX_LATE_S: Final = 0.5
+"""Devices that begin their calls later than this are overloaded themselves."""
 
 
 class OverloadRun(Struct, frozen=True):
@@ -106,8 +106,8 @@ def measure_overload(devices: Devices, file: Path, load: Load) -> OverloadRun:
     outcome, usage = observe(file, overload)
     in_time = [each for each in outcome.ended_s if each <= seconds]
     reasons = objections(Tally(full.ended_s), usage.cpu)  # failed calls are a result here
-    if usage.cpu.clients_s > MAX_CLIENT_CORES * usage.cpu.seconds:
-        reasons.append("the devices filled their core, so they may have limited the rate")
+    if outcome.late_s > MAX_LATE_S:
+        reasons.append(f"the process of the devices fell behind by {outcome.late_s:.1f} s")
     return OverloadRun(
         capacity=round(capacity, 2),
         offered=ratio(outcome.started, seconds),
