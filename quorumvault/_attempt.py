@@ -51,6 +51,16 @@ ones could use each proof to reset their own guesses."""
 
 
 @dataclass(frozen=True, slots=True)
+class Guess:
+    """A typed password in the forms of `_password`; `hasty` if its call has little time."""
+
+    password: bytes = field(repr=False)
+    other_form: bytes | None = field(default=None, repr=False)
+    hasty: bool = False
+    other_is_nfd_guess: bool = False
+
+
+@dataclass(frozen=True, slots=True)
 class _Keys:
     """The keys that OPAQUE returns for the right password."""
 

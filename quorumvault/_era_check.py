@@ -1,12 +1,21 @@
 """Has a second data center confirm the record's era before a proof is signed for it (I6).
 
-OPAQUE's second message authenticates the record but not the era. A malicious node could name a
-later era, keep the proof and use it to reset the guesses in that era. An era that a second data
-center has applied is not a future one, so that witness is asked while the attempt is under way.
-Only an equal answer ends the check. Otherwise the record is read through the log.
+A proof gives all guesses back, so it must work only once. It therefore signs the record's *era*, a
+counter that the proof itself raises. The client learns the era from the node that answers the
+attempt, and OPAQUE does not authenticate that number.
 
-The check gets only a part of the deadline: a user who reaches a single data center must still get
-the key. That no longer holds for an attempt on which a witness has differed.
+Suppose that the era is 5, and a malicious node says 6. The client signs for era 6, and the node
+keeps the proof. When era 6 comes, the node makes its own guesses, sends the kept proof, and has ten
+guesses again. The owner's right password would have paid for an attacker's wrong ones.
+
+A proof for a past era is worthless, so the client only has to know that the era is not in the
+future. It asks a node of another data center, the *witness*, which era it has applied. That needs
+no commit, and runs while the attempt is under way. Only an equal answer ends the check. A witness
+that differs may simply be behind, so the record is then read through the log.
+
+The check gets only a part of the deadline, because a user who reaches a single data center must
+still get the key. That no longer holds for an attempt on which a witness has differed: otherwise
+the liar would only have to make the witness fall silent, and wait for the next call.
 """
 
 from __future__ import annotations

@@ -30,6 +30,7 @@ from quorumvault.errors import (
 )
 
 if TYPE_CHECKING:
+    from quorumvault._attempt import Guess
     from quorumvault._record import RecordStatus
     from quorumvault._registration import Registered
 
@@ -102,7 +103,7 @@ class Mover:
         source, saved = self.old.registration_id, self.move.registration
         if saved is None or self.move.source != source:
             saved, _ = yield from _registration.seal(
-                self.new, password, key, replace=True, first=True
+                self.new, password, key, _registration.Consent(replace=True), first=True
             )
             yield from self.new.save(
                 "The key was not moved",
@@ -136,7 +137,7 @@ class Mover:
         return (yield from _registration.finish(self.new, saved, key))
 
     def clean_up(
-        self, active: bytes | None, key: bytes | None, guess: _recovery.Guess | None = None
+        self, active: bytes | None, key: bytes | None, guess: Guess | None = None
     ) -> Flow[None]:
         """Delete the previous vault's copy; if that fails, the next login tries again.
 
@@ -151,9 +152,7 @@ class Mover:
             "The previous vault may still keep a key of this account; the next login tries again",
         )
 
-    def _clean_up(
-        self, active: bytes | None, key: bytes | None, guess: _recovery.Guess | None
-    ) -> Flow[None]:
+    def _clean_up(self, active: bytes | None, key: bytes | None, guess: Guess | None) -> Flow[None]:
         new = yield from self.read_new()
         if new.registration_id != active:
             return
@@ -194,7 +193,7 @@ class Mover:
         own = 0 if self.old.state.attempt is None else 1  # of an interrupted comparison
         return (old.guesses_remaining or 0) >= max(2, old.limit - own)
 
-    def _erase_if_equal(self, guess: _recovery.Guess, key: bytes) -> Flow[None]:
+    def _erase_if_equal(self, guess: Guess, key: bytes) -> Flow[None]:
         """Another device has left a copy, or an old app has registered something else since."""
         try:
             equal = key == (yield from self.at_old(_recovery.recover(self.old, guess)))

@@ -1,17 +1,21 @@
-"""Registers a backup key, so that a kill at any moment loses nothing.
+"""Registers a backup key, so that neither a kill nor a lying node loses the old key or the new one.
 
-The order:
+A registration replaces the account's key, and the owner may not notice a fault until the day when
+the phone is lost. Each step guards against one such fault:
 
-1. three data centers evaluate the same blinded password and must answer the same (`_start.py`)
-2. the client derives the keys, seals, and saves the finished requests in the state file
-3. three data centers store it, as pending, and return a hash of the data that they keep
-4. three data centers activate it, which deletes the old one, and return the hash again
+1. **Three data centers evaluate the blinded password** (`_start.py`). A single node could use a key
+   of its own instead of the vault's, and then test passwords offline.
+2. **The client seals the key, and saves the finished requests.** Until then the vault keeps
+   nothing, so a kill costs nothing. Afterwards only the saved bytes are sent again. Starting over
+   would register the same password a second time, and each registration gives an attacker between
+   client and vault ten more guesses at it (I6).
+3. **Three data centers store it as pending**, and return a hash of what they keep. The old key is
+   still active. If the client believed one node, that node could store garbage, and the next step
+   would destroy the only working key.
+4. **Three data centers activate it**, which deletes the old key, and return the hash again, because
+   a node could have exchanged the pending data just before.
 
 If an answer of step 3 or 4 is missing or has no hash, the record is read at three data centers.
-
-Before step 3 the vault keeps nothing, so a kill costs nothing. After that only the saved bytes are
-sent again. A password is never registered a second time unless the user asks for it: each new
-registration would give ten more guesses to an attacker between client and vault (I6).
 """
 
 from __future__ import annotations
@@ -111,6 +115,31 @@ class Registered:
     doubts: tuple[str, ...]
 
 
+@dataclass(frozen=True, slots=True)
+class Consent:
+    """Which active key a registration may destroy. By default, only one that this device knows.
+
+    Attributes:
+        replace: any key, even if another device has registered it.
+        only_own: never a key of another device, not even without a state file.
+        if_absent: no key at all.
+
+    """
+
+    replace: bool = False
+    only_own: bool = False
+    if_absent: bool = False
+
+
+def register(
+    session: Session, password: bytes, key: bytes | None, consent: Consent
+) -> Flow[Registered]:
+    """Seal the key, save the requests, and send them."""
+    saved, key = yield from seal(session, password, key, consent)
+    yield from session.save("Nothing was registered", registration=saved)
+    return (yield from finish(session, saved, key))
+
+
 def prepare(session: Session) -> Flow[None]:
     """Check that a registration can begin."""
     _refuse_unfinished(session)
@@ -129,18 +158,16 @@ def check_replaceable(
     session: Session,
     active: _record.RecordStatus,
     key: bytes | None,
-    *,
-    only_own: bool,
-    if_absent: bool,
+    consent: Consent,
 ) -> None:
     """Refuse to destroy the key of another device; with `if_absent`, any key."""
-    if if_absent and active.registration_id is not None:
+    if consent.if_absent and active.registration_id is not None:
         raise AlreadyRegistered(active.registration_id, if_absent=True)
     if active.registration_id is None or active.mine:
         return
     if key and key_digest(active.registration_id, key) == session.state.recovered:
         return
-    if session.durable or only_own:
+    if session.durable or consent.only_own:
         raise AlreadyRegistered(active.registration_id)
     log.warning(
         "register() replaces the account's key, and without a state file it can't tell whose that"
@@ -152,10 +179,8 @@ def seal(
     session: Session,
     password: bytes,
     backup_key: bytes | None,
+    consent: Consent,
     *,
-    replace: bool = False,
-    only_own: bool = False,
-    if_absent: bool = False,
     first: bool = False,
 ) -> Flow[tuple[OpenRegistration, bytes]]:
     """The requests of a registration, and its key; the caller saves them before `finish`.
@@ -164,9 +189,7 @@ def seal(
         session: of the account.
         password: as it is sent.
         backup_key: None for a new one.
-        replace: even if another device made the active registration.
-        only_own: never in that case, not even without a state file.
-        if_absent: only if the account has no key now.
+        consent: says which active key may be destroyed.
         first: only if the account never had a key in this vault.
 
     Raises:
@@ -179,7 +202,7 @@ def seal(
     start = RegistrationStartBody(Element(request), ProofKey(ed25519_public_key(seed)))
     post = Request("POST", "/v1/registrations", encode(start), races=True)
     ahead = yield from _send_start(session, post)
-    read = None if replace else (yield from _read_ahead(session, ahead))
+    read = None if consent.replace else (yield from _read_ahead(session, ahead))
     starts = yield from _start.start(session, start, post, ahead)
     started, who = starts[0].value, session.name_of(starts[0].endpoint)
     # The start has fixed the era, so a key that is activated after these checks makes ours stale.
@@ -202,7 +225,7 @@ def seal(
         raise Tampered("the registration came with another OPAQUE public key than the pinned one")
     if read is not None:
         active = yield from _record.status_since(session, started.era, read)
-        check_replaceable(session, active, backup_key, only_own=only_own, if_absent=if_absent)
+        check_replaceable(session, active, backup_key, consent)
     backup_key = backup_key or random_key()
     session.pin(started.record_id, who)
     new_id = started.registration_id

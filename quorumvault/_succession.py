@@ -1,8 +1,8 @@
-"""Decides for each call which vault answers: the current one or the previous one.
+"""The calls while there is a previous vault: decides which of the two vaults answers.
 
 An account belongs to the current vault from its first key there, also after that key is deleted or
 locked. Until then the previous vault answers, and a login moves the key (`_move`). New keys always
-go to the current vault. Without a previous vault, each function is the plain call.
+go to the current vault.
 """
 
 from __future__ import annotations
@@ -14,16 +14,17 @@ from quorumvault import _record, _recovery, _registration
 from quorumvault._effects import Flow, within
 from quorumvault._move import CLEAN_UP_S, Mover, or_warn
 from quorumvault._record import RecordStatus, was_used
+from quorumvault._registration import Consent
 from quorumvault._state import Move
-from quorumvault.errors import AlreadyRegistered, Conflict, NotRegistered, Superseded
+from quorumvault.errors import NotRegistered, Superseded
 
 if TYPE_CHECKING:
-    from quorumvault._recovery import Guess
+    from quorumvault._attempt import Guess
     from quorumvault._registration import Registered
     from quorumvault._session import Session
 
 
-def _mover(session: Session) -> Flow[Mover | None]:
+def mover_for(session: Session) -> Flow[Mover | None]:
     """None if the current vault is the only one that matters to this device."""
     if session.previous is None:
         return None
@@ -34,10 +35,8 @@ def _mover(session: Session) -> Flow[Mover | None]:
     return mover
 
 
-def status(session: Session) -> Flow[RecordStatus]:
+def status(mover: Mover) -> Flow[RecordStatus]:
     """The record of the vault that answers for the account."""
-    if (mover := (yield from _mover(session))) is None:
-        return (yield from _record.status(session))
     new = yield from mover.read_new()
     if not was_used(new.era):
         old = yield from mover.read_old()
@@ -52,14 +51,13 @@ def status(session: Session) -> Flow[RecordStatus]:
         return new
     if mover.move.source is not None:
         return dataclasses.replace(new, move="unfinished")
-    knows_only_old = mover.old.state.pins.record_id and not session.state.pins.record_id
+    knows_only_old = mover.old.state.pins.record_id and not mover.new.state.pins.record_id
     return dataclasses.replace(new, move="elsewhere" if knows_only_old else None)
 
 
-def recover(session: Session, guess: Guess, *, move: bool = True) -> Flow[bytes]:
+def recover(mover: Mover, guess: Guess, *, move: bool) -> Flow[bytes]:
     """The key; it is returned even if it can't be moved now."""
-    if (mover := (yield from _mover(session))) is None:
-        return (yield from _recovery.recover(session, guess))
+    session = mover.new
     if not was_used((yield from mover.read_new()).era):
         try:
             key = yield from mover.at_old(_recovery.recover(mover.old, guess))
@@ -82,68 +80,31 @@ def recover(session: Session, guess: Guess, *, move: bool = True) -> Flow[bytes]
 
 
 def register(
-    session: Session,
-    password: bytes,
-    key: bytes | None,
-    *,
-    replace: bool = False,
-    only_own: bool = False,
-    if_absent: bool = False,
+    mover: Mover, password: bytes, key: bytes | None, consent: Consent
 ) -> Flow[Registered]:
-    """Register in the current vault, in place of the key in either; see `_registration.seal`."""
-    mover = yield from _mover(session)
-    if mover is None or was_used((yield from mover.read_new()).era):
-        saved, key = yield from _registration.seal(
-            session, password, key, replace=replace, only_own=only_own, if_absent=if_absent
-        )
-        yield from session.save("Nothing was registered", registration=saved)
-        registered = yield from _registration.finish(session, saved, key)
+    """Register in the current vault, in place of the key in either."""
+    session = mover.new
+    if was_used((yield from mover.read_new()).era):
+        registered = yield from _registration.register(session, password, key, consent)
     else:
         yield from _registration.prepare(session)
         old = yield from mover.read_old()
-        if not replace:
-            _registration.check_replaceable(
-                mover.old, old, key, only_own=only_own, if_absent=if_absent
-            )
-        saved, key = yield from _registration.seal(session, password, key, replace=True, first=True)
+        if not consent.replace:
+            _registration.check_replaceable(mover.old, old, key, consent)
+        saved, key = yield from _registration.seal(
+            session, password, key, Consent(replace=True), first=True
+        )
         yield from session.save(
             "Nothing was registered", registration=saved, move=Move.of(old.registration_id)
         )
         registered = yield from mover.activate(saved, key)
-    if mover is not None:
-        yield from mover.clean_up(registered.registration_id, key)
+    yield from mover.clean_up(registered.registration_id, registered.backup_key)
     return registered
 
 
-def register_if_absent(session: Session, password: bytes, key: bytes | None) -> Flow[Registered]:
-    """Register unless the account has a key.
-
-    The saved requests are bound to the era in which it had none, and an activation ends that era.
-    So the vault itself refuses the slower of two devices, also when that one resumes after a kill.
-    """
-    try:
-        return (yield from register(session, password, key, if_absent=True))
-    except AlreadyRegistered:
-        raise
-    except (Conflict, Superseded) as error:
-        winner = (yield from status(session)).registration_id
-        if winner is None:
-            raise
-        raise AlreadyRegistered(winner, if_absent=True) from error
-
-
-def change_password(session: Session, old: Guess, new: bytes) -> Flow[Registered]:
-    """Recover the key, and register it under another password."""
-    yield from _registration.prepare(session)  # before a guess is used
-    key = yield from recover(session, old, move=False)
-    return (yield from register(session, new, key, only_own=True))
-
-
-def resume(session: Session) -> Flow[Registered | None]:
-    """Finish an interrupted registration in the vault where it began; None if there is none."""
-    saved = session.state.registration
-    if not session.state.has_open_registration or (mover := (yield from _mover(session))) is None:
-        return (yield from _registration.resume(session))
+def resume(mover: Mover) -> Flow[Registered | None]:
+    """Finish an interrupted registration in the vault where it began."""
+    session, saved = mover.new, mover.new.state.registration
     used = was_used((yield from mover.read_new()).era)
     if saved is None:
         if used:
@@ -157,32 +118,31 @@ def resume(session: Session) -> Flow[Registered | None]:
     return registered
 
 
-def abandon(session: Session) -> Flow[bool]:
-    """Forget an interrupted registration in either vault; True if there was one."""
-    mover = None if session.previous is None else Mover(session, session.previous)
-    if mover is not None and (yield from mover.at_old(_registration.abandon(mover.old))):
-        return True
-    return (yield from _registration.abandon(session))
+def abandon_in_previous(session: Session) -> Flow[bool]:
+    """Forget an interrupted registration in the previous vault; True if there was one."""
+    if session.previous is None:
+        return False
+    mover = Mover(session, session.previous)
+    return (yield from mover.at_old(_registration.abandon(mover.old)))
 
 
-def delete(session: Session, only: bytes | None) -> Flow[None]:
-    """Erase the key in both vaults: in the previous one first, so that a kill leaves no copy."""
-    if (mover := (yield from _mover(session))) is None:
-        if session.previous is not None:  # an old app or a restore may have put a key there since
-            yield from or_warn(
-                within(
-                    session.now + CLEAN_UP_S, _erase_again(Mover(session, session.previous), only)
-                ),
-                "The previous vault was not checked for a key of this account",
-            )
-        yield from _record.delete(session, only)
-        return
+def delete_leftover(session: Session, only: bytes | None) -> Flow[None]:
+    """After a finished move, an old app or a restore may have put a key in the previous vault."""
+    if session.previous is not None:
+        yield from or_warn(
+            within(session.now + CLEAN_UP_S, _erase_again(Mover(session, session.previous), only)),
+            "The previous vault was not checked for a key of this account",
+        )
+
+
+def delete(mover: Mover, only: bytes | None) -> Flow[None]:
+    """Erase the key in the previous vault, and then in the current one."""
     new = yield from mover.read_new()
     old = yield from mover.read_old()
     _record.require_active(new if was_used(new.era) else old, only)
     if only in {None, old.registration_id} or _is_empty(old) or mover.is_own(old):
         yield from mover.erase_old(old)
-    yield from _record.erase(session, new.era)
+    yield from _record.erase(mover.new, new.era)
     mover.leave_old(Move())
 
 

@@ -14,8 +14,9 @@ from typing import TYPE_CHECKING, Self, TypeVar
 
 import msgspec
 
-from quorumvault import _arguments, _background, _recovery, _succession
+from quorumvault import _arguments, _background, _operations, _recovery
 from quorumvault._account import Account, Pool
+from quorumvault._attempt import Guess
 from quorumvault._constants import DEFAULT_TIMEOUT_S
 from quorumvault._password import other_form, password_bytes
 from quorumvault._sealing import MAX_BACKUP_KEY_BYTES
@@ -277,11 +278,9 @@ class AsyncVault:
         elif self._has_ranges:
             remedy = "give the account's name, not a token" if file else "open it for each account"
             raise ValueError(f"the connection file has ranges: {remedy}")
-        other = copy.copy(self)
-        vars(other).update(
-            _account=Account(self._pools[file], token, state_file, previous_token),
-            _owns_pools=False,
-        )
+        other: Self = copy.copy(self)
+        other._account = Account(self._pools[file], token, state_file, previous_token)
+        other._owns_pools = False
         return other
 
     async def __aenter__(self) -> Self:
@@ -329,11 +328,11 @@ class AsyncVault:
         key = None if backup_key is None else _arguments.binary(backup_key, "backup_key")
         if key is not None and not 1 <= len(key) <= MAX_BACKUP_KEY_BYTES:
             raise ValueError(f"a backup key must have 1-{MAX_BACKUP_KEY_BYTES} bytes")
-        flow = partial(_succession.register, replace=_arguments.flag(replace, "replace"))
+        flow = partial(_operations.register, replace=_arguments.flag(replace, "replace"))
         if _arguments.flag(if_absent, "if_absent"):
             if replace:
                 raise ValueError("replace and if_absent exclude each other; give one of them")
-            flow = partial(_succession.register_if_absent)
+            flow = partial(_operations.register_if_absent)
         return await self._account.call(lambda session: flow(session, secret, key))
 
     async def change_password(self, old: str | bytes, new: str | bytes) -> Registered:
@@ -344,7 +343,7 @@ class AsyncVault:
         """
         guess, secret = self._guess(old), password_bytes(new)
         return await self._account.call(
-            lambda session: _succession.change_password(session, guess, secret)
+            lambda session: _operations.change_password(session, guess, secret)
         )
 
     async def resume_registration(self) -> Registered | None:
@@ -353,11 +352,11 @@ class AsyncVault:
         The result does not contain the key; call `recover` to get it. The errors are those of
         `register`.
         """
-        return await self._account.call(_succession.resume)
+        return await self._account.call(_operations.resume)
 
     async def abandon_registration(self) -> bool:
         """Discard an interrupted registration, and return whether there was one."""
-        return await self._account.call(_succession.abandon)
+        return await self._account.call(_operations.abandon)
 
     async def recover(self, password: str | bytes) -> bytes:
         """Return the backup key. A wrong password costs a guess; the right one resets the count.
@@ -375,7 +374,7 @@ class AsyncVault:
 
         """
         guess = self._guess(password)
-        return await self._account.call(lambda session: _succession.recover(session, guess))
+        return await self._account.call(lambda session: _operations.recover(session, guess))
 
     async def status(self, *, timeout_s: float | None = None) -> RecordStatus:
         """Return the state of the key and the number of guesses left. This costs no guess.
@@ -383,7 +382,7 @@ class AsyncVault:
         `timeout_s` overrides the client's time limit for this call.
         """
         timeout_s = None if timeout_s is None else _arguments.seconds(timeout_s, "timeout_s")
-        return await self._account.call(_succession.status, timeout_s, read_only=True)
+        return await self._account.call(_operations.status, timeout_s, read_only=True)
 
     async def delete(self, *, only: bytes | None = None) -> None:
         """Delete the account's key permanently.
@@ -396,7 +395,7 @@ class AsyncVault:
 
         """
         only = None if only is None else _arguments.bytes32(only, "only")
-        await self._account.call(lambda session: _succession.delete(session, only))
+        await self._account.call(lambda session: _operations.delete(session, only))
 
     async def remove_state(self, *, force: bool = False) -> None:
         """Remove the account's state from this device, for example when the user signs out.
@@ -415,10 +414,10 @@ class AsyncVault:
         """
         await self._account.remove_state(force=_arguments.flag(force, "force"))
 
-    def _guess(self, password: str | bytes) -> _recovery.Guess:
+    def _guess(self, password: str | bytes) -> Guess:
         hasty = self._account.pool.timeout_s < _recovery.HASTY_S
         is_nfd_guess = other_form(password, nfd_guess=False) is None
-        return _recovery.Guess(password_bytes(password), other_form(password), hasty, is_nfd_guess)
+        return Guess(password_bytes(password), other_form(password), hasty, is_nfd_guess)
 
 
 def _with_async_docs(twin: type[T]) -> type[T]:
@@ -500,11 +499,9 @@ class Vault:
         state_file: str | PathLike[str] | StateStore | None,
     ) -> Self:
         """See `AsyncVault.for_account`."""
-        other = copy.copy(self)
-        vars(other).update(
-            _vault=self._vault.for_account(
-                account, token=token, previous_token=previous_token, state_file=state_file
-            )
+        other: Self = copy.copy(self)
+        other._vault = self._vault.for_account(
+            account, token=token, previous_token=previous_token, state_file=state_file
         )
         return other
 

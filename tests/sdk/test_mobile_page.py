@@ -25,6 +25,7 @@ from quorumvault import (
     _era_check,
     _failover,
     _recovery,
+    _retries,
     _runner,
     _sealing,
     _session,
@@ -254,7 +255,7 @@ def test_the_sdk_resumed_with_the_pages_attempt_sends_the_pages_proof_and_gets_t
             except StopIteration as done:
                 return done.value
 
-    assert driven(_recovery.recover(session, _recovery.Guess(PASSWORD))) == V["backup_key"]
+    assert driven(_recovery.recover(session, _attempt.Guess(PASSWORD))) == V["backup_key"]
     assert sent == {"attempts": CALLS["Attempted"].body, "proof": CALLS["Proven"].body}
     assert session.state.attempt is None
 
@@ -330,9 +331,9 @@ def test_timeouts_and_limits_on_the_page_match_the_sdk_and_the_node():
 
 def test_other_figures_in_the_text_of_the_page_match_the_code():
     for figure in (
-        f"`guesses_remaining` is at least {_recovery.LAST_GUESSES},",
-        f"after {', '.join(f'{each:g}' for each in _recovery.GRACE_WAITS_S)} s;",
-        f"up to {_recovery.MAX_BACKOFF_S:g} s, and repeat at most {_recovery.MAX_RETRIES} times",
+        f"`guesses_remaining` is at least {_retries.LAST_GUESSES},",
+        f"after {', '.join(f'{each:g}' for each in _retries.GRACE_WAITS_S)} s;",
+        f"up to {_retries.MAX_BACKOFF_S:g} s, and repeat at most {_retries.MAX_RETRIES} times",
         f"1 to {MAX_PASSWORD_BYTES:,} of them",
         f"at most {tenants.MAX_TOKEN_BYTES:,} characters",
         f"at most {tenants.MAX_LIFETIME_S:,} later",

@@ -65,7 +65,7 @@ IGNORES_FAILED_SAVE = (
     "return self.update(**changes)",
 )
 REPEATS_UNSAVED = ("_attempt.begin", "    earlier = ", "    else: return\n    earlier = ")
-ONE_ATTEMPT = ("_recovery._prove_until_first", "MAX_RETRIES + 1", "1")
+ONE_ATTEMPT = ("_retries.Retries.follow_other_device", "> MAX_RETRIES", "> 0")
 SAME_NODE = ("_attempt._guess", "avoid=avoid", "avoid=()")
 NO_TAG = (
     "_sealing._open",
@@ -155,7 +155,7 @@ MISTAKES = [
     ("overtaken-start", "`tampered`", ("_start._compared", "each.value.era", "0")),
     ("overtaken-attempt", "`superseded`", ONE_ATTEMPT),
     ("overtaken-proof", "`superseded`", ONE_ATTEMPT),
-    ("grace", "`exhausted`", ("_recovery._finish_within_grace", "list(GRACE_WAITS_S)", "[]")),
+    ("grace", "`exhausted`", ("_retries.Retries._begin_try", "list(GRACE_WAITS_S)", "[]")),
     ("password-nfc", "password bytes", prepares("password")),
     ("password-spaces", "password bytes", prepares("unicodedata.normalize('NFC', password)")),
     ("password-unchanged", "password bytes", prepares("unicodedata.normalize('NFKC', password)")),
@@ -165,8 +165,16 @@ MISTAKES = [
         "password bytes",
         prepares("unicodedata.normalize('NFC', password)"),
     ),
-    ("password-second-form", "`wrong-password`", ("_recovery._try_forms", "< LAST", "<= LAST")),
-    ("password-last-guesses", "2 new KE1", ("_recovery._try_forms", "LAST_GUESSES", "2")),
+    (
+        "password-second-form",
+        "`wrong-password`",
+        ("_retries.Retries.turn_to_other_form", "< LAST", "<= LAST"),
+    ),
+    (
+        "password-last-guesses",
+        "2 new KE1",
+        ("_retries.Retries.turn_to_other_form", "LAST_GUESSES", "2"),
+    ),
     ("two-down", "`unavailable`", ("_start._compared", "THRESHOLD_SEATS", "4")),
     ("busy", "expected `ok`", never("_session.Session.record_reply", "reply.status >= 500")),
     ("slow-clock", "`token`", ("_failover._raise_if_confirmed", "2 if", "1 if")),
@@ -185,15 +193,15 @@ MISTAKES = [
     (
         "typo-after-last-attempt",
         "1 new KE1",
-        ("_recovery._keep_or_drop_attempts", "Locked |", "Locked | Exhausted |"),
+        ("_saved_attempts._keep_or_drop", "Locked |", "Locked | Exhausted |"),
     ),
     (
         "typo-after-proof",
         "`exhausted`",
         (
-            "_recovery._log_in",
-            "each.opened is not None",
-            "each.opened and _attempt.was_made_with(each, form)",
+            "_recovery.recover",
+            "(session)) is not None",
+            "(session)) and _attempt.was_made_with(signed[0], password)",
         ),
     ),
     (
@@ -216,8 +224,8 @@ MISTAKES = [
         "lying-superseded",
         "new KE1",
         ("_attempt._send_proof", "OVERTAKEN_SEATS", "2"),
-        ("_recovery._prove_until_first", "_attempt.OVERTAKEN_SEATS", "2"),
-        ("_recovery._era_has_passed", "era > signed.era", "era >= signed.era"),
+        ("_retries.Retries.follow_other_device", "_attempt.OVERTAKEN_SEATS", "2"),
+        ("_retries._era_has_passed", "era > signed.era", "era >= signed.era"),
     ),
     (
         "changed-registration-id",
@@ -282,12 +290,12 @@ MISTAKES = [
     (
         "change-password",
         "`wrapped_key` contains",
-        ("_succession.change_password", "new, key, only_own=True", "new, None, replace=True"),
+        ("_operations.change_password", "new, key, only_own=True", "new, None, replace=True"),
     ),
     (
         "change-overtaken",
         "/activation",
-        ("_succession.change_password", "only_own=True", "replace=True"),
+        ("_operations.change_password", "only_own=True", "replace=True"),
     ),
     ("restored", "expected `rollback`", never("_agreement._accept_restore", "known is not None")),
     (
@@ -336,12 +344,12 @@ MISTAKES = [
         "succession-restored",
         "`not-registered`",
         (
-            "_succession._mover",
+            "_succession.mover_for",
             "was_used((yield from _record.status(session)).era)",
             "(yield from _record.status(session))",
         ),
     ),
-    ("succession-register", "PUT", never("_succession.register", "not replace")),
+    ("succession-register", "PUT", never("_succession.register", "not consent.replace")),
     (
         "succession-register",
         "still has the key",
@@ -362,7 +370,7 @@ MISTAKES = [
     (
         "register-if-absent",
         "PUT",
-        ("_registration.check_replaceable", "if if_absent and", "if False and"),
+        ("_registration.check_replaceable", "if consent.if_absent and", "if False and"),
     ),
     (
         "password-unicode-version",

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from quorumvault import _recovery, _succession
+from quorumvault import _operations
+from quorumvault._attempt import Guess
 from quorumvault._call import run_call
 from quorumvault._effects import (
     Answer,
@@ -61,29 +62,29 @@ class PythonFlows:
 
     def register(self, password, key, replace):
         if replace == "nothing":
-            return self.run(lambda s: _succession.register_if_absent(s, password, key))
-        return self.run(lambda s: _succession.register(s, password, key, replace=replace == "any"))
+            return self.run(lambda s: _operations.register_if_absent(s, password, key))
+        return self.run(lambda s: _operations.register(s, password, key, replace=replace == "any"))
 
     def change_password(self, old, new):
-        return self.run(lambda s: _succession.change_password(s, _recovery.Guess(old), new))
+        return self.run(lambda s: _operations.change_password(s, Guess(old), new))
 
     def resume(self):
-        return self.run(_succession.resume)
+        return self.run(_operations.resume)
 
     def abandon(self):
-        return self.run(_succession.abandon)
+        return self.run(_operations.abandon)
 
     def recover(self, password):
         is_nfd_guess = other_form(password, nfd_guess=False) is None
         forms = (password_bytes(password), other_form(password))
-        guess = _recovery.Guess(*forms, other_is_nfd_guess=is_nfd_guess)
-        return self.run(lambda s: _succession.recover(s, guess))
+        guess = Guess(*forms, other_is_nfd_guess=is_nfd_guess)
+        return self.run(lambda s: _operations.recover(s, guess))
 
     def status(self):
-        return self.run(_succession.status)
+        return self.run(_operations.status)
 
     def delete(self, only):
-        return self.run(lambda s: _succession.delete(s, only))
+        return self.run(lambda s: _operations.delete(s, only))
 
     def remove_state(self, force):
         return self._store("remove", lambda: self.client.store.remove(force=force))

@@ -1,0 +1,165 @@
+"""Decides which attempts stay in the state, and continues those that an earlier call has left.
+
+An attempt that the vault may have counted can be the only way to the key, once the guesses are used
+up. But a saved attempt also lets a thief of the device test passwords offline. So each one is kept
+for exactly as long as it could still be proven (docs/protocol/client.md, Saved attempts).
+"""
+
+from __future__ import annotations
+
+import contextlib
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
+
+from quorumvault import _attempt, _open_attempts
+from quorumvault.errors import (
+    Conflict,
+    DeviceError,
+    Exhausted,
+    Locked,
+    NotRegistered,
+    Superseded,
+    Unavailable,
+    VaultError,
+    WrongPassword,
+    combined,
+    extend,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from quorumvault._attempt import Guess
+    from quorumvault._effects import Flow
+    from quorumvault._session import Session
+    from quorumvault._state import OpenAttempt, Opened
+
+_EARLIER_MAY_BE_RIGHT: Final = (
+    "An earlier guess of this device is unfinished. If its password was the right one, type that"
+    " again before the grace period ends"
+)
+_REFUSED_FOR_GOOD: Final = (Exhausted, Locked, NotRegistered, Superseded, Conflict)
+
+
+def take_from_process(session: Session, guess: Guess, registration_id: bytes | None) -> None:
+    """Put the attempts that this process keeps for the account into the state.
+
+    Calls that ran at the same time may have left several attempts of one password. This call needs
+    only one of them, and leaves the rest to other calls.
+    """
+    attempts = _open_attempts.take(session.registration_id) + _open_attempts.take(registration_id)
+    session.registration_id = registration_id
+    attempts.sort(key=lambda each: each.opened is not None)  # a signed one is the best to take
+    forms = [form for form in (guess.password, guess.other_form) if form]
+    same = [each for each in attempts if any(_attempt.was_made_with(each, one) for one in forms)]
+    for each in attempts:
+        if each in same[:-1]:
+            _open_attempts.put(registration_id, each)
+        else:
+            session.state = session.state.turned_to(each)
+
+
+def form_to_continue(session: Session, guess: Guess) -> bytes:
+    """The password's other Unicode form if an earlier call has found the first one wrong."""
+    other = guess.other_form
+    if other and any(_attempt.was_made_with(each, other) for each in session.state.attempts):
+        return other
+    return guess.password
+
+
+def signed_attempt(session: Session) -> tuple[OpenAttempt, Opened] | None:
+    """The attempt with a proof. There is one at most, because signing drops all other attempts."""
+    return next(((each, each.opened) for each in session.state.attempts if each.opened), None)
+
+
+def send_proof(
+    session: Session, saved: tuple[OpenAttempt, Opened], password: bytes
+) -> Flow[bytes | None]:
+    """Send a proof that an earlier call has signed, whatever password was typed now.
+
+    That proof gives all guesses back, so it must reach the vault before the grace period ends.
+    Returns the key if the password is the same. With another password, the attempt stays in the
+    state: the vault may only have repeated its answer, and other devices may have guessed since.
+    """
+    signed, proof = saved
+    is_same = _attempt.was_made_with(signed, password)
+    session.charged = "yes" if is_same else "no"
+    try:
+        key = yield from _attempt.finish_signed(
+            session, signed, proof, password if is_same else None
+        )
+    except _REFUSED_FOR_GOOD:
+        is_over = _is_confirmed(session)
+    else:
+        if key is not None:
+            return key
+        is_over = is_same  # its KE2 no longer opens
+    if is_over:
+        session.state = session.state.without(signed)
+    session.charged = "no"
+    return None
+
+
+def _is_confirmed(session: Session) -> bool:
+    """Whether two data centers gave the last refusal. One node's word must not cost an attempt."""
+    return session.refused_by >= min(2, len(session.endpoints))
+
+
+@contextlib.contextmanager
+def dropping_useless_ones(session: Session) -> Iterator[None]:
+    """After an error, keep in the state only the attempts that may still return the key."""
+    try:
+        yield
+    except Exception as error:  # the app's token function may raise any
+        _keep_or_drop(session, error)
+        raise
+
+
+def _keep_or_drop(session: Session, error: Exception) -> None:
+    attempt, is_over = session.state.attempt, False
+    charged = combined(error.charged if isinstance(error, VaultError) else "no", session.charged)
+    if isinstance(error, WrongPassword):
+        # A faulty node may have spoiled the last guess, and a further data center could show that.
+        is_over = error.verified or error.remaining > 0
+        if error.remaining:  # a proof that was sent before this guess is no longer needed
+            earlier = session.state.earlier_attempts
+            session.update(earlier_attempts=tuple(each for each in earlier if not each.opened))
+        else:
+            _open_attempts.note_used_up(session.registration_id, session.now)
+    elif isinstance(error, _REFUSED_FOR_GOOD):
+        is_over = _is_confirmed(session)
+    if is_over and isinstance(error, Locked | NotRegistered):
+        session.forget_attempts()
+    elif attempt is None or is_over or charged == "no":
+        session.update(attempt=None)
+    elif charged == "yes":
+        session.update(attempt=replace(attempt, charged=charged))
+
+
+@contextlib.contextmanager
+def explaining_errors(session: Session) -> Iterator[None]:
+    """Add to an error what the call has cost, or how the key may still be saved."""
+    try:
+        yield
+    except (Unavailable, DeviceError) as error:
+        extend(error, _cost(session))
+        raise
+    except (WrongPassword, Exhausted) as error:
+        guess_remains = isinstance(error, WrongPassword) and error.remaining
+        if session.state.earlier_attempts and not guess_remains:
+            error.earlier_guess = True
+            extend(error, _EARLIER_MAY_BE_RIGHT)
+        raise
+
+
+def _cost(session: Session) -> str:
+    if session.charged == "no":
+        return "No guess was counted"
+    counted = "A guess was counted" if session.charged == "yes" else "A guess may have been counted"
+    if session.durable:
+        return f"{counted}; with the same password and state file it is not counted twice"
+    return (
+        f"{counted}; the next call of this process with the same password continues it. There is no"
+        " state file, so in another process it costs another guess"
+    )
