@@ -21,7 +21,6 @@ from typer.core import TyperCommand, TyperGroup
 
 from quorumvault._constants import VERSION
 from quorumvault.cli import completion
-from quorumvault.cli.examples import EXAMPLES
 from quorumvault.cli.exits import EXIT_CODES, Exit, Failure, failing
 from quorumvault.cli.presentation import HELP_OPTIONS, present
 from quorumvault_engines.version import commit, describe
@@ -108,12 +107,6 @@ class _Program(TyperGroup):
         if args[:1] == ["help"]:
             args = [*takewhile(lambda word: not word.startswith("-"), args[1:]), "--help"]
         return super().parse_args(ctx, args)
-
-    def resolve_command(self, ctx: Any, args: list[str]) -> Any:
-        meant = [f"'{words}'" for words in EXAMPLES if words.endswith(f" {args[0]}")]
-        if meant and args[0] not in _PANEL_OF and not ctx.resilient_parsing:
-            ctx.fail(f"No such command {args[0]!r}. Did you mean {' or '.join(meant)}?")
-        return super().resolve_command(ctx, args)
 
     def invoke(self, ctx: Any) -> Any:
         with failing(EXIT_CODES):

@@ -20,7 +20,7 @@ from quorumvault.cli import __main__ as process
 from quorumvault.cli import command, run_program
 from quorumvault.cli.exits import EXIT_CODES, Exit, Failure, failing
 from quorumvault.cli.output import print_message
-from quorumvault.cli.presentation import HELP_OPTIONS
+from quorumvault.cli.presentation import HELP_OPTIONS, tidy_help
 from quorumvault_engines.durable_file import replace_file, sync_directory
 
 if TYPE_CHECKING:
@@ -281,8 +281,11 @@ def destroy(context: typer.Context) -> None:
 
 
 def _dispatch() -> None:
+    program = typer.main.get_command(app)
+    for each in (program, *getattr(program, "commands", {}).values()):
+        tidy_help(each)
     with failing(EXIT_CODES):
-        typer.main.get_command(app)(prog_name=PROGRAM)
+        program(prog_name=PROGRAM)
 
 
 def run() -> None:

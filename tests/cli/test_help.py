@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+import re
+import shlex
+
 import pytest
 import typer
 from typer.testing import CliRunner
 
-from quorumvault.cli import COMMANDS, GROUPS, PANELS, app
+from quorumvault.cli import COMMANDS, GROUPS, PANELS, app, local
+from quorumvault.cli.examples import EXAMPLES
+from quorumvault.cli.hints import MEANT
 from tests.support.docs import commands_page
 
 WITH_FORMAT = {
@@ -15,6 +20,7 @@ WITH_FORMAT = {
     for option in command.params
     if "-o" in option.opts
 }
+PYTHON_NOTATION = re.compile(r"x[<>]=|\{\w+\}|<[\w\[\]]+>|default:[\s│]+\(")
 
 
 def run(*words: str) -> tuple[int, str]:
@@ -45,6 +51,53 @@ def test_a_command_without_its_group_gets_a_hint():
     code, shown = run("status")
     assert code == 2
     assert "Did you mean 'cluster status' or 'record status' or 'backup status'?" in shown
+
+
+@pytest.mark.parametrize(
+    ("typed", "hint"),
+    [
+        ("version", "Did you mean '--version'?"),
+        ("backup init", "Did you mean 'backup enable'?"),
+        ("backup snapshots", "Did you mean 'backup list'?"),
+        ("cluster drain 3", "Did you mean 'node drain'?"),
+        ("record unlock", "Nobody can unlock an account"),
+        ("cluster status --json", "use '--output json'"),
+        ("cluster status --format=json", "use '--output json'"),
+        ("--json cluster status", "put '--output json' after the whole command"),
+        ("demo --json", "no JSON output"),
+    ],
+)
+def test_a_word_from_another_program_gets_a_hint(typed, hint):
+    code, shown = run(*typed.split())
+    assert code == 2
+    assert hint in shown
+
+
+def test_every_hint_leads_from_no_command_to_a_real_one():
+    assert MEANT.keys().isdisjoint(EXAMPLES)
+    assert set(MEANT.values()) - set(EXAMPLES) == {"--version"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("words", EXAMPLES)
+def test_at_80_columns_the_help_is_whole_and_plain_and_its_examples_can_be_pasted(words):
+    command = dict(commands_page.commands())[words]
+    shown = CliRunner().invoke(app, [*words.split(), "--help"], env={"COLUMNS": "80"}).output
+    described, examples = re.split(r"Examples?:", shown)
+    assert max(map(len, shown.splitlines())) <= 80
+    assert PYTHON_NOTATION.findall(described) == []
+    written = f"{command.help} {[each.help for each in command.params]}"
+    assert described.count("…") == written.count("…"), "a word is cut off"
+    pasted = examples.replace("\\\n", "").strip().splitlines()
+    assert list(map(shlex.split, pasted)) == list(map(shlex.split, EXAMPLES[words]))
+
+
+@pytest.mark.parametrize("name", ["", *typer.main.get_command(local.app).commands])
+def test_the_help_of_the_local_commands_is_plain_too(name, monkeypatch, capsys):
+    monkeypatch.setattr("sys.argv", [local.PROGRAM, *name.split(), "--help"])
+    with pytest.raises(SystemExit, match="0"):
+        local._dispatch()
+    assert PYTHON_NOTATION.findall(capsys.readouterr().out) == []
 
 
 def test_a_misspelt_command_gets_a_hint():

@@ -1,0 +1,79 @@
+"""Hints for commands and options that do not exist here, but that people know from elsewhere."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import typer
+from typer.core import TyperCommand, TyperGroup
+
+from quorumvault.cli.examples import EXAMPLES
+
+MEANT: Final = {
+    "version": "--version",
+    "backup init": "backup enable",
+    "backup snapshots": "backup list",
+    "backup ls": "backup list",
+    "backup check": "backup verify",
+    "backup prune": "backup forget",
+    "backup extract": "backup restore",
+    "cluster init": "cluster create",
+    "cluster health": "cluster status",
+    "cluster snapshot": "cluster backup",
+    "member list": "cluster members",
+    "node start": "node run",
+    "record get": "record recover",
+    "record put": "record register",
+}
+"""What restic, borg, etcdctl and similar programs call our commands."""
+_NO_UNLOCK: Final = (
+    "Nobody can unlock an account or reset its guesses. "
+    "The user can store a new key with 'record register'."
+)
+_IMPOSSIBLE: Final = {"unlock": _NO_UNLOCK, "record unlock": _NO_UNLOCK, "record reset": _NO_UNLOCK}
+_FORMAT_OPTIONS: Final = ("--json", "--format")
+
+
+def command_hint(group: str, word: str) -> str | None:
+    """Advice for a word that is no command of this group, which is "" for the program itself."""
+    typed = f"{group} {word}".strip()
+    if typed in _IMPOSSIBLE:
+        return _IMPOSSIBLE[typed]
+    in_other_groups = [words for words in EXAMPLES if words.endswith(f" {word}")]
+    meant = [MEANT[typed]] if typed in MEANT else in_other_groups
+    return f"Did you mean {' or '.join(map(repr, meant))}?" if meant else None
+
+
+def hint_at_commands(group: TyperGroup, words: str) -> None:
+    """Make a group answer an unknown command with its hint, if there is one."""
+    resolve = group.resolve_command
+
+    def resolve_command(ctx: Any, args: list[str]) -> Any:
+        unknown = not ctx.resilient_parsing and args[0] not in group.commands
+        if unknown and (hint := command_hint(words, args[0])):
+            ctx.fail(f"No such command {args[0]!r}. {hint}")
+        return resolve(ctx, args)
+
+    group.resolve_command = resolve_command  # type: ignore[method-assign]
+
+
+def hint_at_json(command: TyperCommand | TyperGroup) -> None:
+    """Make a command answer --json and --format with the option that selects JSON."""
+    if isinstance(command, TyperGroup):
+        hint = "For JSON, put '--output json' after the whole command."
+    elif any("-o" in each.opts for each in command.params):
+        hint = "For JSON, use '--output json'."
+    else:
+        hint = "This command has no JSON output."
+    parse = command.parse_args
+
+    def parse_args(ctx: Any, args: list[str]) -> list[str]:
+        try:
+            return parse(ctx, args)
+        except typer.TyperException as error:
+            option = getattr(error, "option_name", None)
+            if option in _FORMAT_OPTIONS:
+                ctx.fail(f"No such option: {option}. {hint}")
+            raise
+
+    command.parse_args = parse_args  # type: ignore[method-assign]
