@@ -19,6 +19,28 @@ KEY = b"\x5a" * 32
 """Both are those of `chaos.bench.load`, which registers the accounts that are recovered."""
 
 
+class NewState:
+    """The `StateStore` of a new device. Without one, the SDK would read the record once more."""
+
+    def __init__(self) -> None:
+        self._state: bytes | None = None
+
+    def acquire(self) -> bool:
+        """No other call uses this state."""
+        return True
+
+    def load(self) -> bytes | None:
+        """The last saved value."""
+        return self._state
+
+    def save(self, state: bytes, /) -> None:
+        """Keep the value in memory, so that the devices do not share the nodes' disk."""
+        self._state = state
+
+    def release(self) -> None:
+        """There is no lock to give up."""
+
+
 class Devices:
     """The calls of one order, which takes its accounts in turn."""
 
@@ -37,7 +59,7 @@ class Devices:
         self.started += 1
         try:
             async with AsyncVault.from_connection(
-                self._file, next(self._accounts), state_file=None, hazmat_identity_ksf=True
+                self._file, next(self._accounts), state_file=NewState(), hazmat_identity_ksf=True
             ) as vault:
                 if self._call == "register":
                     await vault.register(PASSWORD, KEY)
