@@ -187,12 +187,18 @@ def test_the_network_policy_never_opens_the_ops_port_to_everybody(site):
     assert named[9090] == [{"ipBlock": {"cidr": "10.0.0.0/8"}}]
 
 
-def test_a_pod_in_maintenance_is_ready_only_in_a_new_release(site):
-    def is_probed(*options):
-        pod = pods(site.render("maintenance=true", *options))[NODE]
+@pytest.mark.parametrize("options", [(), ("--is-upgrade",)])
+def test_a_pod_in_maintenance_is_not_ready_by_the_page_but_ends_helms_wait_by_default(
+    site, options
+):
+    def is_probed(settings):
+        pod = pods(site.render(settings, *options))[NODE]
         return "readinessProbe" in pod["spec"]["containers"][0]
 
-    assert (is_probed(), is_probed("--is-upgrade")) == (False, True)
+    default = yaml.safe_load((CHART / "values.yaml").read_text())["probeInMaintenance"]
+    assert is_probed("maintenance=true")
+    assert not is_probed(f"maintenance=true,probeInMaintenance={default}")
+    assert is_probed(f"maintenance=false,probeInMaintenance={default}")
 
 
 def test_the_defaults_of_release_0_3_give_the_same_node(site, tmp_path):

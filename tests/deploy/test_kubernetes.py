@@ -93,6 +93,7 @@ def install(sites: Sites, seat: int) -> None:
 def install_0_3(sites: Sites, seat: int) -> None:
     """Install by the manual of that release, and then take the present chart."""
     sites.at(seat, f"mkdir old && git -C {ROOT} archive 225aa137 deploy/helm | tar -xC old")
+    sites.at(seat, "sed -i /^probeInMaintenance:/d site.yaml")
     with ThreadPoolExecutor() as cloud:
         served = cloud.submit(sites.serve_requests, seat)
         sites.at(seat, f"CLONE=old\n{PREPARE.strip()} --wait")

@@ -14,8 +14,9 @@ config: ""
 files: {}
 
 # Run the pod without the node: to provision its token, restore it, or repair its files.
-# Such a pod is not ready, except in a new release, so that `helm install --wait` can end.
 maintenance: false
+# Show such a pod as not ready. Helm's --wait then fails in maintenance, and a rollback would start the node.
+probeInMaintenance: false
 
 # Names of existing Secrets.
 secrets:
@@ -29,6 +30,7 @@ tlsFiles:
   cert: cert.pem
   key: key.pem
 
+# For a hardware HSM, add its PKCS#11 library to the image, and provision without --init-token.
 hsm:
   module: /usr/lib/softhsm/libsofthsm2.so
   tokenLabel: "" # default: seat-N. It can change only in maintenance
@@ -42,6 +44,7 @@ persistence:
 # Listen on IPv6 too, and give the Services an address of each family that the cluster has.
 ipv6: false
 # All four listeners, for the other sites and operators. Keep it in a private network.
+# Both Services send traffic to the pod even while it is not ready.
 service:
   type: ClusterIP
   annotations: {}

@@ -53,7 +53,7 @@ spec:
           startupProbe: {httpGet: {path: /livez, port: ops}, periodSeconds: 5, timeoutSeconds: 3, failureThreshold: {{ add 360 (mul 10 $gib) }}}
           livenessProbe: {httpGet: {path: /livez, port: ops}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
           {{- end }}
-          {{- if not (and .Values.maintenance .Release.IsInstall) }}
+          {{- if or (not .Values.maintenance) .Values.probeInMaintenance }}
           readinessProbe: {httpGet: {path: /readyz, port: ops}, periodSeconds: 5, timeoutSeconds: 3}
           {{- end }}
           ports:
