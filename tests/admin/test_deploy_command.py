@@ -334,6 +334,15 @@ def test_the_page_hands_a_renewed_key_to_its_site_which_keeps_the_previous_one()
     assert Path("site-3/nodes/3/key.pem.old").read_bytes() == previous
 
 
+def test_a_coordinator_without_the_sites_folders_hands_out_one_key_at_a_time():
+    (hand_out,) = PAGE["Hand out changed files"]
+    with pytest.raises(subprocess.CalledProcessError):
+        run_block(f"mkdir -p site-2/nodes; N=2; unset ID\n{hand_out}")
+    assert len(list(Path("vault/nodes").iterdir())) == len(SEATS)
+    run_block(f"N=3 ID=3\n{hand_out}")
+    assert list(Path().glob("site-*/nodes/**/key.pem")) == [Path("site-3/nodes/3/key.pem")]
+
+
 LOCAL_SSH = r"""#!/bin/bash
 # Runs remote.sh here, with its folders in the test's. apt-get only records that it was called.
 apt-get() { touch "$HERE/apt-was-called"; echo "no apt in this test"; return 1; }

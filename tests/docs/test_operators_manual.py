@@ -38,6 +38,19 @@ def test_a_task_repeats_the_commands_of_the_installation_unchanged(source, headi
     assert [name for name in tasks if commands not in (OPERATE / f"{name}.md").read_text()] == []
 
 
+@pytest.mark.parametrize(
+    ("page", "heading"),
+    [
+        ("replace", "2. Clear the old machine"),
+        ("disaster-recovery", "1. Switch off the old nodes"),
+        ("disaster-recovery", "4. Finish"),
+    ],
+)
+def test_a_nodes_files_are_removed_only_after_the_commands_before_have_succeeded(page, heading):
+    for commands in blocks(f"docs/operate/{page}.md")[heading]:
+        assert [line for line in commands.splitlines()[:-1] if not line.endswith(" &&")] == []
+
+
 @pytest.mark.parametrize("runbook", runbooks.ALL.values(), ids=runbooks.ALL)
 def test_a_runbook_has_only_commands_that_work_in_every_installation(runbook):
     assert re.findall(r"curl |--config |--connection ", runbook.text) == []
