@@ -27,7 +27,7 @@ nav:
       - apps/swift.md
       - apps/tokens.md
       - apps/*
-  - Backups:
+  - Back up files:
       - backup/guide.md
       - backup/*
   - Operate:

@@ -14,6 +14,7 @@ from collections import Counter
 from fnmatch import fnmatchcase
 from pathlib import Path
 
+from mkdocs.exceptions import PluginError
 from mkdocs.structure.files import File, InclusionLevel
 
 from tests.support import ROOT
@@ -46,8 +47,7 @@ def on_files(files, config):
         if path.is_dir():
             file.inclusion = InclusionLevel.NOT_IN_NAV
         files.append(file)
-    folder = subprocess.check_output([ROOT / "clients/tools.sh", "mermaid"], text=True).strip()
-    files.append(File.generated(config, MERMAID, abs_src_path=f"{folder}/mermaid.min.js"))
+    files.append(File.generated(config, MERMAID, abs_src_path=_mermaid_script()))
     listed = files.documentation_pages(inclusion=lambda level: level != InclusionLevel.NOT_IN_NAV)
     config.nav = _expand(config.nav, sorted(each.src_uri for each in listed))
     return files
@@ -75,6 +75,14 @@ def on_page_content(html, page, config, files):
         return html
     source = files.get_file_from_path(MERMAID).url_relative_to(page.file)
     return f'{html}<script src="{source}"></script>'
+
+
+def _mermaid_script() -> str:
+    try:
+        folder = subprocess.check_output([ROOT / "clients/tools.sh", "mermaid"], text=True)
+    except subprocess.CalledProcessError:
+        raise PluginError("The diagrams need Mermaid; the message above says what to do.") from None
+    return f"{folder.strip()}/mermaid.min.js"
 
 
 def _uri(path: Path) -> str:
