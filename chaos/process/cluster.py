@@ -307,7 +307,7 @@ class ProcessCluster:
         module = softhsm_module()
         names = DATA_CENTERS["europe" if wan == "none" else wan]
         entries = [self._entry(number, names[number - 1]) for number in range(1, SEATS + 1)]
-        say("drawing the vault's keys: ten OPRF keys, one identity, one seal; SLIP-39 shares")
+        say("creating the vault's keys")
         created = creation.create_cluster(
             root / "cluster", name=name, nodes=entries, shards=shards, limit=limit, grace_s=grace_s
         )
@@ -324,7 +324,7 @@ class ProcessCluster:
             node = ProcessNode(entry, root / f"node-{entry.id}")
             node.folder.mkdir(mode=0o700)
             self.nodes[entry.id] = node
-        say("provisioning five HSM tokens, each with three custodians' words")
+        say("storing each data center's keys in a simulated hardware security module")
         try:
             async with asyncio.TaskGroup() as tokens:  # waits for all, even if interrupted
                 for node in self.nodes.values():

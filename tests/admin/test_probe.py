@@ -75,6 +75,7 @@ def test_a_table_has_a_line_for_each_node(prober):
     assert rows[1].split(maxsplit=2) == ["2", "dc-2", "does not answer"]
     assert all(len(row.split()) == 7 for row in (rows[0], *rows[2:]))
     assert max(map(len, done.stdout.splitlines())) <= 80
+    assert done.stderr.endswith("failed at node 2: 4 of 5 nodes completed every step\n")
 
 
 @pytest.mark.slow

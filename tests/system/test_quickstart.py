@@ -1,4 +1,4 @@
-"""The blocks of docs/start/quickstart.md run in their order, as they are written, on two terminals.
+"""The blocks of docs/start/quickstart.md run in their order, as they are written, on terminals.
 
 The first block installs the program and runs the demo, which the second one runs again. The last
 block starts containers, as tests/deploy/test_compose.py does. The output that this page and the
@@ -12,6 +12,8 @@ import re
 import shlex
 import subprocess
 import sys
+import urllib.error
+import urllib.request
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
@@ -22,6 +24,7 @@ from chaos.python_process import QUORUMVAULT
 from tests.support import ROOT
 from tests.support.docs.pages import blocks
 from tests.support.terminal import CTRL_C, Terminal
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.system
 
@@ -30,15 +33,16 @@ PASSWORD = "quiet Zugspitze borrows seven umbrellas"
 STORY = (
     "1. Alice's phone makes a random 32-byte backup key",
     "The same key is back",
-    "Two data centers die",
+    "Two data centers fail",
     "password10: wrong, 0 left",
-    "Ten wrong guesses.",
+    "After ten wrong guesses",
+    "the vault locks the account",
 )
 TYPED = [
     *[PASSWORD] * 3,  # register asks twice, and recover once
     "a wrong one",
-    PASSWORD,  # with two nodes killed
     *[PASSWORD] * 3,  # backup enable asks twice, and restore once
+    PASSWORD,  # with two nodes killed
 ]
 PATIENCE_S = 120
 """Several commands may run between two questions."""
@@ -54,6 +58,18 @@ def without_times(text: str) -> str:
     return " ".join(re.sub(r"\d+\.\d s", "", text).split())
 
 
+def page_at(url: str) -> str:
+    """The answer of a node's ops listener, or nothing if the node is down or not ready."""
+    try:
+        with urllib.request.urlopen(url, timeout=10) as answer:  # noqa: S310
+            return answer.read().decode()
+    except urllib.error.HTTPError as refusal:
+        refusal.close()
+    except OSError:
+        pass
+    return ""
+
+
 def end_nodes_below(folder: Path) -> None:
     """After a failure the demo is killed, and cannot end its nodes."""
     for config in folder.glob("*/connection.json"):
@@ -67,7 +83,7 @@ def end_nodes_below(folder: Path) -> None:
 def test_every_step_works_as_written_and_ctrl_c_leaves_nothing_behind(tmp_path: Path):
     shown = outputs(PAGE) + outputs("README.md")
     written = [each for section in blocks(PAGE).values() for each in section if each not in shown]
-    watch, start, try_it, break_it, python, back_up, containers = written
+    watch, start, try_it, python, back_up, break_it, restart, containers = written
     assert (watch, containers) == ("make demo\n", "cd deploy && docker compose up -d\n")
     home, temporary = tmp_path / "home", tmp_path / "tmp"
     (home / "Documents").mkdir(parents=True)
@@ -75,13 +91,15 @@ def test_every_step_works_as_written_and_ctrl_c_leaves_nothing_behind(tmp_path: 
     temporary.mkdir()
     (tmp_path / ".venv").symlink_to(sys.prefix)
     options = {"HOME": str(home), "XDG_STATE_HOME": str(home / "state"), "TMPDIR": str(temporary)}
-    script = f"{REPORT_FAILURES}{try_it}{break_it}python - <<'END'\n{python}END\n{back_up}"
+    script = f"{REPORT_FAILURES}{try_it}python - <<'END'\n{python}END\n{back_up}{break_it}"
 
     with ExitStack() as running:
         running.callback(end_nodes_below, temporary)
         first = Terminal(str(tmp_path), start, module="tests.support.shell_script", **options)
         running.enter_context(first)
         story = first.expect("stay up until you press Ctrl-C", PATIENCE_S)
+        consoles = re.findall(r"http://\S+", first.expect("In another terminal"))
+        assert "<title>Quorumvault" in page_at(consoles[4])
         nodes = json.loads((tmp_path / "connection.json").read_bytes())["nodes"]
         assert all(psutil.pid_exists(node["pid"]) for node in nodes)
 
@@ -89,7 +107,14 @@ def test_every_step_works_as_written_and_ctrl_c_leaves_nothing_behind(tmp_path: 
         running.enter_context(second)
         for password in TYPED:
             second.hidden("assword: ", password, PATIENCE_S)
-        assert second.end(PATIENCE_S) == 0, second.screen
+        assert second.end(PATIENCE_S) == 4, second.screen  # the last status is degraded
+
+        third = Terminal(str(tmp_path), restart, module="tests.support.shell_script", **options)
+        running.enter_context(third)
+        wait_until(lambda: page_at(f"{consoles[0]}readyz"), "node 1 is ready again")
+        third.press(CTRL_C)
+        third.end()
+        assert not page_at(f"{consoles[0]}livez")
         first.press(CTRL_C)
         assert first.end() == 0, first.screen
         assert not any(psutil.pid_exists(node["pid"]) for node in nodes)
@@ -106,6 +131,8 @@ def test_every_step_works_as_written_and_ctrl_c_leaves_nothing_behind(tmp_path: 
     before, after = re.findall(HEADLINE, second.screen)
     assert before == "healthy: 2 more nodes may fail"
     assert re.fullmatch(r"degraded: 0 more nodes may fail|\d+ of \d+ shards unavailable", after)
+    assert len(set(re.findall(r"Z  registered +demo (\w+)", second.screen))) == 2, second.screen
+    assert "not yet confirmed" not in second.screen
     keys = re.findall(r"(?m)^[\w-]{43}$", second.screen)
     assert keys == [keys[0]] * 3
     assert (home / "Restored" / "Documents" / "letter.txt").read_text() == "Dear Bob"
@@ -115,7 +142,7 @@ def test_every_step_works_as_written_and_ctrl_c_leaves_nothing_behind(tmp_path: 
 @pytest.mark.release
 def test_the_python_example_works_in_a_new_demo_after_that_of_the_readme(tmp_path: Path):
     (first,) = [each for each in blocks("README.md")["Use it"] if "import Vault" in each]
-    (second,) = blocks(PAGE)["4. Use it from Python"]
+    (second,) = blocks(PAGE)["3. Use it from Python"]
     demo = [*QUORUMVAULT, "demo", "--wan=none", "--shards=1", "--connection-file=connection.json"]
     for example in (first, second):
         python = shlex.join([sys.executable, "-c", example])

@@ -244,6 +244,9 @@ def _say_findings(backup: LastBackup, sources: Sources) -> None:
 def report_doubts(doubts: Sequence[str]) -> None:
     """Print why the registration is not confirmed."""
     if doubts:
-        say("Not yet confirmed by three data centers:", style="yellow")
+        say(
+            "The key is stored, but not yet confirmed. This is usual while nodes are down:",
+            style="yellow",
+        )
         for doubt in doubts:
             say(f"  - {one_line(doubt)}")

@@ -74,8 +74,8 @@ async def _register(cluster: ProcessCluster) -> bytes:
         began = time.monotonic()
         await phone.register(PASSWORD, key)
         took = time.monotonic() - began
-    echo(f"   Stored in {took:.1f} s. The key begins with {key.hex()[:8]}… The vault never saw it,")
-    echo("   nor the password: three data centers evaluated a blinded form of it together.")
+    echo(f"   Stored in {took:.1f} s. The key begins with {key.hex()[:8]}…")
+    echo("   The vault saw neither the key nor the password.")
     return key
 
 
@@ -94,7 +94,7 @@ async def _restore(cluster: ProcessCluster, key: bytes) -> None:
 async def _lose_two(cluster: ProcessCluster, key: bytes) -> None:
     first, second, other = cluster.nodes[1], cluster.nodes[2], cluster.nodes[5]
     echo()
-    echo(f"3. Two data centers die: SIGKILL to {_name(first)} and {_name(second)}.")
+    echo(f"3. Two data centers fail: {_name(first)} and {_name(second)} are killed.")
     await cluster.kill(first.id, second.id)
     echo(f"   Another new phone asks {_name(other)} at once.")
     async with _phone(cluster, other.id) as phone:
@@ -109,7 +109,7 @@ async def _lose_two(cluster: ProcessCluster, key: bytes) -> None:
 
 async def _guess(cluster: ProcessCluster) -> None:
     echo()
-    echo("4. A thief with access to Alice's account guesses, each time at another data center:")
+    echo("4. A thief gets into Alice's account, and guesses at each data center in turn:")
     order = list(cluster.nodes)
     for guess in range(LIMIT):
         node = cluster.nodes[order[guess % len(order)]]
@@ -123,7 +123,7 @@ async def _guess(cluster: ProcessCluster) -> None:
                 continue
         _expect(condition=False, what="a wrong password was accepted")
     echo()
-    echo("5. Ten wrong guesses. Now even the right password is refused, at every data center:")
+    echo("5. After ten wrong guesses, every data center refuses even the right password:")
     for node in cluster.nodes.values():
         async with _phone(cluster, node.id) as phone:
             try:
@@ -133,17 +133,18 @@ async def _guess(cluster: ProcessCluster) -> None:
                 continue
         _expect(condition=False, what=f"{_name(node)} still accepts guesses")
     echo()
-    echo("   After two minutes of grace the record is deleted on every node. No administrator")
-    echo("   can undo this, and one or two nodes alone could never have tried a guess.")
+    echo("   After a short grace period, the vault locks the account and destroys its key.")
+    echo("   No administrator can undo this. Alice can only register a new key.")
 
 
 def say_where(cluster: ProcessCluster) -> None:
     """Print addresses and commands for the running nodes."""
     echo()
     echo("The five nodes stay up until you press Ctrl-C.")
+    echo("To watch the vault, open the console of any node in a browser:")
     for node in cluster.nodes.values():
-        ready = f"http://{node.entry.ops}/readyz?verbose"
-        echo(f"   {_name(node):24} {ready}  metrics at /metrics")
+        echo(f"   {_name(node):24} http://{node.entry.ops}/")
+    echo("Each address also serves /readyz and /metrics. In another terminal, try:")
     command = "quorumvault" if shutil.which("quorumvault") else sys.argv[0]
     echo(f"   {command} cluster status --connection {cluster.connection_file}")
     echo(f"   {command} record register --account bob --connection {cluster.connection_file}")

@@ -55,7 +55,9 @@ async def _rounds(one: Probe, every: float | None, output: Format, totals: Probe
         totals.add(results)
         if output is Format.JSON:
             print_json(round_json(results, at, one.account))
-        elif every is not None:
+        elif as_table:
+            print_message(conclusion(results))
+        else:
             typer.echo(round_line(results, at))
         if every is None:
             return
@@ -155,6 +157,15 @@ def row(result: ProbeResult) -> str:
             return f"{text}  {result.why if result.failed is step else ''}".rstrip()
         text += f"{ms:>{WIDTH}.0f}"
     return text
+
+
+def conclusion(results: Sequence[ProbeResult]) -> str:
+    """What the table means, in one sentence."""
+    passed = sum(each.well for each in results)
+    if passed == len(results):
+        return f"passed: {passed} of {len(results)} nodes completed every step"
+    failed = ", ".join(f"node {each.node}" for each in results if not each.well)
+    return f"failed at {failed}: {passed} of {len(results)} nodes completed every step"
 
 
 def round_line(results: Sequence[ProbeResult], at: dt.datetime) -> str:
