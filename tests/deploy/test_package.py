@@ -97,6 +97,19 @@ def test_a_stamped_wheel_has_the_version_and_lists_the_commit_file(tmp_path):
     assert [each.read_text() for each in found.files if each.name == "COMMIT"] == ["abc\n"]
 
 
+@pytest.mark.parametrize(
+    ("options", "disables"),
+    [("--yes", True), ("--token-label old", False), ("--token-label=old", False)],
+)
+def test_destroying_another_token_leaves_the_node_enabled(options, disables):
+    """After a restore, the same machine may have the old token and the new node."""
+    script = (DEPLOY / "debian/root/usr/sbin/quorumvault-local").read_text()
+    (destroy,) = re.findall(r"(?ms)^destroy\(\) \{.*?^\}", script)
+    stubs = 'systemctl() { echo "$1"; [ "$1" != is-active ]; }; load_secret() { :; }; run() { :; }'
+    calls = run("bash", "-euc", f"{stubs}\n{destroy}\ndestroy {options}").stdout.split()
+    assert ("disable" in calls) == disables
+
+
 def test_every_link_of_the_installed_manual_works(root):
     manual = root / "usr/share/doc/quorumvault"
     assert (manual / "docs/runbooks/NodeDown.md").is_file()
