@@ -69,7 +69,9 @@ _NAMES: Final = {
     **BUSY,
     **_PERMANENT,
 }
-CHECK_POLICY: Final = "check the device's policy and the user's rights against docs/operate/hsm.md"
+CHECK_POLICY: Final = (
+    "check the device's policy and the user's rights against docs/reference/hsm-devices.md"
+)
 _WITHOUT_FUNCTION: Final = {
     "C_CreateObject": "this device cannot import the keys of a seat; use another one",
     "C_InitToken": "initialise the token with the vendor's tool, and leave out --init-token",
