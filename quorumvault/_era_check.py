@@ -10,12 +10,13 @@ guesses again. The owner's right password would have paid for an attacker's wron
 
 A proof for a past era is worthless, so the client only has to know that the era is not in the
 future. It asks a node of another data center, the *witness*, which era it has applied. That needs
-no commit, and runs while the attempt is under way. Only an equal answer ends the check. A witness
-that differs may simply be behind, so the record is then read through the log.
+no commit, and runs while the attempt is under way. If the eras are equal, the client signs. A
+witness that differs may simply be behind, so the record is then read through the log.
 
-The check gets only a part of the deadline, because a user who reaches a single data center must
-still get the key. That no longer holds for an attempt on which a witness has differed: otherwise
-the liar would only have to make the witness fall silent, and wait for the next call.
+If no witness answers within a part of the deadline, the client signs anyway, because a user who
+reaches a single data center must still get the key. But once a witness has differed, the attempt is
+never signed without one. Otherwise the liar would only have to silence the witness, and wait for
+the next call.
 """
 
 from __future__ import annotations

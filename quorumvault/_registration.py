@@ -7,8 +7,8 @@ the phone is lost. Each step guards against one such fault:
    of its own instead of the vault's, and then test passwords offline.
 2. **The client seals the key, and saves the finished requests.** Until then the vault keeps
    nothing, so a kill costs nothing. Afterwards only the saved bytes are sent again. Starting over
-   would register the same password a second time, and each registration gives an attacker between
-   client and vault ten more guesses at it (I6).
+   would register the same password a second time. Each registration has ten guesses of its own,
+   so a node that made the client start over again and again could keep guessing (I6).
 3. **Three data centers store it as pending**, and return a hash of what they keep. The old key is
    still active. If the client believed one node, that node could store garbage, and the next step
    would destroy the only working key.
@@ -16,6 +16,8 @@ the phone is lost. Each step guards against one such fault:
    a node could have exchanged the pending data just before.
 
 If an answer of step 3 or 4 is missing or has no hash, the record is read at three data centers.
+Two confirmations are enough to activate. With fewer than three afterwards, the call succeeds, but
+reports the registration as unconfirmed.
 """
 
 from __future__ import annotations

@@ -13,7 +13,7 @@ I2). `Shares.verdict` demands three things, and each one closes a way to a free 
    it a log without those attempts, and begin again with an empty row.
 
 If one of these may still come true, the verdict is `Wait`. A crash at any point can cost the user
-a guess, but it cannot give anybody one.
+a guess, but it cannot give anybody a free guess.
 
 A node that cannot be sure of its own state gives no shares at all: while it starts, while a peer
 contradicts it, or while it is new and has not merged the ledgers of other seats. A node that does

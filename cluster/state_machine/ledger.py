@@ -12,19 +12,21 @@ different guesses over the nodes. With a limit of 10, five honest nodes give 50 
 guesses. With one compromised seat, four nodes give 40 shares and a guess needs two of them: 20
 guesses. With two seats it is 30. Three seats need no honest share, and can guess without limit.
 
-That bound holds because the log has no way to empty a row:
+A forged log can also end a registration, which destroys the key but gives no guess. The bound holds
+because the log cannot empty the row of a registration that stays current:
 
 - A proof empties it, but the node verifies the signature itself, with the proof key in the row.
   Only the right password opens the private half of that key.
 - An old proof could be replayed. So a proof signs its era, and counts only if that era is greater
   than that of `proved`.
-- A new registration starts with an empty row, and its OPRF key is another one, so guesses at it say
-  nothing about the old password. The log cannot put its own proof key beside the old id, because
-  the id is a hash that covers the key.
-- The log could switch to another registration and back again. So `floor` never decreases, and a
-  registration that was born below it never becomes current again.
-- A restore from a backup forgets floors and proofs. So registrations and proofs count only in the
-  epoch of their era, and the restored registration is current from the start (restore.md, Ledgers).
+- A new registration starts with an empty row. But its shares are computed with another key, so
+  guesses at it say nothing about the old password. The log cannot put its own proof key beside the
+  old registration's id, because the id is a hash that covers the key.
+- The log could end a registration and bring it back. So the row has a `floor`, which never
+  decreases, and a registration that was started in an era below it never becomes current again.
+- A restore from a backup forgets floors and proofs. So each restore begins a new range of eras, an
+  *epoch*, and registrations and proofs of other epochs do not count. The restored registration is
+  current from the start (restore.md, Ledgers).
 
 When the log asks for something that these rules forbid, the row stays as it is and the node raises
 an alarm. An honest log never does that. crypto.md, Ledger, has the transitions as a table.

@@ -7,12 +7,12 @@ cannot trust the log to fill the gap either, because the ledger exists to distru
 So it asks other seats. Every evaluation that the old node took part in needed shares from two of
 the four other seats. Any three of those four include one of the two, so every such attempt is in at
 least one of three ledgers. The merge takes the most restrictive view: the highest floor, the latest
-proof, and all attempts since that proof.
+proof, and the attempts of all rows that have this proof.
 
 A dishonest seat can do limited harm. It cannot invent a proof to empty the list, because
 `row_error` verifies each one, and a seat with an impossible row is not used at all. It can hide the
-attempts that only it knows, which the bound allows for (crypto.md, Bound). And it can add attempts,
-which denies shares but gives no guess.
+attempts that only it knows, which the bound allows for (crypto.md, Bound). And it can add attempts or
+raise the floor, which makes the new node deny shares but gives no guess.
 """
 
 from __future__ import annotations

@@ -11,8 +11,8 @@ to the client a wrong result looks exactly like a wrong password. So:
   are asked while the charge is still being committed, to save a round trip, and another device may
   change the record in that time. Shares of two registrations would combine to nonsense.
 - Each seat counts once, because a node and its replacement have the same share.
-- With `thorough`, all nodes are asked. A fourth share shows that one is wrong, and a fifth shows
-  which. A client asks for that before it tells the user that the password is wrong.
+- With `thorough`, all nodes are asked. A fourth share shows whether one is wrong, and a fifth
+  shows which. A client asks for that before it tells the user that the password is wrong.
 
 Ordinarily only the two nearest peers are asked, and this node itself once it has applied the
 charge. Two more peers are asked after a short delay, or one at once when a peer declines.
