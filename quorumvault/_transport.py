@@ -23,7 +23,6 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Final
-from uuid import UUID
 
 import aiohttp
 
@@ -40,11 +39,13 @@ from quorumvault.errors import VaultError
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.keys import parse_certificates_pem, read_certificates_pem
 from quorumvault_engines.inputs.values import is_loopback
+from quorumvault_engines.node_uri import parse_node_uri
 from quorumvault_engines.tls import trusting
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
     from pathlib import Path
+    from uuid import UUID
 
     from aiohttp.connector import Connection
 
@@ -61,7 +62,6 @@ NODE_CONNECTIONS: Final = 100
 """To each node, so that a silent one does not use up those of the others."""
 MAX_RETRY_AFTER_S: Final = 3600.0
 
-_NODE_URI: Final = re.compile(r"quorumvault://([0-9a-f-]{36})/node/([1-9][0-9]{0,18})")
 _SEAT: Final = re.compile(r"seat ([1-9])")
 
 # A forked child shares the sockets of its parent's sessions, and must never close them.
@@ -96,16 +96,16 @@ class Holder:
 def _holder(certificate: object) -> Holder:
     fields = certificate if isinstance(certificate, dict) else {}
     uris = [value for kind, value in fields.get("subjectAltName", ()) if kind == "URI"]
-    match = _NODE_URI.fullmatch(uris[0]) if len(uris) == 1 else None
-    if match is None:
+    named = parse_node_uri(uris[0]) if len(uris) == 1 else None
+    if named is None:
         raise ssl.SSLCertVerificationError("the certificate does not name a vault node")
-    seat, own_id = None, int(match[2])
+    seat, own_id = None, named.node_id
     for kind, value in (pair for part in fields.get("subject", ()) for pair in part):
         if kind == "organizationalUnitName" and (unit := _SEAT.fullmatch(value)):
             seat = int(unit[1])
         elif kind == "commonName" and value.isdecimal():
             own_id = int(value)
-    return Holder(UUID(match[1]), int(match[2]), seat, own_id)
+    return Holder(named.cluster_id, named.node_id, seat, own_id)
 
 
 class PinnedNode:

@@ -32,6 +32,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from cluster.types import NodeId
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.keys import private_pem, read_certificates_pem, read_private_key
+from quorumvault_engines.node_uri import parse_node_uri
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -44,7 +45,6 @@ MAX_LEAF_DAYS: Final = 3650
 CLOCK_SKEW: Final = dt.timedelta(minutes=10)
 """New certificates are valid from this long ago, because clocks differ between data centers."""
 
-_NODE_URI = re.compile(r"quorumvault://([0-9a-f-]{36})/node/([1-9][0-9]{0,15})")
 OPERATOR_NAME = re.compile(r"[A-Za-z0-9._-]{1,63}")
 _OPERATOR_URI = re.compile(rf"quorumvault://([0-9a-f-]{{36}})/operator/({OPERATOR_NAME.pattern})")
 
@@ -148,7 +148,7 @@ def issue(
             read.
 
     """
-    if not (_NODE_URI.fullmatch(uri) or _OPERATOR_URI.fullmatch(uri)):
+    if not (parse_node_uri(uri) or _OPERATOR_URI.fullmatch(uri)):
         raise CertificateError(f"{uri!r} names neither a node nor an operator")
     if not 1 <= days <= MAX_LEAF_DAYS:
         raise CertificateError(f"certificate for {uri}: days must be 1 to {MAX_LEAF_DAYS}")
@@ -242,14 +242,16 @@ def peer_identity(der: bytes, cluster_id: UUID) -> NodeIdentity | OperatorIdenti
     uris = names.value.get_values_for_type(x509.UniformResourceIdentifier)
     if len(uris) != 1:
         raise CertificateError(f"the certificate has {len(uris)} URIs; exactly one names its role")
-    node = _NODE_URI.fullmatch(uris[0])
-    operator = _OPERATOR_URI.fullmatch(uris[0])
-    match = node or operator
-    if match is None:
+    identity: NodeIdentity | OperatorIdentity
+    if node := parse_node_uri(uris[0]):
+        named, identity = str(node.cluster_id), NodeIdentity(NodeId(node.node_id))
+    elif operator := _OPERATOR_URI.fullmatch(uris[0]):
+        named, identity = operator[1], OperatorIdentity(operator[2])
+    else:
         raise CertificateError(f"the certificate's URI {uris[0][:128]!r} names no role")
-    if match[1] != str(cluster_id):
-        raise CertificateError(f"the certificate belongs to cluster {match[1]}, not {cluster_id}")
-    return NodeIdentity(NodeId(int(match[2]))) if node else OperatorIdentity(match[2])
+    if named != str(cluster_id):
+        raise CertificateError(f"the certificate belongs to cluster {named}, not {cluster_id}")
+    return identity
 
 
 def restore_mark(der: bytes) -> int:

@@ -14,7 +14,6 @@ import contextlib
 import email.utils
 import math
 import os
-import re
 import socket
 import ssl
 import threading
@@ -36,6 +35,7 @@ from quorumvault_engines.inputs.keys import (
     read_certificates_pem,
     read_private_key,
 )
+from quorumvault_engines.node_uri import parse_node_uri
 from quorumvault_engines.tls import trusting
 
 if TYPE_CHECKING:
@@ -346,9 +346,9 @@ def _owner(tls: ssl.SSLObject) -> str:
     The cluster id is not compared, because a node of another cluster refuses our certificate.
     """
     names = (tls.getpeercert() or {}).get("subjectAltName", ())
-    uris = " ".join(str(name[1]) for name in names if name[0] == "URI")
-    match = re.fullmatch(r"quorumvault://[0-9a-f-]{36}/node/([0-9]{1,16})", uris)
-    return f"node {match[1]}" if match else "a server that is no node"
+    uris = [str(name[1]) for name in names if name[0] == "URI"]
+    named = parse_node_uri(uris[0]) if len(uris) == 1 else None
+    return f"node {named.node_id}" if named else "a server that is no node"
 
 
 def _clock_ahead(date: str, began: float, ended: float) -> float | None:
