@@ -1,8 +1,8 @@
 # Alerts of the vault. `severity: page` needs action now, `ticket` can wait for working hours.
-# Each alert has a page in docs/runbooks/ and a test in tests/. Nodes are scraped as the job
-# "quorumvault" with the labels node and dc. The recording rules stand first in the same group, so
-# that alerts use values of the same moment. The links to runbooks need Prometheus's option
-# --web.user-assets (docs/reference/alerts.md).
+# Each alert has a page in docs/runbooks/ and cases in tests/deploy/alert_cases.yml.
+# Nodes are scraped as the job "quorumvault" with the labels node and dc. The recording rules stand
+# first in the same group, so that alerts use values of the same moment. The links to runbooks need
+# Prometheus's option --web.user-assets (docs/reference/alerts.md).
 groups:
   - name: quorumvault
     rules:

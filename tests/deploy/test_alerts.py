@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shutil
 from pathlib import Path
 
 import pytest
@@ -11,6 +10,7 @@ import yaml
 
 from tests.support import ROOT
 from tests.support.deploy import listed_metrics
+from tests.support.deploy.alert_cases import CASES, promtool_tests
 from tests.support.deploy.prometheus_rules import (
     ALL_RULES,
     METRIC,
@@ -42,39 +42,36 @@ def test_the_rules_and_the_configurations_are_well_formed():
     run_tool("amtool", "check-config", *map(str, ALERTMANAGER.glob("*.yml")))
 
 
-def rules_for(stem):
+def rules_for(alert):
     """promtool evaluates every rule at every minute, so a test file gets only those it needs."""
-    own = [rule for rule in ALERTS if name(rule) == stem]
-    if own and not RECORD.search(own[0]["expr"]):
-        return own
-    return [rule for rule in ALL_RULES if "record" in rule] + own
+    records = [rule for rule in ALL_RULES if "record" in rule]
+    return [*records, alert] if RECORD.search(alert["expr"]) else [alert]
 
 
 @pytest.mark.slow
 def test_every_alert_fires_clears_and_ignores_a_near_miss(tmp_path, monkeypatch):
-    files = sorted((PROMETHEUS / "tests").glob("*.yml"))
-    assert {path.stem for path in files} == {"recorded", *map(name, ALERTS)}
-    for path in files:
-        folder = tmp_path / path.stem
-        (folder / "tests").mkdir(parents=True)
-        shutil.copy(path, folder / "tests")
-        group = {"name": "quorumvault", "rules": rules_for(path.stem)}
-        (folder / RULES.name).write_text(yaml.safe_dump({"groups": [group]}))
+    files = [PROMETHEUS / "tests" / "recorded.yml"]
+    for alert in ALERTS:
+        rules, tests = tmp_path / f"{name(alert)}-rules.yml", tmp_path / f"{name(alert)}.yml"
+        group = {"name": "quorumvault", "rules": rules_for(alert)}
+        rules.write_text(yaml.safe_dump({"groups": [group]}))
+        document = {"rule_files": [rules.name], "tests": promtool_tests(alert)}
+        tests.write_text(yaml.safe_dump(document))
+        files.append(tests)
     if Path("/dev/shm").is_dir():
         monkeypatch.setenv("TMPDIR", "/dev/shm")  # each case creates and syncs a database
-    run_tool("promtool", "test", "rules", *map(str, tmp_path.glob("*/tests/*.yml")))
+    run_tool("promtool", "test", "rules", *map(str, files))
+
+
+def test_every_case_belongs_to_an_alert():
+    assert CASES.keys() == set(map(name, ALERTS))
 
 
 def test_every_alert_has_tests_for_firing_clearing_and_a_near_miss(alert):
-    document = yaml.safe_load((PROMETHEUS / "tests" / f"{name(alert)}.yml").read_text())
     fired = {
         test["name"]: [bool(check["exp_alerts"]) for check in test["alert_rule_test"]]
-        for test in document["tests"]
+        for test in promtool_tests(alert)
     }
-    checked = {
-        check["alertname"] for test in document["tests"] for check in test["alert_rule_test"]
-    }
-    assert checked == {name(alert)}
     if name(alert) == "Watchdog":
         assert fired == {"fires": [True]}
     else:

@@ -1,0 +1,719 @@
+# The cases of every alert: it fires, stays silent in a similar harmless case, and clears.
+# tests/support/deploy/alert_cases.py turns them into tests for promtool.
+#
+# A case lists series with one value a minute, in promtool's notation. "at 30m" lists the labels of
+# the alerts that fire at that time, and the $value of their text if it has one. $1 to $5 stand for
+# the labels that Prometheus gives to the series of nodes 1 to 5.
+
+Watchdog:
+  fires:
+    at 1m: ['{}']
+
+NodeDown:
+  fires:
+    up{job="quorumvault",instance="node-1:9090",dc="dc-1"}: "0x90"
+    at 30m: ['{job="quorumvault",instance="node-1:9090",dc="dc-1"}']
+  near miss:
+    up{job="quorumvault",instance="node-1:9090",dc="dc-1"}: "0 1x90"
+    at 30m: []
+  clears:
+    up{job="quorumvault",instance="node-1:9090",dc="dc-1"}: "0x30 1x60"
+    at 30m: ['{job="quorumvault",instance="node-1:9090",dc="dc-1"}']
+    at 60m: []
+
+NodeNotReady:
+  fires:
+    quorumvault_ready{$1}: "0x90"
+    quorumvault_draining{$1}: "0x90"
+    at 30m: ['{$1}']
+  near miss:
+    quorumvault_ready{$1}: "0x90"
+    quorumvault_draining{$1}: "1x90"
+    at 30m: []
+  clears:
+    quorumvault_ready{$1}: "0x30 1x60"
+    quorumvault_draining{$1}: "0x90"
+    at 30m: ['{$1}']
+    at 60m: []
+
+ClientsRefused:
+  fires:
+    quorumvault_ready{node="1"}: "1x90"
+    quorumvault_ready{node="2"}: "1x90"
+    quorumvault_ready{node="3"}: "0x90"
+    quorumvault_share_threshold: "3x90"
+    at 30m: ['{}']
+  fires for the probe:
+    quorumvault_probe_success{node="1"}: "1x90"
+    quorumvault_probe_success{node="2"}: "1x90"
+    quorumvault_probe_success{node="3"}: "0x90"
+    quorumvault_share_threshold: "3x90"
+    at 30m: ['{}']
+  near miss:
+    quorumvault_ready{node="1"}: "1x90"
+    quorumvault_ready{node="2"}: "1x90"
+    quorumvault_ready{node="3"}: "1x90"
+    quorumvault_share_threshold: "3x90"
+    at 30m: []
+  clears:
+    quorumvault_probe_success{node="1"}: "1x90"
+    quorumvault_probe_success{node="2"}: "1x90"
+    quorumvault_probe_success{node="3"}: "0x30 1x60"
+    quorumvault_share_threshold: "3x90"
+    at 30m: ['{}']
+    at 60m: []
+
+ProbeFailing:
+  fires:
+    quorumvault_probe_success{node="1",dc="dc-1"}: "0x90"
+    at 30m: ['{node="1",dc="dc-1"}']
+  near miss:
+    quorumvault_probe_success{node="1",dc="dc-1"}: "0x90"
+    quorumvault_draining{node="1",dc="dc-1"}: "1x90"
+    at 30m: []
+  clears:
+    quorumvault_probe_success{node="1",dc="dc-1"}: "0x30 1x60"
+    at 30m: ['{node="1",dc="dc-1"}']
+    at 60m: []
+
+ProbeDown:
+  fires:
+    up{job="quorumvault-probe"}: "0x90"
+    at 30m: ['{job="quorumvault-probe"}']
+  fires without rounds:
+    up{job="quorumvault-probe"}: "1x90"
+    quorumvault_probe_timestamp_seconds{job="quorumvault-probe"}: "0x90"
+    at 30m: ['{job="quorumvault-probe"}']
+  near miss:
+    up{job="quorumvault-probe"}: "1x90"
+    quorumvault_probe_timestamp_seconds{job="quorumvault-probe"}: "0+60x90"
+    at 30m: []
+  clears:
+    up{job="quorumvault-probe"}: "0x30 1x60"
+    at 30m: ['{job="quorumvault-probe"}']
+    at 60m: []
+
+ClockSkew:
+  fires:
+    quorumvault_clock_offset_seconds{node="1",dc="dc-1"}: "-120x90"
+    at 30m: ['{node="1",dc="dc-1"}']
+  near miss:
+    quorumvault_clock_offset_seconds{node="1",dc="dc-1"}: "9x90"
+    at 30m: []
+  clears:
+    quorumvault_clock_offset_seconds{node="1",dc="dc-1"}: "120x30 0x60"
+    at 30m: ['{node="1",dc="dc-1"}']
+    at 60m: []
+
+QuorumAtRisk:
+  fires:
+    up{$1}: "1x90"
+    quorumvault_stepping{$1}: "1x90"
+    quorumvault_peer_connected{$1,peer="2"}: "1x90"
+    quorumvault_peer_connected{$1,peer="3"}: "1x90"
+    quorumvault_peer_connected{$1,peer="4"}: "0x90"
+    quorumvault_peer_connected{$1,peer="5"}: "0x90"
+    up{$2}: "1x90"
+    quorumvault_stepping{$2}: "1x90"
+    quorumvault_peer_connected{$2,peer="1"}: "1x90"
+    quorumvault_peer_connected{$2,peer="3"}: "1x90"
+    quorumvault_peer_connected{$2,peer="4"}: "0x90"
+    quorumvault_peer_connected{$2,peer="5"}: "0x90"
+    up{$3}: "1x90"
+    quorumvault_stepping{$3}: "1x90"
+    quorumvault_peer_connected{$3,peer="1"}: "1x90"
+    quorumvault_peer_connected{$3,peer="2"}: "1x90"
+    quorumvault_peer_connected{$3,peer="4"}: "0x90"
+    quorumvault_peer_connected{$3,peer="5"}: "0x90"
+    up{$4}: "0x90"
+    up{$5}: "0x90"
+    at 30m: ['{$value="3"}']
+  near miss:
+    up{$1}: "1x90"
+    quorumvault_stepping{$1}: "1x90"
+    quorumvault_peer_connected{$1,peer="2"}: "1x90"
+    quorumvault_peer_connected{$1,peer="3"}: "1x90"
+    quorumvault_peer_connected{$1,peer="4"}: "1x90"
+    quorumvault_peer_connected{$1,peer="5"}: "0x90"
+    up{$2}: "1x90"
+    quorumvault_stepping{$2}: "1x90"
+    quorumvault_peer_connected{$2,peer="1"}: "1x90"
+    quorumvault_peer_connected{$2,peer="3"}: "1x90"
+    quorumvault_peer_connected{$2,peer="4"}: "1x90"
+    quorumvault_peer_connected{$2,peer="5"}: "0x90"
+    up{$3}: "1x90"
+    quorumvault_stepping{$3}: "1x90"
+    quorumvault_peer_connected{$3,peer="1"}: "1x90"
+    quorumvault_peer_connected{$3,peer="2"}: "1x90"
+    quorumvault_peer_connected{$3,peer="4"}: "1x90"
+    quorumvault_peer_connected{$3,peer="5"}: "0x90"
+    up{$4}: "1x90"
+    quorumvault_stepping{$4}: "1x90"
+    quorumvault_peer_connected{$4,peer="1"}: "1x90"
+    quorumvault_peer_connected{$4,peer="2"}: "1x90"
+    quorumvault_peer_connected{$4,peer="3"}: "1x90"
+    quorumvault_peer_connected{$4,peer="5"}: "0x90"
+    up{$5}: "0x90"
+    at 30m: []
+  clears:
+    up{$1}: "1x90"
+    quorumvault_stepping{$1}: "1x90"
+    quorumvault_peer_connected{$1,peer="2"}: "1x90"
+    quorumvault_peer_connected{$1,peer="3"}: "1x90"
+    quorumvault_peer_connected{$1,peer="4"}: "0x30 1x60"
+    quorumvault_peer_connected{$1,peer="5"}: "0x90"
+    up{$2}: "1x90"
+    quorumvault_stepping{$2}: "1x90"
+    quorumvault_peer_connected{$2,peer="1"}: "1x90"
+    quorumvault_peer_connected{$2,peer="3"}: "1x90"
+    quorumvault_peer_connected{$2,peer="4"}: "0x30 1x60"
+    quorumvault_peer_connected{$2,peer="5"}: "0x90"
+    up{$3}: "1x90"
+    quorumvault_stepping{$3}: "1x90"
+    quorumvault_peer_connected{$3,peer="1"}: "1x90"
+    quorumvault_peer_connected{$3,peer="2"}: "1x90"
+    quorumvault_peer_connected{$3,peer="4"}: "0x30 1x60"
+    quorumvault_peer_connected{$3,peer="5"}: "0x90"
+    up{$4}: "0x30 1x60"
+    quorumvault_stepping{$4}: "0x30 1x60"
+    quorumvault_peer_connected{$4,peer="1"}: "0x30 1x60"
+    quorumvault_peer_connected{$4,peer="2"}: "0x30 1x60"
+    quorumvault_peer_connected{$4,peer="3"}: "0x30 1x60"
+    quorumvault_peer_connected{$4,peer="5"}: "0x90"
+    up{$5}: "0x90"
+    at 30m: ['{$value="3"}']
+    at 60m: []
+  a node that is cut off from its peers does not count, though it answers Prometheus:
+    up{$1}: "1x90"
+    quorumvault_stepping{$1}: "1x90"
+    quorumvault_peer_connected{$1,peer="2"}: "1x90"
+    quorumvault_peer_connected{$1,peer="3"}: "1x90"
+    quorumvault_peer_connected{$1,peer="4"}: "0x90"
+    quorumvault_peer_connected{$1,peer="5"}: "0x90"
+    up{$2}: "1x90"
+    quorumvault_stepping{$2}: "1x90"
+    quorumvault_peer_connected{$2,peer="1"}: "1x90"
+    quorumvault_peer_connected{$2,peer="3"}: "1x90"
+    quorumvault_peer_connected{$2,peer="4"}: "0x90"
+    quorumvault_peer_connected{$2,peer="5"}: "0x90"
+    up{$3}: "1x90"
+    quorumvault_stepping{$3}: "1x90"
+    quorumvault_peer_connected{$3,peer="1"}: "1x90"
+    quorumvault_peer_connected{$3,peer="2"}: "1x90"
+    quorumvault_peer_connected{$3,peer="4"}: "0x90"
+    quorumvault_peer_connected{$3,peer="5"}: "0x90"
+    up{$4}: "1x90"
+    quorumvault_stepping{$4}: "1x90"
+    quorumvault_peer_connected{$4,peer="1"}: "0x90"
+    quorumvault_peer_connected{$4,peer="2"}: "0x90"
+    quorumvault_peer_connected{$4,peer="3"}: "0x90"
+    quorumvault_peer_connected{$4,peer="5"}: "0x90"
+    up{$5}: "0x90"
+    at 30m: ['{$value="3"}']
+  nobody reaches a majority:
+    up{$1}: "1x90"
+    quorumvault_stepping{$1}: "1x90"
+    quorumvault_peer_connected{$1,peer="2"}: "1x90"
+    quorumvault_peer_connected{$1,peer="3"}: "0x90"
+    quorumvault_peer_connected{$1,peer="4"}: "0x90"
+    quorumvault_peer_connected{$1,peer="5"}: "0x90"
+    up{$2}: "1x90"
+    quorumvault_stepping{$2}: "1x90"
+    quorumvault_peer_connected{$2,peer="1"}: "1x90"
+    quorumvault_peer_connected{$2,peer="3"}: "0x90"
+    quorumvault_peer_connected{$2,peer="4"}: "0x90"
+    quorumvault_peer_connected{$2,peer="5"}: "0x90"
+    up{$3}: "0x90"
+    up{$4}: "0x90"
+    up{$5}: "0x90"
+    at 30m: ['{$value="0"}']
+
+NoLeader:
+  fires:
+    quorumvault_raft_leader_known{$1,shard="2"}: "0x90"
+    quorumvault_raft_leader_known{instance="node-2:9090",shard="2"}: "0x90"
+    at 30m: ['{shard="2"}']
+  near miss:
+    quorumvault_raft_leader_known{$1,shard="2"}: "0x90"
+    quorumvault_raft_leader_known{instance="node-2:9090",shard="2"}: "1x90"
+    at 30m: []
+  clears:
+    quorumvault_raft_leader_known{$1,shard="2"}: "0x30 1x60"
+    at 30m: ['{shard="2"}']
+    at 60m: []
+  no node answers:
+    up{$1}: "0x90"
+    at 30m: ['{shard="all"}']
+
+LeaderFlapping:
+  fires:
+    quorumvault_raft_leader_changes_total{$1,shard="2"}: "0+1x90"
+    at 30m: ['{shard="2"}']
+  near miss:
+    quorumvault_raft_leader_changes_total{$1,shard="2"}: "0 1 2 3x87"
+    at 30m: []
+  clears:
+    quorumvault_raft_leader_changes_total{$1,shard="2"}: "0+1x30 30x60"
+    at 30m: ['{shard="2"}']
+    at 60m: []
+
+HSMDown:
+  fires:
+    quorumvault_hsm_up{$1}: "0x90"
+    at 30m: ['{$1}']
+  near miss:
+    quorumvault_hsm_up{$1}: "1x90"
+    at 30m: []
+  clears:
+    quorumvault_hsm_up{$1}: "0x30 1x60"
+    at 30m: ['{$1}']
+    at 60m: []
+
+HSMErrors:
+  fires:
+    quorumvault_hsm_errors_total{$1,operation="seal"}: "0+6x90"
+    at 30m: ['{$1}']
+  near miss:
+    quorumvault_hsm_errors_total{$1,operation="seal"}: "0+1x90"
+    at 30m: []
+  clears:
+    quorumvault_hsm_errors_total{$1,operation="seal"}: "0+6x30 180x60"
+    at 30m: ['{$1}']
+    at 60m: []
+
+ShareGiversShort:
+  fires:
+    quorumvault_share_givers{$1}: "3x90"
+    quorumvault_share_threshold{$1}: "3x90"
+    at 30m: ['{}']
+  near miss:
+    quorumvault_share_givers{$1}: "4x90"
+    quorumvault_share_threshold{$1}: "3x90"
+    at 30m: []
+  clears:
+    quorumvault_share_givers{$1}: "3x30 4x60"
+    quorumvault_share_threshold{$1}: "3x90"
+    at 30m: ['{}']
+    at 60m: []
+
+FilesGone:
+  fires:
+    quorumvault_check{$1,check="files"}: "0x90"
+    at 1m: ['{$1}']
+  near miss:
+    quorumvault_check{$1,check="disk"}: "0x90"
+    at 60m: []
+  clears:
+    quorumvault_check{$1,check="files"}: "0x30 1x60"
+    at 1m: ['{$1}']
+    at 60m: []
+
+DiskFull:
+  fires:
+    quorumvault_disk_room{$1,room="short"}: "1x90"
+    quorumvault_disk_room{$1,room="full"}: "0x90"
+    at 30m: ['{$1}']
+  near miss:
+    quorumvault_disk_room{$1,room="enough"}: "1x90"
+    quorumvault_disk_room{$1,room="short"}: "0x90"
+    at 30m: []
+  clears:
+    quorumvault_disk_room{$1,room="full"}: "1x30 0x60"
+    at 30m: ['{$1}']
+    at 60m: []
+
+DiskFillsSoon:
+  fires:
+    quorumvault_disk_free_bytes{$1}: "1000000-600x720"
+    at 8h: ['{$1}']
+  near miss:
+    quorumvault_disk_free_bytes{$1}: "1000000-100x720"
+    at 8h: []
+  clears:
+    quorumvault_disk_free_bytes{$1}: "1000000-600x480 1000000x720"
+    at 8h: ['{$1}']
+    at 18h: []
+
+CapacityLimit:
+  fires:
+    quorumvault_capacity_used_ratio{node="1",limit="shard-bytes"}: "0.1x60"
+    quorumvault_capacity_used_ratio{node="1",limit="store-map"}: "0.1x60"
+    quorumvault_capacity_used_ratio{node="2",limit="store-map"}: "0.7x60"
+    at 20m: ['{limit="store-map",$value="70%"}']
+  near miss:
+    quorumvault_capacity_used_ratio{node="1",limit="shard-bytes"}: "0.1x60"
+    quorumvault_capacity_used_ratio{node="1",limit="store-map"}: "0.1x60"
+    quorumvault_capacity_used_ratio{node="2",limit="store-map"}: "0.69x60"
+    at 40m: []
+  clears:
+    quorumvault_capacity_used_ratio{node="1",limit="shard-bytes"}: "0.1x60"
+    quorumvault_capacity_used_ratio{node="1",limit="store-map"}: "0.1x60"
+    quorumvault_capacity_used_ratio{node="2",limit="store-map"}: "0.7x30 0.35x30"
+    at 20m: ['{limit="store-map",$value="70%"}']
+    at 40m: []
+
+DiskSlow:
+  fires:
+    quorumvault_disk_slow{$1}: "1x90"
+    at 30m: ['{$1}']
+  near miss:
+    quorumvault_disk_slow{$1}: "0x90"
+    at 30m: []
+  clears:
+    quorumvault_disk_slow{$1}: "1x30 0x60"
+    at 30m: ['{$1}']
+    at 60m: []
+
+StateHashMismatch:
+  fires:
+    quorumvault_state_hash_agreement{$1}: "0x90"
+    at 30m: ['{$1}']
+  near miss:
+    quorumvault_state_hash_agreement{$1}: "1x90"
+    at 30m: []
+  clears:
+    quorumvault_state_hash_agreement{$1}: "0x30 1x60"
+    at 30m: ['{$1}']
+    at 60m: []
+
+BudgetViolation:
+  fires:
+    quorumvault_budget_violations_total{$1}: "0x20 1x70"
+    at 30m: ['{$1}']
+  near miss:
+    quorumvault_budget_violations_total{$1}: "1x90"
+    at 30m: []
+  clears:
+    quorumvault_budget_violations_total{$1}: "0x20 1x100"
+    at 30m: ['{$1}']
+    at 100m: []
+
+PeerLinkDown:
+  fires:
+    quorumvault_stepping{job="quorumvault",instance="node-4:9090",node="4",dc="dc-2"}: "1x90"
+    quorumvault_peer_connected{$1,peer="4"}: "0x90"
+    at 30m: ['{$1,peer="4"}']
+  near miss:
+    quorumvault_stepping{job="quorumvault",instance="node-4:9090",node="4",dc="dc-2"}: "1x90"
+    quorumvault_peer_connected{$1,peer="4"}: "0 1x90"
+    at 30m: []
+  clears:
+    quorumvault_stepping{job="quorumvault",instance="node-4:9090",node="4",dc="dc-2"}: "1x90"
+    quorumvault_peer_connected{$1,peer="4"}: "0x30 1x60"
+    at 30m: ['{$1,peer="4"}']
+    at 60m: []
+  the peer is down, which NodeDown tells:
+    quorumvault_peer_connected{$1,peer="4"}: "0x90"
+    quorumvault_stepping{$1}: "1x90"
+    up{job="quorumvault",instance="node-4:9090",dc="dc-2"}: "0x90"
+    at 30m: []
+
+PeerSlow:
+  fires:
+    quorumvault_peer_rtt_seconds{$1,peer="4"}: "0.5x90"
+    at 30m: ['{$1,peer="4"}']
+  near miss:
+    quorumvault_peer_rtt_seconds{$1,peer="4"}: "0.3x90"
+    at 30m: []
+  clears:
+    quorumvault_peer_rtt_seconds{$1,peer="4"}: "0.5x30 0.1x60"
+    at 30m: ['{$1,peer="4"}']
+    at 60m: []
+
+ReplicaLags:
+  fires:
+    quorumvault_raft_lag_entries{$1,peer="4",shard="1"}: "6000x90"
+    at 30m: ['{$1,peer="4"}']
+  near miss:
+    quorumvault_raft_lag_entries{$1,peer="4",shard="1"}: "4000x90"
+    at 30m: []
+  clears:
+    quorumvault_raft_lag_entries{$1,peer="4",shard="1"}: "6000x30 10x60"
+    at 30m: ['{$1,peer="4"}']
+    at 60m: []
+
+LockoutSpike:
+  fires:
+    quorumvault_lockouts_total{$1}: "0+2x90"
+    at 30m: ['{}']
+  near miss:
+    quorumvault_lockouts_total{$1}: "0+1x90"
+    at 30m: []
+  clears:
+    quorumvault_lockouts_total{$1}: "0+2x30 60x60"
+    at 30m: ['{}']
+    at 60m: []
+
+WrongShares:
+  fires:
+    quorumvault_wrong_shares_total{$1,seat="4"}: "0x20 1x70"
+    at 30m: ['{$1,seat="4"}']
+  near miss:
+    quorumvault_wrong_shares_total{$1,seat="4"}: "1x90"
+    at 30m: []
+  clears:
+    quorumvault_wrong_shares_total{$1,seat="4"}: "0x20 1x100"
+    at 30m: ['{$1,seat="4"}']
+    at 100m: []
+
+BrokenSeals:
+  fires:
+    quorumvault_broken_seals_total{$1}: "0x20 1x70"
+    at 30m: ['{$1}']
+  near miss:
+    quorumvault_broken_seals_total{$1}: "1x90"
+    at 30m: []
+  clears:
+    quorumvault_broken_seals_total{$1}: "0x20 1x100"
+    at 30m: ['{$1}']
+    at 100m: []
+
+ShareDisagreement:
+  fires:
+    quorumvault_share_disagreements_total{$1}: "0x20 1x70"
+    at 30m: ['{$1}']
+  near miss:
+    quorumvault_share_disagreements_total{$1}: "1x90"
+    at 30m: []
+  clears:
+    quorumvault_share_disagreements_total{$1}: "0x20 1x100"
+    at 30m: ['{$1}']
+    at 100m: []
+
+CertificateExpires:
+  fires:
+    quorumvault_tls_not_after_timestamp_seconds{$1,certificate="node"}: "2505600x90"
+    at 30m: ['{$1,certificate="node"}']
+  near miss:
+    quorumvault_tls_not_after_timestamp_seconds{$1,certificate="node"}: "2678400x90"
+    at 30m: []
+  clears:
+    quorumvault_tls_not_after_timestamp_seconds{$1,certificate="node"}: "2505600x30 31536000x60"
+    at 30m: ['{$1,certificate="node"}']
+    at 60m: []
+
+CertificateExpiresSoon:
+  fires:
+    quorumvault_tls_not_after_timestamp_seconds{$1,certificate="node"}: "518400x90"
+    at 30m: ['{$1,certificate="node"}']
+  near miss:
+    quorumvault_tls_not_after_timestamp_seconds{$1,certificate="node"}: "691200x90"
+    at 30m: []
+  clears:
+    quorumvault_tls_not_after_timestamp_seconds{$1,certificate="node"}: "518400x30 31536000x60"
+    at 30m: ['{$1,certificate="node"}']
+    at 60m: []
+
+AuditTrailFailing:
+  fires:
+    quorumvault_audit_failing{$1}: "0x9 1x50"
+    at 20m: ['{$1}']
+  near miss:
+    quorumvault_audit_failing{$1}: "0x9 1x3 0x40"
+    at 14m: []
+  clears:
+    quorumvault_audit_failing{$1}: "1x29 0x30"
+    at 20m: ['{$1}']
+    at 40m: []
+
+AuditLinesLost:
+  fires:
+    quorumvault_audit_loss_timestamp_seconds{$1}: "0x9 600x50"
+    at 20m: ['{$1}']
+  near miss:
+    quorumvault_audit_loss_timestamp_seconds{$1}: "0x60"
+    at 14m: []
+  clears:
+    quorumvault_audit_loss_timestamp_seconds{$1}: "0 60x60"
+    at 20m: ['{$1}']
+    at 40m: []
+
+ConfigurationRefused:
+  fires:
+    quorumvault_configuration_refused{$1}: "0x9 1x50"
+    at 20m: ['{$1}']
+  near miss:
+    quorumvault_configuration_refused{$1}: "0x9 1x3 0x40"
+    at 14m: []
+  clears:
+    quorumvault_configuration_refused{$1}: "1x29 0x30"
+    at 20m: ['{$1}']
+    at 40m: []
+
+IssuerUnavailable:
+  fires:
+    quorumvault_tenant_jwks_failing{tenant="app",$1}: "0x9 1x50"
+    at 20m: ['{$1,tenant="app"}']
+  near miss:
+    quorumvault_tenant_jwks_failing{tenant="app",$1}: "0x9 1x3 0x40"
+    at 14m: []
+  clears:
+    quorumvault_tenant_jwks_failing{tenant="app",$1}: "1x29 0x30"
+    at 20m: ['{$1,tenant="app"}']
+    at 40m: []
+
+DeliveryBacklog:
+  fires:
+    quorumvault_delivery_backlog_seconds{kind="sink",$1}: "0+60x60"
+    at 20m: ['{$1,kind="sink"}']
+  near miss:
+    quorumvault_delivery_backlog_seconds{kind="sink",$1}: "200x50"
+    at 14m: []
+  clears:
+    quorumvault_delivery_backlog_seconds{kind="sink",$1}: "0+60x29 0x30"
+    at 20m: ['{$1,kind="sink"}']
+    at 40m: []
+
+ListenerFull:
+  fires:
+    quorumvault_connections_cut_total{$1,listener="client",reason="room"}: "0+30x60"
+    quorumvault_connections_cut_total{$1,listener="client",reason="refused"}: "0+30x60"
+    at 30m: ['{$1,listener="client"}']
+  near miss:
+    quorumvault_connections_cut_total{$1,listener="client",reason="room"}: "0+3x60"
+    quorumvault_connections_cut_total{$1,listener="client",reason="refused"}: "0+2x60"
+    quorumvault_connections_cut_total{$1,listener="client",reason="handshake"}: "0+600x60"
+    quorumvault_connections_cut_total{$1,listener="client",reason="request"}: "0+600x60"
+    at 30m: []
+  clears:
+    quorumvault_connections_cut_total{$1,listener="client",reason="room"}: "0+60x30 1800x60"
+    at 30m: ['{$1,listener="client"}']
+    at 60m: []
+
+EventLoopSlow:
+  fires:
+    quorumvault_loop_late_seconds_bucket{$1,le="0.25"}: "0+0x90"
+    quorumvault_loop_late_seconds_bucket{$1,le="0.5"}: "0+100x90"
+    quorumvault_loop_late_seconds_bucket{$1,le="+Inf"}: "0+100x90"
+    at 30m: ['{$1}']
+  near miss:
+    quorumvault_loop_late_seconds_bucket{$1,le="0.25"}: "0+100x90"
+    quorumvault_loop_late_seconds_bucket{$1,le="0.5"}: "0+100x90"
+    quorumvault_loop_late_seconds_bucket{$1,le="+Inf"}: "0+100x90"
+    at 30m: []
+  clears:
+    quorumvault_loop_late_seconds_bucket{$1,le="0.25"}: "0x30 0+100x60"
+    quorumvault_loop_late_seconds_bucket{$1,le="0.5"}: "0+100x90"
+    quorumvault_loop_late_seconds_bucket{$1,le="+Inf"}: "0+100x90"
+    at 30m: ['{$1}']
+    at 60m: []
+  one slow worker of eight:
+    quorumvault_loop_late_seconds_bucket{$1,le="0.01"}: "0+8400x90"
+    quorumvault_loop_late_seconds_bucket{$1,le="+Inf"}: "0+8460x90"
+    quorumvault_loop_late_max_seconds{$1}: "1x23 0.1 1x5 0.01x60"
+    at 30m: ['{$1}']
+    at 40m: []
+  a late tick now and then:
+    quorumvault_loop_late_max_seconds{$1}: "0.2x14 1 0.2x3 1 0.2x3 1 0.2x3 1 0.2x3"
+    at 30m: []
+
+ErrorsHigh:
+  fires:
+    quorumvault_requests_total{$1,code="no-quorum",route="POST /v1/attempts"}: "0+10x90"
+    quorumvault_requests_total{$1,code="ok",route="POST /v1/attempts"}: "0+90x90"
+    at 30m: ['{$1}']
+  near miss:
+    quorumvault_requests_total{$1,code="no-quorum",route="POST /v1/attempts"}: "0+4x90"
+    quorumvault_requests_total{$1,code="ok",route="POST /v1/attempts"}: "0+96x90"
+    at 30m: []
+  clears:
+    quorumvault_requests_total{$1,code="no-quorum",route="POST /v1/attempts"}: "0+10x30 300x60"
+    quorumvault_requests_total{$1,code="ok",route="POST /v1/attempts"}: "0+90x90"
+    at 30m: ['{$1}']
+    at 60m: []
+
+SlowRequests:
+  fires:
+    quorumvault_request_seconds_bucket{$1,le="3.2",route="POST /v1/attempts"}: "0x90"
+    quorumvault_request_seconds_bucket{$1,le="6.4",route="POST /v1/attempts"}: "0+100x90"
+    quorumvault_request_seconds_bucket{$1,le="+Inf",route="POST /v1/attempts"}: "0+100x90"
+    at 30m: ['{$1,route="POST /v1/attempts"}']
+  near miss:
+    quorumvault_request_seconds_bucket{$1,le="3.2",route="POST /v1/attempts"}: "0+100x90"
+    quorumvault_request_seconds_bucket{$1,le="6.4",route="POST /v1/attempts"}: "0+100x90"
+    quorumvault_request_seconds_bucket{$1,le="+Inf",route="POST /v1/attempts"}: "0+100x90"
+    at 30m: []
+  clears:
+    quorumvault_request_seconds_bucket{$1,le="3.2",route="POST /v1/attempts"}: "0x30 0+100x60"
+    quorumvault_request_seconds_bucket{$1,le="6.4",route="POST /v1/attempts"}: "0+100x90"
+    quorumvault_request_seconds_bucket{$1,le="+Inf",route="POST /v1/attempts"}: "0+100x90"
+    at 30m: ['{$1,route="POST /v1/attempts"}']
+    at 60m: []
+
+DrainedLong:
+  fires:
+    quorumvault_draining{$1}: "1x90"
+    at 45m: ['{$1}']
+  near miss:
+    quorumvault_draining{$1}: "1x20 0x70"
+    at 45m: []
+  clears:
+    quorumvault_draining{$1}: "1x50 0x60"
+    at 45m: ['{$1}']
+    at 80m: []
+
+VersionsMixed:
+  fires:
+    quorumvault_build_info{$1,version="1"}: "1x240"
+    quorumvault_build_info{$1,version="1",commit="ef448d8a41c2"}: "1x240"
+    at 140m: ['{}']
+  near miss:
+    quorumvault_build_info{$1,version="1"}: "1x240"
+    quorumvault_build_info{instance="node-2:9090",version="1"}: "1x240"
+    at 140m: []
+  clears:
+    quorumvault_build_info{$1,version="1"}: "1x240"
+    quorumvault_build_info{$1,version="2"}: "1x150 _x90"
+    at 140m: ['{}']
+    at 180m: []
+
+RestartLoop:
+  fires:
+    process_start_time_seconds{$1}: "1x15 2x5 3x5 4x65"
+    at 28m: ['{$1}']
+  near miss:
+    process_start_time_seconds{$1}: "1x15 2x5 3x70"
+    at 28m: []
+  clears:
+    process_start_time_seconds{$1}: "1x15 2x5 3x5 4x120"
+    at 28m: ['{$1}']
+    at 70m: []
+
+BackupOld:
+  fires:
+    quorumvault_backup_timestamp_seconds{node="1"}: "0x300"
+    quorumvault_backup_timestamp_seconds{node="2"}: "0x300"
+    quorumvault_backup_timestamp_seconds{node="3"}: "999999x300"
+    at 200m: ['{}']
+  near miss:
+    quorumvault_backup_timestamp_seconds{node="1"}: "3600x300"
+    quorumvault_backup_timestamp_seconds{node="2"}: "3600x300"
+    quorumvault_backup_timestamp_seconds{node="3"}: "0x300"
+    at 200m: []
+  clears:
+    quorumvault_backup_timestamp_seconds{node="1"}: "0x210 12600x90"
+    quorumvault_backup_timestamp_seconds{node="2"}: "0x210 12600x90"
+    quorumvault_backup_timestamp_seconds{node="3"}: "0x300"
+    at 200m: ['{}']
+    at 220m: []
+
+EndedListsOld:
+  fires:
+    quorumvault_backup_ended_timestamp_seconds{node="1"}: "60x60"
+    quorumvault_backup_ended_timestamp_seconds{node="2"}: "60x60"
+    quorumvault_backup_ended_timestamp_seconds{node="3"}: "999999x300"
+    quorumvault_backup_timestamp_seconds{node="1"}: "60x60"
+    at 30m: ['{}']
+  near miss:
+    quorumvault_backup_ended_timestamp_seconds{node="1"}: "0+60x22 1320x30"
+    quorumvault_backup_ended_timestamp_seconds{node="2"}: "0+60x22 1320x30"
+    quorumvault_backup_ended_timestamp_seconds{node="3"}: "0x300"
+    quorumvault_backup_timestamp_seconds{node="1"}: "60x60"
+    at 30m: []
+  clears:
+    quorumvault_backup_ended_timestamp_seconds{node="1"}: "60x35 2160+60x20"
+    quorumvault_backup_ended_timestamp_seconds{node="2"}: "60x35 2160+60x20"
+    quorumvault_backup_ended_timestamp_seconds{node="3"}: "0x300"
+    quorumvault_backup_timestamp_seconds{node="1"}: "60x60"
+    at 30m: ['{}']
+    at 45m: []
