@@ -30,17 +30,22 @@ def next_to_restart(pending: Sequence[int], failing: Collection[int]) -> int | N
     return next((seat for seat in pending if not failing or seat in failing), None)
 
 
+def _get(port: int, path: str) -> tuple[http.client.HTTPResponse, bytes]:
+    with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=REQUEST_S)) as server:
+        server.request("GET", path)
+        answer = server.getresponse()
+        return answer, answer.read()
+
+
 def why_not_ready(port: int, path: str = "/readyz") -> str:
     """The failed checks at a published port; empty if it is ready."""
     try:
-        with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=REQUEST_S)) as server:
-            server.request("GET", path)
-            answer = server.getresponse()
-            lines = answer.read().decode(errors="replace").splitlines()
+        answer, body = _get(port, path)
     except (OSError, http.client.HTTPException) as error:
         return f"port {port} does not answer ({error})"
     if answer.status == 200:
         return ""
+    lines = body.decode(errors="replace").splitlines()
     return "; ".join(each for each in lines if each.startswith("[-]")) or answer.reason
 
 
@@ -78,10 +83,23 @@ def memory_kills(stack: Stack) -> Problems:
     }
 
 
+def has_lost_files(port: int) -> bool:
+    """Whether the node at this ops port reports that its check `files` fails.
+
+    Nodes before 0.3.0 do not have the check. A node that gives no report counts as having its
+    files, because otherwise a node that hangs could never be restarted.
+    """
+    try:
+        _, body = _get(port, "/console/node.json")
+        return not json.loads(body)["status"]["checks"]["files"]["ok"]
+    except (OSError, http.client.HTTPException, ValueError, KeyError):
+        return False
+
+
 def refuse_to_lose_data(stack: Stack, seats: Collection[int]) -> None:
     """A node whose files were deleted has the last copy of them until it stops."""
     for seat in seats:
-        if "[-] files" in why_not_ready(stack.state.settings.node_ports(seat)[-1]):
+        if has_lost_files(stack.state.settings.node_ports(seat)[-1]):
             raise StackError(
                 f"the files of {stack.project}-node-{seat} are gone, and only its process still "
                 "has them, so it was not stopped: follow docs/runbooks/FilesGone.md"

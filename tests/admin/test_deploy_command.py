@@ -21,6 +21,7 @@ from typer.testing import CliRunner
 
 from chaos.conformance.wire import problem
 from cluster.transport import certificates
+from node.monitoring.status_report import CheckReport
 from quorumvault.admin.client import AdminClient
 from quorumvault.admin.create import issue_for_node
 from quorumvault.admin.deploy import inventory, plan, ssh
@@ -36,6 +37,7 @@ from quorumvault.cli import app
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.keys import private_pem
 from tests.support.docs.pages import blocks
+from tests.support.node.five_reports import changed, five
 from tests.support.sdk.served_vault import skip_pauses
 
 PAGE = blocks("docs/operate/install.md") | blocks("docs/operate/create.md")
@@ -224,7 +226,6 @@ def test_a_rollout_activates_the_nodes_in_order_and_stops_at_a_failure(
         up = set(SEATS) - set(down) | set(activated)
         lines = [SimpleNamespace(node=n, name=n, detail="", reachable=n in up) for n in SEATS]
         for line in lines:
-            line.problem = ""
             line.ready = line.reachable and len(up) >= 3
             line.state = "ready" if line.ready else "not ready"
         return SimpleNamespace(nodes=lines), {}
@@ -240,11 +241,10 @@ def test_a_rollout_activates_the_nodes_in_order_and_stops_at_a_failure(
 
 
 def test_not_even_force_restarts_a_node_whose_files_are_gone(monkeypatch):
-    lines = [
-        SimpleNamespace(node=n, reachable=True, ready=n != 2, problem="files, raft" * (n == 2))
-        for n in SEATS
-    ]
-    monkeypatch.setattr(AdminClient, "overview", lambda _: (SimpleNamespace(nodes=lines), {}))
+    reports = five()
+    gone = reports[2].checks | {"files": CheckReport(ok=False, detail="")}
+    reports[2] = changed(reports[2], ready=False, checks=gone)
+    monkeypatch.setattr(AdminClient, "statuses", lambda _: reports)
     monkeypatch.setattr(ssh, "prepare", lambda _: pytest.fail("the machine was changed"))
     with pytest.raises(DegradedError, match=r"seat 2 .* was not restarted.*FilesGone"):
         Rollout(inventory.load(INVENTORY), 0, force=True, report=print).run(

@@ -17,6 +17,7 @@ import pytest
 from cluster.fatal import EXIT_FATAL
 from node.open_files import FILES_ARE_BACK, SETTLE_ROUNDS
 from quorumvault.admin.client import AdminClient
+from stackctl.health import has_lost_files
 from tests.support import ROOT
 from tests.support.cluster.store_copy import StoreCopy
 from tests.support.system.disk_vault import DiskVault
@@ -53,9 +54,12 @@ def test_a_vanished_file_without_data_raises_an_alarm_and_the_audit_trail_fails_
     aside = lock.rename(lock.with_name("aside"))
     says(vault, 5, "node.lock was deleted, moved or replaced", "/console/node.json")
     assert "[-] files" not in vault.probe(5, "/readyz")[1]
+    ops_port = int(vault.ops_url(5).rpartition(":")[2])
+    assert not has_lost_files(ops_port)
     aside.rename(lock)
     trail.rename(aside)
     says(vault, 5, "[-] files")
+    assert has_lost_files(ops_port)
     aside.rename(trail)
     vault.until_ready(5)
     assert "node.lock" not in vault.probe(5, "/console/node.json")[1]

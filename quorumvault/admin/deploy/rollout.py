@@ -7,6 +7,7 @@ import signal
 import time
 from typing import TYPE_CHECKING, Final
 
+from node.monitoring.status_report import StatusReport
 from quorumvault.admin import connection_file
 from quorumvault.admin.answers import Reloaded
 from quorumvault.admin.client import AdminClient
@@ -137,12 +138,15 @@ class Rollout:
         """
         if change.action != "restart":
             return
-        for each in self._admin.overview()[0].nodes:
-            if each.node == change.machine.entry.id and "files" in each.problem.split(", "):
-                raise DegradedError(
-                    f"{change.machine} was not restarted, because files that it keeps open are "
-                    "gone and their data would be lost. Follow docs/runbooks/FilesGone.md first"
-                )
+        _, statuses = self._admin.overview()
+        status = statuses.get(change.machine.entry.id)
+        # Nodes before 0.3.0 do not have this check.
+        files = status.checks.get("files") if isinstance(status, StatusReport) else None
+        if files is not None and not files.ok:
+            raise DegradedError(
+                f"{change.machine} was not restarted, because files that it keeps open are "
+                "gone and their data would be lost. Follow docs/runbooks/FilesGone.md first"
+            )
 
     def _require_others(self, change: Change) -> None:
         """Refuse to restart a node while another one is not ready."""
