@@ -2,7 +2,7 @@
 
 import pytest
 
-from chaos.sim import Account, World
+from chaos.sim import SECOND, Account, World
 from cluster.api import Applied, NotAppended, Unknown
 from cluster.limits import MAX_OPEN_COMMANDS
 from cluster.raft.messages import (
@@ -15,6 +15,7 @@ from cluster.raft.messages import (
     encode_frame,
 )
 from cluster.raft.proposals import Proposals
+from cluster.schema import log_key
 from cluster.state_machine.commands import (
     Barrier,
     BarrierOutcome,
@@ -359,3 +360,42 @@ def test_the_outcome_of_another_command_with_the_same_number_is_ignored():
     for call in later:
         call()
     assert [result.index for result in results] == [8]
+
+
+@pytest.mark.parametrize(("first", "second"), [(1, 2), (2, 1)])
+def test_a_command_is_refused_only_if_every_leader_that_received_it_refused(first, second):
+    results = []
+    proposals = Proposals([0], lambda call: call())
+    proposals.add(0, b"command", SECOND, results.append, is_barrier=False)
+    (command,) = proposals.take(0, now=0)
+    for leader in (1, 2):
+        proposals.sent(command, leader, now=0)
+    proposals.nacked(first, "busy", [(command.seq, first)], now=0)
+    assert results == []
+    proposals.nacked(second, "busy", [(command.seq, second)], now=0)
+    assert results == [NotAppended("busy")]
+
+
+def test_replacing_a_log_entry_deletes_the_later_entries_from_disk():
+    world = World(shards=1).start()
+    account = Account("user", 0, 1).enrol(world, 1)
+    old = world.nodes[world.leader()]
+    others = [node for node in world.node_ids if node != old.id]
+    world.partition((old.id,), others)
+    for number in range(4):
+        world.propose(old.id, account.charge(number))
+        world.run(0.05)
+    tail = old.host._core.groups[0].last_index
+    world.until(lambda: world.leader() not in (None, old.id), what="another leader")
+    replaced = []
+
+    def watch(node, moment, _what):
+        last = node.host._core.groups[0].last_index
+        if node is old and moment == "durable" and last < tail:
+            replaced.append(last)
+            assert old.store.get("log", log_key(0, last + 1)) is None
+
+    world.moments.append(watch)
+    world.heal()
+    world.until(world.settled)
+    assert replaced

@@ -5,6 +5,7 @@ import pytest
 from chaos.sim import SECOND, Account, World
 from cluster.api import Give
 from cluster.state_machine.commands import Attributed, Expire
+from cluster.state_machine.grace import Grace
 
 
 def full(world, name="user", node=1):
@@ -106,3 +107,15 @@ def test_a_follower_cannot_end_the_grace_period_with_an_attributed_expire():
     world.outcome(follower, Attributed(Expire(account.record_id, 1), 0))
     world.run(1)
     assert not locked(world, account)
+
+
+def test_grace_time_from_an_earlier_era_does_not_count_in_the_next_era():
+    class Full:
+        full = ({b"record": 1},)
+
+    machine = Full()
+    grace = Grace(5.0, machine, shards=[0])
+    assert [grace.pass_time(0, SECOND) for _ in range(5)] == [[]] * 5
+    machine.full = ({b"record": 2},)
+    assert [grace.pass_time(0, SECOND) for _ in range(5)] == [[]] * 5
+    assert grace.pass_time(0, SECOND) == [(b"record", 2)]

@@ -6,9 +6,13 @@ import pytest
 from msgspec.structs import replace
 
 from chaos.sim import MS, Account, World
+from chaos.sim.disk import SimFiles, SimSpace
 from chaos.sim.members import SimMembers
 from cluster import limits
 from cluster.api import Give, Wait
+from cluster.ports import Batch
+from cluster.schema import GroupRow, decode_group, encode_row, group_key
+from cluster.snapshots.snapshot_file import build
 from cluster.state_machine.commands import Attributed, SignIn
 from cluster.state_machine.ledger import LedgerRow, decode_row
 
@@ -455,3 +459,18 @@ def test_a_fetched_snapshot_is_installed_although_its_leader_is_gone(monkeypatch
     counters = away.host.status().counters
     assert (counters.snapshots_installed, counters.snapshots_failed) == (1, 0)
     assert len(world.state_hashes()) == 1
+
+
+def test_a_snapshot_has_the_applied_index_and_not_the_commit_index():
+    world = World().start()
+    Account("user").enrol(world, 1)
+    store = world.nodes[1].store
+    row = decode_group(store.get("group", group_key(0)))
+    ahead = GroupRow(
+        **{name: getattr(row, name) for name in row.__struct_fields__} | {"commit": row.commit + 3}
+    )
+    batch = Batch()
+    batch.put("group", group_key(0), encode_row(ahead))
+    store.apply(batch)
+    manifest, _ = build(store, SimFiles({}, SimSpace({})), 0, "out")
+    assert (manifest.index, manifest.term) == (row.applied, row.applied_term)

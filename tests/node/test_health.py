@@ -1,9 +1,7 @@
-"""Health, ops listener, metrics, logs, witness and admission."""
+"""A node's health checks, and how its ops listener and its metrics report them."""
 
 from __future__ import annotations
 
-import json
-import logging
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -14,14 +12,9 @@ from aiohttp.test_utils import make_mocked_request
 from prometheus_client import generate_latest
 
 from cluster.storage.disk_space import Space, SpaceLevel
-from node import logs
-from node.api.admission import AccountRate, RequestSlots
-from node.evaluation.combine import MAX_HEDGE_S, MIN_HEDGE_S, Hedge, settle
-from node.evaluation.witness import Witness
 from node.monitoring.collectors import ScrapeCollector, health_metrics, host_metrics
 from node.monitoring.health import ELECTION_S, MAX_AGE_S, Health, HealthInputs, checks
 from node.ops import OpsListener
-from node.problems import KINDS, Charged, Code, Problem
 from tests.support import ROOT
 from tests.support.docs import metrics_page
 from tests.support.node.node_world import World
@@ -210,154 +203,3 @@ async def test_the_draining_metric_is_1_for_a_stopping_node_and_a_drained_one(in
             found.setdefault(family.name, []).append([each.value for each in family.samples])
     assert found["quorumvault_draining"] == [[0.0], [1.0]]
     assert found["quorumvault_ready"] == [[1.0], [0.0]]
-
-
-def test_request_slots_are_always_released():
-    slots = RequestSlots(1)
-    with pytest.raises(RuntimeError), slots:
-        raise RuntimeError
-    with slots, pytest.raises(Problem) as raised, slots:
-        pass
-    assert raised.value.code is Code.BUSY
-    assert slots.taken == 0
-
-
-async def test_until_idle_waits_for_the_last_request():
-    slots = RequestSlots(2)
-    await slots.until_idle()
-    with slots:
-        assert not slots._idle.is_set()
-    await slots.until_idle()
-
-
-def test_the_rate_limit_refills_evenly_and_forgets_idle_accounts(monkeypatch):
-    from node.api import admission
-
-    monkeypatch.setattr(admission, "MAX_ACCOUNTS", 10)
-    clock = SimpleNamespace(now=0.0)
-    rate = AccountRate(6, lambda: clock.now)
-    for _ in range(6):
-        rate.admit(b"a")
-    with pytest.raises(Problem) as raised:
-        rate.admit(b"a")
-    assert raised.value.retry_after_s == 10
-    clock.now = 10.0
-    rate.admit(b"a")
-    with pytest.raises(Problem):
-        rate.admit(b"a")
-    for n in range(100):
-        rate.admit(b"%d" % n)
-    assert len(rate._full_at) <= 10
-    clock.now = 1000.0
-    for n in range(10):
-        rate.admit(b"new %d" % n)
-    assert set(rate._full_at) <= {b"new %d" % n for n in range(10)}
-
-
-def test_a_rate_limit_of_zero_means_no_limit():
-    rate = AccountRate(0)
-    for _ in range(1000):
-        rate.admit(b"a")
-
-
-def test_the_hedge_delay_adapts_and_stays_within_its_bounds():
-    hedge = Hedge()
-    assert hedge.after_s == MIN_HEDGE_S
-    for _ in range(200):
-        hedge.learn(0.1)
-    assert hedge.after_s == pytest.approx(0.3, rel=0.01)
-    for _ in range(200):
-        hedge.learn(30)
-    assert hedge.after_s == MAX_HEDGE_S
-
-
-@pytest.mark.parametrize("code", Code)
-def test_every_problem_code_has_a_complete_problem_document(code):
-    problem = Problem(code, "x: y", charged=Charged.UNKNOWN, guesses_remaining=3)
-    body = json.loads(problem.body())
-    assert body == {
-        "type": f"urn:quorumvault:problem:{code}",
-        "title": KINDS[code].title,
-        "status": KINDS[code].status,
-        "code": str(code),
-        "detail": "x: y",
-        "retryable": KINDS[code].retryable,
-        "charged": "unknown",
-        "guesses_remaining": 3,
-    }
-    assert ("Retry-After" in problem.headers()) == (body["status"] in (429, 503))
-
-
-@pytest.mark.parametrize(
-    ("one", "other", "both"),
-    [("no", "no", "no"), ("no", "unknown", "unknown"), ("yes", "unknown", "yes"),
-     ("unknown", "unknown", "unknown"), ("no", "yes", "yes")],
-)  # fmt: skip
-def test_charges_of_one_request_combine(one, other, both):
-    assert Charged(one).combined(Charged(other)) == both
-    assert Charged(other).combined(Charged(one)) == both
-
-
-def test_invalid_shares_give_no_evaluation():
-    assert settle(3, {1: b"\xff" * 32, 2: b"\xff" * 32, 3: b"\xff" * 32}, thorough=False) is None
-
-
-def test_the_witness_file_is_appended_to_and_has_only_hashes(tmp_path):
-    path = tmp_path / "witness.jsonl"
-    for _ in range(2):
-        witness = Witness(path, 1, 2)
-        witness.write(
-            "attempt", "given", record_id=b"r" * 32, era=3, attempt_id=b"a" * 32, element=b"e" * 32
-        )
-        witness.close()
-    lines = [json.loads(line) for line in path.read_text().splitlines()]
-    assert len(lines) == 2
-    assert lines[0]["record_id"] == (b"r" * 32).hex()
-    assert lines[0]["seats"] == [2]
-    assert (b"e" * 32).hex() not in path.read_text()
-    assert path.stat().st_mode & 0o777 == 0o600
-
-
-def test_without_a_file_the_witness_writes_nothing(tmp_path):
-    Witness(None, 1, 1).write("attempt", "given", record_id=b"", era=0)
-    assert list(tmp_path.iterdir()) == []
-
-
-@pytest.fixture
-def _loggers():
-    import structlog
-
-    root = logging.getLogger()
-    before, level = root.handlers, root.level
-    yield
-    root.handlers = before
-    root.setLevel(level)
-    structlog.reset_defaults()
-
-
-@pytest.mark.usefixtures("_loggers")
-def test_a_log_line_is_json_and_holds_no_bytes(tmp_path):
-    path = tmp_path / "node.log"
-    with path.open("ab") as stream:
-        log = logs.configure("info", stream, 4)
-        assert not logs.file_alarms(path)
-        assert "send SIGHUP" in logs.file_alarms(tmp_path / "missing.log")[0]
-        log.debug("not shown")
-        log.info("shown", secret=b"k" * 32, count=3)
-        logging.getLogger("aiohttp").warning("from %s", "10.0.0.1")
-        logging.getLogger("quorumvault.links").warning("link to node %d", 3)
-    lines = [json.loads(line) for line in path.read_text().splitlines()]
-    assert [line["event"] for line in lines] == ["shown", "library", "library"]
-    assert (lines[0]["node"], lines[0]["secret"], lines[0]["count"]) == (4, "(bytes)", 3)
-    assert lines[1]["text"] == "from %s"
-    assert lines[2]["text"] == "link to node 3"
-
-
-def test_the_throttle_admits_a_few_lines_a_second_and_counts_the_others():
-    now = [0.5]
-    throttle = logs.Throttle(2, clock=lambda: now[0])
-    assert [throttle.admit() for _ in range(5)] == [True, True, False, False, False]
-    assert throttle.take_omitted() == 0  # the present second is not over
-    now[0] = 1.0
-    assert [throttle.admit() for _ in range(3)] == [True, True, False]
-    assert [throttle.take_omitted() for _ in range(2)] == [3, 0]
