@@ -236,7 +236,7 @@ class PeerMessaging:
 
     def _on_hello(self, peer: Peer, hello: Hello) -> None:
         if hello.cluster_id != self._core.config.life_id.bytes:
-            raise FrameError("it belongs to another cluster")
+            raise FrameError("it belongs to another vault")
         own = self._core.config.node_id
         voter = all(own in group.voters for group in self._core.groups.values())
         welcome = self._parts.memory.on_hello(peer.node_id, hello, voter=voter)

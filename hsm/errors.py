@@ -250,7 +250,7 @@ class AlreadyProvisioned(HsmError):
 
 
 class PackageBroken(HsmError):
-    """A seat package is damaged, of a newer format, or of another cluster or seat."""
+    """A seat package is damaged, of a newer format, or of another vault or seat."""
 
     def __init__(self, why: str) -> None:
         super().__init__(f"seat package refused: {why}")

@@ -120,7 +120,7 @@ def check_package(package: bytes, cluster_id: UUID, wanted: Seat) -> None:
     header = read_header(package)
     if header.cluster_id != cluster_id:
         raise PackageBroken(
-            f"it is for cluster {header.cluster_id}, not {cluster_id}: use the one for this cluster"
+            f"it is for vault {header.cluster_id}, not {cluster_id}: use the one for this vault"
         )
     if header.seat != seat:
         raise PackageBroken(

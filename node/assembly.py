@@ -66,7 +66,7 @@ def ake_keys(seed: bytes, cluster: ClusterFile) -> AkeKeys:
     if not hmac.compare_digest(public, b64u_decode(cluster.opaque_public_key)):
         raise StartRefused(
             "the HSM's OPAQUE key is not opaque_public_key of the cluster file: use the token and "
-            "cluster.json of the same cluster",
+            "cluster.json of the same vault",
             EXIT_CONFLICT,
         )
     return AkeKeys(private, public)

@@ -243,7 +243,7 @@ class _Access:
         """The state with the pins from the constructor."""
         pins = state.pins
         for name, given, stored in (
-            ("cluster", self.pool.cluster_id, pins.cluster_id),
+            ("vault", self.pool.cluster_id, pins.cluster_id),
             ("OPAQUE public key", self.pool.opaque_public_key, pins.opaque_public_key),
         ):
             if given is not None and stored is not None and given != stored:

@@ -306,7 +306,7 @@ class Session:
         infos = [each.info for each in self.endpoints if each.info is not None]
         if {pins.cluster_id, *(i.cluster_id for i in infos)} - {None, info.cluster_id}:
             raise Tampered(
-                f"{who} is of cluster {info.cluster_id}, not the pinned one;"
+                f"{who} is of vault {info.cluster_id}, not the pinned one;"
                 " check the endpoint list and the state file"
             )
         keys = {pins.opaque_public_key, *(i.opaque_public_key for i in infos)}
@@ -425,7 +425,7 @@ class Session:
 
     def _check_receipt(self, new: Receipt, old: Receipt | None, who: str) -> None:
         if new.cluster_id != self.cluster_id:
-            raise Tampered(f"{who} gave a receipt of another cluster")
+            raise Tampered(f"{who} gave a receipt of another vault")
         if old is not None and new.shard != old.shard:  # an account's record never moves
             self.other_account_claimed = True
             raise Tampered(

@@ -126,8 +126,8 @@ class PinnedNode:
         if self.cluster_id not in {None, holder.cluster_id} or not self._fits(holder):
             later = f", or a later node of seat {self.seat}" if self.seat else ""
             raise ssl.SSLCertVerificationError(
-                f"the certificate names node {holder.node} of cluster {holder.cluster_id}, but"
-                f" expected is node {self.node or 'any'} of cluster {self.cluster_id or 'any'}"
+                f"the certificate names node {holder.node} of vault {holder.cluster_id}, but"
+                f" expected is node {self.node or 'any'} of vault {self.cluster_id or 'any'}"
                 f"{later}"
             )
         self.node, self.seat = self.node or holder.node, self.seat or holder.seat

@@ -129,7 +129,7 @@ class Unfinished(VaultError):
 
 
 class Denied(VaultError):
-    """The token is missing, expired, for another cluster, or lacks the scope."""
+    """The token is missing, expired, for another vault, or lacks the scope."""
 
 
 class SignInRequired(Denied):

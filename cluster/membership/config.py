@@ -130,7 +130,7 @@ def is_newer(old: ClusterConfig, new: ClusterConfig) -> bool:
     check(
         msgspec.structs.replace(old, **members) == new,
         "cluster.json: it differs from the one in use in more than the members: restore the"
-        " cluster's own file",
+        " vault's own file",
     )
     check(
         new.revision > old.revision and new.retired.items() >= old.retired.items(),

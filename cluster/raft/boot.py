@@ -150,7 +150,7 @@ def own_stamp(stamp_data: bytes, config: ClusterConfig) -> Stamp:
         )
     if stamp.cluster_id != config.life_id.bytes or stamp.node_id != config.node_id:
         raise BootRefused(
-            f"the HSM is enrolled for node {stamp.node_id} of another cluster or another node than"
+            f"the HSM is enrolled for node {stamp.node_id} of another vault or another node than"
             f" {config.node_id}: check node_id and the token's label, and after a restore that"
             " cluster.json is the new one"
         )
@@ -220,7 +220,7 @@ def _check_identity(
     identity: StoreIdentity, stamp: Stamp, config: ClusterConfig, incarnation: int
 ) -> None:
     if identity.life_id != config.life_id.bytes:
-        raise BootRefused("the data directory belongs to another cluster: check data_dir")
+        raise BootRefused("the data directory belongs to another vault: check data_dir")
     if identity.node_id != config.node_id:
         raise BootRefused(
             f"the data directory belongs to node {identity.node_id}, not {config.node_id}: check"

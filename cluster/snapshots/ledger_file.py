@@ -73,7 +73,7 @@ def build(
         most = f"{MAX_LEDGER_ROWS} rows" if count > MAX_LEDGER_ROWS else f"{MAX_LEDGER_BYTES} bytes"
         raise SnapshotDamagedError(
             f"shard {shard}: its ledger has more than {most}, too many for a node that joins:"
-            " move to a cluster with more shards"
+            " move to a vault with more shards"
         )
     return LedgerOffer(shard, name, row.applied, size, sha256)
 

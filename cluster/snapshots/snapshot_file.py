@@ -94,7 +94,7 @@ def build(
     if size > MAX_SNAPSHOT_BYTES:
         raise SnapshotDamagedError(
             f"shard {shard} holds more than the {MAX_SNAPSHOT_BYTES} bytes that a snapshot may"
-            " have: move to a cluster with more shards"
+            " have: move to a vault with more shards"
         )
     if records != row.records:
         raise SnapshotDamagedError(f"shard {shard}: {records} records, {row.records} expected")

@@ -180,7 +180,7 @@ def _check_identity(path: Path, wanted: DirectoryIdentity) -> None:
         )
     if (found.cluster_id, found.node_id) != (wanted.cluster_id, wanted.node_id):
         raise DataDirForeignError(
-            f"data directory {path} belongs to node {found.node_id} of cluster "
+            f"data directory {path} belongs to node {found.node_id} of vault "
             f"{found.cluster_id}, not to node {wanted.node_id} of {wanted.cluster_id}: "
             "correct data_dir or node_id",
         )

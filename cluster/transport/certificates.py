@@ -250,7 +250,7 @@ def peer_identity(der: bytes, cluster_id: UUID) -> NodeIdentity | OperatorIdenti
     else:
         raise CertificateError(f"the certificate's URI {uris[0][:128]!r} names no role")
     if named != str(cluster_id):
-        raise CertificateError(f"the certificate belongs to cluster {named}, not {cluster_id}")
+        raise CertificateError(f"the certificate belongs to vault {named}, not {cluster_id}")
     return identity
 
 

@@ -261,7 +261,7 @@ class Tokens:
         names = aud if isinstance(aud, list) else [aud]
         claim = ".".join(rules.audience)
         if not any(each in names for each in rules.audiences or (self._audience,)):
-            wanted = "an audience of this tenant" if rules.audiences else "the name of this cluster"
+            wanted = "an audience of this tenant" if rules.audiences else "the name of this vault"
             step = repair("operator", "correct audience, unless the token is for another service")
             raise _refused(claim, f"must be {wanted}", step)
         if not all(isinstance(name, str) for name in names):

@@ -199,7 +199,7 @@ def check_replacement(
     except CertificateError as reason:
         raise ConfigError(
             f"tls.cert_file {path} would be refused by the other nodes ({reason}): "
-            f"take the files of nodes/{entry.id} of this cluster; if they are from a new "
+            f"take the files of nodes/{entry.id} of this vault; if they are from a new "
             "authority, first reload every node with the ca.pem that has both"
         ) from None
 

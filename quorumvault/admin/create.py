@@ -93,7 +93,7 @@ def parse_nodes(name: str, nodes: list[str]) -> list[NodeEntry]:
             mistakes.append(f"--node {text!r}: this host is already that of node {same[0]}")
         entries.append(entry)
     if mistakes:
-        raise InvalidInputError(f"no cluster was created: {'; '.join(mistakes)}")
+        raise InvalidInputError(f"no vault was created: {'; '.join(mistakes)}")
     return entries
 
 
@@ -222,7 +222,7 @@ def create_cluster(
     """
     if (directory / "cluster.json").exists():
         raise ConflictError(
-            f"{directory} already holds a cluster.json: a cluster is created once; "
+            f"{directory} already holds a cluster.json: a vault is created once; "
             "choose an empty directory for another one"
         )
     cluster_id = uuid.uuid4()

@@ -56,7 +56,7 @@ _SECRETS: Final = (
     ),
 )
 README: Final = """\
-A debug bundle of a Quorumvault cluster, made by 'quorumvault debug bundle'.
+A debug bundle of a vault, made by 'quorumvault debug bundle'.
 
 Included
   manifest.json       time and version, and for each part its URL, how long the request took, and

@@ -1,4 +1,4 @@
-"""``quorumvault doctor``: check one node on its machine, or a running cluster, with next steps."""
+"""``quorumvault doctor``: check one node on its machine, or a running vault, with next steps."""
 
 from __future__ import annotations
 
@@ -54,11 +54,11 @@ def doctor(
     if token_file is not None and config is None:
         raise Failure("--token-file needs the tenants of a node: add --config FILE", Exit.USAGE)
     if online and connection is None:
-        raise Failure("--online needs the cluster's connection file: --connection", Exit.USAGE)
+        raise Failure("--online needs the vault's connection file: --connection", Exit.USAGE)
     if not online and config is None:
         raise Failure(
             "give --config FILE for this machine's node, or --online --connection FILE for a "
-            "running cluster",
+            "running vault",
             Exit.USAGE,
         )
     source = context.get_parameter_source("connection")

@@ -67,7 +67,7 @@ def test_nothing_is_created_without_a_destination_for_the_mnemonics(tmp_path: Pa
     assert create(str(tmp_path / "one"), "--shares-dir", str(shares)).returncode == 0
     refused = create(str(tmp_path / "two"), "--shares-dir", str(shares))
     assert refused.returncode == 8
-    assert "no cluster was created" in refused.stderr
+    assert "no vault was created" in refused.stderr
     assert refused.stderr.count("\n") == 1
     assert not (tmp_path / "two").exists()
     assert len(list(shares.iterdir())) == 25

@@ -33,7 +33,7 @@ from quorumvault.cli.doctor import line
 from tests.support.cluster.table_cluster import FOUNDING
 
 NOW = dt.datetime(2026, 11, 28, 10, 30, tzinfo=dt.UTC)
-ME = "node 1 of cluster c"
+ME = "node 1 of vault c"
 DAY = dt.timedelta(days=1)
 ENDS = NOW + 3650 * DAY
 GIB = 1 << 30
@@ -97,7 +97,7 @@ def test_another_user_and_a_folder_that_cannot_be_written_are_warnings():
         (DirectoryFacts("/d", exists=False), "ok", "first start"),
         (HERE, "ok", "no node runs"),
         (replace(HERE, holder=7), "ok", "process 7"),
-        (replace(HERE, identity="node 2 of cluster c"), "fail", "belongs to node 2"),
+        (replace(HERE, identity="node 2 of vault c"), "fail", "belongs to node 2"),
         (replace(HERE, format=3), "fail", "format 3"),
         (replace(HERE, identity="", others="cat.jpg"), "fail", "cat.jpg"),
         (replace(HERE, error="Permission denied"), "fail", "Permission denied"),
@@ -253,7 +253,7 @@ def test_a_port_is_checked_for_being_free_or_held_by_the_node(taken, error, hold
         ({"stored": None}, 7, {}),
         ({"stored": None, "stamped": 0}, 0, {}),
         ({"stored": None, "stored_error": "no"}, 0, {"HSM stamp": "fail"}),
-        ({"stamp_holder": "node 2 of cluster c"}, 7, {"HSM stamp": "fail"}),
+        ({"stamp_holder": "node 2 of vault c"}, 7, {"HSM stamp": "fail"}),
         ({"stamp_error": "none"}, 0, {"HSM stamp": "fail"}),
         ({"sign_ms": 51.0}, 0, {"HSM": "warn"}),
         ({"stamp_ms": 2000.0}, 0, {}),

@@ -72,7 +72,7 @@ def test_node_and_operator_certificates_are_distinguished(authority: Authority) 
 
 
 def test_a_certificate_of_another_cluster_has_no_identity(authority: Authority) -> None:
-    with pytest.raises(CertificateError, match=f"belongs to cluster {CLUSTER}, not {OTHER}"):
+    with pytest.raises(CertificateError, match=f"belongs to vault {CLUSTER}, not {OTHER}"):
         peer_identity(der(node(authority)), OTHER)
 
 
@@ -108,7 +108,7 @@ def forged(names: list[x509.GeneralName] | None) -> bytes:
         ([f"quorumvault://{CLUSTER}/node/1\n"], "names no role"),
         ([f"quorumvault://{str(CLUSTER).upper()}/node/1"], "names no role"),
         ([f"quorumvault://{CLUSTER}/operator/"], "names no role"),
-        ([f"quorumvault://{OTHER}/node/1"], "belongs to cluster"),
+        ([f"quorumvault://{OTHER}/node/1"], "belongs to vault"),
     ],
 )
 def test_a_certificate_without_exactly_one_role_has_no_identity(

@@ -53,7 +53,7 @@ def test_the_directory_of_another_node_is_refused_with_the_name_of_its_owner(
     tmp_path: Path, cluster: UUID, node: int
 ) -> None:
     DataDir.claim(tmp_path, CLUSTER, 3).release()
-    with pytest.raises(DataDirForeignError, match=f"belongs to node 3 of cluster {CLUSTER}"):
+    with pytest.raises(DataDirForeignError, match=f"belongs to node 3 of vault {CLUSTER}"):
         DataDir.claim(tmp_path, cluster, node)
     DataDir.claim(tmp_path, CLUSTER, 3).release()  # a refusal leaves no lock behind
 

@@ -119,10 +119,10 @@ def test_a_second_process_with_the_same_node_id_stops_and_the_first_continues():
         (b"", "not one of this version"),
         (b"\x01\x02\x03", "not one of this version"),
         (enrolment(CLUSTER, 2), "enrolled for node 2"),
-        (encode_stamp(b"\x00" * 16, 1, 0, ()), "another cluster"),
+        (encode_stamp(b"\x00" * 16, 1, 0, ()), "another vault"),
         (encode_stamp(CLUSTER.bytes, 1, 5, ()), "older than the HSM's stamp"),
     ],
-    ids=["empty", "garbage", "another node", "another cluster", "a later incarnation"],
+    ids=["empty", "garbage", "another node", "another vault", "a later incarnation"],
 )
 def test_a_foreign_stamp_is_refused(stamp, words):
     world = World().start()

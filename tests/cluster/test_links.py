@@ -215,7 +215,7 @@ REFUSED = [
     ("operator", operator_uri(CLUSTER_ID, "ada"), "operator 'ada' is not a node"),
     ("unknown node", node_uri(CLUSTER_ID, 9), "node 9 is no peer"),
     ("itself", node_uri(CLUSTER_ID, 1), "node 1 is no peer"),
-    ("other cluster", node_uri(type(CLUSTER_ID)(int=7), 2), "belongs to cluster"),
+    ("other cluster", node_uri(type(CLUSTER_ID)(int=7), 2), "belongs to vault"),
 ]
 
 

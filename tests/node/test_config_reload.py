@@ -399,7 +399,7 @@ REFUSED = {
     ),
     "another cluster's pair": (
         lambda g: g.put(reissue(g.authority, node_uri(type(CLUSTER_ID)(int=7), 1), HOSTS)),
-        "belongs to cluster",
+        "belongs to vault",
     ),
     "an expired pair": (
         lambda g: g.put(g.renewed(begins_in=-2 * DAY, ends_in=-DAY)),

@@ -450,7 +450,7 @@ def test_a_receipt_of_another_cluster_raises_tampered(vault, phone):
         if call.path == "/v1/record"
         else answer()
     )
-    with pytest.raises(errors.Tampered, match="another cluster"):
+    with pytest.raises(errors.Tampered, match="another vault"):
         phone.status()
 
 

@@ -136,7 +136,7 @@ def test_swapped_directories_are_refused_and_their_owners_named(
         for node, owner in ((VICTIM, OTHER), (OTHER, VICTIM)):
             code, line = vault.refused(node)
             assert code == 8
-            assert f"belongs to node {owner} of cluster {vault.cluster.cluster_id}, not to" in line
+            assert f"belongs to node {owner} of vault {vault.cluster.cluster_id}, not to" in line
             assert line.endswith("correct data_dir or node_id")
     finally:
         replace(theirs, kept)
@@ -169,7 +169,7 @@ def test_the_directory_of_another_cluster_is_refused(down: DiskVault) -> None:
     DataDir.claim(directory, foreign, VICTIM).release()
     code, line = down.refused(VICTIM)
     assert code == 8
-    assert f"belongs to node {VICTIM} of cluster {foreign}" in line
+    assert f"belongs to node {VICTIM} of vault {foreign}" in line
     assert line.endswith("correct data_dir or node_id")
     # Even with a corrected identity.json, the directory does not belong to this node.
     replace(directory, None)

@@ -131,7 +131,7 @@ def test_each_fault_is_reported_with_a_next_step(stormy_vault: Vault5):
 def test_a_missing_connection_file_is_reported_with_a_next_step(tmp_path: Path):
     for arguments, words in (
         ((), "give --config FILE for this machine's node, or --online --connection FILE"),
-        (("--online",), "--online needs the cluster's connection file"),
+        (("--online",), "--online needs the vault's connection file"),
         (("--online", "--connection", str(tmp_path / "none")), "No such file"),
     ):
         said = doctor(*arguments)

@@ -71,7 +71,7 @@ impl Peer {
             return Ok(holder);
         }
         Err(ErrorKind::Tampered.error(format!(
-            "the certificate names node {} of cluster {}, but expected is node {} of cluster {}, \
+            "the certificate names node {} of vault {}, but expected is node {} of vault {}, \
              or a later node of seat {}",
             holder.node, holder.cluster_id, self.node, self.cluster_id, self.seat
         )))

@@ -329,7 +329,7 @@ impl Session {
 
     fn check_receipt(&mut self, answer: &Answer, new: Receipt) -> Result<()> {
         if new.cluster_id != self.cluster_id() {
-            return Err(self.tampered(&answer.source, "gave a receipt of another cluster"));
+            return Err(self.tampered(&answer.source, "gave a receipt of another vault"));
         }
         if let Some(old) = answer.known {
             self.other_account_claimed |= new.shard != old.shard;
@@ -381,7 +381,7 @@ impl Session {
             node.info.is_some() && node.id() == source.node && node.endpoint.seat != source.seat
         };
         if !is_node || info.cluster_id != self.cluster_id() {
-            Some("it names another node or cluster than its certificate or the connection")
+            Some("it names another node or vault than its certificate or the connection")
         } else if info.seat_of(info.node) != Some(source.seat)
             || source.seat != self.nodes[source.endpoint].endpoint.seat
         {

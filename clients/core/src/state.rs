@@ -314,7 +314,7 @@ impl State {
         let pins = &mut self.pins;
         pins.opaque_public_key = pins.opaque_public_key.or(vault.opaque_public_key);
         let other = if *pins.cluster_id.get_or_insert(vault.cluster_id) != vault.cluster_id {
-            "cluster"
+            "vault"
         } else if ![None, pins.opaque_public_key].contains(&vault.opaque_public_key) {
             "OPAQUE public key"
         } else {

@@ -194,13 +194,13 @@ class Rotation:
         sync_directory(self.key_file.parent)
 
     def _check_key_file(self) -> None:
-        """Refuse a key file that is not this cluster's, because `switch` will overwrite it."""
+        """Refuse a key file that is not this vault's, because `switch` will overwrite it."""
         if self.key_file.exists():
             public = read_private_key(self.key_file, "CA key").public_key()
             if all(each.public_key() != public for each in self._trusted):
                 raise InputError(
                     f"CA key {self.key_file} belongs to no authority in {self.directory}/ca.pem: "
-                    "give this cluster's key, or move the file away if that key is lost"
+                    "give this vault's key, or move the file away if that key is lost"
                 )
 
     def _is_switched(self, folder: Path) -> bool:

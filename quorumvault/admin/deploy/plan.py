@@ -158,7 +158,7 @@ def _cluster_files(wanted: Inventory, machine: Machine, has: Facts) -> dict[str,
     seat_package = directory / "seats" / f"seat-{entry.seat}.package"
     if not (has.enabled or has.running) and seat_package.exists():
         paths[f"{HOME}/seat.package"] = seat_package
-    return {name: read_bytes(path, "the cluster's file") for name, path in paths.items()}
+    return {name: read_bytes(path, "the vault's file") for name, path in paths.items()}
 
 
 def _is_current(certificate: Path, has: Facts) -> bool:

@@ -82,7 +82,7 @@ def _examine_member(
 ) -> list[Finding]:
     """Run the checks that need the node's entry in the cluster file."""
     entry = cluster.node(config.node_id)
-    wanted = f"node {entry.id} of cluster {cluster.cluster_id}"
+    wanted = f"node {entry.id} of vault {cluster.cluster_id}"
     data = gather.directory(config.data_dir)
     findings = [judge.directory(data, wanted)]
     findings += _examine_disk(config, cluster)
@@ -102,7 +102,7 @@ def _examine_member(
     if data.holder:
         findings.append(clients.readiness(config))
     trip = hsm.round_trip(config, cluster, entry, data.holder)
-    enrolled = f"node {entry.id} of cluster {cluster.life_id}"
+    enrolled = f"node {entry.id} of vault {cluster.life_id}"
     founder = entry.id in cluster.founders()
     findings += judge.hsm(trip, enrolled, data, cluster.epoch, founder=founder)
     if trip.signing_key:

@@ -63,7 +63,7 @@ class DirectoryFacts(Struct, frozen=True):
     exists: bool
     error: str = ""
     identity: str = ""
-    """The owner in identity.json, as "node N of cluster ID". It is empty without that file."""
+    """The owner in identity.json, as "node N of vault ID". It is empty without that file."""
     format: int = 0
     others: str = ""
     """If there is no identity.json: the name of some other file in the directory."""
@@ -132,7 +132,7 @@ class HsmFacts(Struct, frozen=True):
     stamp_ms: float = 0.0
     stamp_error: str = ""
     stamp_holder: str = ""
-    """The node that the stamp belongs to, as "node N of cluster ID"."""
+    """The node that the stamp belongs to, as "node N of vault ID"."""
     stamped: int = 0
     """The incarnation (the number of starts of the node) that the stamp records."""
     stored: int | None = None

@@ -111,7 +111,7 @@ def directory(path: Path) -> DirectoryFacts:
     except (InputError, msgspec.DecodeError) as error:
         wrong = f"{IDENTITY_NAME} cannot be used ({error})"
         return DirectoryFacts(str(path), exists=True, error=wrong, holder=holder)
-    named = f"node {identity.node_id} of cluster {identity.cluster_id}"
+    named = f"node {identity.node_id} of vault {identity.cluster_id}"
     return DirectoryFacts(
         str(path), exists=True, identity=named, format=identity.format, holder=holder
     )

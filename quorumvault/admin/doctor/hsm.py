@@ -78,7 +78,7 @@ _STEPS: Final[tuple[tuple[type[HsmError], str], ...]] = (
         errors.KeyMissing,
         "provision the token with this seat's package (quorumvault-local provision)",
     ),
-    (errors.KeyMismatch, "use the token and the cluster.json of the same cluster"),
+    (errors.KeyMismatch, "use the token and the cluster.json of the same vault"),
 )
 
 
@@ -178,7 +178,7 @@ def _on_thread(
         token.close()
     facts = replace(
         facts,
-        stamp_holder=f"node {stamped[0].node_id} of cluster {_uuid(stamped[0].cluster_id)}",
+        stamp_holder=f"node {stamped[0].node_id} of vault {_uuid(stamped[0].cluster_id)}",
         stamped=max(stamp.incarnation for stamp in stamped),
     )
     if data_dir is None or not os.path.exists(data_dir):  # noqa: PTH110 - Path.exists can raise

@@ -126,7 +126,7 @@ def user(facts: UserFacts) -> list[Finding]:
 
 
 def directory(facts: DirectoryFacts, wanted: str) -> Finding:
-    """Check that the data directory belongs to this node: `wanted` is "node N of cluster ID"."""
+    """Check that the data directory belongs to this node: `wanted` is "node N of vault ID"."""
     check = "data directory"
     if facts.error:
         step = "correct data_dir, or give the node's user read permission"
@@ -253,7 +253,7 @@ def clock(facts: ClockFacts, pair: TlsPair | None) -> list[Finding]:
 def tls(pair: TlsPair, cluster: ClusterFile, entry: NodeEntry, now: dt.datetime) -> list[Finding]:
     """Check certificate, key and CA of the node `entry`."""
     renew = f"quorumvault certs renew DIR --node {entry.id}, where offline/ca.key is"
-    files = f"copy ca.pem and the files of nodes/{entry.id} from the cluster's directory"
+    files = f"copy ca.pem and the files of nodes/{entry.id} from the cluster directory"
     findings = [_certificate(pair, cluster, entry, files, renew)]
     try:
         tls_files.check_key(pair)
@@ -346,7 +346,7 @@ def hsm(
 ) -> list[Finding]:
     """Check the token, its keys, and its stamp.
 
-    The stamp must belong to `wanted`, which is "node N of cluster LIFE_ID", and must match the data
+    The stamp must belong to `wanted`, which is "node N of vault LIFE_ID", and must match the data
     directory `data`. `epoch` is the vault's restore epoch, or 0 if it was never restored. A
     `founder` is one of the first nodes after a restore, and must load the backup before it starts.
     """

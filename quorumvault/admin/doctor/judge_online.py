@@ -71,7 +71,7 @@ def cluster(found: Overview) -> Finding:
     """Report the verdict of `cluster status`."""
     if found.verdict == "healthy":
         return ok("cluster", found.headline)
-    step = "solve the problems below; quorumvault cluster status shows when the cluster is healthy"
+    step = "solve the problems below; quorumvault cluster status shows when the vault is healthy"
     kind = fail if found.verdict == "no-quorum" else warn
     return kind("cluster", found.headline, found.next_step or step)
 

@@ -137,7 +137,7 @@ def _removed(cluster: ClusterFile, known: Collection[int]) -> list[str]:
     numbers = ", ".join(map(str, removed))
     remark = (
         f"the connection file has node {numbers}, which is no longer a member: use the new "
-        "operator/connection.json of the cluster's directory"
+        "operator/connection.json of the cluster directory"
     )
     return [remark]
 

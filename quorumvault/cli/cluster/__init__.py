@@ -74,19 +74,19 @@ def create(
             hand_out=_print_words if shares_dir is None else partial(write_words, shares_dir),
         )
     except ClusterFileError as error:
-        raise Failure(f"no cluster was created: {error}", Exit.USAGE) from error
+        raise Failure(f"no vault was created: {error}", Exit.USAGE) from error
     except FileExistsError as error:
         raise Failure(
-            f"{error.filename} exists already; no cluster was created: choose a new directory",
+            f"{error.filename} exists already; no vault was created: choose a new directory",
             Exit.CONFLICT,
         ) from error
     except OSError as error:
         raise Failure(
-            f"{error.filename or 'stdout'}: {error.strerror}; no cluster was created",
+            f"{error.filename or 'stdout'}: {error.strerror}; no vault was created",
             Exit.UNEXPECTED,
         ) from error
     print_message(
-        f"Cluster {created.cluster.cluster_id} is written to {directory}. Each data center gets "
+        f"Vault {created.cluster.cluster_id} is written to {directory}. Each data center gets "
         "cluster.json, ca.pem, its own nodes/<id> and its own seat package. Operators get "
         "operator/. Each custodian of a seat gets one list of words; any three open its package. "
         "Then move offline/ca.key to offline storage and wipe this machine."

@@ -157,7 +157,7 @@ class StoppedNode:
         """The doctor's verdict on stamps and stores."""
         cluster = cluster_file.load(self.folder / "cluster.json")
         facts = hsm._round_trip(self.token, seat_of(cluster, 1), cluster.shards, self.data)
-        owner = f"node 1 of cluster {cluster.life_id}"
+        owner = f"node 1 of vault {cluster.life_id}"
         return judge._stamp(facts, owner, gather.directory(self.data))
 
     def worker_stamps(self) -> set[str]:

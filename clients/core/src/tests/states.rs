@@ -112,5 +112,5 @@ fn the_state_of_another_vault_is_refused() {
         .unwrap_err();
     let reason = StateReason::OtherVault;
     assert_eq!(error.kind, ErrorKind::State { reason });
-    assert!(error.message.contains("another cluster"));
+    assert!(error.message.contains("another vault"));
 }
