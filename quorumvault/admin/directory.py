@@ -60,7 +60,7 @@ def load(directory: Path) -> ClusterFile:
     if not (directory / "cluster.json").exists():
         raise InvalidInputError(
             f"{directory}/cluster.json does not exist: give the directory that "
-            "'quorumvault cluster create' wrote (of a demo's --root ROOT: ROOT/cluster)"
+            "'quorumvault cluster create' wrote. For a demo with --root ROOT, that is ROOT/cluster"
         )
     with translating({ClusterFileError: InvalidInputError}):
         return cluster_file.load(directory / "cluster.json")

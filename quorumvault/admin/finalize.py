@@ -68,8 +68,8 @@ def _check(client: AdminClient, cluster: ClusterFile, level: int) -> tuple[list[
             obstacles[node] = f"{client.label(node)} runs a release without level {level}"
     if not levels:
         raise UnreachableError(
-            f"no node answers at its admin address; {next(iter(obstacles.values()))}: nothing was "
-            "changed; check that the nodes run and that this machine reaches them"
+            f"no node answers at its admin address ({next(iter(obstacles.values()))}), so nothing "
+            "was changed. Check that the nodes run and that this machine reaches them"
         )
     check_files(cluster, client, levels)
     # Finalizing counts as begun only if the directory has the new level too. Otherwise a dishonest

@@ -52,7 +52,9 @@ def transfer(client: AdminClient, shard: int, to: int) -> ShardTransfer:
     for line in shards:
         if line.shard == shard:
             return _transfer(client, line, to)
-    raise NotFoundError(f"no shard {shard}: they are numbered from 0 to {shards[-1].shard}")
+    raise NotFoundError(
+        f"there is no shard {shard}: the shards are numbered from 0 to {shards[-1].shard}"
+    )
 
 
 def transfer_all(client: AdminClient, to: int) -> list[ShardTransfer]:

@@ -103,7 +103,10 @@ def renew(
     if directory is not None and chosen != 1:
         raise Failure("give one of --node, --operator and --all", Exit.USAGE)
     if folder and every:
-        raise Failure("--folder has one pair: give --node or --operator, not --all", Exit.USAGE)
+        raise Failure(
+            "--folder holds only one certificate and key: give --node or --operator, not --all",
+            Exit.USAGE,
+        )
     renewal = Renewal(
         authority_key=authority_key,
         sign_command=sign_command,

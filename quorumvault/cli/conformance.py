@@ -127,7 +127,9 @@ def _check(options: Options, selected: list[Scenario]) -> None:
     if options.command is not None and not options.command.strip():
         raise Failure("--exec is empty; give the command that starts your client", Exit.USAGE)
     if options.no_tls and options.ca_dir:
-        raise Failure("--no-tls uses no authority: leave out --ca-dir", Exit.USAGE)
+        raise Failure(
+            "with --no-tls there is no certificate authority: leave out --ca-dir", Exit.USAGE
+        )
 
 
 def _host(text: str) -> str:

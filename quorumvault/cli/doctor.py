@@ -54,7 +54,9 @@ def doctor(
     if token_file is not None and config is None:
         raise Failure("--token-file needs the tenants of a node: add --config FILE", Exit.USAGE)
     if online and connection is None:
-        raise Failure("--online needs the vault's connection file: --connection", Exit.USAGE)
+        raise Failure(
+            "--online needs the vault's connection file: add --connection FILE", Exit.USAGE
+        )
     if not online and config is None:
         raise Failure(
             "give --config FILE for this machine's node, or --online --connection FILE for a "

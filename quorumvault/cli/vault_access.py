@@ -72,7 +72,9 @@ def vault_access(options: VaultOptions, tokens: Callable[[], str] | None = None)
     source = tokens or options.token_file
     if options.endpoint:
         if options.ca is None or source is None:
-            raise typer.BadParameter("--endpoint needs --ca and --token-file or --token-command")
+            raise typer.BadParameter(
+                "--endpoint needs --ca, and either --token-file or --token-command"
+            )
         return _by_endpoints(options, options.endpoint, options.ca, source)
     if options.connection_file is None:
         raise typer.BadParameter(
@@ -82,14 +84,18 @@ def vault_access(options: VaultOptions, tokens: Callable[[], str] | None = None)
     if options.account and tokens is None:
         return _by_connection(options, options.connection_file, options.account)
     if source is None:
-        raise typer.BadParameter("--connection needs --account or --token-file or --token-command")
+        raise typer.BadParameter(
+            "--connection needs one of --account, --token-file and --token-command"
+        )
     return _by_tokens(options, options.connection_file, source)
 
 
 def check_one_token(options: VaultOptions) -> None:
     """Refuse two sources of the token."""
     if options.token_command is not None and options.token_file is not None:
-        raise typer.BadParameter("--token-file and --token-command exclude each other")
+        raise typer.BadParameter(
+            "--token-file and --token-command exclude each other; give only one"
+        )
 
 
 def _by_connection(options: VaultOptions, path: Path, account: str) -> VaultAccess:

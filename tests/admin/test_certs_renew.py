@@ -131,7 +131,7 @@ def test_a_certificate_must_name_every_host_of_the_node_even_loopback(created, d
 
 
 def test_an_unknown_authority_is_refused(directory, tmp_path):
-    assert "root to ca.pem" in refused(directory, ExternalCa(tmp_path).command())[1]
+    assert "ca.pem has the root" in refused(directory, ExternalCa(tmp_path).command())[1]
 
 
 def test_a_certificate_for_a_restored_vault_must_name_the_restore(created, directory, external):

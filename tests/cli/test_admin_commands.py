@@ -269,7 +269,7 @@ def test_a_failed_transfer_is_retried_once_and_then_reported(servers):
 @pytest.mark.parametrize(
     ("shard", "to", "code", "says"),
     [
-        ("3", "1", Exit.NOT_FOUND, "no shard 3: they are numbered from 0 to 2"),
+        ("3", "1", Exit.NOT_FOUND, "no shard 3: the shards are numbered from 0 to 2"),
         ("-1", "1", Exit.USAGE, "give a shard's number, or 'all'"),
         ("x", "1", Exit.USAGE, "give a shard's number, or 'all'"),
         ("²", "1", Exit.USAGE, "give a shard's number, or 'all'"),

@@ -111,9 +111,13 @@ class SignCommand:
     ) -> list[x509.Certificate]:
         own, intermediates = answer[0], intermediates_of(answer)
         if own.public_key() != key.public_key():
-            raise CertificateError("it has another key; print the signed certificate first")
+            raise CertificateError(
+                "it has another key; the command must print the signed certificate first"
+            )
         if len(intermediates) > MAX_INTERMEDIATES:
-            raise CertificateError(f"print at most {MAX_INTERMEDIATES} intermediates")
+            raise CertificateError(
+                f"it has too many intermediates; the command may print at most {MAX_INTERMEDIATES}"
+            )
         wanted, got = _claims(model), _claims(own)
         differences = [f"lacks {each}" for each in sorted(wanted - got - optional)]
         differences += [f"adds {each}" for each in sorted(got - wanted)]
@@ -131,8 +135,8 @@ class SignCommand:
             )
         except CertificateError as error:
             raise CertificateError(
-                f"TLS does not accept it ({error}); print the intermediates after it, add the "
-                "root to ca.pem, and check the clock"
+                f"TLS does not accept it ({error}); check that the command prints the "
+                "intermediates after it, that ca.pem has the root, and that the clock is right"
             ) from None
         return chain
 

@@ -53,8 +53,10 @@ def move_seats(cluster: ClusterFile, hosts: Sequence[str]) -> tuple[NodeEntry, .
     for text in hosts:
         what = f"--host {text!r}"
         seat, _, host = (part.strip() for part in text.partition("="))
-        if seat not in nodes or seat in given or not host:
-            raise InputError(f"{what}: write SEAT=HOST, once for a seat from 1 to {len(nodes)}")
+        if seat not in nodes or not host:
+            raise InputError(f"{what}: write SEAT=HOST, where SEAT is from 1 to {len(nodes)}")
+        if seat in given:
+            raise InputError(f"{what}: seat {seat} is given twice; give each seat only one host")
         given[seat], host = what, parse_host(host, what)
         if host in {"0.0.0.0", "::"}:  # noqa: S104 - this compares, and binds no socket
             raise InputError(f"{what}: give the address at which the other nodes reach this one")

@@ -85,5 +85,6 @@ def check_backed_up(
         if ahead and node not in without:
             raise ConflictError(
                 f"node {node} still runs and has changes that no backup has: save them with "
-                f"'quorumvault cluster backup URL --node {node}', or stop it to lose them"
+                f"'quorumvault cluster backup URL --node {node}', or stop the node if you "
+                "accept their loss"
             )

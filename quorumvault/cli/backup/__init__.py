@@ -48,7 +48,7 @@ def _at_most_one(options: BackupOptions, **given: object) -> None:
     names = [f"--{name.replace('_', '-')}" for name, value in given.items() if value]
     if len(names) > 1:
         with reporting_errors(options.output):
-            raise typer.BadParameter(f"{' and '.join(names)} exclude each other")
+            raise typer.BadParameter(f"{' and '.join(names)} exclude each other; give only one")
 
 
 def _select(

@@ -55,7 +55,10 @@ def disable(options: BackupVaultOptions, *, delete_copies: bool | None, yes: boo
         delete = delete_copies
         if delete is None:
             if not can_ask():
-                raise typer.BadParameter("give --delete-copies or --keep-copies")
+                raise typer.BadParameter(
+                    "there is no terminal to ask about the stored backups:"
+                    " give --delete-copies or --keep-copies"
+                )
             say("What is to happen to the backups of this device in the storage?")
             say("  delete  Delete them.")
             say(f"  keep    Keep them. {kept}")

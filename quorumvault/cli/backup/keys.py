@@ -70,8 +70,8 @@ def enable(
                 unfinished = with_advice(message_of(before, before.unfinished))
                 raise AlreadyEnabled(f"{unfinished}; see `quorumvault backup status`")
             raise AlreadyEnabled(
-                f"backups are on already, by {before.mode}: see `quorumvault backup status`,"
-                " `switch`, `change-password`, `new-key`"
+                f"backups are on already, by {before.mode}: see `quorumvault backup status`."
+                " To change how they are locked, use `switch`, `change-password` or `new-key`"
             )
         check_storage(session.settings)
         if (folder := storage_folder(session.settings)) and not folder.parent.is_dir():
@@ -80,7 +80,9 @@ def enable(
         session.report_unfinished()
         if also_digits:
             if lock is Lock.KEY:
-                raise typer.BadParameter("--also-digits and --key exclude each other")
+                raise typer.BadParameter(
+                    "--also-digits and --key exclude each other; give only one"
+                )
             prompts.check_digits_file(digits_file, storage_folder(session.settings), new=True)
         method = Lock.PASSWORD if also_digits else lock
         method = method or _method_of_files(password_file, digits_file) or _ask_method()
@@ -302,7 +304,9 @@ def _name(lock: Lock) -> str:
 
 def _method_of_files(password_file: str | None, digits_file: Path | None) -> Lock | None:
     if password_file is not None and digits_file is not None:
-        raise typer.BadParameter("--password-file and --digits-file exclude each other")
+        raise typer.BadParameter(
+            "--password-file and --digits-file exclude each other; give only one"
+        )
     if password_file is not None:
         return Lock.PASSWORD
     return Lock.KEY if digits_file is not None else None
@@ -310,7 +314,9 @@ def _method_of_files(password_file: str | None, digits_file: Path | None) -> Loc
 
 def _ask_method() -> Lock:
     if not can_ask():
-        raise typer.BadParameter("give --password or --key")
+        raise typer.BadParameter(
+            "there is no terminal to ask how to lock the backups: give --password or --key"
+        )
     say(METHODS)
     return Lock(choose("Which", [each.value for each in Lock]))
 

@@ -84,7 +84,7 @@ def select(number: int | None, at: str | None, device: str | None) -> Selection:
     if at is None:
         return Selection(generation=number, at=None, device=device)
     if number is not None:
-        raise typer.BadParameter("--at and --backup exclude each other")
+        raise typer.BadParameter("--at and --backup exclude each other; give only one")
     if _NUMBER.fullmatch(at):
         return Selection(generation=int(at), at=None, device=device)
     return Selection(generation=None, at=_end_of(at), device=device)

@@ -78,7 +78,9 @@ class Settings(Struct, frozen=True):
 def folder(name: str) -> Path:
     """The folder of the profile with this name, which may not exist yet."""
     if PROFILE_NAME.fullmatch(name) is None:
-        raise typer.BadParameter("--profile is 1-64 letters, digits, dots, dashes, underscores")
+        raise typer.BadParameter(
+            "--profile must be a name of 1 to 64 letters, digits, dots, dashes or underscores"
+        )
     base = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state")
     return base / "quorumvault" / "backup" / name
 
@@ -136,7 +138,7 @@ def storage_options(given: list[str] | None) -> tuple[str, ...]:
     for each in given or ():
         key, equals, value = each.partition("=")
         if not equals or not key.removesuffix(":").isidentifier():
-            raise typer.BadParameter("--storage-option is KEY=TEXT, KEY:=JSON or KEY=@FILE")
+            raise typer.BadParameter("write --storage-option as KEY=TEXT, KEY:=JSON or KEY=@FILE")
         if value.startswith("@"):
             value = "@" + os.path.abspath(os.path.expanduser(value[1:]))  # noqa: PTH100, PTH111 - keeps links
         elif any(word in name.lower() for word in SECRET_WORDS for name in _names(key, value)):
@@ -190,7 +192,7 @@ def parse_options(pairs: Iterable[str]) -> dict[str, object]:
         as_json = key.endswith(":")
         key = key.removesuffix(":")
         if not equals or not key.isidentifier():
-            raise StorageError("a storage option is KEY=TEXT or KEY:=JSON")
+            raise StorageError("write a storage option as KEY=TEXT or KEY:=JSON")
         if as_json:
             try:
                 options[key] = json.loads(value)

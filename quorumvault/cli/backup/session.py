@@ -92,7 +92,9 @@ class Session:
         """
         mode = self.backup.status().mode
         if mode == "off":
-            raise NotEnabled("backups are off on this device: `quorumvault backup enable` first")
+            raise NotEnabled(
+                "backups are off on this device: run `quorumvault backup enable` first"
+            )
         return Lock.PASSWORD if mode == "password" else Lock.KEY
 
     def report_unfinished(self) -> None:

@@ -54,7 +54,9 @@ def list_backups(options: BackupOptions, device: str | None) -> None:
             wanted = comparable_device(device)
             found = [each for each in found if comparable_device(each.device) == wanted]
             if not found:
-                raise NoBackup(f"there is no backup of a device {device!r}, only of: {names}")
+                raise NoBackup(
+                    f"there is no backup of a device {device!r}; these have backups: {names}"
+                )
         run = last_run.current(session.profile, session.backup.status())
         losses = [] if run is None else run.all_losses()
 

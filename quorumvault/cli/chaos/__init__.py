@@ -103,7 +103,7 @@ def sim(
         return
     if workers is not None and workers > shards:
         raise Failure(
-            f"--workers {workers}: each needs a shard; add --shards {workers}", Exit.USAGE
+            f"--workers {workers}: each worker needs a shard; add --shards {workers}", Exit.USAGE
         )
     if seeds is None:
         seeds = f"{random_start()}.." if cpu_minutes else f"{random_start()}"

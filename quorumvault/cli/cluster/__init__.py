@@ -245,7 +245,10 @@ def succession(
     with failing({connection.ConnectionFileError: Exit.USAGE}):
         new, old = connection.read(current), connection.read(previous)
     if new.cluster_id == old.cluster_id:
-        raise Failure("--current and --previous are the same vault; correct one", Exit.USAGE)
+        raise Failure(
+            "--current and --previous are the same vault; give the new vault and the old one",
+            Exit.USAGE,
+        )
     content = {"current": relative(current)}
     content |= {"retired": str(old.cluster_id)} if retired else {"previous": relative(previous)}
     app_file.write_for_clients(file, f"{json.dumps(content, indent=2)}\n".encode())

@@ -117,7 +117,9 @@ def demo(
     from quorumvault.cli.demo.folder import Wishes
 
     if stay and command is not None:
-        raise Failure("--exec ends with its command: leave out --stay", Exit.USAGE)
+        raise Failure(
+            "with --exec, the demo ends when the command does: leave out --stay", Exit.USAGE
+        )
     if name is not None and not NAME.fullmatch(name):
         raise Failure(f"--name {name!r}: use {NAME_RULE}", Exit.USAGE)
     if root is not None and root.exists() and not root.is_dir():

@@ -20,7 +20,9 @@ def parse_origin(text: str) -> str:
         raise InputError(f"--origin has a user name; write it like {_EXAMPLE}")
     what = f"--origin {text.partition('?')[0][:100]!r}"
     if "*" in text or "," in text:
-        raise InputError(f"{what}: there are no wildcards or lists; repeat --origin for each page")
+        raise InputError(
+            f"{what}: wildcards and lists are not allowed; repeat --origin for each page"
+        )
     if text == "null" or text.startswith("file:"):
         raise InputError(
             f"{what}: a page that is opened as a file has no origin; serve its folder, for"
@@ -31,7 +33,9 @@ def parse_origin(text: str) -> str:
         raise InputError(f"{what} must begin with http:// or https://, like {_EXAMPLE}")
     scheme, address, rest = url.groups()
     if address.partition(":")[0].endswith("."):
-        raise InputError(f"{what}: open the page, and write its host, without a final dot")
+        raise InputError(
+            f"{what}: the host ends with a dot; leave it out here and in the page's address"
+        )
     default_port = f":{_DEFAULT_PORTS[scheme]}"
     has_port = ":" in address.rpartition("]")[2]
     host, port = parse_address(address if has_port else address + default_port, what)

@@ -40,7 +40,7 @@ def register(
 ) -> None:
     """Store a backup key under a password, and print the key."""
     if resume and abandon:
-        raise typer.BadParameter("--resume and --abandon exclude each other")
+        raise typer.BadParameter("--resume and --abandon exclude each other; give only one")
 
     from quorumvault.cli.record import work
 

@@ -153,8 +153,8 @@ def node_restore(
 
     if backup and not check:
         raise Failure(
-            "--backup needs --check: a node loads the backups that its cluster.json names; choose "
-            "others with 'quorumvault cluster restore'",
+            "--backup needs --check, because a node loads only the backups that its cluster.json "
+            "names. To restore other backups, choose them with 'quorumvault cluster restore'",
             Exit.USAGE,
         )
     disable_core_dumps()

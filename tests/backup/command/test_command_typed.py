@@ -202,7 +202,7 @@ def test_ctrl_c_at_a_question_exits_with_130_and_a_next_step(person):
 @pytest.mark.slow
 def test_messages_are_wrapped_between_words(person):
     with person.at("create", str(person.files), columns=60) as screen:
-        screen.expect("on this device: `quorumvault\nbackup enable` first")
+        screen.expect("on this device: run\n`quorumvault backup enable` first")
         assert screen.end() == 7
 
 
