@@ -33,6 +33,11 @@ async def answer(name: str) -> web.Response:
     return web.Response(body=body, headers=HEADERS | {"Content-Type": TYPES["html"]})
 
 
+def anchor_of(heading: str) -> str:
+    """The anchor that GitHub gives a heading with this plain text."""
+    return re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-")
+
+
 def _page(name: str) -> bytes | None:
     return _render(name) if name in _names() else None
 
@@ -52,7 +57,7 @@ def _render(name: str) -> bytes:
     for opening, heading in pairwise(tokens):
         if opening.type == "heading_open":
             words = "".join(part.content for part in heading.children or ())
-            anchor = re.sub(r"[^\w\- ]", "", words.lower()).replace(" ", "-")
+            anchor = anchor_of(words)
             opening.attrSet("id", f"{anchor}-{seen[anchor]}" if seen[anchor] else anchor)
             seen[anchor] += 1
     console = "../" * (name.count("/") + 1)

@@ -9,6 +9,7 @@ import re
 from dataclasses import dataclass
 from pathlib import Path
 
+from node.console.manual import anchor_of
 from tests.support import ROOT
 
 NOT_OURS = {"target", "node_modules", "run", "dist"}
@@ -49,9 +50,8 @@ class Page:
 
 
 def slug(heading: str) -> str:
-    """The anchor that GitHub gives a heading."""
-    text = re.sub(r"!?\[([^\]]*)\]\([^)]*\)", r"\1", heading).replace("`", "")
-    return re.sub(r"[^\w\- ]", "", text.lower()).replace(" ", "-")
+    """The anchor that GitHub gives a heading in Markdown."""
+    return anchor_of(re.sub(r"!?\[([^\]]*)\]\([^)]*\)", r"\1", heading))
 
 
 def all_pages() -> list[Page]:

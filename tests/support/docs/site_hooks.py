@@ -6,7 +6,6 @@ headings and lists the meaning that they have on GitHub, and serve Mermaid from 
 
 from __future__ import annotations
 
-import os
 import posixpath
 import re
 import subprocess
@@ -17,31 +16,27 @@ from pathlib import Path
 from mkdocs.exceptions import PluginError
 from mkdocs.structure.files import File, InclusionLevel
 
+from deploy.debian.manual import TARGET, linked_path, reachable
 from tests.support import ROOT
 from tests.support.docs.lists import indent_lists
 from tests.support.docs.pages import slug
 
 DOCS = ROOT / "docs"
 MERMAID = "assets/mermaid.min.js"
-TARGET = re.compile(r'(?:(?<=\]\()|(?<=src=")|(?<=srcset="))[\w./-]+(?=[#)"])')
-"""The path in a relative link or image."""
 AS_THEY_ARE = {".md", ".png", ".svg", ".txt"}
 """Other files get the suffix .txt, so that a browser shows them."""
 
 
 def on_files(files, config):
-    waiting = [DOCS / each.src_uri for each in files.documentation_pages()] + [*ROOT.glob("*.md")]
-    done = set()
-    while waiting:
-        path = waiting.pop()
-        if path in done:
-            continue
-        done.add(path)
+    pages = [DOCS / each.src_uri for each in files.documentation_pages()] + [*ROOT.glob("*.md")]
+    for path in reachable(pages):
+        if (path / "README.md").exists():
+            continue  # the README stands for its folder
         uri = _uri(path)
         if known := files.get_file_from_path(uri):
             files.remove(known)
         if uri.endswith(".md"):
-            file = File.generated(config, uri, content=_page(path, waiting))
+            file = File.generated(config, uri, content=_page(path))
         else:
             file = File.generated(config, uri, abs_src_path=str(path))
         if path.is_dir():
@@ -94,17 +89,14 @@ def _uri(path: Path) -> str:
     return name.as_posix() + ("" if path.suffix in AS_THEY_ARE else ".txt")
 
 
-def _page(path: Path, linked: list[Path]) -> str:
-    """The text of a page or folder with its links for the site; adds their targets to `linked`."""
+def _page(path: Path) -> str:
+    """The text of a page or folder with its links for the site."""
     folder = path if path.is_dir() else path.parent
 
     def moved(found: re.Match[str]) -> str:
-        target = Path(os.path.normpath(folder / found[0]))
-        if not (target.exists() and target.is_relative_to(ROOT)):
+        target = linked_path(folder, found[0])
+        if target is None:
             return found[0]  # MkDocs reports it
-        if (target / "README.md").exists():
-            target /= "README.md"
-        linked.append(target)
         return posixpath.relpath(_uri(target), posixpath.dirname(_uri(path)) or ".")
 
     return TARGET.sub(moved, _listing(path) if path.is_dir() else path.read_text(encoding="utf-8"))
