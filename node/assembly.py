@@ -15,7 +15,7 @@ from node.api.tokens import Tokens
 from node.evaluation.combine import Hedge
 from node.evaluation.exchange import Exchange
 from node.evaluation.share_service import Scheme, ShareService
-from node.evaluation.witness import Witness
+from node.evaluation.witness import WitnessFile
 from node.exits import EXIT_CONFLICT, StartRefused
 from node.monitoring.health import HealthInputs
 from node.monitoring.metrics import Metrics
@@ -52,7 +52,7 @@ class Assembly:
     check: Callable[[], HealthInputs]
     """Reads the worker's health, and closes the gate while the disk is nearly full or slow."""
     metrics: Metrics
-    witness: Witness
+    witness: WitnessFile
 
 
 def ake_keys(seed: bytes, cluster: ClusterFile) -> AkeKeys:
@@ -109,7 +109,7 @@ def assemble(
     entry = cluster.node(config.node_id)
     metrics = Metrics(version=__version__, commit=commit(), seats=range(1, len(cluster.nodes) + 1))
     metrics.add_tenants(each.name for each in config.tenants)
-    witness = Witness(config.witness_file, entry.id, entry.seat)
+    witness = WitnessFile(config.witness_file, entry.id, entry.seat)
     scheme = Scheme(cluster.cluster_id, entry.seat, len(cluster.nodes), cluster.threshold)
     exchange = Exchange(
         entry.id, ShareService(scheme, host, hsm, witness, metrics), send, metrics, route

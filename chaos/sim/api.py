@@ -35,7 +35,7 @@ from node.api.tokens import Caller
 from node.evaluation.combine import Hedge
 from node.evaluation.exchange import Exchange
 from node.evaluation.share_service import Scheme, ShareService
-from node.evaluation.witness import Witness
+from node.evaluation.witness import WitnessFile
 from node.monitoring.metrics import Metrics
 from node.problems import Problem
 from quorumvault_engines.api import encode
@@ -132,7 +132,7 @@ class CheckedHost(Host):
         return verdict
 
 
-class SimWitness(Witness):
+class SimWitnessFile(WitnessFile):
     """Passes the shares and evaluations of a node to the checks."""
 
     def __init__(self, shares: ShareLog, node: int, seat: int) -> None:
@@ -152,7 +152,7 @@ class SimWitness(Witness):
         element: bytes = b"",
         seats: Sequence[int] = (),
     ) -> None:
-        """See Witness."""
+        """See WitnessFile."""
         del record_id, reason, seats
         attempt = AttemptId(attempt_id)
         if kind == "attempt" and result == "given":
@@ -172,7 +172,7 @@ class NodeApi:
         seat, seats = int(config.seats[node.id]), len(config.seats)
         self.loop = SimLoop(node.soon, node.clock)  # type: ignore[abstract]
         host = worker.running
-        witness = SimWitness(api.shares, node.id, seat)
+        witness = SimWitnessFile(api.shares, node.id, seat)
         device = SimDevice(worker, self.loop, seat, seats, config.threshold)
         scheme = Scheme(CLUSTER, seat, seats, config.threshold)
         self.exchange = Exchange(

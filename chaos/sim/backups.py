@@ -21,7 +21,7 @@ from cluster.state_machine.restore import Ending, Move, guesses_after_restore
 from cluster.transport import certificates
 from cluster.types import EPOCH_SPAN, RecordId, ShardId
 from cluster.vault_backup.document import Author, new_id
-from cluster.vault_backup.ended_list import WITNESSES, unpack, vote
+from cluster.vault_backup.ended_list import AGREEING_SEATS, unpack, vote
 from cluster.vault_backup.manifest import read_manifest, write_manifest
 from cluster.vault_backup.shard_file import ShardFile, open_shard, seal_shard
 from quorumvault.admin.errors import AdminError
@@ -238,4 +238,6 @@ class BackupService:
 
     def witnessed_endings(self) -> dict[RecordId, int]:
         """For each record, the last era in which two honest seats had it without a key."""
-        return dict(sorted(k for k, seats in self._storage.seen.items() if len(seats) >= WITNESSES))
+        return dict(
+            sorted(k for k, seats in self._storage.seen.items() if len(seats) >= AGREEING_SEATS)
+        )

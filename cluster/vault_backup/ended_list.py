@@ -36,7 +36,8 @@ if TYPE_CHECKING:
     from cluster.membership.cluster_file import ClusterFile
     from cluster.types import RecordId
 
-WITNESSES: Final = 2
+AGREEING_SEATS: Final = 2
+"""One seat may lie, so a restore believes only what this many seats report."""
 MAX_LIST_BYTES: Final = 128 * MIB
 """This leaves room for 2.4 million entries, which is more than a shard can have accounts."""
 GROWING_ENTRIES: Final = 1000
@@ -144,12 +145,12 @@ def vote(entries: Iterable[tuple[int, RecordId, Ending | Move]]) -> dict[RecordI
     named: dict[RecordId, dict[int, Ending]] = defaultdict(dict)
     for seat, record_id, ending in endings:
         seats = marked.get((record_id, ending), ())
-        if seat not in seats and len(seats) <= WITNESSES:
+        if seat not in seats and len(seats) <= AGREEING_SEATS:
             named[record_id][seat] = max(ending, named[record_id].get(seat, ending))
     return {
-        record_id: sorted(by_seat.values())[-WITNESSES]
+        record_id: sorted(by_seat.values())[-AGREEING_SEATS]
         for record_id, by_seat in named.items()
-        if len(by_seat) >= WITNESSES
+        if len(by_seat) >= AGREEING_SEATS
     }
 
 
@@ -169,11 +170,11 @@ def complete_until(
                 until = max(until, summary.complete_at)
         if until:
             times.append(until)
-    return sorted(times)[-WITNESSES] if len(times) >= WITNESSES else None
+    return sorted(times)[-AGREEING_SEATS] if len(times) >= AGREEING_SEATS else None
 
 
 def _by_seat(cluster: ClusterFile, lists: Iterable[EndedList]) -> dict[int, list[EndedList]]:
-    """Group the lists by seat, so that a node and its replacement count as one witness."""
+    """Group the lists by seat, so that a node and its replacement count only once."""
     seats = {int(each.id): int(each.seat) for each in cluster.all_nodes()}
     found = defaultdict(list)
     for ended in lists:

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from node.evaluation.exchange import Exchange
     from node.evaluation.hsm_port import HsmPort
     from node.evaluation.messages import Share
-    from node.evaluation.witness import Witness
+    from node.evaluation.witness import WitnessFile
     from node.monitoring.metrics import Metrics
 
 
@@ -46,7 +46,7 @@ class CallContext:
     hedge: Hedge
     ake: AkeKeys
     signing_seed: bytes = field(repr=False)
-    witness: Witness
+    witness: WitnessFile
     metrics: Metrics
     log: structlog.typing.FilteringBoundLogger
 

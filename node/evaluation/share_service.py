@@ -44,7 +44,7 @@ if TYPE_CHECKING:
 
     from cluster.host import Host
     from node.evaluation.hsm_port import HsmPort
-    from node.evaluation.witness import Kind, Witness
+    from node.evaluation.witness import Kind, WitnessFile
     from node.monitoring.metrics import Metrics
 
 MAX_WAIT_S: Final = 8.0
@@ -71,7 +71,7 @@ class ShareService:
         scheme: Scheme,
         host: Host,
         device: HsmPort,
-        witness: Witness,
+        witness: WitnessFile,
         metrics: Metrics,
         *,
         max_wait_s: float = MAX_WAIT_S,

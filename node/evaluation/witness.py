@@ -43,7 +43,7 @@ class Line(Struct, frozen=True):
     """The seats whose shares were combined; for a share, this node's seat."""
 
 
-class Witness:
+class WitnessFile:
     """Appends lines to `path`; does nothing if that is None.
 
     Raises:

@@ -125,7 +125,7 @@ def test_a_lock_or_deletion_counts_up_to_the_era_that_two_nodes_confirm(
         assert endings(shard_of(ALICE, 2)) == ({ALICE: (agreed, True)} if agreed else {})
 
 
-def test_a_node_and_its_replacement_are_one_witness(writer, repository):
+def test_a_node_and_its_replacement_count_only_once(writer, repository):
     cluster = replace(
         writer.cluster, nodes=writer.cluster.nodes[1:], retired=(Retired(id=1, seat=2, retired=1),)
     )

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import json
 
-from node.evaluation.witness import Witness
+from node.evaluation.witness import WitnessFile
 
 
 def test_the_witness_file_is_appended_to_and_has_only_hashes(tmp_path):
     path = tmp_path / "witness.jsonl"
     for _ in range(2):
-        witness = Witness(path, 1, 2)
+        witness = WitnessFile(path, 1, 2)
         witness.write(
             "attempt", "given", record_id=b"r" * 32, era=3, attempt_id=b"a" * 32, element=b"e" * 32
         )
@@ -24,5 +24,5 @@ def test_the_witness_file_is_appended_to_and_has_only_hashes(tmp_path):
 
 
 def test_without_a_file_the_witness_writes_nothing(tmp_path):
-    Witness(None, 1, 1).write("attempt", "given", record_id=b"", era=0)
+    WitnessFile(None, 1, 1).write("attempt", "given", record_id=b"", era=0)
     assert list(tmp_path.iterdir()) == []

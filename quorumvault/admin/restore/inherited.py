@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from cluster.vault_backup.document import node_of, time_of
-from cluster.vault_backup.ended_list import WITNESSES
+from cluster.vault_backup.ended_list import AGREEING_SEATS
 from quorumvault.admin.errors import ConflictError
 from quorumvault.admin.restore.lists import choose_lists
 from quorumvault.admin.restore.restore_set import RestoreSet, backup_options, latest_life
@@ -81,7 +81,7 @@ class OptionChecks:
             if self.revival.moved and not earlier.moved_keys and names:
                 decision = "left moved keys deleted"
             # One seat alone cannot have caused an ending.
-            elif _seats_among(cluster, names, self.trust.without) >= WITNESSES:
+            elif _seats_among(cluster, names, self.trust.without) >= AGREEING_SEATS:
                 decision = "believed the nodes that --without names"
             else:
                 continue
@@ -147,7 +147,7 @@ class OptionChecks:
             _seats_among(best.cluster, (pin.name for pin in pins), without)
             for pins in (earlier.files, earlier.ended)
         )
-        if not loaded and applied < WITNESSES:
+        if not loaded and applied < AGREEING_SEATS:
             return []
         warning = (
             f"backup {_newest(best)} was made after restore {earlier.epoch}, which believed the "

@@ -18,7 +18,12 @@ from cryptography import x509
 from msgspec.structs import replace
 
 from cluster.vault_backup.document import BackupDamagedError, new_id, node_of, time_of
-from cluster.vault_backup.ended_list import GROWING_ENTRIES, MAX_LIST_BYTES, WITNESSES, read_ended
+from cluster.vault_backup.ended_list import (
+    AGREEING_SEATS,
+    GROWING_ENTRIES,
+    MAX_LIST_BYTES,
+    read_ended,
+)
 from cluster.vault_backup.manifest import MAX_MANIFEST_BYTES, read_manifest
 from cluster.vault_backup.shard_file import MAX_FILE_BYTES
 from node.monitoring.untrusted import Unintelligible, decode
@@ -75,7 +80,7 @@ class EndedRound:
     @property
     def complete(self) -> bool:
         """Whether the stored lists let a restore apply every ending from before this round."""
-        return sum(each.complete_at == each.time for each in self.stored) >= WITNESSES
+        return sum(each.complete_at == each.time for each in self.stored) >= AGREEING_SEATS
 
     @property
     def epoch(self) -> int:
@@ -225,7 +230,7 @@ class BackupFetcher:
     def _kept(self) -> list[BackupSummary]:
         """The whole backups; none unless two nodes made them, because one may lie."""
         kept = [each.manifest.summary for each in self.repository.backups() if each.manifest]
-        return kept if len({each.node for each in kept}) >= WITNESSES else []
+        return kept if len({each.node for each in kept}) >= AGREEING_SEATS else []
 
     def _kept_size(self) -> int:
         return median_low([each.size for each in self._kept()] or [0])

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.transport.certificates import CLOCK_SKEW
 from cluster.vault_backup.document import BackupDamagedError, BackupFormatError, node_of, time_of
-from cluster.vault_backup.ended_list import WITNESSES
+from cluster.vault_backup.ended_list import AGREEING_SEATS
 from cluster.vault_backup.manifest import reaches
 from quorumvault.admin.vault_backup.repository import BackupState
 
@@ -63,15 +63,15 @@ def prune(repository: Repository, keep: int | None) -> Pruned:
         for each in repository.backups()
         if each.state in {BackupState.WHOLE, BackupState.DAMAGED}
     ]
-    witnesses = min(WITNESSES, len({node_of(each.id) for each in backups}))
+    needed = min(AGREEING_SEATS, len({node_of(each.id) for each in backups}))
     kept: list[BackupSummary] = []
     pruned = Pruned()
     for backup in backups:
         if len(kept) >= keep:
             if repository.is_pinned(backup.id):
                 pruned.spared[backup.id] = "a restore has pinned it"
-            elif len(_nodes_that_reach(backup, kept)) < witnesses:
-                nodes = "two nodes" if witnesses > 1 else "its node"
+            elif len(_nodes_that_reach(backup, kept)) < needed:
+                nodes = "two nodes" if needed > 1 else "its node"
                 pruned.spared[backup.id] = (
                     f"newer backups of {nodes} have not caught up with it in every shard"
                 )
