@@ -1,6 +1,6 @@
 # `make demo` shows the vault at work, `make test` checks a change in minutes, `make test-all` decides
 # whether it lands, and `make test-release` guards a release. Each target installs what it needs:
-# system packages, the environment in .venv, the Rust crate.
+# system packages, the environment in .venv, the Rust crate. `make help` lists the targets.
 
 # The system's Python, if it is new enough and can make an environment: the Debian package runs on it,
 # and it is built with optimisations that pyenv leaves out.
@@ -22,6 +22,72 @@ PYTEST := $(BIN)/python -m pytest --dist loadscope --no-loadscope-reorder
 
 .PHONY: demo example up can-up roll reload replace renew finalize signing-keys backup backups restore rotate-authority down stop status test test-all test-release test-marked test-trials test-clients test-clients-release check-clients test-crate fuzz lint format lock soak soak-sdk client-wheel package clean bug-bank bench-backup bench-scale docs
 .DEFAULT_GOAL := demo
+
+define HELP
+Try it
+  demo              Show a vault at work on this machine (the default).
+  example           Serve the example app on a demo vault.
+
+Run a vault in containers (docs/operate/containers.md)
+  can-up            Check Docker, the settings, the ports and the disk space.
+  up                Start the vault, or apply changed settings.
+  status            Show the health of the nodes.
+  reload            Load deploy/config into the running nodes.
+  roll              Restart one node at a time on a new image.
+  finalize          Make an upgrade permanent.
+  signing-keys      Add signing keys to a vault from before 0.4.0.
+  renew             Renew the certificates that are due.
+  rotate-authority  Take one STEP of a change to a new CA.
+  replace           Give SEAT a new node.
+  backup            Make a vault backup.
+  backups           List the vault backups.
+  restore           Restore all nodes from a vault backup.
+  stop              Stop the vault, and keep its data.
+  down              Destroy the vault.
+
+Change the code (CONTRIBUTING.md)
+  setup             Install the environment in .venv.
+  test              Run the linters and the fast tests.
+  test-all          Run everything but the long trials.
+  test-clients      Test the Rust core and the packages for apps.
+  lint              Run ruff, mypy and import-linter.
+  format            Repair what ruff can repair.
+  docs              Generate the reference pages.
+  site              Build the manual in dist/site.
+  notices           Generate the licence notices.
+  lock              Pin the Python dependencies again.
+  clean             Delete .venv, target and dist.
+
+Run long trials (CONTRIBUTING.md also lists the parts of test-release)
+  test-release      Run all long trials, which takes hours.
+  bug-bank          Check that the tests find each known bug.
+  fuzz              Give random inputs to every decoder.
+  soak              Run random simulations for CPU_MINUTES.
+  soak-sdk          Run the SDK under random faults for MINUTES.
+
+Measure (docs/reference/performance.md)
+  bench             Measure what calls cost the nodes.
+  bench-peers       Measure other servers for comparison.
+  bench-latency     Measure how long a phone waits for its key.
+  bench-scale       Measure a vault with RECORDS records.
+  bench-backup      Compare backups of files with age and restic.
+  bench-baselines   Rewrite the instruction counts that tests compare with.
+
+Release (docs/internals/releasing.md)
+  package           Build the Debian package.
+  package-image     Save the image for this machine's processor.
+  client-wheel      Build the wheel that has only the SDK.
+  audit             Look for known vulnerabilities in the dependencies.
+  release           Build all packages, and sign them with the SSH key KEY.
+  reproduce         Build the packages again, for comparison.
+  draft-release     Upload dist/platforms as a draft for TAG.
+
+Many targets pass ARGS on, as in: make test ARGS="-k rollback"
+endef
+
+.PHONY: help
+help:
+	@: $(info $(HELP))
 
 demo: setup
 	@$(BIN)/quorumvault demo $(ARGS)
