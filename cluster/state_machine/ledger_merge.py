@@ -11,8 +11,8 @@ proof, and the attempts of all rows that have this proof.
 
 A dishonest seat can do limited harm. It cannot invent a proof to empty the list, because
 `row_error` verifies each one, and a seat with an impossible row is not used at all. It can hide the
-attempts that only it knows, which the bound allows for (crypto.md, Bound). And it can add attempts or
-raise the floor, which makes the new node deny shares but gives no guess.
+attempts that only it knows, which the bound allows for (crypto.md, Bound). And it can add attempts
+or raise the floor, which makes the new node deny shares but gives no guess.
 """
 
 from __future__ import annotations
