@@ -146,7 +146,12 @@ def reload(config: NodeConfig) -> dt.datetime:
     deadline = time.monotonic() + RELOAD_S
     while time.monotonic() < deadline:
         time.sleep(POLL_S)
-        result = _reload_result(config.listen.ops, signalled)
+        try:
+            result = _reload_result(config.listen.ops, signalled)
+        except UnreachableError:
+            if is_running(config):
+                continue  # it is busy, and has the signal
+            raise
         if result == "accepted":
             return expiry
         if result == "refused":

@@ -10,6 +10,8 @@ import sys
 
 import pytest
 
+from node.monitoring.verdict import Silent
+from quorumvault.admin import https, local_node
 from quorumvault.admin.certs import key_pair
 from tests.support import ROOT, forked
 from tests.support.node import node_ground
@@ -165,6 +167,16 @@ def test_a_reload_fails_if_only_the_node_refuses_the_change(ground):
         assert local(ground, "reload")[0] == 0
 
     running(ground, check)
+
+
+def test_a_reload_waits_for_a_node_that_is_too_busy_for_one_request(ground, monkeypatch):
+    silences, get_all = [[Silent("no answer within 5 s")]], https.get_all
+    monkeypatch.setattr(
+        https, "get_all", lambda *given: silences.pop() if silences else get_all(*given)
+    )
+    expiry, _ = running(ground, lambda: local_node.reload(local_node.configuration(ground.config)))
+    assert expiry == key_pair.certificate(ground.root / "cert.pem").not_valid_after_utc
+    assert not silences
 
 
 @pytest.mark.parametrize("name", ["ready", "metrics", "reload"])
