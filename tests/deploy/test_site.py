@@ -195,7 +195,6 @@ def lose_all_and_restore(sites: Sites) -> None:
         sites.prepare(seat)
     sites.at(SERVICES, "cp -a backups $FILES")
     assert "quorumvault-local restore" in sites.issue(choose)
-    sites.coordinator("chown -R 10001 backups")
     for seat in SEATS:
         install(sites, seat)
         assert "Accounts: " in sites.at(seat, load)
@@ -215,6 +214,8 @@ def test_bad_input_is_named_and_changes_nothing(sites):
     once = "docker compose run --rm node"
     create(sites)
     sites.prepare(1)
+    sites.configure(1, "token_label", "own")
+    refused(PAGE["2. Prepare the machine"][0], "config")
     for script in (START, PROVISION):
         refused(script, "seat/")
     refused("docker compose up -d probe", "/probe")
@@ -224,6 +225,7 @@ def test_bad_input_is_named_and_changes_nothing(sites):
     refused(PROVISION, "/opt/vendor/library.so", sites.words(1))
     sites.configure(1, "module", "/usr/lib/softhsm/libsofthsm2.so")
     sites.at(1, PROVISION, sites.words(1))
+    refused(REPLACE["2. Clear the old machine"][0], "nothing was changed", "n\n")
 
     for name in ("config/my-app.pem", "seat/node/cluster.json", "seat/secrets/pin", "seat/tokens"):
         path = sites.folder(1) / name
