@@ -1,6 +1,5 @@
 """`make bench`: measures vaults and their peers in turn, so that a drift of speed affects all."""
 
-import signal
 import tempfile
 import time
 from collections import defaultdict
@@ -13,7 +12,7 @@ from typing import Annotated, Final
 import msgspec
 import typer
 
-from chaos.bench.builds import Build
+from chaos.bench.builds import Build, clean_up_when_terminated
 from chaos.bench.devices import DeviceRun
 from chaos.bench.etcd import Etcd
 from chaos.bench.etcd_client import MAX_CLIENTS
@@ -158,6 +157,5 @@ def _summary(run: AnyRun) -> str:
 
 
 if __name__ == "__main__":
-    for ending in (signal.SIGTERM, signal.SIGHUP):  # clean up, as after Ctrl-C
-        signal.signal(ending, signal.default_int_handler)
+    clean_up_when_terminated()
     typer.run(main)

@@ -6,6 +6,7 @@ import contextlib
 import os
 import re
 import shutil
+import signal
 import subprocess
 import sys
 import time
@@ -100,3 +101,9 @@ def balance_leaders(file: Path) -> None:
             time.sleep(1)
     except AdminError as error:
         raise BenchError(f"the leaders could not be balanced: {error}") from error
+
+
+def clean_up_when_terminated() -> None:
+    """Treat SIGTERM and SIGHUP like Ctrl-C, so that a benchmark stops the nodes that it started."""
+    for ending in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(ending, signal.default_int_handler)

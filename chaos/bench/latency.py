@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 import json
 import os
-import signal
 import tempfile
 import time
 from collections import defaultdict
@@ -16,7 +15,7 @@ from urllib.parse import urlsplit
 
 import typer
 
-from chaos.bench.builds import Build, balance_leaders
+from chaos.bench.builds import Build, balance_leaders, clean_up_when_terminated
 from chaos.bench.load import BenchError
 from chaos.process.cluster import ClusterError, run
 from chaos.wan import DATA_CENTERS, Proxy, Wan, round_trip_ms
@@ -150,6 +149,5 @@ def main(
 
 
 if __name__ == "__main__":
-    for ending in (signal.SIGTERM, signal.SIGHUP):  # clean up, as after Ctrl-C
-        signal.signal(ending, signal.default_int_handler)
+    clean_up_when_terminated()
     typer.run(main)

@@ -7,14 +7,14 @@ import contextlib
 import json
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
+
+from chaos.process.forwarder import CHUNK_BYTES, copy_stream
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
     from pathlib import Path
-
-CHUNK_BYTES: Final = 65536
 
 
 @dataclass
@@ -51,11 +51,4 @@ async def _relay(
             counts.handshakes += 1
             from_node, to_node = await asyncio.open_connection("127.0.0.1", port)
             to_node.write(hello)
-            await asyncio.gather(_copy(reader, to_node), _copy(from_node, writer))
-
-
-async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    with contextlib.suppress(OSError), contextlib.closing(writer):
-        while data := await reader.read(CHUNK_BYTES):
-            writer.write(data)
-            await writer.drain()
+            await asyncio.gather(copy_stream(reader, to_node), copy_stream(from_node, writer))

@@ -7,7 +7,6 @@ import asyncio
 import os
 import re
 import shutil
-import signal
 import statistics
 import sys
 import tempfile
@@ -20,6 +19,7 @@ from typing import Final
 
 import aiohttp
 
+from chaos.bench.builds import clean_up_when_terminated
 from chaos.bench.cpu import CpuMeter, CpuUse
 from chaos.bench.fill import fill
 from chaos.bench.load import Accounts, BenchError, Load, Phones, Tally
@@ -331,6 +331,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    for ending in (signal.SIGTERM, signal.SIGHUP):  # clean up, as after Ctrl-C
-        signal.signal(ending, signal.default_int_handler)
+    clean_up_when_terminated()
     main()

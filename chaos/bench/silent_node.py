@@ -2,7 +2,6 @@
 
 import asyncio
 import os
-import signal
 import tempfile
 from pathlib import Path
 from statistics import median
@@ -10,7 +9,7 @@ from typing import Annotated, Final
 
 import typer
 
-from chaos.bench.builds import Build, balance_leaders
+from chaos.bench.builds import Build, balance_leaders, clean_up_when_terminated
 from chaos.bench.load import BenchError
 from chaos.process.cluster import ClusterError, run
 
@@ -50,6 +49,5 @@ def main(
 
 
 if __name__ == "__main__":
-    for ending in (signal.SIGTERM, signal.SIGHUP):  # clean up, as after Ctrl-C
-        signal.signal(ending, signal.default_int_handler)
+    clean_up_when_terminated()
     typer.run(main)

@@ -48,10 +48,11 @@ async def _relay(
     """If the node is stopped, the browser sees a closed connection."""
     with contextlib.closing(to_browser), contextlib.suppress(OSError):
         from_node, to_node = await asyncio.open_connection(*split_address(address), ssl=tls)
-        await asyncio.gather(_copy(from_browser, to_node), _copy(from_node, to_browser))
+        await asyncio.gather(copy_stream(from_browser, to_node), copy_stream(from_node, to_browser))
 
 
-async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+async def copy_stream(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    """Pass bytes on until either side ends or fails, and then close the writer."""
     with contextlib.closing(writer), contextlib.suppress(OSError):
         while chunk := await reader.read(CHUNK_BYTES):
             writer.write(chunk)
