@@ -7,7 +7,7 @@ import ssl
 from typing import TYPE_CHECKING
 
 from chaos.plain_session import PlainSession, RequestFailedError
-from quorumvault import _sealing
+from quorumvault._protocol import sealing
 from quorumvault.connection import authority_of
 from quorumvault_engines._engines import (
     OpaqueOpenError,
@@ -85,8 +85,8 @@ class PlainPhone:
             start.proof_key,
             started.era,
             Record(record),
-            ProofBox(_sealing.seal_proof_seed(export_key, new_id, seed)),
-            WrappedKey(_sealing.seal_backup_key(export_key, new_id, self._key)),
+            ProofBox(sealing.seal_proof_seed(export_key, new_id, seed)),
+            WrappedKey(sealing.seal_backup_key(export_key, new_id, self._key)),
         )
         path = f"/v1/registrations/{b64u_encode(new_id)}"
         await self._send(url, path, body, "PUT")
@@ -104,7 +104,7 @@ class PlainPhone:
             )
         except OpaqueOpenError as error:
             raise RequestFailedError("KE2 does not open") from error
-        seed = _sealing.open_proof_seed(export_key, tried.registration_id, tried.proof_box)
+        seed = sealing.open_proof_seed(export_key, tried.registration_id, tried.proof_box)
         attempt = attempt_id(tried.record_id, ke1)
         message = prove_message(
             self._connection.cluster_id, tried.registration_id, tried.era, attempt
@@ -112,7 +112,7 @@ class PlainPhone:
         path = f"/v1/attempts/{b64u_encode(attempt)}/proof"
         proof = ProofBody(body.ke1, tried.era, Signature(ed25519_sign(seed, message)))
         proven = decode(ProofAnswer, await self._send(url, path, proof))
-        key = _sealing.open_backup_key(export_key, tried.registration_id, proven.wrapped_key)
+        key = sealing.open_backup_key(export_key, tried.registration_id, proven.wrapped_key)
         if key != self._key:
             raise RequestFailedError("another key came back")
 

@@ -7,7 +7,7 @@ if the host keeps the order below (raft-host.md, One turn).
 
 **Take in.** A turn passes the peers' messages to raft-rs (`cluster.peers`), runs the timers
 (`cluster.timers`), and forwards this node's commands to their leaders (`cluster.raft.forwarding`).
-None of that writes anything, so it goes on while the disk is busy.
+None of that starts a disk write, so it goes on while the disk is busy.
 
 **Take the Readies, unless a batch is being written.** The leader appends the queued commands, and
 the host moves the contents of each Ready into the next batch (`cluster.ready`). Without the pause,

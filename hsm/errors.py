@@ -138,7 +138,7 @@ class KeyMismatch(HsmError):
     def __init__(self, name: str, where: str) -> None:
         super().__init__(
             f"key {name} {where} differs from its check value in cluster.json: it is of another "
-            "cluster, seat or ceremony; use the token and package for this one"
+            "vault, seat or ceremony; use the token and package for this one"
         )
 
 

@@ -12,10 +12,12 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, Final
 
+from quorumvault import _old_pickles
+
 if TYPE_CHECKING:
-    from quorumvault._record import RecordStatus
-    from quorumvault._registration import Registered
-    from quorumvault._session import Endpoint
+    from quorumvault._protocol.record import RecordStatus
+    from quorumvault._protocol.registration import Registered
+    from quorumvault._protocol.session import Endpoint
     from quorumvault.connection import ConnectionFileError
     from quorumvault.errors import (
         AlreadyRegistered,
@@ -42,6 +44,8 @@ if TYPE_CHECKING:
     from quorumvault.previous import PreviousVault, RetiredVault
     from quorumvault.state_store import StateStore
     from quorumvault.vault import AsyncVault, Vault
+
+_old_pickles.register_earlier_modules()
 
 __all__ = [
     "AlreadyRegistered",
@@ -76,9 +80,9 @@ __all__ = [
 ]
 
 _HOMES: Final = {
-    "quorumvault._session": ("Endpoint",),
-    "quorumvault._record": ("RecordStatus",),
-    "quorumvault._registration": ("Registered",),
+    "quorumvault._protocol.session": ("Endpoint",),
+    "quorumvault._protocol.record": ("RecordStatus",),
+    "quorumvault._protocol.registration": ("Registered",),
     "quorumvault.connection": ("ConnectionFileError",),
     "quorumvault.previous": ("PreviousVault", "RetiredVault"),
     "quorumvault.state_store": ("StateStore",),

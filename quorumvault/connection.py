@@ -19,7 +19,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from quorumvault import _arguments
-from quorumvault._session import Endpoint
+from quorumvault._protocol.session import Endpoint
 from quorumvault.errors import VaultError
 from quorumvault.previous import PreviousVault, RetiredVault
 from quorumvault_engines._engines import signed_share_check_keys
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from os import PathLike
     from pathlib import Path
 
-    from quorumvault._token import Token
+    from quorumvault._io.token import Token
 
 SCOPES: Final = "vault:restore vault:manage"
 TOKEN_LIFE_S: Final = 600

@@ -14,9 +14,10 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING, Final, Self, TypeVar
 from urllib.parse import urlencode
 
-from quorumvault import _arguments, _background, connection
-from quorumvault._effects import Answer, Request
-from quorumvault._wire import decode_answer, decode_problem
+from quorumvault import _arguments, connection
+from quorumvault._io import background
+from quorumvault._protocol.effect import Answer, Request
+from quorumvault._protocol.wire import decode_answer, decode_problem
 from quorumvault.errors import Denied, Refused, Unavailable, VaultError
 from quorumvault.vault import _connect
 from quorumvault_engines import identifiers
@@ -31,7 +32,7 @@ from quorumvault_engines.events import (
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
-    from quorumvault._session import Endpoint
+    from quorumvault._protocol.session import Endpoint
     from quorumvault.errors import UnavailableReason
 
 __all__ = ["Event", "EventPage", "EventReader", "InvalidWebhook", "account_hash", "verify_webhook"]
@@ -144,7 +145,7 @@ class EventReader:
 
     def close(self) -> None:
         """Close the connections."""
-        _background.run(self._transport.close())
+        background.run(self._transport.close())
 
     def account_key(self) -> bytes:
         """Return the key that you pass to the function `account_hash`.
@@ -196,7 +197,7 @@ class EventReader:
     def _get(self, node: int, kind: type[T], path: str, query: dict[str, str]) -> T:
         request = Request("GET", f"{path}?{urlencode(query)}".removesuffix("?"))
         headers = {"Authorization": self._authorization, "X-Request-Id": os.urandom(8).hex()}
-        reply = _background.run(self._transport.send(node, request, self._timeout_s, headers))
+        reply = background.run(self._transport.send(node, request, self._timeout_s, headers))
         if not isinstance(reply, Answer):
             text = f"events cannot be read: {reply.detail}; try again"
             raise Unavailable(text, reason="unreachable", charged="no")

@@ -10,8 +10,8 @@ if TYPE_CHECKING:
     from os import PathLike
     from uuid import UUID
 
-    from quorumvault._session import Endpoint
-    from quorumvault._token import Token
+    from quorumvault._io.token import Token
+    from quorumvault._protocol.session import Endpoint
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,14 +14,16 @@ from typing import TYPE_CHECKING, Self, TypeVar
 
 import msgspec
 
-from quorumvault import _arguments, _background, _operations, _recovery
-from quorumvault._account import Account, Pool
-from quorumvault._attempt import Guess
+from quorumvault import _arguments
 from quorumvault._constants import DEFAULT_TIMEOUT_S
-from quorumvault._password import other_form, password_bytes
-from quorumvault._sealing import MAX_BACKUP_KEY_BYTES
-from quorumvault._session import Endpoint
-from quorumvault._transport import Transport
+from quorumvault._io import background
+from quorumvault._io.account import Account, Pool
+from quorumvault._io.transport import Transport
+from quorumvault._protocol import operations, recovery
+from quorumvault._protocol.attempt import Guess
+from quorumvault._protocol.password import other_form, password_bytes
+from quorumvault._protocol.sealing import MAX_BACKUP_KEY_BYTES
+from quorumvault._protocol.session import Endpoint
 from quorumvault.connection import SignedToken, VaultMap
 from quorumvault.errors import VaultError
 from quorumvault.previous import PreviousVault, RetiredVault
@@ -36,9 +38,9 @@ if TYPE_CHECKING:
     from pathlib import Path
     from uuid import UUID
 
-    from quorumvault._record import RecordStatus
-    from quorumvault._registration import Registered
-    from quorumvault._token import Token
+    from quorumvault._io.token import Token
+    from quorumvault._protocol.record import RecordStatus
+    from quorumvault._protocol.registration import Registered
     from quorumvault.state_store import StateStore
 
 
@@ -328,11 +330,11 @@ class AsyncVault:
         key = None if backup_key is None else _arguments.binary(backup_key, "backup_key")
         if key is not None and not 1 <= len(key) <= MAX_BACKUP_KEY_BYTES:
             raise ValueError(f"a backup key must have 1-{MAX_BACKUP_KEY_BYTES} bytes")
-        flow = partial(_operations.register, replace=_arguments.flag(replace, "replace"))
+        flow = partial(operations.register, replace=_arguments.flag(replace, "replace"))
         if _arguments.flag(if_absent, "if_absent"):
             if replace:
                 raise ValueError("replace and if_absent exclude each other; give one of them")
-            flow = partial(_operations.register_if_absent)
+            flow = partial(operations.register_if_absent)
         return await self._account.call(lambda session: flow(session, secret, key))
 
     async def change_password(self, old: str | bytes, new: str | bytes) -> Registered:
@@ -343,7 +345,7 @@ class AsyncVault:
         """
         guess, secret = self._guess(old), password_bytes(new)
         return await self._account.call(
-            lambda session: _operations.change_password(session, guess, secret)
+            lambda session: operations.change_password(session, guess, secret)
         )
 
     async def resume_registration(self) -> Registered | None:
@@ -352,11 +354,11 @@ class AsyncVault:
         The result does not contain the key; call `recover` to get it. The errors are those of
         `register`.
         """
-        return await self._account.call(_operations.resume)
+        return await self._account.call(operations.resume)
 
     async def abandon_registration(self) -> bool:
         """Discard an interrupted registration, and return whether there was one."""
-        return await self._account.call(_operations.abandon)
+        return await self._account.call(operations.abandon)
 
     async def recover(self, password: str | bytes) -> bytes:
         """Return the backup key. A wrong password costs a guess; the right one resets the count.
@@ -374,7 +376,7 @@ class AsyncVault:
 
         """
         guess = self._guess(password)
-        return await self._account.call(lambda session: _operations.recover(session, guess))
+        return await self._account.call(lambda session: operations.recover(session, guess))
 
     async def status(self, *, timeout_s: float | None = None) -> RecordStatus:
         """Return the state of the key and the number of guesses left. This costs no guess.
@@ -382,7 +384,7 @@ class AsyncVault:
         `timeout_s` overrides the client's time limit for this call.
         """
         timeout_s = None if timeout_s is None else _arguments.seconds(timeout_s, "timeout_s")
-        return await self._account.call(_operations.status, timeout_s, read_only=True)
+        return await self._account.call(operations.status, timeout_s, read_only=True)
 
     async def delete(self, *, only: bytes | None = None) -> None:
         """Delete the account's key permanently.
@@ -395,7 +397,7 @@ class AsyncVault:
 
         """
         only = None if only is None else _arguments.bytes32(only, "only")
-        await self._account.call(lambda session: _operations.delete(session, only))
+        await self._account.call(lambda session: operations.delete(session, only))
 
     async def remove_state(self, *, force: bool = False) -> None:
         """Remove the account's state from this device, for example when the user signs out.
@@ -415,7 +417,7 @@ class AsyncVault:
         await self._account.remove_state(force=_arguments.flag(force, "force"))
 
     def _guess(self, password: str | bytes) -> Guess:
-        hasty = self._account.pool.timeout_s < _recovery.HASTY_S
+        hasty = self._account.pool.timeout_s < recovery.HASTY_S
         is_nfd_guess = other_form(password, nfd_guess=False) is None
         return Guess(password_bytes(password), other_form(password), hasty, is_nfd_guess)
 
@@ -513,7 +515,7 @@ class Vault:
 
     def close(self) -> None:
         """See `AsyncVault.close`."""
-        _background.run(self._vault.close())
+        background.run(self._vault.close())
 
     def register(
         self,
@@ -524,34 +526,34 @@ class Vault:
         if_absent: bool = False,
     ) -> Registered:
         """See `AsyncVault.register`."""
-        return _background.run(
+        return background.run(
             self._vault.register(password, backup_key, replace=replace, if_absent=if_absent)
         )
 
     def change_password(self, old: str | bytes, new: str | bytes) -> Registered:
         """See `AsyncVault.change_password`."""
-        return _background.run(self._vault.change_password(old, new))
+        return background.run(self._vault.change_password(old, new))
 
     def resume_registration(self) -> Registered | None:
         """See `AsyncVault.resume_registration`."""
-        return _background.run(self._vault.resume_registration())
+        return background.run(self._vault.resume_registration())
 
     def abandon_registration(self) -> bool:
         """See `AsyncVault.abandon_registration`."""
-        return _background.run(self._vault.abandon_registration())
+        return background.run(self._vault.abandon_registration())
 
     def recover(self, password: str | bytes) -> bytes:
         """See `AsyncVault.recover`."""
-        return _background.run(self._vault.recover(password))
+        return background.run(self._vault.recover(password))
 
     def status(self, *, timeout_s: float | None = None) -> RecordStatus:
         """See `AsyncVault.status`."""
-        return _background.run(self._vault.status(timeout_s=timeout_s))
+        return background.run(self._vault.status(timeout_s=timeout_s))
 
     def delete(self, *, only: bytes | None = None) -> None:
         """See `AsyncVault.delete`."""
-        _background.run(self._vault.delete(only=only))
+        background.run(self._vault.delete(only=only))
 
     def remove_state(self, *, force: bool = False) -> None:
         """See `AsyncVault.remove_state`."""
-        _background.run(self._vault.remove_state(force=force))
+        background.run(self._vault.remove_state(force=force))

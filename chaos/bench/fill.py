@@ -38,7 +38,7 @@ from hsm.prf import AKE_KEY_MESSAGE, DERIVED_KEY_BYTES, RECORD_KEY_MESSAGE, prf,
 from hsm.provisioning import with_token
 from node.config import node_toml
 from node.config.hsm_settings import hsm_settings
-from quorumvault import _sealing
+from quorumvault._protocol.sealing import seal_backup_key, seal_proof_seed
 from quorumvault.admin.seats import seat_of
 from quorumvault_engines import _engines, identifiers
 from quorumvault_engines.encoding import enc, u32, u64
@@ -84,8 +84,8 @@ class Registrar:
         )
         contents = sealing.SealedContents(
             record,
-            _sealing.seal_proof_seed(export_key, new_id, seed),
-            _sealing.seal_backup_key(export_key, new_id, KEY),
+            seal_proof_seed(export_key, new_id, seed),
+            seal_backup_key(export_key, new_id, KEY),
         )
         seal_prf = partial(prf, self._keys[key_names.seal_name(key_names.SEAL_EPOCH)])
         sealed = sealing.seal(seal_prf, key_names.SEAL_EPOCH, record_id, new_id, contents)

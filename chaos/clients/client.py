@@ -23,7 +23,7 @@ import msgspec
 
 from chaos.clients.expectation import Expectation
 from chaos.history import Event, History, Op, Phase, Reply, wrapped_name
-from quorumvault import _sealing
+from quorumvault._protocol import sealing
 from quorumvault_engines import identifiers
 from quorumvault_engines._engines import (
     OpaqueOpenError,
@@ -251,11 +251,11 @@ class Client:
             state, password, b64u_decode(begun["response"]), hazmat_identity_ksf=True
         )
         named = b64u_encode(registration)
-        wrapped = _sealing.seal_backup_key(export_key, registration, backup_key)
+        wrapped = sealing.seal_backup_key(export_key, registration, backup_key)
         upload = start | {
             "era": era,
             "record": b64u_encode(record),
-            "proof_box": b64u_encode(_sealing.seal_proof_seed(export_key, registration, seed)),
+            "proof_box": b64u_encode(sealing.seal_proof_seed(export_key, registration, seed)),
             "wrapped_key": b64u_encode(wrapped),
         }
         path = f"/v1/registrations/{named}"
@@ -325,7 +325,7 @@ class Client:
     ) -> tuple[str, dict[str, Any], dict[str, Any]]:
         """The proof of an answered attempt: path, body, and fields for the history."""
         registration = b64u_decode(answer["registration_id"])
-        seed = _sealing.open_proof_seed(export_key, registration, b64u_decode(answer["proof_box"]))
+        seed = sealing.open_proof_seed(export_key, registration, b64u_decode(answer["proof_box"]))
         era = answer["era"]
         message = identifiers.prove_message(
             self.vault.cluster_id, registration, era, b64u_decode(guess.attempt_id)
@@ -349,7 +349,7 @@ class Client:
         registration = b64u_decode(answer["registration_id"])
         wrapped = b64u_decode(reply.body["wrapped_key"])
         self.expect.released(
-            _sealing.open_backup_key(export_key, registration, wrapped), f"node {reply.node}"
+            sealing.open_backup_key(export_key, registration, wrapped), f"node {reply.node}"
         )
 
     async def guess_wrong(self) -> None:

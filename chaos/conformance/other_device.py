@@ -12,7 +12,7 @@ from typing import Final
 from chaos.conformance.contract import Mistake
 from chaos.conformance.vault import HonestVault, open_sealed
 from cluster.state_machine.commands import Activate, Charge, Prove, Register
-from quorumvault import _sealing
+from quorumvault._protocol import sealing
 from quorumvault_engines import _engines, identifiers
 
 _BOXES: Final = ("Seal both boxes as in the worked vector.", "protocol/client.md#the-boxes")
@@ -34,8 +34,8 @@ class OtherDevice:
         sealed, export_key, _ = _engines.opaque_registration_finish(
             state, password, response, hazmat_identity_ksf=self._ksf
         )
-        sealed += _sealing.seal_proof_seed(export_key, rid, self._seed)
-        sealed += _sealing.seal_backup_key(export_key, rid, key)
+        sealed += sealing.seal_proof_seed(export_key, rid, self._seed)
+        sealed += sealing.seal_backup_key(export_key, rid, key)
         vault.commit(Register(vault.record_id, vault.era, request, proof_key, sealed))
         message = identifiers.activation_message(vault.cluster_id, rid)
         vault.commit(Activate(vault.record_id, rid, _engines.ed25519_sign(self._seed, message)))
@@ -79,9 +79,9 @@ class OtherDevice:
             ) from None
         name = "proof_box"
         try:
-            seed = _sealing.open_proof_seed(export_key, rid, proof_box)
+            seed = sealing.open_proof_seed(export_key, rid, proof_box)
             name = "wrapped_key"
-            kept = _sealing.open_backup_key(export_key, rid, wrapped_key)
+            kept = sealing.open_backup_key(export_key, rid, wrapped_key)
         except ValueError as error:
             raise Mistake(f"another client cannot open `{name}`: {error}", *_BOXES) from None
         if _engines.ed25519_public_key(seed) != active.proof_key:

@@ -236,7 +236,7 @@ class BackupService:
                 self._broken(f"older-backup-chosen: shard {shard} has index {max(copies).at}")
         return chosen
 
-    def witnessed_endings(self) -> dict[RecordId, int]:
+    def agreed_endings(self) -> dict[RecordId, int]:
         """For each record, the last era in which two honest seats had it without a key."""
         return dict(
             sorted(k for k, seats in self._storage.seen.items() if len(seats) >= AGREEING_SEATS)

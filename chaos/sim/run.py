@@ -334,7 +334,7 @@ class _Life:
             members=world.members.restored(disaster.epoch),
             storage=storage,
             source=service.last_source(map(self._injector.member, disaster.survivors)),
-            witnessed=service.witnessed_endings(),
+            witnessed=service.agreed_endings(),
             accounts=clients.accounts,
             proof_seeds=clients.proof_seeds,
             resets=([] if inherited is None else inherited.resets) + self._reference.resets,

@@ -14,7 +14,7 @@ import pytest
 from precis_i18n import derived
 from precis_i18n.unicode import UnicodeData
 
-from quorumvault import _password
+from quorumvault._protocol import password
 
 TABLES = Path(__file__).parents[1] / "core/src/password-tables.txt"
 HEADING = (
@@ -23,7 +23,7 @@ HEADING = (
 
 
 def category(letter):
-    return "So" if _password._unassigned().match(letter) else unicodedata.category(letter)
+    return "So" if password._unassigned().match(letter) else unicodedata.category(letter)
 
 
 def ranges(has):

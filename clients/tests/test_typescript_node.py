@@ -13,7 +13,7 @@ import pytest
 from clients.tests.support import HOST_SCENARIOS, ROOT, check_program, check_remote
 from clients.tests.typescript_devices import PACKAGE, User, listening, node_device
 from quorumvault import Vault
-from quorumvault._state import StateFile
+from quorumvault._io.state_file import StateFile
 
 DRIVER = ("node", str(ROOT / "clients/typescript/test/drivers/node.js"))
 

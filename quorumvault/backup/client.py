@@ -11,7 +11,7 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Literal, Self
 
 from quorumvault import _arguments
-from quorumvault._password import password_bytes
+from quorumvault._protocol.password import password_bytes
 from quorumvault.backup.errors import AlreadyEnabled, NotEnabled
 from quorumvault.backup.key.copies import Copies
 from quorumvault.backup.key.device_profile import DeviceProfile

@@ -22,7 +22,7 @@ from quorumvault_engines.inputs.values import parse_url
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from quorumvault._token import Token
+    from quorumvault._io.token import Token
     from quorumvault.cli.options import VaultOptions
     from quorumvault.connection import ClientArguments, VaultArguments
     from quorumvault.vault import Vault

@@ -80,7 +80,7 @@ def use_virtual_time(monkeypatch, listeners):
         client.has_keys = account.pool.signing_keys is not None
         return PythonFlows(client).run(flow)
 
-    monkeypatch.setattr("quorumvault._account.Account.call", call)
+    monkeypatch.setattr("quorumvault._io.account.Account.call", call)
     serve = HonestVault.serve
     monkeypatch.setattr(
         HonestVault,

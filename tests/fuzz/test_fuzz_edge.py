@@ -19,7 +19,7 @@ from node.api.tokens import Scope, Tokens
 from node.config.public_keys import TokenKey
 from node.config.tenants import Tenant
 from node.problems import Problem
-from quorumvault import _wire
+from quorumvault._protocol import wire
 from quorumvault.errors import Tampered
 from quorumvault_engines import _engines, api
 from quorumvault_engines.encoding import b64u_decode, b64u_encode
@@ -222,15 +222,15 @@ def _plain(value: Any) -> Any:
 @given(data=st.data())
 def test_an_answer_is_decoded_or_raises_tampered(kind, data):
     foreign = data.draw(foreign_json(valid(kind).map(_plain)))
-    answer = decoded(lambda text: _wire.decode_answer(kind, text, "node 1"), Tampered, foreign)
+    answer = decoded(lambda text: wire.decode_answer(kind, text, "node 1"), Tampered, foreign)
     if answer is not None:
         assert api.decode(kind, api.encode(answer)) == answer
 
 
 @fuzz(40)
-@given(foreign_json(valid(_wire.ProblemAnswer).map(_plain)))
+@given(foreign_json(valid(wire.ProblemAnswer).map(_plain)))
 def test_any_problem_document_decodes_with_a_valid_charged_field(foreign):
-    problem = decoded(_wire.decode_problem, (), foreign)
+    problem = decoded(wire.decode_problem, (), foreign)
     assert problem.charged in ("yes", "no", "unknown")
 
 

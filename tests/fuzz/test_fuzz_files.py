@@ -21,8 +21,11 @@ from hsm.errors import PackageBroken, WordsWrong
 from hsm.key_names import KEY_BYTES, held_names
 from hsm.package import Header, close_package, open_package, read_header
 from node.config import node_toml
-from quorumvault import _state, connection
+from quorumvault import connection
+from quorumvault._io.state_file import StateFile
+from quorumvault._protocol.state import State
 from quorumvault.admin.deploy import inventory
+from quorumvault.errors import StateFileError
 from quorumvault_engines import api
 from tests.support.cluster.cluster_files import VALID_DOCUMENT
 from tests.support.fuzz.fuzz_kit import decoded, foreign_json, fuzz, judged, spoiled, twisted, valid
@@ -204,12 +207,12 @@ def _plain(value: Any) -> Any:
 
 @pytest.mark.slow
 @fuzz(60)
-@given(foreign_json(valid(_state.State).map(_plain)))
+@given(foreign_json(valid(State).map(_plain)))
 def test_a_state_file_is_refused_without_quoting_it_or_saved_as_it_was_read(folder, foreign):
     path = folder / "state.json"
     path.write_bytes(foreign)
-    file = _state.StateFile(path)
-    state = decoded(lambda _: file.load(), _state.StateFileError, foreign)
+    file = StateFile(path)
+    state = decoded(lambda _: file.load(), StateFileError, foreign)
     if state is not None:
         file.save(state)
         assert file.load() == state

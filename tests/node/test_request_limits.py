@@ -13,10 +13,10 @@ from aiohttp import web
 
 from node.listeners import Listeners
 from quorumvault import Denied
-from quorumvault._effects import Answer, Request
-from quorumvault._session import Endpoint, Session
-from quorumvault._state import State
-from quorumvault._token import get_token
+from quorumvault._io.token import get_token
+from quorumvault._protocol.effect import Answer, Request
+from quorumvault._protocol.session import Endpoint, Session
+from quorumvault._protocol.state import State
 
 
 @pytest.mark.parametrize(

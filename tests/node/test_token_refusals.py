@@ -13,8 +13,8 @@ from node.api import sign_in
 from node.api.key_sets import PAUSE_S, REFRESH_S
 from node.api.tokens import REPAIR_RETRY_AFTER_S, Scope
 from node.problems import Code, Problem
-from quorumvault._refusals import MAX_DETAIL_CHARS, error_of
-from quorumvault._wire import decode_problem
+from quorumvault._protocol.refusal import MAX_DETAIL_CHARS, error_of
+from quorumvault._protocol.wire import decode_problem
 from tests.support.node.issuer import jwk
 from tests.support.node.verifier import AL, JWK, KEYS, PLAIN, RSA, b64
 from tests.support.node.verifier import node as node  # noqa: PLC0414 - a fixture

@@ -19,7 +19,10 @@ import pytest
 
 from chaos.conformance.other_device import OtherDevice
 from chaos.conformance.wire import Reply
-from quorumvault import AsyncVault, _attempt, _registration, _storage, errors
+from quorumvault import AsyncVault, errors
+from quorumvault._io import storage
+from quorumvault._protocol import attempt as _attempt
+from quorumvault._protocol import registration
 from tests.support.sampling import strides
 from tests.support.sdk.served_vault import KEY, lose_attempts, open_vault, skip_pauses
 from tests.support.waiting import wait_until
@@ -93,7 +96,7 @@ def device(served, monkeypatch):
     served.vault.interfere = made.interfere
     for module, name in [
         (_attempt, "opaque_login_finish"),
-        (_registration, "opaque_registration_finish"),
+        (registration, "opaque_registration_finish"),
     ]:
         real = getattr(module, name)
         monkeypatch.setattr(
@@ -124,7 +127,7 @@ async def interrupted(served, device, call, fault):
     how = fault and fault[1]
     with pytest.MonkeyPatch.context() as patch:
         if how in {"hang", "cancel"}:
-            patch.setattr(_storage, "LEAST_TIME_S", HANGING_CALL_S)
+            patch.setattr(storage, "LEAST_TIME_S", HANGING_CALL_S)
         timeout_s = HANGING_CALL_S if how == "hang" else 60
         async with client(served, device, timeout_s=timeout_s) as phone:
             running = asyncio.ensure_future(
@@ -208,7 +211,8 @@ async def test_the_error_names_the_effect_that_hangs(
 
 WITHOUT_MEMORY = """
 import resource, sys
-from quorumvault import DeviceError, Vault, _device
+from quorumvault import DeviceError, Vault
+from quorumvault._protocol import device as _device
 
 vault = Vault.from_connection(sys.argv[1], "alice", state_file=sys.argv[2])
 vault.register("right")
@@ -363,7 +367,7 @@ async def test_no_call_uses_a_store_while_an_abandoned_write_is_running(served, 
         running = asyncio.ensure_future(phone.recover("right"))
         await asyncio.to_thread(store.hangs.wait)
         with monkeypatch.context() as patch:
-            patch.setattr(_storage, "LEAST_TIME_S", 0)
+            patch.setattr(storage, "LEAST_TIME_S", 0)
             running.cancel()
             await asyncio.wait([running])
         with pytest.raises(errors.StateFileError) as caught:

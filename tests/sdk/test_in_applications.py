@@ -18,8 +18,10 @@ import pytest
 
 from chaos.conformance.vault import HonestVault
 from chaos.conformance.wire import problem
-from quorumvault import AsyncVault, Vault, _open_attempts, _state, _transport, errors
-from quorumvault._password import other_form, password_bytes
+from quorumvault import AsyncVault, Vault, errors
+from quorumvault._io import state_file, transport
+from quorumvault._protocol import open_attempts
+from quorumvault._protocol.password import other_form, password_bytes
 from quorumvault.backup import errors as backup_errors
 from tests.support.sdk.client import Client
 from tests.support.sdk.served_vault import lose_attempts
@@ -73,13 +75,42 @@ def test_new_objects_without_a_state_file_continue_the_guess_of_their_process(re
         assert phone.recover("right") == KEY
 
 
+def test_a_typo_sends_the_proofs_of_all_calls_that_ran_at_the_same_time(registered):
+    registration_id = Client(registered.vault, None).status().registration_id
+
+    def recover_without_an_answer_to_the_proof(*, arrives):
+        def interfere(call, answer):
+            if call.step != "proof":
+                return answer()
+            if arrives:
+                answer()
+            return problem(503, "busy", "yes", retry_after=600)
+
+        registered.vault.interfere = interfere
+        with open_vault(registered, None) as phone, pytest.raises(errors.Unavailable):
+            phone.recover("right")
+        registered.vault.interfere = None
+        return open_attempts.take(registration_id)  # as if the call were still running
+
+    attempts = recover_without_an_answer_to_the_proof(arrives=True)
+    for _ in range(9):
+        with pytest.raises(errors.WrongPassword):
+            Client(registered.vault, None).recover(b"wrong")
+    attempts += recover_without_an_answer_to_the_proof(arrives=False)
+    for each in attempts:
+        open_attempts.put(registration_id, each)
+    with open_vault(registered, None) as phone, pytest.raises(errors.WrongPassword) as caught:
+        phone.recover("rigth")
+    assert caught.value.remaining == 9
+
+
 @pytest.mark.slow
 def test_processes_without_a_state_file_do_not_use_up_the_last_guesses(registered):
     registered.vault.interfere = lose_attempts
     for kind in [errors.Unavailable] * 7 + [errors.LastGuesses]:
         with open_vault(registered, None, timeout_s=9) as phone, pytest.raises(kind) as caught:
             phone.recover("right")
-        _open_attempts._attempts.clear()  # the process ends
+        open_attempts._attempts.clear()  # the process ends
     assert (used(registered.vault), caught.value.charged) == (7, "no")
     registered.vault.interfere = None
     with open_vault(registered, None) as phone:
@@ -108,14 +139,14 @@ async def test_a_cancelled_call_is_continued_by_the_next_one(registered, state):
 async def test_a_call_that_is_cancelled_while_it_saves_ends_after_the_write(
     registered, monkeypatch
 ):
-    writing, go_on, real = threading.Event(), threading.Event(), _state.replace_file
+    writing, go_on, real = threading.Event(), threading.Event(), state_file.replace_file
 
     def slowly(path, data):
         writing.set()
         go_on.wait(20)
         real(path, data)
 
-    monkeypatch.setattr(_state, "replace_file", slowly)
+    monkeypatch.setattr(state_file, "replace_file", slowly)
     async with open_vault(registered, kind=AsyncVault) as phone:
         first = asyncio.create_task(phone.recover("right"))
         await asyncio.to_thread(writing.wait, 20)
@@ -129,14 +160,14 @@ async def test_a_call_that_is_cancelled_while_it_saves_ends_after_the_write(
 async def test_a_result_that_the_caller_never_received_costs_no_second_guess(
     registered, monkeypatch
 ):
-    loop, real = asyncio.get_running_loop(), _state.replace_file
+    loop, real = asyncio.get_running_loop(), state_file.replace_file
 
     def cancel_at_the_last_write(path, data):
         real(path, data)
         if used(registered.vault):
             loop.call_soon_threadsafe(first.cancel)
 
-    monkeypatch.setattr(_state, "replace_file", cancel_at_the_last_write)
+    monkeypatch.setattr(state_file, "replace_file", cancel_at_the_last_write)
     async with open_vault(registered, kind=AsyncVault) as phone:
         first = asyncio.create_task(phone.recover("wrong"))
         with pytest.raises(asyncio.CancelledError):
@@ -158,14 +189,14 @@ async def test_two_objects_with_one_state_file_take_turns(registered):
 
 
 def fill_disk_after(monkeypatch, writes):
-    left, real = iter(range(writes)), _state.replace_file
+    left, real = iter(range(writes)), state_file.replace_file
 
     def write(path, data):
         if next(left, None) is None:
             raise OSError(errno.ENOSPC, "No space left on device")
         real(path, data)
 
-    monkeypatch.setattr(_state, "replace_file", write)
+    monkeypatch.setattr(state_file, "replace_file", write)
 
 
 def test_a_registration_that_is_active_is_reported_although_the_disk_is_full(
@@ -200,7 +231,7 @@ def test_status_works_on_a_read_only_disk(served, monkeypatch):
 
     with open_vault(served) as phone:
         phone.register("right")
-        monkeypatch.setattr(_state, "take_lock", refuse)
+        monkeypatch.setattr(state_file, "take_lock", refuse)
         assert phone.status().mine
         with pytest.raises(errors.StateFileError, match="Read-only"):
             phone.recover("right")
@@ -309,7 +340,7 @@ def test_the_proxy_of_the_environment_is_used_for_other_machines(monkeypatch):
     monkeypatch.setenv("https_proxy", "127.0.0.1:3128")
     monkeypatch.setenv("no_proxy", "inside.test")
     hosts = ["vault.test", "a.inside.test:8443", "127.0.0.1:1", "[::1]", "localhost"]
-    proxies = [_transport._proxy_for(f"https://{host}") for host in hosts]
+    proxies = [transport._proxy_for(f"https://{host}") for host in hosts]
     assert proxies == ["http://127.0.0.1:3128", None, None, None, None]
 
 
@@ -337,7 +368,7 @@ async def test_a_proxy_tunnels_tls_to_the_node(served, monkeypatch):
 
     async with await asyncio.start_server(tunnel, "127.0.0.1", 0) as proxy:
         url = f"http://127.0.0.1:{proxy.sockets[0].getsockname()[1]}"
-        monkeypatch.setattr(_transport, "_proxy_for", lambda _: url)
+        monkeypatch.setattr(transport, "_proxy_for", lambda _: url)
         async with AsyncVault(
             [served.urls[1]], ca_file=served.ca, token="a-token", state_file=None
         ) as phone:

@@ -19,23 +19,15 @@ from node import listeners, problems
 from node.api import fields, tokens
 from node.config import tenants
 from node.config.node_toml import Limits
-from quorumvault import (
-    _attempt,
-    _effects,
-    _era_check,
-    _failover,
-    _recovery,
-    _retries,
-    _runner,
-    _sealing,
-    _session,
-    _state,
-    _transport,
-    _wire,
-)
 from quorumvault._constants import DEFAULT_TIMEOUT_S
-from quorumvault._password import MAX_PASSWORD_BYTES
-from quorumvault._registration import THRESHOLD_SEATS
+from quorumvault._io import runner, transport
+from quorumvault._protocol import attempt as _attempt
+from quorumvault._protocol import effect as _effects
+from quorumvault._protocol import era_check, failover, recovery, retries, sealing, wire
+from quorumvault._protocol import session as _session
+from quorumvault._protocol import state as _state
+from quorumvault._protocol.password import MAX_PASSWORD_BYTES
+from quorumvault._protocol.registration import THRESHOLD_SEATS
 from quorumvault.backup.format import keys
 from quorumvault.backup.key import digits, strength
 from quorumvault_engines import _engines, api, identifiers
@@ -160,8 +152,8 @@ def test_the_product_seals_the_vectors_boxes(monkeypatch):
     nonces = iter([V["proof_box_nonce"], V["wrapped_key_nonce"]])
     monkeypatch.setattr("os.urandom", lambda _: next(nonces))
     export_key = V["export_key"]
-    assert _sealing.seal_proof_seed(export_key, RID, V["proof_seed"]) == V["proof_box"]
-    assert _sealing.seal_backup_key(export_key, RID, V["backup_key"]) == V["wrapped_key"]
+    assert sealing.seal_proof_seed(export_key, RID, V["proof_seed"]) == V["proof_box"]
+    assert sealing.seal_backup_key(export_key, RID, V["backup_key"]) == V["wrapped_key"]
 
 
 def test_the_product_blinds_a_password_as_the_page_says():
@@ -255,7 +247,7 @@ def test_the_sdk_resumed_with_the_pages_attempt_sends_the_pages_proof_and_gets_t
             except StopIteration as done:
                 return done.value
 
-    assert driven(_recovery.recover(session, _attempt.Guess(PASSWORD))) == V["backup_key"]
+    assert driven(recovery.recover(session, _attempt.Guess(PASSWORD))) == V["backup_key"]
     assert sent == {"attempts": CALLS["Attempted"].body, "proof": CALLS["Proven"].body}
     assert session.state.attempt is None
 
@@ -308,22 +300,22 @@ def test_every_part_of_a_message_is_where_the_page_says():
         if part.startswith("`"):
             assert V[whole][at : at + int(size)] == V[named(part)]
         elif part.startswith("version"):
-            assert V[whole][at] == int(part.split()[1], 16) == _sealing.VERSION[0]
+            assert V[whole][at] == int(part.split()[1], 16) == sealing.VERSION[0]
     assert ends == {whole: len(V[whole]) for whole in ends}
     assert len(ends) == 6
 
 
 def test_timeouts_and_limits_on_the_page_match_the_sdk_and_the_node():
     assert dict(table("| what | value |")) == {
-        "to connect (TCP and TLS)": f"{_transport.CONNECT_TIMEOUT_S:g} s",
-        "answer to `GET /v1/vault`": f"{_failover.INFO_TIMEOUT_S:g} s",
+        "to connect (TCP and TLS)": f"{transport.CONNECT_TIMEOUT_S:g} s",
+        "answer to `GET /v1/vault`": f"{failover.INFO_TIMEOUT_S:g} s",
         "answer to any other call": f"{_effects.CALL_TIMEOUT_S:g} s",
-        "answer of the second data center on the era": f"{_era_check.TIMEOUT_S:g} s",
+        "answer of the second data center on the era": f"{era_check.TIMEOUT_S:g} s",
         "whole operation, with all retries": f"{DEFAULT_TIMEOUT_S:g} s",
-        "first wait between rounds over all nodes": f"{_failover.FIRST_WAIT_S:g} s",
-        "longest wait; each is twice the one before": f"{_failover.LONGEST_WAIT_S:g} s",
-        "random lengthening of a wait, at most": f"{_runner.JITTER:.0%}".replace("%", " %"),
-        "largest answer that is read": f"{_wire.MAX_ANSWER_BYTES:,} bytes",
+        "first wait between rounds over all nodes": f"{failover.FIRST_WAIT_S:g} s",
+        "longest wait; each is twice the one before": f"{failover.LONGEST_WAIT_S:g} s",
+        "random lengthening of a wait, at most": f"{runner.JITTER:.0%}".replace("%", " %"),
+        "largest answer that is read": f"{wire.MAX_ANSWER_BYTES:,} bytes",
         "idle connection is closed by the node": f"{listeners.KEEPALIVE_S:g} s",
         "requests of an account at a node in a minute": f"{Limits().account_per_minute}",
     }
@@ -331,9 +323,9 @@ def test_timeouts_and_limits_on_the_page_match_the_sdk_and_the_node():
 
 def test_other_figures_in_the_text_of_the_page_match_the_code():
     for figure in (
-        f"`guesses_remaining` is at least {_retries.LAST_GUESSES},",
-        f"after {', '.join(f'{each:g}' for each in _retries.GRACE_WAITS_S)} s;",
-        f"up to {_retries.MAX_BACKOFF_S:g} s, and repeat at most {_retries.MAX_RETRIES} times",
+        f"`guesses_remaining` is at least {retries.LAST_GUESSES},",
+        f"after {', '.join(f'{each:g}' for each in retries.GRACE_WAITS_S)} s;",
+        f"up to {retries.MAX_BACKOFF_S:g} s, and repeat at most {retries.MAX_RETRIES} times",
         f"1 to {MAX_PASSWORD_BYTES:,} of them",
         f"at most {tenants.MAX_TOKEN_BYTES:,} characters",
         f"at most {tenants.MAX_LIFETIME_S:,} later",
@@ -342,7 +334,7 @@ def test_other_figures_in_the_text_of_the_page_match_the_code():
         f"body at most {Limits().body_bytes:,} bytes",
         f"({len(sodium.OPRF_CONTEXT)} bytes)",
         f"({len(V['preamble'])} bytes)",
-        f"fewer than {_sealing.OVERHEAD_BYTES} bytes",
+        f"fewer than {sealing.OVERHEAD_BYTES} bytes",
         f"`{api.SUITE}` and `{api.KSF}`",
         f"at least {strength.MIN_CHARACTERS} characters that zxcvbn rates {strength.MIN_SCORE} or",
     ):
@@ -375,7 +367,7 @@ def test_the_page_says_what_to_do_about_every_refusal():
 def test_the_page_trusts_a_single_node_in_the_same_cases_as_the_sdk():
     told = "Believed from one node: `forbidden`, `malformed`, `too-large`"
     assert told in PROSE
-    assert set(re.findall(r"`([^`]+)`", told)) == _failover.ABOUT_THE_REQUEST
+    assert set(re.findall(r"`([^`]+)`", told)) == failover.ABOUT_THE_REQUEST
     order = re.search(r"believe the mildest \(([^)]+), from mild to grave\)", PROSE)
     assert order
-    assert tuple(re.findall(r"`([^`]+)`", order[1])) == _failover.BY_LOSS
+    assert tuple(re.findall(r"`([^`]+)`", order[1])) == failover.BY_LOSS

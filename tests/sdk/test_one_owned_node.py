@@ -12,7 +12,7 @@ import pytest
 from chaos.conformance.vault import HonestVault
 from chaos.conformance.wire import Reply, problem
 from quorumvault import errors
-from quorumvault._state import State
+from quorumvault._protocol.state import State
 from quorumvault_engines.api import decode
 from tests.support.sdk.client import Client, Killed
 

@@ -11,7 +11,7 @@ import pytest
 
 from chaos.conformance.vault import HonestVault
 from quorumvault import Vault, errors
-from quorumvault._password import password_bytes
+from quorumvault._protocol.password import password_bytes
 from quorumvault.admin import create, directory
 from tests.support import ROOT
 from tests.support.sdk.client import Client

@@ -67,7 +67,8 @@ for name in (
 """
 
 KEEP_A_STATE_FILE = """
-from quorumvault._state import Pins, State, StateFile
+from quorumvault._io.state_file import StateFile
+from quorumvault._protocol.state import Pins, State
 from quorumvault_engines.api import Bytes32
 
 path = Path(sys.argv[1]) / "alice.json"

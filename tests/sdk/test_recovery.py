@@ -249,7 +249,7 @@ def test_no_secret_is_in_the_state_file_at_any_moment(vault, tmp_path, monkeypat
         exported.append(keys[0])
         return keys
 
-    monkeypatch.setattr("quorumvault._attempt.opaque_login_finish", spy)
+    monkeypatch.setattr("quorumvault._protocol.attempt.opaque_login_finish", spy)
     PythonFlows(Client(vault, None)).recover(b"right")  # every login has the same export key
     for step in range(recover_effects(vault)):
         phone = Client(vault, tmp_path / f"{step}", kill_at=step)

@@ -7,9 +7,9 @@ from uuid import UUID
 import msgspec
 import pytest
 
-from quorumvault._effects import Answer, Request
-from quorumvault._session import Endpoint, Session
-from quorumvault._state import State
+from quorumvault._protocol.effect import Answer, Request
+from quorumvault._protocol.session import Endpoint, Session
+from quorumvault._protocol.state import State
 
 GET = Request("GET", "/v1/record")
 

@@ -10,7 +10,7 @@ import pytest
 from chaos.conformance.vault import HonestVault
 from chaos.conformance.wire import Reply, problem
 from quorumvault import errors
-from quorumvault._sealing import random_key
+from quorumvault._protocol.sealing import random_key
 from quorumvault_engines import _engines
 from quorumvault_engines.encoding import b64u_encode
 from tests.support.sdk.client import Client, Killed
@@ -497,8 +497,8 @@ def test_no_secret_is_ever_in_the_state_file(tmp_path, monkeypatch):
         secrets.append(keys[1])
         return keys
 
-    monkeypatch.setattr("quorumvault._registration.random_key", spy_seed)
-    monkeypatch.setattr("quorumvault._registration.opaque_registration_finish", spy_finish)
+    monkeypatch.setattr("quorumvault._protocol.registration.random_key", spy_seed)
+    monkeypatch.setattr("quorumvault._protocol.registration.opaque_registration_finish", spy_finish)
     for step in range(register_effects(tmp_path)):
         phone = Client(HonestVault(), tmp_path / f"state-{step}", kill_at=step)
         with pytest.raises(Killed):

@@ -10,7 +10,8 @@ import pytest
 from chaos.conformance.vault import HonestVault
 from chaos.conformance.wire import ok
 from cluster.types import EPOCH_SPAN
-from quorumvault import _record, errors
+from quorumvault import errors
+from quorumvault._protocol import record
 from tests.support.sdk.client import Client, Killed, restore
 
 
@@ -35,7 +36,7 @@ def interrupt(phone, step, call):
 
 
 def test_client_and_vault_count_the_same_eras_in_an_epoch():
-    assert _record.ERAS_PER_EPOCH == EPOCH_SPAN
+    assert record.ERAS_PER_EPOCH == EPOCH_SPAN
 
 
 def test_a_restore_is_reported_until_the_next_registration(phone, caplog):

@@ -8,7 +8,8 @@ import pytest
 
 from chaos.conformance.vault import HonestVault
 from chaos.conformance.wire import ok, problem
-from quorumvault import _state, errors
+from quorumvault import errors
+from quorumvault._protocol import state
 from quorumvault.cli.backup import errors as backup_errors
 from quorumvault_engines.api import decode
 from tests.support.sdk.client import Client, Killed
@@ -186,20 +187,20 @@ def test_all_attempts_are_erased_when_none_can_be_proven(vault, phone, end):
 
 
 def test_only_the_newest_attempts_are_kept_and_they_fit_into_a_state(phone):
-    count = _state.MAX_EARLIER_ATTEMPTS + 3
+    count = state.MAX_EARLIER_ATTEMPTS + 3
     ke1s = []
     for number in range(count):
         kill_at(phone, "attempt", lambda n=number: phone.recover(b"%d" % n), arrives=False)
         ke1s.append(phone.state.attempt.ke1)
     assert [each.ke1 for each in phone.state.attempts] == ke1s[2:]
-    assert phone.path.stat().st_size < _state.MAX_STATE_BYTES / 4
+    assert phone.path.stat().st_size < state.MAX_STATE_BYTES / 4
 
 
 def test_earlier_attempts_add_no_field_that_an_earlier_release_refuses(phone):
     for password in (b"one", b"two"):
         kill_at(phone, "attempt", lambda password=password: phone.recover(password))
     assert len(phone.state.attempts) == 2
-    assert len(decode(_state.State, phone.path.read_bytes()).attempts) == 1
+    assert len(decode(state.State, phone.path.read_bytes()).attempts) == 1
 
 
 def test_a_last_guess_that_a_faulty_node_has_spoiled_is_repeated_when_more_are_up(vault, phone):

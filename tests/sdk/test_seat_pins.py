@@ -9,7 +9,7 @@ import pytest
 from chaos.conformance.vault import CLUSTER, SEATS
 from cluster.transport.certificates import create_authority, node_uri
 from quorumvault import Endpoint, Vault, errors
-from quorumvault._transport import PinnedNode
+from quorumvault._io.transport import PinnedNode
 
 
 def open_vault(served, *, pinned=True):

@@ -7,7 +7,8 @@ import os
 
 import pytest
 
-from quorumvault._state import MAX_STATE_BYTES, OpenAttempt, Pins, State, StateFile
+from quorumvault._io.state_file import StateFile
+from quorumvault._protocol.state import MAX_STATE_BYTES, OpenAttempt, Pins, State
 from quorumvault.errors import StateFileError
 from quorumvault_engines.api import Binary, Bytes32, Ke1
 

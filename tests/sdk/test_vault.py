@@ -14,7 +14,7 @@ from chaos.conformance.vault import CLUSTER
 from chaos.conformance.wire import problem
 from cluster.transport.certificates import create_authority, operator_uri
 from quorumvault import AsyncVault, Endpoint, Vault, errors
-from quorumvault._transport import PinnedNode
+from quorumvault._io.transport import PinnedNode
 from tests.support.sdk.served_vault import skip_pauses
 
 QUICK = {"hazmat_identity_ksf": True}
@@ -62,7 +62,9 @@ def test_the_blocking_client_registers_and_recovers(served):
 
 @pytest.mark.slow
 def test_only_the_winners_of_a_race_get_a_handshake(served, monkeypatch):
-    monkeypatch.setattr("quorumvault._session.PATIENCE_S", 60)  # a busy machine is no silent node
+    monkeypatch.setattr(
+        "quorumvault._protocol.session.PATIENCE_S", 60
+    )  # a busy machine is no silent node
     handshakes, check = [], PinnedNode.check
     monkeypatch.setattr(PinnedNode, "check", lambda *both: handshakes.append(1) or check(*both))
 
@@ -78,7 +80,7 @@ def test_only_the_winners_of_a_race_get_a_handshake(served, monkeypatch):
 
 
 def test_the_connection_to_a_silent_node_is_closed_without_its_help(unstarted, monkeypatch):
-    monkeypatch.setattr("quorumvault._session.PATIENCE_S", 0.05)
+    monkeypatch.setattr("quorumvault._protocol.session.PATIENCE_S", 0.05)
     handle, paused = unstarted.handle, []
 
     async def pause_the_first(node, request):
@@ -104,7 +106,7 @@ def test_the_connection_to_a_silent_node_is_closed_without_its_help(unstarted, m
 def test_a_node_that_has_failed_returns_when_the_knowledge_of_the_nodes_expires(
     served, monkeypatch, same_account
 ):
-    monkeypatch.setattr("quorumvault._session.PATIENCE_S", 60)
+    monkeypatch.setattr("quorumvault._protocol.session.PATIENCE_S", 60)
     with pinned_vault(served) as vault:
 
         def node_asked():
@@ -121,7 +123,7 @@ def test_a_node_that_has_failed_returns_when_the_knowledge_of_the_nodes_expires(
         served.vault.interfere = None
         assert node_asked() == 5
 
-        monkeypatch.setattr("quorumvault._account.INFO_LIFE_S", 0)
+        monkeypatch.setattr("quorumvault._io.account.INFO_LIFE_S", 0)
         served.vault.interfere = lambda call, answer: (
             replace(answer(), delay_s=5) if (call.node, call.step) == (5, "vault") else answer()
         )
@@ -129,7 +131,7 @@ def test_a_node_that_has_failed_returns_when_the_knowledge_of_the_nodes_expires(
 
 
 def test_calls_after_an_outage_of_all_nodes_are_lean_again(served, monkeypatch):
-    monkeypatch.setattr("quorumvault._session.PATIENCE_S", 60)
+    monkeypatch.setattr("quorumvault._protocol.session.PATIENCE_S", 60)
     skip_pauses(monkeypatch)
     with pinned_vault(served, state_file=served.folder / "state.json") as vault:
         vault.register("right")

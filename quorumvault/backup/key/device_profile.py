@@ -23,7 +23,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from quorumvault import _files
-from quorumvault._state import StateFile
+from quorumvault._io.state_file import StateFile
 from quorumvault.backup.errors import DeviceStateError, InUse
 from quorumvault.backup.key.changes import Change, Mode  # noqa: TC001 - msgspec reads annotations
 from quorumvault.backup.key.former_keys import Link  # noqa: TC001 - the same

@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from typing import TYPE_CHECKING, TypeAlias
 
-from quorumvault._state import StateFile
+from quorumvault._io.state_file import StateFile
 
 if TYPE_CHECKING:
     from collections.abc import Callable

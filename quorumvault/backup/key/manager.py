@@ -50,7 +50,7 @@ from quorumvault.backup.messages import Message, Remedy
 from quorumvault.errors import Tampered
 
 if TYPE_CHECKING:
-    from quorumvault._record import RecordStatus
+    from quorumvault._protocol.record import RecordStatus
     from quorumvault.backup.key.changes import Mode
     from quorumvault.backup.key.device_profile import Profile
     from quorumvault.backup.key.lock_state import KeyLock

@@ -39,7 +39,7 @@ from quorumvault.backup.series import erase_series
 from quorumvault.errors import Conflict, Superseded, Tampered, VaultError
 
 if TYPE_CHECKING:
-    from quorumvault._record import RecordStatus
+    from quorumvault._protocol.record import RecordStatus
     from quorumvault.backup.key.changes import Change
     from quorumvault.backup.key.copies import Copies
     from quorumvault.backup.key.device_profile import DeviceProfile

@@ -226,7 +226,7 @@ def report_created(session: Session, sources: Sources, run: Run) -> None:
     _say_findings(backup, sources)
     if made.partial:
         raise Reported(
-            f"backup {made.generation} is partial: the paths above could not be read",
+            f"backup {made.generation} is partial: some paths could not be read; see above",
             Exit.PARTIAL,
         )
 

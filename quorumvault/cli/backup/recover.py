@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 import typer
 
-from quorumvault._state import StateFile
+from quorumvault._io.state_file import StateFile
 from quorumvault.backup.errors import (
     AlreadyEnabled,
     BackupError,

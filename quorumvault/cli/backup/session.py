@@ -17,7 +17,7 @@ import msgspec
 import typer
 
 from quorumvault._constants import DEFAULT_TIMEOUT_S
-from quorumvault._state import StateFile
+from quorumvault._io.state_file import StateFile
 from quorumvault.backup.client import Backup
 from quorumvault.backup.errors import BackupError, Cancelled, Damaged, NotEnabled
 from quorumvault.backup.key.device_profile import VAULT_FILE, DeviceProfile

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, NoReturn
 import msgspec
 import typer
 
-from quorumvault._password import password_bytes
+from quorumvault._protocol.password import password_bytes
 from quorumvault.cli.exits import Exit, Failure, failing
 from quorumvault.cli.options import TextFormat
 from quorumvault.cli.output import print_json
@@ -30,8 +30,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from quorumvault._record import RecordStatus
-    from quorumvault._registration import Registered
+    from quorumvault._protocol.record import RecordStatus
+    from quorumvault._protocol.registration import Registered
     from quorumvault.cli.options import RecordOptions
     from quorumvault.vault import Vault
 

@@ -14,7 +14,7 @@ from tests.support import ROOT
 
 NOT_FOR_A_FOLDER = {
     *("aiohttp", "asyncio", "fsspec", "jwt", "lmdb", "pkcs11", "prometheus_client", "ssl"),
-    *("rich.progress", "zxcvbn", "quorumvault._session", "quorumvault.connection"),
+    *("rich.progress", "zxcvbn", "quorumvault._protocol.session", "quorumvault.connection"),
     *("quorumvault.vault", "quorumvault.backup.storage.remote"),
     *("chaos", "cluster", "hsm", "node"),
 }

@@ -26,17 +26,21 @@ def never(name: str, condition: str) -> tuple[str, str, str]:
 
 
 def prepares(expression: str) -> tuple[str, str, str]:
-    return "_password.password_bytes", "_prepared(password)", f"{expression}.encode()"
+    return "_protocol.password.password_bytes", "_prepared(password)", f"{expression}.encode()"
 
 
 def forgets(field: str) -> tuple[str, str, str]:
-    return "_session.Session.begin", "= state", f"= msgspec.structs.replace(state, {field}=None)"
+    return (
+        "_protocol.session.Session.begin",
+        "= state",
+        f"= msgspec.structs.replace(state, {field}=None)",
+    )
 
 
 def gives_up(condition: str) -> tuple[str, str, str]:
     line = "self.now = max("
     return (
-        "_session.Session.record_reply",
+        "_protocol.session.Session.record_reply",
         line,
         f"if {condition}: raise self.unavailable()\n    {line}",
     )
@@ -44,7 +48,7 @@ def gives_up(condition: str) -> tuple[str, str, str]:
 
 def misreads(code: str, error: str) -> tuple[str, str, str]:
     return (
-        "_refusals.error_of",
+        "_protocol.refusal.error_of",
         "kind = ",
         f"kind = {error} if problem.code == {code!r} else ",
     )
@@ -52,7 +56,7 @@ def misreads(code: str, error: str) -> tuple[str, str, str]:
 
 def lax_tls(settings: str) -> tuple[str, str, str]:
     return (
-        "_transport.tls_context",
+        "_io.transport.tls_context",
         "context.sslobject_class",
         f"{settings}; context.sslobject_class",
     )
@@ -60,35 +64,35 @@ def lax_tls(settings: str) -> tuple[str, str, str]:
 
 NO_RETRY = gives_up("isinstance(reply, NoAnswer)")
 IGNORES_FAILED_SAVE = (
-    "_session.Session.save",
+    "_protocol.session.Session.save",
     "extend(error, otherwise)",
     "return self.update(**changes)",
 )
-REPEATS_UNSAVED = ("_attempt.begin", "    earlier = ", "    else: return\n    earlier = ")
-ONE_ATTEMPT = ("_retries.Retries.follow_other_device", "> MAX_RETRIES", "> 0")
-SAME_NODE = ("_attempt._guess", "avoid=avoid", "avoid=()")
+REPEATS_UNSAVED = ("_protocol.attempt.begin", "    earlier = ", "    else: return\n    earlier = ")
+ONE_ATTEMPT = ("_protocol.retries.Retries.follow_other_device", "> MAX_RETRIES", "> 0")
+SAME_NODE = ("_protocol.attempt._guess", "avoid=avoid", "avoid=()")
 NO_TAG = (
-    "_sealing._open",
+    "_protocol.sealing._open",
     "decrypt(nonce, sealed, aad)",
     "encrypt(nonce, sealed[:-16], aad)[:-16]",
 )
 ANY_URI = (
-    "_transport.PinnedNode.check",
+    "_io.transport.PinnedNode.check",
     "holder = _holder(certificate)",
     "return Holder(self.cluster_id, self.node, self.seat, self.node)",
 )
 COMPARES_AT_ONE = (
-    ("_registration._send_to_three", "THRESHOLD_SEATS", "1"),
-    ("_registration._compare", "THRESHOLD_SEATS", "1"),
-    ("_registration._confirm", "THRESHOLD_SEATS", "1"),
+    ("_protocol.registration._send_to_three", "THRESHOLD_SEATS", "1"),
+    ("_protocol.registration._compare", "THRESHOLD_SEATS", "1"),
+    ("_protocol.registration._confirm", "THRESHOLD_SEATS", "1"),
 )
-NO_CONTENT_CHECK = never("_registration._confirm", "each.value.content != new.content")
-IGNORES_KEYS = ("_start.start", "session.signing_keys is None", "True")
-IGNORES_FLAWS = never("_start._SignedShares._check_share", "flaw is not None")
+NO_CONTENT_CHECK = never("_protocol.registration._confirm", "each.value.content != new.content")
+IGNORES_KEYS = ("_protocol.start.start", "session.signing_keys is None", "True")
+IGNORES_FLAWS = never("_protocol.start._SignedShares._check_share", "flaw is not None")
 OWN_WITNESS = (
-    ("_era_check.EraCheck._applied", "others = ", "others = sorted(session.order)  # "),
-    ("_era_check.EraCheck._compare", "answer.node == attempted.node", "False"),
-    ("_session.Checked.is_independent_of", "return known", "return True or known"),
+    ("_protocol.era_check.EraCheck._applied", "others = ", "others = sorted(session.order)  # "),
+    ("_protocol.era_check.EraCheck._compare", "answer.node == attempted.node", "False"),
+    ("_protocol.session.Checked.is_independent_of", "return known", "return True or known"),
 )
 LOST = (
     "vault",
@@ -106,22 +110,22 @@ MISTAKES = [
     (
         "status",
         "is 10, expected 7",
-        ("_record.describe", "else record.guesses_remaining", "else 10"),
+        ("_protocol.record.describe", "else record.guesses_remaining", "else 10"),
     ),
-    ("status", "Authorization", ("_runner.FlowRunner._headers", "Bearer ", "")),
+    ("status", "Authorization", ("_io.runner.FlowRunner._headers", "Bearer ", "")),
     (
         "register",
         "start to 2 of",
-        ("_start._compared", "THRESHOLD_SEATS", "2"),
-        ("_registration._send_start", "(session), THRESHOLD_SEATS", "(session), 2"),
-        ("_registration._read_ahead", "THRESHOLD_SEATS", "2"),
+        ("_protocol.start._compared", "THRESHOLD_SEATS", "2"),
+        ("_protocol.registration._send_start", "(session), THRESHOLD_SEATS", "(session), 2"),
+        ("_protocol.registration._read_ahead", "THRESHOLD_SEATS", "2"),
     ),
     ("register", "pending registration at 1", *COMPARES_AT_ONE),
     (
         "register",
         "active registration at 1",
         (
-            "_registration._store_and_activate",
+            "_protocol.registration._store_and_activate",
             "activated = ",
             "yield from ask(session, activate, ActivationAnswer); return []; ",
         ),
@@ -129,33 +133,45 @@ MISTAKES = [
     (
         "register",
         "open `wrapped_key`",
-        ("_registration.seal", "new_id, backup_key)", "b'', backup_key)"),
+        ("_protocol.registration.seal", "new_id, backup_key)", "b'', backup_key)"),
     ),
     (
         "register",
         "not contain the seed",
-        ("_registration.seal", "new_id, seed)", "new_id, bytes(32))"),
+        ("_protocol.registration.seal", "new_id, seed)", "new_id, bytes(32))"),
     ),
-    ("register", "`wrapped_key` contains", ("_registration.seal", "backup_key or ", "")),
-    ("register", "registration_id:", ("_registration._path", 'id)}"', 'id)}="')),
+    ("register", "`wrapped_key` contains", ("_protocol.registration.seal", "backup_key or ", "")),
+    ("register", "registration_id:", ("_protocol.registration._path", 'id)}"', 'id)}="')),
     (
         "register",
         "is not a field",
-        ("_registration.seal", "encode(start)", "encode(start).replace(b'_k', b'K')"),
+        ("_protocol.registration.seal", "encode(start)", "encode(start).replace(b'_k', b'K')"),
     ),
-    ("recover", "does not verify", ("_attempt._sign", "seed, message", "seed, message[1:]")),
-    ("recover", "`backup_key` is", ("_attempt._open_key", "return key", "return key[::-1]")),
-    ("recover", "without a new proof", ("_attempt._open_key", "session.forget_attempts()", "")),
+    (
+        "recover",
+        "does not verify",
+        ("_protocol.attempt._sign", "seed, message", "seed, message[1:]"),
+    ),
+    (
+        "recover",
+        "`backup_key` is",
+        ("_protocol.attempt._open_key", "return key", "return key[::-1]"),
+    ),
+    (
+        "recover",
+        "without a new proof",
+        ("_protocol.attempt._open_key", "session.forget_attempts()", ""),
+    ),
     ("wrong-password", "no second data center", SAME_NODE),
-    ("delete", "`conflict`", ("_record.delete", "now.era", "0")),
+    ("delete", "`conflict`", ("_protocol.record.delete", "now.era", "0")),
     ("locked", "expected `locked`", misreads("locked", "NotRegistered")),
     ("new-password", "`already-registered`", forgets("registered")),
-    ("key-of-another-device", "PUT", never("_registration.seal", "read is not None")),
+    ("key-of-another-device", "PUT", never("_protocol.registration.seal", "read is not None")),
     ("unknown-fields", "`unavailable`", gives_up("b'newer' in reply.body")),
-    ("overtaken-start", "`tampered`", ("_start._compared", "each.value.era", "0")),
+    ("overtaken-start", "`tampered`", ("_protocol.start._compared", "each.value.era", "0")),
     ("overtaken-attempt", "`superseded`", ONE_ATTEMPT),
     ("overtaken-proof", "`superseded`", ONE_ATTEMPT),
-    ("grace", "`exhausted`", ("_retries.Retries._begin_try", "list(GRACE_WAITS_S)", "[]")),
+    ("grace", "`exhausted`", ("_protocol.retries.Retries._begin_try", "list(GRACE_WAITS_S)", "[]")),
     ("password-nfc", "password bytes", prepares("password")),
     ("password-spaces", "password bytes", prepares("unicodedata.normalize('NFC', password)")),
     ("password-unchanged", "password bytes", prepares("unicodedata.normalize('NFKC', password)")),
@@ -168,85 +184,108 @@ MISTAKES = [
     (
         "password-second-form",
         "`wrong-password`",
-        ("_retries.Retries.turn_to_other_form", "< LAST", "<= LAST"),
+        ("_protocol.retries.Retries.turn_to_other_form", "< LAST", "<= LAST"),
     ),
     (
         "password-last-guesses",
         "2 new KE1",
-        ("_retries.Retries.turn_to_other_form", "LAST_GUESSES", "2"),
+        ("_protocol.retries.Retries.turn_to_other_form", "LAST_GUESSES", "2"),
     ),
-    ("two-down", "`unavailable`", ("_start._compared", "THRESHOLD_SEATS", "4")),
-    ("busy", "expected `ok`", never("_session.Session.record_reply", "reply.status >= 500")),
-    ("slow-clock", "`token`", ("_failover._raise_if_confirmed", "2 if", "1 if")),
+    ("two-down", "`unavailable`", ("_protocol.start._compared", "THRESHOLD_SEATS", "4")),
+    (
+        "busy",
+        "expected `ok`",
+        never("_protocol.session.Session.record_reply", "reply.status >= 500"),
+    ),
+    ("slow-clock", "`token`", ("_protocol.failover._raise_if_confirmed", "2 if", "1 if")),
     ("expired-token", "expected `token`", misreads("token", "Refused")),
     *((f"lost-{step}", "`unavailable`", NO_RETRY) for step in LOST),
     ("killed-at-put", "no request reached", forgets("registration")),
     ("killed-at-activation", "no request reached", forgets("registration")),
     ("killed-at-attempt", "1 new KE1", forgets("attempt")),
-    ("killed-at-proof", "POST /v1/attempts", ("_attempt.finish", "opened=opened", "opened=None")),
+    (
+        "killed-at-proof",
+        "POST /v1/attempts",
+        ("_protocol.attempt.finish", "opened=opened", "opened=None"),
+    ),
     (
         "killed-with-typo",
         "`wrong-password`",
-        ("_attempt.was_made_with", "return opaque", "return True or opaque"),
+        ("_protocol.attempt.was_made_with", "return opaque", "return True or opaque"),
     ),
-    ("typo-after-attempt", "1 new KE1", ("_attempt.begin", "earlier_attempts=earlier", "")),
+    (
+        "typo-after-attempt",
+        "1 new KE1",
+        ("_protocol.attempt.begin", "earlier_attempts=earlier", ""),
+    ),
     (
         "typo-after-last-attempt",
         "1 new KE1",
-        ("_saved_attempts._keep_or_drop", "Locked |", "Locked | Exhausted |"),
+        ("_protocol.saved_attempts._keep_or_drop", "Locked |", "Locked | Exhausted |"),
     ),
     (
         "typo-after-proof",
         "`exhausted`",
         (
-            "_recovery.recover",
-            "(session)) is not None",
-            "(session)) and _attempt.was_made_with(signed[0], password)",
+            "_protocol.recovery.recover",
+            "in saved_attempts.signed_attempts(session):",
+            (
+                "in [each for each in saved_attempts.signed_attempts(session)"
+                " if attempt.was_made_with(each[0], password)]:"
+            ),
         ),
     ),
     (
         "typo-after-pretended-proof",
         "`exhausted`",
-        ("_attempt.finish_signed", "avoid=_same_seat(session, released)", ""),
+        ("_protocol.attempt.finish_signed", "avoid=_same_seat(session, released)", ""),
     ),
     ("unsaved-repetition", "POST /v1/attempts ", REPEATS_UNSAVED),
-    ("lying-era", "/proof", ("_era_check._agree", "return ", "return True or ")),
+    ("lying-era", "/proof", ("_protocol.era_check._agree", "return ", "return True or ")),
     (
         "substituted-registration",
         "/activation",
-        never("_registration._compare", "kept != new.content"),
+        never("_protocol.registration._compare", "kept != new.content"),
     ),
     ("substituted-registration", "/activation", *COMPARES_AT_ONE),
-    ("substituted-evaluation", "PUT", ("_start._compared", "each.value.response", "0")),
+    ("substituted-evaluation", "PUT", ("_protocol.start._compared", "each.value.response", "0")),
     ("lying-evaluation", "`wrong-password`", SAME_NODE),
-    ("lying-locked", "`locked`", ("_failover.ask", ">= confirmed_by", ">= 1")),
+    ("lying-locked", "`locked`", ("_protocol.failover.ask", ">= confirmed_by", ">= 1")),
     (
         "lying-superseded",
         "new KE1",
-        ("_attempt._send_proof", "OVERTAKEN_SEATS", "2"),
-        ("_retries.Retries.follow_other_device", "_attempt.OVERTAKEN_SEATS", "2"),
-        ("_retries._era_has_passed", "era > signed.era", "era >= signed.era"),
+        ("_protocol.attempt._send_proof", "OVERTAKEN_SEATS", "2"),
+        ("_protocol.retries.Retries.follow_other_device", "_protocol.attempt.OVERTAKEN_SEATS", "2"),
+        ("_protocol.retries._era_has_passed", "era > signed.era", "era >= signed.era"),
     ),
     (
         "changed-registration-id",
         "registration_id",
-        never("_start._check", "answer.registration_id != expected"),
+        never("_protocol.start._check", "answer.registration_id != expected"),
     ),
     # The engine always checks the MAC; to restore the bit has the effect of not checking it.
     (
         "changed-server-mac",
         "/proof",
-        ("_attempt._opener", "password, ke2,", "password, ke2[:-1] + bytes([ke2[-1] ^ 1]),"),
+        (
+            "_protocol.attempt._opener",
+            "password, ke2,",
+            "password, ke2[:-1] + bytes([ke2[-1] ^ 1]),",
+        ),
     ),
-    ("changed-attempt-id", "attempt_id", ("_attempt._guess", "answer.attempt_id !=", "not")),
+    (
+        "changed-attempt-id",
+        "attempt_id",
+        ("_protocol.attempt._guess", "answer.attempt_id !=", "not"),
+    ),
     ("changed-proof-box", "/proof", NO_TAG),
     ("changed-wrapped-key", "expected `tampered`", NO_TAG),
-    ("oversized-answer", "is 1, expected 10", ("_transport._read", "> MAX", "> 2 * MAX")),
-    ("oversized-answer", "`unavailable`", ("_transport._read", "> MAX", ">= MAX"), NO_RETRY),
+    ("oversized-answer", "is 1, expected 10", ("_io.transport._read", "> MAX", "> 2 * MAX")),
+    ("oversized-answer", "`unavailable`", ("_io.transport._read", "> MAX", ">= MAX"), NO_RETRY),
     (
         "slow-answer",
         "`unavailable`",
-        ("_transport.Transport._send", "total=timeout_s", "total=timeout_s / 4"),
+        ("_io.transport.Transport._send", "total=timeout_s", "total=timeout_s / 4"),
         gives_up("isinstance(reply, NoAnswer) and request.charges"),
     ),
     ("slow-body", "`unavailable`", gives_up("isinstance(reply, NoAnswer) and reply.timeout")),
@@ -255,24 +294,24 @@ MISTAKES = [
     (
         "unsaved-recovery",
         "/proof",
-        ("_session.Session.save", "raise\n", "if 'is right' not in otherwise: raise\n"),
+        ("_protocol.session.Session.save", "raise\n", "if 'is right' not in otherwise: raise\n"),
         REPEATS_UNSAVED,
     ),
     (
         "expired-after-guess",
         "1 new KE1",
         (
-            "_session.Session.record_reply",
+            "_protocol.session.Session.record_reply",
             "combined(self.charged, problem.charged)",
             "problem.charged",
         ),
     ),
-    ("token-renewal", "`token`", ("_runner.FlowRunner.__init__", "callable(token)", "False")),
+    ("token-renewal", "`token`", ("_io.runner.FlowRunner.__init__", "callable(token)", "False")),
     ("sign-in-required", "expected `sign-in-required`", misreads("sign-in-required", "Denied")),
     (
         "sign-in-fast-clock",
         "`sign-in-required`",
-        ("_failover._raise_if_confirmed", "in ABOUT_THE_TOKEN", "== 'token'"),
+        ("_protocol.failover._raise_if_confirmed", "in ABOUT_THE_TOKEN", "== 'token'"),
     ),
     (
         "password-in-context",
@@ -286,56 +325,80 @@ MISTAKES = [
             "(unicodedata.normalize('NFC', password) if password.isprintable() else password)"
         ),
     ),
-    ("password-longest", "password bytes", ("_password._prepared", "<= MAX", "<= 2 * MAX")),
+    (
+        "password-longest",
+        "password bytes",
+        ("_protocol.password._prepared", "<= MAX", "<= 2 * MAX"),
+    ),
     (
         "change-password",
         "`wrapped_key` contains",
-        ("_operations.change_password", "new, key, only_own=True", "new, None, replace=True"),
+        (
+            "_protocol.operations.change_password",
+            "new, key, only_own=True",
+            "new, None, replace=True",
+        ),
     ),
     (
         "change-overtaken",
         "/activation",
-        ("_operations.change_password", "only_own=True", "replace=True"),
+        ("_protocol.operations.change_password", "only_own=True", "replace=True"),
     ),
-    ("restored", "expected `rollback`", never("_agreement._accept_restore", "known is not None")),
+    (
+        "restored",
+        "expected `rollback`",
+        never("_protocol.agreement._accept_restore", "known is not None"),
+    ),
     (
         "restored",
         "`rollback`, expected `ok`",
-        ("_session.Session._check_receipt", "getattr(new, name) <", "getattr(new, name) % 2**32 <"),
+        (
+            "_protocol.session.Session._check_receipt",
+            "getattr(new, name) <",
+            "getattr(new, name) % 2**32 <",
+        ),
     ),
     ("restored-midway", "expected `conflict`", misreads("stale", "Refused")),
     (
         "lying-restore",
         "`rollback`",
-        never("_session.Session._check_receipt", "new.restore_epoch > last.restore_epoch"),
+        never("_protocol.session.Session._check_receipt", "new.restore_epoch > last.restore_epoch"),
     ),
     (
         "succession-move",
         "POST /v1/registrations ",
-        ("_move.Mover.move_key", "saved is None", "True"),
+        ("_protocol.mover.Mover.move_key", "saved is None", "True"),
     ),
-    ("succession-move", "still has the key", never("_move.Mover.move_key", "registered.confirmed")),
+    (
+        "succession-move",
+        "still has the key",
+        never("_protocol.mover.Mover.move_key", "registered.confirmed"),
+    ),
     (
         "succession-overtaken",
         "/activation",
-        ("_move.Mover.activate", "!= self.move.source", "is None"),
+        ("_protocol.mover.Mover.activate", "!= self.move.source", "is None"),
     ),
-    ("succession-other-key", "DELETE", ("_move.Mover._erase_if_equal", "if equal and", "if")),
+    (
+        "succession-other-key",
+        "DELETE",
+        ("_protocol.mover.Mover._erase_if_equal", "if equal and", "if"),
+    ),
     (
         "succession-other-key",
         "`backup_key` is",
-        ("_move.Mover.read_new", "(self.new)", "(self.new, 1)"),
+        ("_protocol.mover.Mover.read_new", "(self.new)", "(self.new, 1)"),
     ),
     (
         "succession-delete",
         "still has the key",
-        ("_succession.delete", "yield from mover.erase_old(old)", "pass"),
+        ("_protocol.succession.delete", "yield from mover.erase_old(old)", "pass"),
     ),
     (
         "succession-delete",
         "expected `not-registered`",
         (
-            "_succession.recover",
+            "_protocol.succession.recover",
             "was_used((yield from mover.read_new()).era)",
             "(yield from mover.read_new()).registration_id",
         ),
@@ -344,23 +407,27 @@ MISTAKES = [
         "succession-restored",
         "`not-registered`",
         (
-            "_succession.mover_for",
-            "was_used((yield from _record.status(session)).era)",
-            "(yield from _record.status(session))",
+            "_protocol.succession.mover_for",
+            "was_used((yield from record.status(session)).era)",
+            "(yield from record.status(session))",
         ),
     ),
-    ("succession-register", "PUT", never("_succession.register", "not consent.replace")),
+    ("succession-register", "PUT", never("_protocol.succession.register", "not consent.replace")),
     (
         "succession-register",
         "still has the key",
-        ("_succession.resume", "yield from mover.clean_up", "pass  # "),
+        ("_protocol.succession.resume", "yield from mover.clean_up", "pass  # "),
     ),
     (
         "succession-own-key",
         "`already-registered`",
-        ("_state.State.for_vaults", "previous=alone", ""),
+        ("_protocol.state.State.for_vaults", "previous=alone", ""),
     ),
-    ("succession-retired", "`not-saved`", ("_state.State.for_vaults", "State() if", "alone if")),
+    (
+        "succession-retired",
+        "`not-saved`",
+        ("_protocol.state.State.for_vaults", "State() if", "alone if"),
+    ),
     ("succession-ranges", "no active", ("connection.VaultMap._range_of", "_right", "_left")),
     (
         "succession-ranges",
@@ -370,43 +437,43 @@ MISTAKES = [
     (
         "register-if-absent",
         "PUT",
-        ("_registration.check_replaceable", "if consent.if_absent and", "if False and"),
+        ("_protocol.registration.check_replaceable", "if consent.if_absent and", "if False and"),
     ),
     (
         "password-unicode-version",
         "password bytes",
-        never("_password.password_bytes", "_unassigned().search(password)"),
+        never("_protocol.password.password_bytes", "_unassigned().search(password)"),
     ),
     (
         "password-no-nfd-guess",
         "2 new KE1",
-        ("_password.other_form", "if nfd_guess or", "if True or"),
+        ("_protocol.password.other_form", "if nfd_guess or", "if True or"),
     ),
     (
         "witness-behind",
         "`tampered`",
-        ("_era_check.EraCheck._compare", "self._ask_first = ", "return witness  # "),
+        ("_protocol.era_check.EraCheck._compare", "self._ask_first = ", "return witness  # "),
     ),
     (
         "witness-old-nodes",
         "/proof",
-        ("_era_check.EraCheck.confirm", "(yield from self._read(attempted))", "None"),
+        ("_protocol.era_check.EraCheck.confirm", "(yield from self._read(attempted))", "None"),
     ),
     (
         "witness-away",
         "`unavailable`",
-        ("_era_check.EraCheck.confirm", "self._disputed", "True"),
+        ("_protocol.era_check.EraCheck.confirm", "self._disputed", "True"),
     ),
     (
         "witness-falls-silent",
         "/proof",
-        never("_era_check.EraCheck.confirm", "self._disputed"),
+        never("_protocol.era_check.EraCheck.confirm", "self._disputed"),
     ),
     (
         "witness-falls-silent",
         "/proof",
         (
-            "_session.Session.begin",
+            "_protocol.session.Session.begin",
             "self.state = ",
             (
                 "state = msgspec.structs.replace(state, attempt=state.attempt and"
@@ -416,22 +483,30 @@ MISTAKES = [
     ),
     ("witness-after-failover", "/proof", *OWN_WITNESS),
     ("witness-after-verify", "/proof", *OWN_WITNESS),
-    ("witness-other-registration", "/proof", ("_era_check._agree", "theirs.reg", "ours.reg")),
+    (
+        "witness-other-registration",
+        "/proof",
+        ("_protocol.era_check._agree", "theirs.reg", "ours.reg"),
+    ),
     (
         "overtaken-status",
         "PUT",
-        ("_registration._read_ahead", "free = ", "free = None  # "),
-        ("_record.status_since", "record.era == era", "True"),
+        ("_protocol.registration._read_ahead", "free = ", "free = None  # "),
+        ("_protocol.record.status_since", "record.era == era", "True"),
     ),
     (
         "content-of-one-node",
         "/activation",
-        ("_registration._confirm", "len(shown)", "len(answers)"),
+        ("_protocol.registration._confirm", "len(shown)", "len(answers)"),
     ),
     ("content-after-put", "/activation", NO_CONTENT_CHECK),
     ("content-after-activation", "expected `tampered`", NO_CONTENT_CHECK),
-    ("signed-two-down", "`unavailable`", ("_start._signed", "ask(THRESHOLD_SEATS)", "ask(4)")),
-    ("signed-one-liar", "`tampered`", ("_start._signed", "< len(shares.keys)", "< 0")),
+    (
+        "signed-two-down",
+        "`unavailable`",
+        ("_protocol.start._signed", "ask(THRESHOLD_SEATS)", "ask(4)"),
+    ),
+    ("signed-one-liar", "`tampered`", ("_protocol.start._signed", "< len(shares.keys)", "< 0")),
     ("signed-no-share", "PUT", IGNORES_KEYS),
     ("signed-change", "PUT", IGNORES_KEYS),
     ("signed-by-two", "PUT", IGNORES_FLAWS),
@@ -439,14 +514,18 @@ MISTAKES = [
     (
         "signed-result",
         "PUT",
-        ("_start._SignedShares.agreeing", "signed_shares_agreeing(answers)", "[0, 1, 2]"),
+        ("_protocol.start._SignedShares.agreeing", "signed_shares_agreeing(answers)", "[0, 1, 2]"),
     ),
     ("rollback", "expected `rollback`", forgets("receipt")),
-    ("other-suite", "POST", ("_session.Session.learn", "(SUITE, KSF)", "(SUITE, info.ksf)")),
+    (
+        "other-suite",
+        "POST",
+        ("_protocol.session.Session.learn", "(SUITE, KSF)", "(SUITE, info.ksf)"),
+    ),
     (
         "other-opaque-key",
         "POST",
-        ("_session.Session._check_pins", "pins.opaque_public_key", "None"),
+        ("_protocol.session.Session._check_pins", "pins.opaque_public_key", "None"),
     ),
     (
         "certificate-authority",
@@ -461,7 +540,7 @@ MISTAKES = [
         "certificate-seat",
         "GET /v1/record",
         (
-            "_transport.PinnedNode.check",
+            "_io.transport.PinnedNode.check",
             "_holder(certificate)",
             "Holder(self.cluster_id, (n := _holder(certificate).node), self.seat, n)",
         ),
@@ -469,6 +548,6 @@ MISTAKES = [
     (
         "certificate-successor",
         "`unavailable`",
-        ("_transport.PinnedNode._fits", "in_seat and", "False and"),
+        ("_io.transport.PinnedNode._fits", "in_seat and", "False and"),
     ),
 ]

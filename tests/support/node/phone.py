@@ -12,7 +12,7 @@ from node.api import proofs, records, registrations
 from node.api.attempts import Attempt
 from node.api.tokens import Caller
 from node.problems import Problem
-from quorumvault import _sealing
+from quorumvault._protocol import sealing
 from quorumvault_engines import _engines, identifiers
 from quorumvault_engines.api import (
     ActivationBody,
@@ -61,8 +61,8 @@ class Phone:
             proof_key=begun.proof_key,
             era=answer.era,
             record=record,
-            proof_box=_sealing.seal_proof_seed(export_key, registration_id, seed),
-            wrapped_key=_sealing.seal_backup_key(export_key, registration_id, KEY),
+            proof_box=sealing.seal_proof_seed(export_key, registration_id, seed),
+            wrapped_key=sealing.seal_backup_key(export_key, registration_id, KEY),
         )
         return Registered(registration_id, body, seed)
 
@@ -97,7 +97,7 @@ class Phone:
             state, password, answer.ke2, hazmat_identity_ksf=True
         )
         rid, box = answer.registration_id, answer.proof_box
-        return export_key, _sealing.open_proof_seed(export_key, rid, box)
+        return export_key, sealing.open_proof_seed(export_key, rid, box)
 
     def proof(self, answer, seed: bytes, ke1: bytes) -> ProofBody:
         message = identifiers.prove_message(
@@ -114,7 +114,7 @@ class Phone:
         answer = await self.attempt(ke1, node)
         export_key, seed = self.opened(state, answer, password)
         released = await self.prove(self.proof(answer, seed, ke1), node)
-        return _sealing.open_backup_key(export_key, released.registration_id, released.wrapped_key)
+        return sealing.open_backup_key(export_key, released.registration_id, released.wrapped_key)
 
     async def look(self, node: int = 1):
         return await records.look(self.parts(node), self.caller)

@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING, ClassVar, Literal
 from chaos.conformance.vault import SEATS, HonestVault
 from chaos.conformance.wire import Reply
 from cluster.state_machine.restore import restored
-from quorumvault._session import Endpoint
-from quorumvault._state import State, StateFile
+from quorumvault._io.state_file import StateFile
+from quorumvault._protocol.session import Endpoint
+from quorumvault._protocol.state import State
 from tests.support.sdk.effects import EffectError, Killed
 from tests.support.sdk.python_flows import PythonFlows
 

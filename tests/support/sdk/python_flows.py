@@ -1,13 +1,14 @@
-"""Runs one call of a `Client` in the Python SDK's flows, in place of `_runner` and `_storage`."""
+"""Runs one call of a `Client` in the Python SDK's flows, in place of `quorumvault._io`."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 
-from quorumvault import _operations
-from quorumvault._attempt import Guess
-from quorumvault._call import run_call
-from quorumvault._effects import (
+from quorumvault._io.storage import LEAST_TIME_S
+from quorumvault._protocol import operations
+from quorumvault._protocol.attempt import Guess
+from quorumvault._protocol.call import run_call
+from quorumvault._protocol.effect import (
     Answer,
     AtPrevious,
     Begin,
@@ -20,10 +21,9 @@ from quorumvault._effects import (
     Wait,
     Within,
 )
-from quorumvault._password import other_form, password_bytes
-from quorumvault._session import Session
-from quorumvault._state import State
-from quorumvault._storage import LEAST_TIME_S
+from quorumvault._protocol.password import other_form, password_bytes
+from quorumvault._protocol.session import Session
+from quorumvault._protocol.state import State
 from quorumvault.errors import Denied, StateFileError, Unavailable
 from tests.support.sdk.effects import DEADLINE_S, EffectError
 
@@ -62,29 +62,29 @@ class PythonFlows:
 
     def register(self, password, key, replace):
         if replace == "nothing":
-            return self.run(lambda s: _operations.register_if_absent(s, password, key))
-        return self.run(lambda s: _operations.register(s, password, key, replace=replace == "any"))
+            return self.run(lambda s: operations.register_if_absent(s, password, key))
+        return self.run(lambda s: operations.register(s, password, key, replace=replace == "any"))
 
     def change_password(self, old, new):
-        return self.run(lambda s: _operations.change_password(s, Guess(old), new))
+        return self.run(lambda s: operations.change_password(s, Guess(old), new))
 
     def resume(self):
-        return self.run(_operations.resume)
+        return self.run(operations.resume)
 
     def abandon(self):
-        return self.run(_operations.abandon)
+        return self.run(operations.abandon)
 
     def recover(self, password):
         is_nfd_guess = other_form(password, nfd_guess=False) is None
         forms = (password_bytes(password), other_form(password))
         guess = Guess(*forms, other_is_nfd_guess=is_nfd_guess)
-        return self.run(lambda s: _operations.recover(s, guess))
+        return self.run(lambda s: operations.recover(s, guess))
 
     def status(self):
-        return self.run(_operations.status)
+        return self.run(operations.status)
 
     def delete(self, only):
-        return self.run(lambda s: _operations.delete(s, only))
+        return self.run(lambda s: operations.delete(s, only))
 
     def remove_state(self, force):
         return self._store("remove", lambda: self.client.store.remove(force=force))

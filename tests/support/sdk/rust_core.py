@@ -11,9 +11,9 @@ import msgspec
 
 from cluster.transport.certificates import create_authority, issue, node_uri
 from quorumvault import RecordStatus, Registered, errors
-from quorumvault._effects import Race
-from quorumvault._session import log
-from quorumvault._state import _decode_state, _encode_state
+from quorumvault._protocol.effect import Race
+from quorumvault._protocol.session import log
+from quorumvault._protocol.state import decode_state, encode_state
 from quorumvault_engines.api import Receipt
 from quorumvault_engines.encoding import b64u_decode, b64u_encode
 from tests.support.sdk.core_library import invoke
@@ -187,13 +187,11 @@ class RustCore:
             case "stretch":
                 return {"type": "stretched", "output": effect["input"]}
             case "load":
-                text = store._read() if store.durable else _encode_state(store.load())
+                text = store._read() if store.durable else encode_state(store.load())
                 return {"type": "loaded", "state": text if text is None else text.decode()}
             case "save":
-                state = _decode_state(effect["state"].encode())
-                assert _encode_state(state).decode() == effect["state"], (
-                    "Python writes it otherwise"
-                )
+                state = decode_state(effect["state"].encode())
+                assert encode_state(state).decode() == effect["state"], "Python writes it otherwise"
                 store.save(state)
             case "remove":
                 store.remove(force=True)

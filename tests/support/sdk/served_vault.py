@@ -16,8 +16,8 @@ from chaos.conformance.vault import HonestVault
 from chaos.conformance.wire import problem
 from cluster.transport.certificates import create_authority
 from quorumvault import Vault
-from quorumvault._runner import FlowRunner
-from quorumvault._session import Session
+from quorumvault._io.runner import FlowRunner
+from quorumvault._protocol.session import Session
 
 KEY = b"k" * 32
 

@@ -17,7 +17,7 @@ import sys
 from typing import Any
 
 from quorumvault import Vault
-from quorumvault._runner import FlowRunner
+from quorumvault._io.runner import FlowRunner
 
 
 def main(order: dict[str, Any]) -> None:

@@ -1,8 +1,8 @@
 """The effects that a flow yields, and the replies that it gets.
 
 Each call of the SDK is a flow: a generator that decides everything and does no I/O. It yields
-effects; `_runner` performs them and sends the results back. So `Vault` and `AsyncVault` share
-the flows, and the tests run them without sockets and clocks.
+effects; `quorumvault._io.runner` performs them and sends the results back. So `Vault` and
+`AsyncVault` share the flows, and the tests run them without sockets and clocks.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 if TYPE_CHECKING:
     from uuid import UUID
 
-    from quorumvault._state import State
+    from quorumvault._protocol.state import State
 
 CALL_TIMEOUT_S: Final = 12.0
 """A node waits up to 8 s for key shares; a slow link may add some."""

@@ -1,9 +1,9 @@
-"""Registers a backup key, so that neither a kill nor a lying node loses the old key or the new one.
+"""Registers a backup key, so that a kill loses nothing and a lying node is noticed.
 
 A registration replaces the account's key, and the owner may not notice a fault until the day when
 the phone is lost. Each step guards against one such fault:
 
-1. **Three data centers evaluate the blinded password** (`_start.py`). A single node could use a key
+1. **Three data centers evaluate the blinded password** (`start.py`). A single node could use a key
    of its own instead of the vault's, and then test passwords offline.
 2. **The client seals the key, and saves the finished requests.** Until then the vault keeps
    nothing, so a kill costs nothing. Afterwards only the saved bytes are sent again. Starting over
@@ -29,10 +29,10 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from msgspec import UNSET
 
-from quorumvault import _device, _record, _sealing, _start
-from quorumvault._agreement import confirm_restore
-from quorumvault._effects import Flow, Request
-from quorumvault._failover import (
+from quorumvault._protocol import device, sealing, start
+from quorumvault._protocol.agreement import confirm_restore
+from quorumvault._protocol.effect import Flow, Request
+from quorumvault._protocol.failover import (
     GET_RECORD,
     ask,
     ask_seats,
@@ -41,11 +41,12 @@ from quorumvault._failover import (
     one_per_seat,
     ready,
 )
-from quorumvault._round import Round
-from quorumvault._sealing import random_key
-from quorumvault._session import log
-from quorumvault._start import THRESHOLD_SEATS
-from quorumvault._state import OpenRegistration, Unconfirmed, key_digest
+from quorumvault._protocol.record import RecordStatus, status_since, was_used
+from quorumvault._protocol.round import Round
+from quorumvault._protocol.sealing import random_key
+from quorumvault._protocol.session import log
+from quorumvault._protocol.start import THRESHOLD_SEATS
+from quorumvault._protocol.state import OpenRegistration, Unconfirmed, key_digest
 from quorumvault.errors import (
     AlreadyRegistered,
     Conflict,
@@ -86,7 +87,7 @@ from quorumvault_engines.identifiers import activation_message, content
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from quorumvault._session import Checked, Session
+    from quorumvault._protocol.session import Checked, Session
 
 COMPARE_ROUNDS: Final = 3
 """Requests to a silent data center before the registration counts as unconfirmed there."""
@@ -120,6 +121,8 @@ class Registered:
 @dataclass(frozen=True, slots=True)
 class Consent:
     """Which active key a registration may destroy. By default, only one that this device knows.
+
+    Without a state file the device knows no key, so the default is any key, with a warning.
 
     Attributes:
         replace: any key, even if another device has registered it.
@@ -158,7 +161,7 @@ def _refuse_unfinished(session: Session) -> None:
 
 def check_replaceable(
     session: Session,
-    active: _record.RecordStatus,
+    active: RecordStatus,
     key: bytes | None,
     consent: Consent,
 ) -> None:
@@ -201,14 +204,14 @@ def seal(
     _refuse_unfinished(session)
     seed = random_key()
     client_state, request = opaque_registration_start(password)
-    start = RegistrationStartBody(Element(request), ProofKey(ed25519_public_key(seed)))
-    post = Request("POST", "/v1/registrations", encode(start), races=True)
+    start_body = RegistrationStartBody(Element(request), ProofKey(ed25519_public_key(seed)))
+    post = Request("POST", "/v1/registrations", encode(start_body), races=True)
     ahead = yield from _send_start(session, post)
     read = None if consent.replace else (yield from _read_ahead(session, ahead))
-    starts = yield from _start.start(session, start, post, ahead)
+    starts = yield from start.start(session, start_body, post, ahead)
     started, who = starts[0].value, session.name_of(starts[0].endpoint)
     # The start has fixed the era, so a key that is activated after these checks makes ours stale.
-    if first and _record.was_used(started.era):
+    if first and was_used(started.era):
         raise Conflict("another device has just registered in the new vault; start the call again")
 
     def derive() -> tuple[bytes, bytes, bytes]:
@@ -220,24 +223,24 @@ def seal(
         )
 
     try:
-        record, export_key, server_key = yield from _device.stretch(derive)
+        record, export_key, server_key = yield from device.stretch(derive)
     except ValueError as error:
         raise Tampered("the vault's registration response is no group element") from error
     if server_key != session.opaque_public_key:
         raise Tampered("the registration came with another OPAQUE public key than the pinned one")
     if read is not None:
-        active = yield from _record.status_since(session, started.era, read)
+        active = yield from status_since(session, started.era, read)
         check_replaceable(session, active, backup_key, consent)
     backup_key = backup_key or random_key()
     session.pin(started.record_id, who)
     new_id = started.registration_id
     body = RegistrationBody(
-        start.request,
-        start.proof_key,
+        start_body.request,
+        start_body.proof_key,
         started.era,
         Record(record),
-        ProofBox(_sealing.seal_proof_seed(export_key, new_id, seed)),
-        WrappedKey(_sealing.seal_backup_key(export_key, new_id, backup_key)),
+        ProofBox(sealing.seal_proof_seed(export_key, new_id, seed)),
+        WrappedKey(sealing.seal_backup_key(export_key, new_id, backup_key)),
     )
     signature = ed25519_sign(seed, activation_message(session.cluster_id, new_id))
     requests = OpenRegistration(

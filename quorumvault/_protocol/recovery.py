@@ -5,13 +5,13 @@ A guess is the one thing that this client spends and cannot get back, so two rul
 **One typed password costs one guess** (I5). An *attempt* is the blinded password, and the vault
 counts it once however often it arrives. Blinding the same password again would make another
 attempt. So the attempt is saved before it is first sent, and after any failure the saved one is
-sent again, also by a later call. `_retries` has the two cases that need a new attempt.
+sent again, also by a later call. `retries.py` has the two cases that need a new attempt.
 
 **The right password returns the key** (I13). Suppose that the last guess has the right password,
 and the phone loses its network before the proof. The vault now counts ten guesses, and will destroy
 the key when the grace period ends. Only that saved attempt can still be proven. So no attempt is
 sent before the device is known to be able to finish it, and an attempt stays in the state even if
-the user types another password next (`_saved_attempts`).
+the user types another password next (`saved_attempts.py`).
 """
 
 from __future__ import annotations
@@ -19,16 +19,16 @@ from __future__ import annotations
 import random
 from typing import TYPE_CHECKING, Final
 
-from quorumvault import _attempt, _device, _record, _saved_attempts
-from quorumvault._attempt import Guess
-from quorumvault._era_check import OvertakenError
-from quorumvault._failover import discover
-from quorumvault._retries import LAST_GUESSES, Retries
+from quorumvault._protocol import attempt, device, record, saved_attempts
+from quorumvault._protocol.attempt import Guess
+from quorumvault._protocol.era_check import OvertakenError
+from quorumvault._protocol.failover import discover
+from quorumvault._protocol.retries import LAST_GUESSES, Retries
 from quorumvault.errors import Exhausted, LastGuesses, SignInRequired, Superseded, WrongPassword
 
 if TYPE_CHECKING:
-    from quorumvault._effects import Flow
-    from quorumvault._session import Session
+    from quorumvault._protocol.effect import Flow
+    from quorumvault._protocol.session import Session
 
 HASTY_S: Final = 10.0
 """A call with a shorter time limit may well end before its proof on a slow link."""
@@ -38,28 +38,28 @@ def recover(session: Session, guess: Guess) -> Flow[bytes]:
     """The backup key; raises the errors of errors.py."""
     if guess.other_is_nfd_guess and not session.nfd_guess:
         guess = Guess(guess.password, None, guess.hasty)
-    device = yield from _device.start_check(session)
+    device_check = yield from device.start_check(session)
     yield from discover(session, 1)
 
-    with _saved_attempts.explaining_errors(session):
-        # Nothing before `_attempt.finish` costs a guess.
-        record = yield from _check_account(session, guess)
-        password = _saved_attempts.form_to_continue(session, guess)
-        if (signed := _saved_attempts.signed_attempt(session)) is not None:
-            key, record = (yield from _saved_attempts.send_proof(session, signed, password)), None
+    with saved_attempts.explaining_errors(session):
+        # Nothing before `attempt.finish` costs a guess.
+        status = yield from _check_account(session, guess)
+        password = saved_attempts.form_to_continue(session, guess)
+        for signed in saved_attempts.signed_attempts(session):
+            key, status = (yield from saved_attempts.send_proof(session, signed, password)), None
             if key is not None:
                 return key
-        yield from _check_attempt(session, guess, password, record)
-        yield from _device.finish_check(device)
-        yield from _attempt.begin(session, password)
+        yield from _check_attempt(session, guess, password, status)
+        yield from device.finish_check(device_check)
+        yield from attempt.begin(session, password)
 
         # An ordinary recovery returns in the first pass. Each handler either prepares another
         # pass or raises.
         retries = Retries(session, guess, password)
-        with _saved_attempts.dropping_useless_ones(session):
+        with saved_attempts.dropping_useless_ones(session):
             while True:
                 try:
-                    return (yield from _attempt.finish(session, retries.password))
+                    return (yield from attempt.finish(session, retries.password))
                 except Exhausted as error:
                     yield from retries.wait_for_a_proof(error)
                 except (OvertakenError, Superseded) as error:
@@ -71,32 +71,32 @@ def recover(session: Session, guess: Guess) -> Flow[bytes]:
                     raise
 
 
-def _check_account(session: Session, guess: Guess) -> Flow[_record.RecordStatus | None]:
+def _check_account(session: Session, guess: Guess) -> Flow[record.RecordStatus | None]:
     """Make sure that the state is this account's. Returns the record, if that had to be read."""
     if session.durable:
-        yield from _record.check_state(session)
+        yield from record.check_state(session)
         return None
-    record = yield from _record.status(session)  # also shows that the token is valid
-    _saved_attempts.take_from_process(session, guess, record.registration_id)
-    return record
+    status = yield from record.status(session)  # also shows that the token is valid
+    saved_attempts.take_from_process(session, guess, status.registration_id)
+    return status
 
 
 def _check_attempt(
-    session: Session, guess: Guess, password: bytes, record: _record.RecordStatus | None
+    session: Session, guess: Guess, password: bytes, status: record.RecordStatus | None
 ) -> Flow[None]:
     """Take over what is known of a saved attempt, or refuse a new one that could be lost."""
-    if (saved := _attempt.saved_for(session, password)) is not None:
+    if (saved := attempt.saved_for(session, password)) is not None:
         session.charged = saved.charged
         if saved.disputed:  # the nearest node or its witness has lied, and would end every call
             session.begin_order_at(random.randrange(len(session.order)))  # noqa: S311 - no secret
     elif guess.hasty and not session.durable:
-        _refuse_last_guesses(record or (yield from _record.status(session)))
+        _refuse_last_guesses(status or (yield from record.status(session)))
 
 
-def _refuse_last_guesses(record: _record.RecordStatus) -> None:
-    if 0 < (record.guesses_remaining or 0) <= min(LAST_GUESSES, record.limit - 1):
+def _refuse_last_guesses(status: record.RecordStatus) -> None:
+    if 0 < (status.guesses_remaining or 0) <= min(LAST_GUESSES, status.limit - 1):
         raise LastGuesses(
-            f"only {record.guesses_remaining} of {record.limit} guesses remain, and a call that"
+            f"only {status.guesses_remaining} of {status.limit} guesses remain, and a call that"
             " runs out of time without a state file can lose one; no guess was made. Use a"
             f" state file, or a time limit of at least {HASTY_S:.0f} s"
         )

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final, TypeAlias
 
-from quorumvault._background import start_thread
+from quorumvault._io.background import start_thread
 from quorumvault.errors import Denied
 from quorumvault_engines.api import LARGEST_TOKEN_BYTES
 

@@ -13,15 +13,15 @@ import contextlib
 import time
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from quorumvault._background import start_thread
-from quorumvault._state import StateFile
+from quorumvault._io.background import start_thread
+from quorumvault._io.state_file import StateFile
 from quorumvault.errors import StateFileError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from quorumvault._effects import Save
-    from quorumvault._state import State
+    from quorumvault._protocol.effect import Save
+    from quorumvault._protocol.state import State
 
 LOCK_POLL_S: Final = 0.02
 LEAST_TIME_S: Final = 5.0

@@ -13,13 +13,14 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from msgspec.structs import replace
 
-from quorumvault import _record, _recovery, _registration
-from quorumvault._agreement import agreed_record
-from quorumvault._call import run_call
-from quorumvault._effects import AtPrevious, Effect, Flow, Save, relay, within
-from quorumvault._failover import MAJORITY
-from quorumvault._session import Session, log
-from quorumvault._state import Move, OpenRegistration, key_digest
+from quorumvault._protocol import recovery, registration
+from quorumvault._protocol.agreement import agreed_record
+from quorumvault._protocol.call import run_call
+from quorumvault._protocol.effect import AtPrevious, Effect, Flow, Save, relay, within
+from quorumvault._protocol.failover import MAJORITY
+from quorumvault._protocol.record import describe, erase, was_used
+from quorumvault._protocol.session import Session, log
+from quorumvault._protocol.state import Move, OpenRegistration, key_digest
 from quorumvault.errors import (
     Conflict,
     Denied,
@@ -30,9 +31,9 @@ from quorumvault.errors import (
 )
 
 if TYPE_CHECKING:
-    from quorumvault._attempt import Guess
-    from quorumvault._record import RecordStatus
-    from quorumvault._registration import Registered
+    from quorumvault._protocol.attempt import Guess
+    from quorumvault._protocol.record import RecordStatus
+    from quorumvault._protocol.registration import Registered
 
 CLEAN_UP_S: Final = 8.0
 """A call that has its result waits no longer for the previous vault, which may be switched off."""
@@ -78,17 +79,17 @@ class Mover:
     def read_new(self) -> Flow[RecordStatus]:
         """The current vault's record; once that was used, an interrupted move can't change it."""
         record = yield from agreed_record(self.new)
-        if _record.was_used(record.era):
+        if was_used(record.era):
             saved = self.move.registration
             if saved is not None:
                 self.new.update(move=replace(self.move, registration=None))
                 if saved.registration_id == record.registration_id and self._made_source():
                     self.new.update(registered=saved.registration_id)
             if self.old.state.registration is not None:
-                yield from self.at_old(_registration.abandon(self.old))
+                yield from self.at_old(registration.abandon(self.old))
         elif self.move.done:  # a restore has undone the move
             self.new.update(move=Move())
-        return _record.describe(self.new, record)
+        return describe(self.new, record)
 
     def _made_source(self) -> bool:
         return self.old.state.registered == self.move.source
@@ -96,14 +97,14 @@ class Mover:
     def read_old(self) -> Flow[RecordStatus]:
         """The previous vault's record."""
         record = yield from self.at_old(agreed_record(self.old))
-        return _record.describe(self.old, record)
+        return describe(self.old, record)
 
     def move_key(self, password: bytes, key: bytes) -> Flow[None]:
         """Move the key that the previous vault has just released for this password."""
         source, saved = self.old.registration_id, self.move.registration
         if saved is None or self.move.source != source:
-            saved, _ = yield from _registration.seal(
-                self.new, password, key, _registration.Consent(replace=True), first=True
+            saved, _ = yield from registration.seal(
+                self.new, password, key, registration.Consent(replace=True), first=True
             )
             yield from self.new.save(
                 "The key was not moved",
@@ -127,14 +128,14 @@ class Mover:
         A deletion goes to the previous vault first. So either the check here sees it, or it erases
         the pending registration.
         """
-        with _registration.unfinished(self.new):
-            yield from _registration.store(self.new, saved)
+        with registration.unfinished(self.new):
+            yield from registration.store(self.new, saved)
             if (yield from self.read_old()).registration_id != self.move.source:
                 raise Superseded(
                     "the key in the previous vault was replaced or removed meanwhile; nothing was"
                     " registered. Look at the record's status and start the call again"
                 )
-        return (yield from _registration.finish(self.new, saved, key))
+        return (yield from registration.finish(self.new, saved, key))
 
     def clean_up(
         self, active: bytes | None, key: bytes | None, guess: Guess | None = None
@@ -180,9 +181,9 @@ class Mover:
         self.old.forget_attempts()
         self.new.update(move=move, previous=self.old.state)
 
-    def _has_released(self, registration: bytes, key: bytes | None) -> bool:
+    def _has_released(self, registration_id: bytes, key: bytes | None) -> bool:
         """Whether this device has recovered this key from that old registration."""
-        return key is not None and key_digest(registration, key) == self.old.state.recovered
+        return key is not None and key_digest(registration_id, key) == self.old.state.recovered
 
     def is_own(self, old: RecordStatus) -> bool:
         """Whether this device has made, moved or replaced the previous vault's registration."""
@@ -196,7 +197,7 @@ class Mover:
     def _erase_if_equal(self, guess: Guess, key: bytes) -> Flow[None]:
         """Another device has left a copy, or an old app has registered something else since."""
         try:
-            equal = key == (yield from self.at_old(_recovery.recover(self.old, guess)))
+            equal = key == (yield from self.at_old(recovery.recover(self.old, guess)))
         except WrongPassword:
             equal = False
         old = yield from self.read_old()
@@ -208,7 +209,7 @@ class Mover:
     def erase_old(self, seen: RecordStatus, *, moved: bool = False) -> Flow[None]:
         """Delete the previous vault's record as it was seen; a node may only pretend to."""
         for _ in range(MAJORITY):
-            answered = yield from self.at_old(_record.erase(self.old, seen.era, moved=moved))
+            answered = yield from self.at_old(erase(self.old, seen.era, moved=moved))
             now = yield from self.read_old()
             if now.state == "none":
                 return

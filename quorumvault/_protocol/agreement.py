@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorumvault._effects import Flow, within
-from quorumvault._failover import GET_RECORD, MAJORITY, ask_seats, discover
-from quorumvault._session import Session, log
-from quorumvault._state import Restore
+from quorumvault._protocol.effect import Flow, within
+from quorumvault._protocol.failover import GET_RECORD, MAJORITY, ask_seats, discover
+from quorumvault._protocol.session import Session, log
+from quorumvault._protocol.state import Restore
 from quorumvault.errors import VaultError
 from quorumvault_engines.api import RecordAnswer
 

@@ -22,8 +22,8 @@ from quorumvault_engines.api import Code
 from quorumvault_engines.text import printable
 
 if TYPE_CHECKING:
-    from quorumvault._effects import Answer
-    from quorumvault._wire import ProblemAnswer
+    from quorumvault._protocol.effect import Answer
+    from quorumvault._protocol.wire import ProblemAnswer
 
 MAX_DETAIL_CHARS: Final = 300
 

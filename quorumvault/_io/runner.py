@@ -12,7 +12,8 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Final, TypeVar, assert_never, cast
 from uuid import uuid4
 
-from quorumvault._effects import (
+from quorumvault._io.token import Token, get_token
+from quorumvault._protocol.effect import (
     Answer,
     AtPrevious,
     Begin,
@@ -29,14 +30,13 @@ from quorumvault._effects import (
     Wait,
     Within,
 )
-from quorumvault._token import Token, get_token
 from quorumvault.errors import Unavailable
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Sequence
 
-    from quorumvault._storage import Storage
-    from quorumvault._transport import Transport
+    from quorumvault._io.storage import Storage
+    from quorumvault._io.transport import Transport
 
 JITTER: Final = 0.5
 """Largest random fraction that is added to a pause, so that clients do not retry in step."""

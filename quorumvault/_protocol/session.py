@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 import msgspec
 
-from quorumvault import _open_attempts
-from quorumvault._effects import Answer, Flow, NoAnswer, Reply, Request, Save
-from quorumvault._refusals import ABOUT_THE_TOKEN, REASON_ORDER, REASONS, error_of, excerpt
-from quorumvault._wire import decode_answer, decode_problem
+from quorumvault._protocol import open_attempts
+from quorumvault._protocol.effect import Answer, Flow, NoAnswer, Reply, Request, Save
+from quorumvault._protocol.refusal import ABOUT_THE_TOKEN, REASON_ORDER, REASONS, error_of, excerpt
+from quorumvault._protocol.wire import decode_answer, decode_problem
 from quorumvault.errors import (
     Charged,
     Refused,
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from uuid import UUID
 
-    from quorumvault._state import State
+    from quorumvault._protocol.state import State
 
 log: Final = logging.getLogger("quorumvault")
 
@@ -208,7 +208,7 @@ class Session:
         """Drop all attempts, none of which is needed any more: each allows offline guesses."""
         self.update(attempt=None, earlier_attempts=())
         if not self.durable:
-            _open_attempts.take(self.registration_id)
+            open_attempts.take(self.registration_id)
 
     def save(self, otherwise: str, **changes: object) -> Flow[None]:
         """Change the state and write it, before a step that needs it on disk.
@@ -233,7 +233,7 @@ class Session:
 
     @property
     def any_info(self) -> VaultAnswer:
-        """The answer of some node to GET /v1/vault; `_failover.discover` has asked at least one."""
+        """The answer of some node to GET /v1/vault; `failover.discover` has asked at least one."""
         return next(each.info for each in self.endpoints if each.info is not None)
 
     @property
@@ -443,7 +443,7 @@ class Session:
                 )
         last = self.state.receipt
         if last is not None and new.restore_epoch > last.restore_epoch:
-            self.restore_claimed = True  # `_agreement` saves the receipt
+            self.restore_claimed = True  # `agreement.py` saves the receipt
         elif last is None or (new.restore_epoch, new.index) > (last.restore_epoch, last.index):
             self.update(receipt=new)
 

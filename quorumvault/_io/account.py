@@ -11,23 +11,24 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 import msgspec
 
-from quorumvault import _open_attempts
-from quorumvault._call import run_call
-from quorumvault._runner import FlowRunner
-from quorumvault._session import Session, Standing, log
-from quorumvault._state import State, StateFile
-from quorumvault._storage import Storage
+from quorumvault._io.runner import FlowRunner
+from quorumvault._io.storage import Storage
+from quorumvault._io.stored_state import open_state
+from quorumvault._protocol import open_attempts
+from quorumvault._protocol.call import run_call
+from quorumvault._protocol.session import Session, Standing, log
+from quorumvault._protocol.state import State
 from quorumvault.errors import StateFileError, Tampered, Unavailable, Unfinished, VaultError
-from quorumvault.state_store import open_state
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterator
     from uuid import UUID
 
-    from quorumvault._effects import Answer, Flow
-    from quorumvault._session import Endpoint
-    from quorumvault._token import Token
-    from quorumvault._transport import Transport
+    from quorumvault._io.state_file import StateFile
+    from quorumvault._io.token import Token
+    from quorumvault._io.transport import Transport
+    from quorumvault._protocol.effect import Answer, Flow
+    from quorumvault._protocol.session import Endpoint
     from quorumvault.state_store import StateStore
     from quorumvault_engines.api import Bytes32
 
@@ -133,7 +134,7 @@ class Account:
     def _take_back_attempts(self) -> None:
         if not self._store.durable:
             for each in self._sessions():
-                for attempt in _open_attempts.take(each.registration_id):
+                for attempt in open_attempts.take(each.registration_id):
                     each.state = each.state.turned_to(attempt)
             self._save_in_memory()
 
@@ -142,7 +143,7 @@ class Account:
         if not self._store.durable:
             for each in self._sessions():
                 for attempt in each.state.attempts:
-                    _open_attempts.put(each.registration_id, attempt)
+                    open_attempts.put(each.registration_id, attempt)
                 each.update(attempt=None, earlier_attempts=())
             self._save_in_memory()
 

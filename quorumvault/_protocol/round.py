@@ -24,14 +24,24 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Self
 
-from quorumvault._effects import Answer, Flow, NoAnswer, Race, Reply, Request, Send, Sending, Wait
-from quorumvault._session import Standing
+from quorumvault._protocol.effect import (
+    Answer,
+    Flow,
+    NoAnswer,
+    Race,
+    Reply,
+    Request,
+    Send,
+    Sending,
+    Wait,
+)
+from quorumvault._protocol.session import Standing
 from quorumvault.errors import combined
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from quorumvault._session import Session
+    from quorumvault._protocol.session import Session
     from quorumvault_engines.api import Receipt
 
 

@@ -26,15 +26,15 @@ from typing import TYPE_CHECKING, Final
 
 import aiohttp
 
-from quorumvault._effects import (
+from quorumvault._protocol.effect import (
     Answer,
     NoAnswer,
     Race,
     Reply,
     Request,
 )
-from quorumvault._session import log
-from quorumvault._wire import MAX_ANSWER_BYTES
+from quorumvault._protocol.session import log
+from quorumvault._protocol.wire import MAX_ANSWER_BYTES
 from quorumvault.errors import VaultError
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.keys import parse_certificates_pem, read_certificates_pem
@@ -49,7 +49,7 @@ if TYPE_CHECKING:
 
     from aiohttp.connector import Connection
 
-    from quorumvault._session import Endpoint
+    from quorumvault._protocol.session import Endpoint
 
 CONNECT_TIMEOUT_S: Final = 4.0
 """TCP and TLS over 300 ms of round trip take 0.9 s."""

@@ -2,7 +2,8 @@
 
 An attempt that the vault may have counted can be the only way to the key, once the guesses are used
 up. But a saved attempt also lets a thief of the device test passwords offline. So each one is kept
-for exactly as long as it could still be proven (docs/protocol/client.md, Saved attempts).
+only while it could still be proven, and only the newest ones are kept, up to `MAX_EARLIER_ATTEMPTS`
+(docs/protocol/client.md, Saved attempts).
 """
 
 from __future__ import annotations
@@ -12,7 +13,8 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from quorumvault import _attempt, _open_attempts
+from quorumvault._protocol import open_attempts
+from quorumvault._protocol.attempt import finish_signed, was_made_with
 from quorumvault.errors import (
     Conflict,
     DeviceError,
@@ -30,10 +32,10 @@ from quorumvault.errors import (
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from quorumvault._attempt import Guess
-    from quorumvault._effects import Flow
-    from quorumvault._session import Session
-    from quorumvault._state import OpenAttempt, Opened
+    from quorumvault._protocol.attempt import Guess
+    from quorumvault._protocol.effect import Flow
+    from quorumvault._protocol.session import Session
+    from quorumvault._protocol.state import OpenAttempt, Opened
 
 _EARLIER_MAY_BE_RIGHT: Final = (
     "An earlier guess of this device is unfinished. If its password was the right one, type that"
@@ -48,14 +50,14 @@ def take_from_process(session: Session, guess: Guess, registration_id: bytes | N
     Calls that ran at the same time may have left several attempts of one password. This call needs
     only one of them, and leaves the rest to other calls.
     """
-    attempts = _open_attempts.take(session.registration_id) + _open_attempts.take(registration_id)
+    attempts = open_attempts.take(session.registration_id) + open_attempts.take(registration_id)
     session.registration_id = registration_id
     attempts.sort(key=lambda each: each.opened is not None)  # a signed one is the best to take
     forms = [form for form in (guess.password, guess.other_form) if form]
-    same = [each for each in attempts if any(_attempt.was_made_with(each, one) for one in forms)]
+    same = [each for each in attempts if any(was_made_with(each, one) for one in forms)]
     for each in attempts:
         if each in same[:-1]:
-            _open_attempts.put(registration_id, each)
+            open_attempts.put(registration_id, each)
         else:
             session.state = session.state.turned_to(each)
 
@@ -63,14 +65,14 @@ def take_from_process(session: Session, guess: Guess, registration_id: bytes | N
 def form_to_continue(session: Session, guess: Guess) -> bytes:
     """The password's other Unicode form if an earlier call has found the first one wrong."""
     other = guess.other_form
-    if other and any(_attempt.was_made_with(each, other) for each in session.state.attempts):
+    if other and any(was_made_with(each, other) for each in session.state.attempts):
         return other
     return guess.password
 
 
-def signed_attempt(session: Session) -> tuple[OpenAttempt, Opened] | None:
-    """The attempt with a proof. There is one at most, because signing drops all other attempts."""
-    return next(((each, each.opened) for each in session.state.attempts if each.opened), None)
+def signed_attempts(session: Session) -> list[tuple[OpenAttempt, Opened]]:
+    """The attempts with a proof. Calls that ran at once without a state file may leave several."""
+    return [(each, each.opened) for each in session.state.attempts if each.opened]
 
 
 def send_proof(
@@ -83,12 +85,10 @@ def send_proof(
     state: the vault may only have repeated its answer, and other devices may have guessed since.
     """
     signed, proof = saved
-    is_same = _attempt.was_made_with(signed, password)
+    is_same = was_made_with(signed, password)
     session.charged = "yes" if is_same else "no"
     try:
-        key = yield from _attempt.finish_signed(
-            session, signed, proof, password if is_same else None
-        )
+        key = yield from finish_signed(session, signed, proof, password if is_same else None)
     except _REFUSED_FOR_GOOD:
         is_over = _is_confirmed(session)
     else:
@@ -126,7 +126,7 @@ def _keep_or_drop(session: Session, error: Exception) -> None:
             earlier = session.state.earlier_attempts
             session.update(earlier_attempts=tuple(each for each in earlier if not each.opened))
         else:
-            _open_attempts.note_used_up(session.registration_id, session.now)
+            open_attempts.note_used_up(session.registration_id, session.now)
     elif isinstance(error, _REFUSED_FOR_GOOD):
         is_over = _is_confirmed(session)
     if is_over and isinstance(error, Locked | NotRegistered):

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from quorumvault._effects import Begin, Compute, Flow, Join
+from quorumvault._protocol.effect import Begin, Compute, Flow, Join
 from quorumvault.errors import DeviceError
 from quorumvault_engines._engines import has_memory_for_argon2id
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from quorumvault._session import Session
+    from quorumvault._protocol.session import Session
 
 _NO_MEMORY: Final = "Argon2id cannot get 64 MiB of memory; close other programs, and try again"
 

@@ -1,36 +1,36 @@
 """The flow of each call of `Vault`.
 
-Nearly always there is one vault, and a call goes straight to `_record`, `_recovery` or
-`_registration`. While accounts move from a previous vault, `_succession` takes it instead.
+Nearly always there is one vault, and a call goes straight to `record`, `recovery` or
+`registration`. While accounts move from a previous vault, `succession` takes it instead.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from quorumvault import _record, _recovery, _registration, _succession
+from quorumvault._protocol import record, recovery, registration, succession
 from quorumvault.errors import AlreadyRegistered, Conflict, Superseded
 
 if TYPE_CHECKING:
-    from quorumvault._attempt import Guess
-    from quorumvault._effects import Flow
-    from quorumvault._record import RecordStatus
-    from quorumvault._registration import Registered
-    from quorumvault._session import Session
+    from quorumvault._protocol.attempt import Guess
+    from quorumvault._protocol.effect import Flow
+    from quorumvault._protocol.record import RecordStatus
+    from quorumvault._protocol.registration import Registered
+    from quorumvault._protocol.session import Session
 
 
 def recover(session: Session, guess: Guess, *, move: bool = True) -> Flow[bytes]:
     """The key. With `move`, one that is still in the previous vault also moves to this one."""
-    if mover := (yield from _succession.mover_for(session)):
-        return (yield from _succession.recover(mover, guess, move=move))
-    return (yield from _recovery.recover(session, guess))
+    if mover := (yield from succession.mover_for(session)):
+        return (yield from succession.recover(mover, guess, move=move))
+    return (yield from recovery.recover(session, guess))
 
 
 def status(session: Session) -> Flow[RecordStatus]:
     """The record of the vault that answers for the account."""
-    if mover := (yield from _succession.mover_for(session)):
-        return (yield from _succession.status(mover))
-    return (yield from _record.status(session))
+    if mover := (yield from succession.mover_for(session)):
+        return (yield from succession.status(mover))
+    return (yield from record.status(session))
 
 
 def register(
@@ -42,11 +42,11 @@ def register(
     only_own: bool = False,
     if_absent: bool = False,
 ) -> Flow[Registered]:
-    """Register in the current vault; `_registration.Consent` explains the keywords."""
-    consent = _registration.Consent(replace, only_own, if_absent)
-    if mover := (yield from _succession.mover_for(session)):
-        return (yield from _succession.register(mover, password, key, consent))
-    return (yield from _registration.register(session, password, key, consent))
+    """Register in the current vault; `registration.Consent` explains the keywords."""
+    consent = registration.Consent(replace, only_own, if_absent)
+    if mover := (yield from succession.mover_for(session)):
+        return (yield from succession.register(mover, password, key, consent))
+    return (yield from registration.register(session, password, key, consent))
 
 
 def register_if_absent(session: Session, password: bytes, key: bytes | None) -> Flow[Registered]:
@@ -68,7 +68,7 @@ def register_if_absent(session: Session, password: bytes, key: bytes | None) -> 
 
 def change_password(session: Session, old: Guess, new: bytes) -> Flow[Registered]:
     """Recover the key, and register it under another password."""
-    yield from _registration.prepare(session)  # before a guess is used
+    yield from registration.prepare(session)  # before a guess is used
     key = yield from recover(session, old, move=False)
     return (yield from register(session, new, key, only_own=True))
 
@@ -76,22 +76,22 @@ def change_password(session: Session, old: Guess, new: bytes) -> Flow[Registered
 def resume(session: Session) -> Flow[Registered | None]:
     """Finish an interrupted registration in the vault where it began; None if there is none."""
     if session.state.has_open_registration and (
-        mover := (yield from _succession.mover_for(session))
+        mover := (yield from succession.mover_for(session))
     ):
-        return (yield from _succession.resume(mover))
-    return (yield from _registration.resume(session))
+        return (yield from succession.resume(mover))
+    return (yield from registration.resume(session))
 
 
 def abandon(session: Session) -> Flow[bool]:
     """Forget an interrupted registration in either vault; True if there was one."""
-    was_in_previous = yield from _succession.abandon_in_previous(session)
-    return was_in_previous or (yield from _registration.abandon(session))
+    was_in_previous = yield from succession.abandon_in_previous(session)
+    return was_in_previous or (yield from registration.abandon(session))
 
 
 def delete(session: Session, only: bytes | None) -> Flow[None]:
     """Erase the key in both vaults: in the previous one first, so that a kill leaves no copy."""
-    if mover := (yield from _succession.mover_for(session)):
-        yield from _succession.delete(mover, only)
+    if mover := (yield from succession.mover_for(session)):
+        yield from succession.delete(mover, only)
     else:
-        yield from _succession.delete_leftover(session, only)
-        yield from _record.delete(session, only)
+        yield from succession.delete_leftover(session, only)
+        yield from record.delete(session, only)

@@ -1,8 +1,8 @@
 """The calls while there is a previous vault: decides which of the two vaults answers.
 
 An account belongs to the current vault from its first key there, also after that key is deleted or
-locked. Until then the previous vault answers, and a login moves the key (`_move`). New keys always
-go to the current vault.
+locked. Until then the previous vault answers, and a login moves the key (`mover.py`). New keys
+always go to the current vault.
 """
 
 from __future__ import annotations
@@ -10,18 +10,18 @@ from __future__ import annotations
 import dataclasses
 from typing import TYPE_CHECKING
 
-from quorumvault import _record, _recovery, _registration
-from quorumvault._effects import Flow, within
-from quorumvault._move import CLEAN_UP_S, Mover, or_warn
-from quorumvault._record import RecordStatus, was_used
-from quorumvault._registration import Consent
-from quorumvault._state import Move
+from quorumvault._protocol import record, recovery, registration
+from quorumvault._protocol.effect import Flow, within
+from quorumvault._protocol.mover import CLEAN_UP_S, Mover, or_warn
+from quorumvault._protocol.record import RecordStatus, was_used
+from quorumvault._protocol.registration import Consent
+from quorumvault._protocol.state import Move
 from quorumvault.errors import NotRegistered, Superseded
 
 if TYPE_CHECKING:
-    from quorumvault._attempt import Guess
-    from quorumvault._registration import Registered
-    from quorumvault._session import Session
+    from quorumvault._protocol.attempt import Guess
+    from quorumvault._protocol.registration import Registered
+    from quorumvault._protocol.session import Session
 
 
 def mover_for(session: Session) -> Flow[Mover | None]:
@@ -30,7 +30,7 @@ def mover_for(session: Session) -> Flow[Mover | None]:
         return None
     mover = Mover(session, session.previous)
     # A restore of the current vault can undo a finished move.
-    if mover.move.done and was_used((yield from _record.status(session)).era):
+    if mover.move.done and was_used((yield from record.status(session)).era):
         return None
     return mover
 
@@ -60,7 +60,7 @@ def recover(mover: Mover, guess: Guess, *, move: bool) -> Flow[bytes]:
     session = mover.new
     if not was_used((yield from mover.read_new()).era):
         try:
-            key = yield from mover.at_old(_recovery.recover(mover.old, guess))
+            key = yield from mover.at_old(recovery.recover(mover.old, guess))
         except (NotRegistered, Superseded) as error:  # another device may have moved it meanwhile
             session.charged = error.charged
             if not was_used((yield from mover.read_new()).era):
@@ -74,7 +74,7 @@ def recover(mover: Mover, guess: Guess, *, move: bool) -> Flow[bytes]:
                     "The move to the new vault is not finished; the next login continues it",
                 )
             return key
-    key = yield from _recovery.recover(session, guess)
+    key = yield from recovery.recover(session, guess)
     yield from mover.clean_up(session.registration_id, key, guess)
     return key
 
@@ -85,13 +85,13 @@ def register(
     """Register in the current vault, in place of the key in either."""
     session = mover.new
     if was_used((yield from mover.read_new()).era):
-        registered = yield from _registration.register(session, password, key, consent)
+        registered = yield from registration.register(session, password, key, consent)
     else:
-        yield from _registration.prepare(session)
+        yield from registration.prepare(session)
         old = yield from mover.read_old()
         if not consent.replace:
-            _registration.check_replaceable(mover.old, old, key, consent)
-        saved, key = yield from _registration.seal(
+            registration.check_replaceable(mover.old, old, key, consent)
+        saved, key = yield from registration.seal(
             session, password, key, Consent(replace=True), first=True
         )
         yield from session.save(
@@ -111,8 +111,8 @@ def resume(mover: Mover) -> Flow[Registered | None]:
             raise Superseded(
                 "another device has moved the account to the new vault; register again"
             )
-        return (yield from mover.at_old(_registration.resume(mover.old)))
-    finish = _registration.finish(session, saved, None) if used else mover.activate(saved, None)
+        return (yield from mover.at_old(registration.resume(mover.old)))
+    finish = registration.finish(session, saved, None) if used else mover.activate(saved, None)
     registered = yield from finish
     yield from mover.clean_up(registered.registration_id, None)
     return registered
@@ -123,7 +123,7 @@ def abandon_in_previous(session: Session) -> Flow[bool]:
     if session.previous is None:
         return False
     mover = Mover(session, session.previous)
-    return (yield from mover.at_old(_registration.abandon(mover.old)))
+    return (yield from mover.at_old(registration.abandon(mover.old)))
 
 
 def delete_leftover(session: Session, only: bytes | None) -> Flow[None]:
@@ -139,10 +139,10 @@ def delete(mover: Mover, only: bytes | None) -> Flow[None]:
     """Erase the key in the previous vault, and then in the current one."""
     new = yield from mover.read_new()
     old = yield from mover.read_old()
-    _record.require_active(new if was_used(new.era) else old, only)
+    record.require_active(new if was_used(new.era) else old, only)
     if only in {None, old.registration_id} or _is_empty(old) or mover.is_own(old):
         yield from mover.erase_old(old)
-    yield from _record.erase(mover.new, new.era)
+    yield from record.erase(mover.new, new.era)
     mover.leave_old(Move())
 
 

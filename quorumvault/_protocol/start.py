@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 from msgspec import UNSET
 
-from quorumvault._failover import SeatPoll, ask_seats
-from quorumvault._session import Checked, log
+from quorumvault._protocol.failover import SeatPoll, ask_seats
+from quorumvault._protocol.session import Checked, log
 from quorumvault.errors import Conflict, Tampered
 from quorumvault_engines._engines import signed_share_flaw, signed_shares_agreeing
 from quorumvault_engines.api import RegistrationStartAnswer
@@ -24,9 +24,9 @@ from quorumvault_engines.identifiers import registration_id
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from quorumvault._effects import Answer, Flow, Request
-    from quorumvault._round import Round
-    from quorumvault._session import Session
+    from quorumvault._protocol.effect import Answer, Flow, Request
+    from quorumvault._protocol.round import Round
+    from quorumvault._protocol.session import Session
     from quorumvault_engines.api import Receipt, RegistrationStartBody
 
 THRESHOLD_SEATS: Final = 3

@@ -26,10 +26,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from quorumvault import _failover
-from quorumvault._effects import Answer, Flow, NoAnswer, Request
-from quorumvault._round import Round, ask_all
-from quorumvault._session import Checked, Refusal, Session
+from quorumvault._protocol import failover
+from quorumvault._protocol.effect import Answer, Flow, NoAnswer, Request
+from quorumvault._protocol.round import Round, ask_all
+from quorumvault._protocol.session import Checked, Refusal, Session
 from quorumvault.errors import RollbackDetected, Superseded, Tampered
 from quorumvault_engines.api import AttemptAnswer, EraAnswer, RecordAnswer
 
@@ -46,8 +46,8 @@ ROUNDS: Final = 4
 GET_ERA: Final = Request(
     "GET", "/v1/era", races=True, timeout_s=TIMEOUT_S, deadline_part=DEADLINE_PART
 )
-GET_RECORD: Final = replace(_failover.GET_RECORD, timeout_s=TIMEOUT_S, deadline_part=DEADLINE_PART)
-GET_INFO: Final = replace(_failover.GET_INFO, timeout_s=TIMEOUT_S, deadline_part=DEADLINE_PART)
+GET_RECORD: Final = replace(failover.GET_RECORD, timeout_s=TIMEOUT_S, deadline_part=DEADLINE_PART)
+GET_INFO: Final = replace(failover.GET_INFO, timeout_s=TIMEOUT_S, deadline_part=DEADLINE_PART)
 
 Attempted = Checked[AttemptAnswer]
 Witness = Checked[Any]

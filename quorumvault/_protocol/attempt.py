@@ -3,8 +3,8 @@
 The attempt (its KE1 and the OPAQUE client state) is in the state file before it is first sent, so
 that after any failure the same attempt is repeated, and no second one is charged (I5). If KE2 does
 not open, another data center is asked with `verify`, because a faulty key share looks like a wrong
-password. An attempt is signed for one era only, which a second data center confirms (`_era_check`),
-and the signature is in the state file before it is sent.
+password. An attempt is signed for one era only, which a second data center confirms
+(`era_check.py`), and the signature is in the state file before it is sent.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from quorumvault import _device, _record, _sealing
-from quorumvault._effects import Flow, Request
-from quorumvault._era_check import Attempted, EraCheck, OvertakenError, seat_is_certain
-from quorumvault._failover import ask, ready
-from quorumvault._state import OpenAttempt, Opened, key_digest
+from quorumvault._protocol import device, record, sealing
+from quorumvault._protocol.effect import Flow, Request
+from quorumvault._protocol.era_check import Attempted, EraCheck, OvertakenError, seat_is_certain
+from quorumvault._protocol.failover import ask, ready
+from quorumvault._protocol.state import OpenAttempt, Opened, key_digest
 from quorumvault.errors import Superseded, Tampered, WrongPassword
 from quorumvault_engines._engines import (
     OpaqueOpenError,
@@ -43,7 +43,7 @@ from quorumvault_engines.identifiers import attempt_id, prove_message
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection
 
-    from quorumvault._session import Checked, Session
+    from quorumvault._protocol.session import Checked, Session
 
 OVERTAKEN_SEATS: Final = 3
 """Data centers that must refuse a proof before the client makes another by itself. Two malicious
@@ -52,7 +52,7 @@ ones could use each proof to reset their own guesses."""
 
 @dataclass(frozen=True, slots=True)
 class Guess:
-    """A typed password in the forms of `_password`; `hasty` if its call has little time."""
+    """A typed password in the forms of `password.py`; `hasty` if its call has little time."""
 
     password: bytes = field(repr=False)
     other_form: bytes | None = field(default=None, repr=False)
@@ -91,7 +91,7 @@ def begin(session: Session, password: bytes) -> Flow[None]:
     attempt = saved_for(session, password)
     if attempt is None:
         if session.state.attempt is not None and session.state.receipt is None:
-            yield from _record.status(session)  # earlier attempts are stored in the receipt
+            yield from record.status(session)  # earlier attempts are stored in the receipt
         client_state, ke1 = opaque_login_start(password)
         attempt = OpenAttempt(Ke1(ke1), Binary(client_state), charged="unknown")
     earlier = session.state.turned_to(attempt).earlier_attempts
@@ -143,7 +143,7 @@ def finish_signed(
     if password is None:
         yield from _send_proof(session, opened, avoid=_same_seat(session, released))
         return None
-    keys = yield from _device.stretch(_opener(session, attempt, opened.ke2, password))
+    keys = yield from device.stretch(_opener(session, attempt, opened.ke2, password))
     return None if keys is None else _open_key(session, released, keys)
 
 
@@ -179,7 +179,7 @@ def _guess(
         if session.durable or session.registration_id is None:
             session.registration_id = attempted.value.registration_id
         yield from era_check.ask_ahead(attempted.endpoint)  # after a failover, or with `verify`
-        keys = yield from _device.stretch(_opener(session, attempt, attempted.value.ke2, password))
+        keys = yield from device.stretch(_opener(session, attempt, attempted.value.ke2, password))
         if keys is not None:
             return attempted, keys
         answers.append(attempted)
@@ -229,7 +229,7 @@ def _sign(session: Session, attempt: OpenAttempt, attempted: Attempted, keys: _K
             charged="yes",
         )
     try:
-        seed = _sealing.open_proof_seed(keys.export_key, answer.registration_id, answer.proof_box)
+        seed = sealing.open_proof_seed(keys.export_key, answer.registration_id, answer.proof_box)
     except ValueError as error:
         raise Tampered(f"{who} gave a proof box that does not open", charged="yes") from error
     message = prove_message(
@@ -267,7 +267,7 @@ def _open_key(session: Session, released: Checked[ProofAnswer], keys: _Keys) -> 
     """Decrypt the key that the vault has released, and forget the attempt."""
     registration_id = released.value.registration_id
     try:
-        key = _sealing.open_backup_key(keys.export_key, registration_id, released.value.wrapped_key)
+        key = sealing.open_backup_key(keys.export_key, registration_id, released.value.wrapped_key)
     except ValueError as error:
         raise Tampered(
             f"{session.name_of(released.endpoint)} released a wrapped key that does not open",

@@ -10,17 +10,17 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, Generic, TypeVar
 from urllib.parse import urlsplit
 
-from quorumvault._effects import Flow, Reply, Request, Sleep
-from quorumvault._refusals import ABOUT_THE_TOKEN
-from quorumvault._round import Round
-from quorumvault._session import Checked, Refusal, Session, Standing
+from quorumvault._protocol.effect import Flow, Reply, Request, Sleep
+from quorumvault._protocol.refusal import ABOUT_THE_TOKEN
+from quorumvault._protocol.round import Round
+from quorumvault._protocol.session import Checked, Refusal, Session, Standing
 from quorumvault.errors import Refused, Tampered, VaultError
 from quorumvault_engines.api import Code
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator
 
-    from quorumvault._effects import Answer
+    from quorumvault._protocol.effect import Answer
     from quorumvault_engines.api import Receipt
 
 INFO_TIMEOUT_S: Final = 5.0

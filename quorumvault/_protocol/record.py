@@ -3,21 +3,21 @@
 from __future__ import annotations
 
 import contextlib
-from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Final, Literal
+from dataclasses import dataclass, fields, replace
+from typing import TYPE_CHECKING, Any, Final, Literal
 
 from msgspec import UNSET
 
-from quorumvault._agreement import confirm_restore
-from quorumvault._effects import Answer, Flow, Request
-from quorumvault._failover import GET_RECORD, ask, discover, ready
-from quorumvault._round import Round, ask_all
-from quorumvault._state import Restore
+from quorumvault._protocol.agreement import confirm_restore
+from quorumvault._protocol.effect import Answer, Flow, Request
+from quorumvault._protocol.failover import GET_RECORD, ask, discover, ready
+from quorumvault._protocol.round import Round, ask_all
+from quorumvault._protocol.state import Restore
 from quorumvault.errors import Conflict, Refused, Unavailable, VaultError, extend
 from quorumvault_engines.api import MOVED, DeletionAnswer, RecordAnswer
 
 if TYPE_CHECKING:
-    from quorumvault._session import Checked, Session
+    from quorumvault._protocol.session import Checked, Session
     from quorumvault_engines.api import Receipt
 
 ERAS_PER_EPOCH: Final = 2**40
@@ -25,7 +25,7 @@ ERAS_PER_EPOCH: Final = 2**40
 QUICK_READ: Final = replace(GET_RECORD, timeout_s=2.0, deadline_part=0.1)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)  # With slots, Python before 3.11.4 would replace `__setstate__`.
 class RecordStatus:
     """What the vault keeps for the account.
 
@@ -64,6 +64,13 @@ class RecordStatus:
     move: Literal["due", "unfinished", "elsewhere"] | None = None
     moved_from: bytes | None = None
     unfinished_registration: bool = False
+
+    def __getstate__(self) -> list[object]:
+        return [getattr(self, each.name) for each in fields(self)]
+
+    def __setstate__(self, values: list[Any]) -> None:
+        """A pickle of an earlier release has fewer values. The newer fields get their defaults."""
+        RecordStatus.__init__(self, *values)
 
 
 def was_used(era: int) -> bool:

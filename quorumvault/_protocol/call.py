@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, TypeVar
 
-from quorumvault import _record
-from quorumvault._agreement import confirm_restore
-from quorumvault._session import Session, log
+from quorumvault._protocol import record
+from quorumvault._protocol.agreement import confirm_restore
+from quorumvault._protocol.session import Session, log
 from quorumvault.errors import OtherAccount, StateFileError, Tampered, VaultError, combined
 
 if TYPE_CHECKING:
-    from quorumvault._effects import Flow
+    from quorumvault._protocol.effect import Flow
 
 T = TypeVar("T")
 
@@ -38,7 +38,7 @@ def _naming_other_account(session: Session, flow: Flow[T]) -> Flow[T]:
     try:
         return (yield from flow)
     except Tampered as error:
-        if session.other_account_claimed and (yield from _record.is_of_other_account(session)):
+        if session.other_account_claimed and (yield from record.is_of_other_account(session)):
             raise OtherAccount(str(error), charged=error.charged) from error
         raise
 

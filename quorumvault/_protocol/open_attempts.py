@@ -14,7 +14,7 @@ from collections import OrderedDict, deque
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from quorumvault._state import OpenAttempt
+    from quorumvault._protocol.state import OpenAttempt
 
 MAX_ACCOUNTS: Final = 10_000
 USED_UP_S: Final = 120.0

@@ -1,4 +1,4 @@
-"""The three reasons for which one recovery sends an attempt more than once.
+"""The three reasons for which `recover` makes another pass.
 
 - **No guess is left**, but another device may be about to prove the password and give all guesses
   back. The same attempt is sent again a few times, which costs nothing.
@@ -14,17 +14,17 @@ from __future__ import annotations
 import random
 from typing import TYPE_CHECKING, Final
 
-from quorumvault import _attempt, _open_attempts
-from quorumvault._failover import GET_RECORD, ask_seats, sleep
+from quorumvault._protocol import attempt, open_attempts
+from quorumvault._protocol.failover import GET_RECORD, ask_seats, sleep
 from quorumvault.errors import Exhausted, SignInRequired, Superseded, WrongPassword, extend
 from quorumvault_engines.api import RecordAnswer
 
 if TYPE_CHECKING:
-    from quorumvault._attempt import Guess
-    from quorumvault._effects import Flow
-    from quorumvault._era_check import OvertakenError
-    from quorumvault._session import Session
-    from quorumvault._state import Opened
+    from quorumvault._protocol.attempt import Guess
+    from quorumvault._protocol.effect import Flow
+    from quorumvault._protocol.era_check import OvertakenError
+    from quorumvault._protocol.session import Session
+    from quorumvault._protocol.state import Opened
 
 LAST_GUESSES: Final = 3
 """With fewer left, the other Unicode form is not tried; with no more, a hasty call is refused."""
@@ -63,7 +63,7 @@ class Retries:
     def _begin_try(self) -> None:
         session = self._session
         self._began = session.now
-        is_own_doing = _open_attempts.was_used_up(session.registration_id, session.now)
+        is_own_doing = open_attempts.was_used_up(session.registration_id, session.now)
         self._grace_waits_s = [] if is_own_doing else list(GRACE_WAITS_S)
 
     def wait_for_a_proof(self, error: Exhausted) -> Flow[None]:
@@ -77,7 +77,7 @@ class Retries:
         session, signed = self._session, None
         if isinstance(error, Superseded):
             signed = session.state.attempt.opened if session.state.attempt else None
-            if signed is None or session.refused_by < _attempt.OVERTAKEN_SEATS:
+            if signed is None or session.refused_by < attempt.OVERTAKEN_SEATS:
                 raise error
         self._times_overtaken += 1
         longest_s = min(MAX_BACKOFF_S, (session.now - self._began) * 2**self._times_overtaken)
@@ -114,7 +114,7 @@ class Retries:
 
     def _new_attempt(self) -> Flow[None]:
         self._session.update(attempt=None)
-        yield from _attempt.begin(self._session, self.password)
+        yield from attempt.begin(self._session, self.password)
 
 
 def _era_has_passed(session: Session, signed: Opened) -> Flow[bool]:
@@ -123,9 +123,7 @@ def _era_has_passed(session: Session, signed: Opened) -> Flow[bool]:
     Honest nodes also refuse a proof for a future era, which malicious ones could collect (I6).
     """
     order = list(session.order)
-    records = yield from ask_seats(
-        session, GET_RECORD, RecordAnswer, seats=_attempt.OVERTAKEN_SEATS
-    )
+    records = yield from ask_seats(session, GET_RECORD, RecordAnswer, seats=attempt.OVERTAKEN_SEATS)
     session.order = order
     return all(
         each.value.registration_id == signed.registration_id and each.value.era > signed.era

@@ -1,0 +1,44 @@
+"""Values that an application has pickled with an earlier release can still be loaded.
+
+Each release has pickled the list `VALUES` into `released_pickles.json`. Never make that file again.
+"""
+
+import base64
+import copy
+import json
+import pickle
+import subprocess
+import sys
+from dataclasses import replace
+from uuid import UUID
+
+import pytest
+
+from quorumvault import Endpoint, RecordStatus, Registered
+from quorumvault_engines.api import Receipt
+from tests.support import ROOT
+
+PICKLES = json.loads((ROOT / "tests/support/sdk/released_pickles.json").read_text())
+STATUS = RecordStatus("active", b"id", None, 1, 9, 10, Receipt(UUID(int=7), 1, 2, 3, 4), True)
+VALUES = [
+    Endpoint("https://node-1", 1, 2, "north"),
+    Registered(b"id", b"key", True, ("doubt",)),
+    STATUS,
+]
+
+
+@pytest.mark.parametrize("release", PICKLES)
+def test_the_values_of_a_release_are_loaded_with_all_of_the_current_fields(release):
+    assert pickle.loads(base64.b64decode(PICKLES[release])) == VALUES  # noqa: S301
+
+
+def test_a_process_that_has_not_imported_the_sdk_can_load_them():
+    program = "import pickle, sys; print(pickle.load(sys.stdin.buffer))"
+    pickled = base64.b64decode(PICKLES["0.3.0"])
+    printed = subprocess.check_output([sys.executable, "-c", program], input=pickled)
+    assert printed.decode().strip() == repr(VALUES)
+
+
+def test_a_status_keeps_its_newest_fields_when_it_is_pickled_or_copied():
+    status = replace(STATUS, moved_from=b"old", unfinished_registration=True)
+    assert pickle.loads(pickle.dumps(status)) == copy.copy(status) == status  # noqa: S301
