@@ -24,9 +24,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from chaos import python_process
 from chaos.phone_data import MIB, a_day_later, files_below, make_phone
 from quorumvault.backup.page_cache import drop_cache
+from quorumvault.local import python_process
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence

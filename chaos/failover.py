@@ -18,11 +18,11 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
-from chaos.process.cluster import ProcessCluster
 from node.monitoring.verdict import Silent
 from quorumvault import AsyncVault, Unavailable
 from quorumvault.admin.client import AdminClient
 from quorumvault.connection import load
+from quorumvault.local.cluster import ProcessCluster
 
 if TYPE_CHECKING:
     from node.monitoring.status_report import StatusReport

@@ -18,7 +18,7 @@ import pytest
 from hypothesis import HealthCheck, settings, strategies
 from xdist.scheduler import LoadScopeScheduling
 
-from chaos.conformance.vault import HonestVault
+from quorumvault.conformance.vault import HonestVault
 from tests.support import forked_nodes, sampling
 from tests.support.admin import lost_vault
 from tests.support.sdk.served_vault import Served

@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from chaos.bench.load import KEY, PASSWORD, Accounts, BenchError
-from chaos.python_process import spawn_context
 from cluster import schema, state_hash
 from cluster.membership import cluster_file
 from cluster.membership.config import ClusterConfig
@@ -40,6 +39,7 @@ from node.config import node_toml
 from node.config.hsm_settings import hsm_settings
 from quorumvault._protocol.sealing import seal_backup_key, seal_proof_seed
 from quorumvault.admin.seats import seat_of
+from quorumvault.local.python_process import spawn_context
 from quorumvault_engines import _engines, identifiers
 from quorumvault_engines.encoding import enc, u32, u64
 
@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
     from concurrent.futures import Future
 
-    from chaos.process.cluster import ProcessCluster, ProcessNode
+    from quorumvault.local.cluster import ProcessCluster, ProcessNode
 
 ID_RANGES: Final = 256
 """The ids are made in order of their first byte."""

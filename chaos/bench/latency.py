@@ -17,9 +17,9 @@ import typer
 
 from chaos.bench.builds import Build, balance_leaders, clean_up_when_terminated
 from chaos.bench.load import BenchError
-from chaos.process.cluster import ClusterError, run
-from chaos.wan import DATA_CENTERS, Proxy, Wan, round_trip_ms
 from quorumvault import AsyncVault, VaultError
+from quorumvault.local.cluster import ClusterError, run
+from quorumvault.local.wan import DATA_CENTERS, Proxy, Wan, round_trip_ms
 from quorumvault_engines._engines import opaque_registration_finish, opaque_registration_start
 
 PROFILE: Final = "world"

@@ -25,9 +25,9 @@ import jwt
 
 from chaos.plain_phone import PlainPhone, session_for
 from chaos.plain_session import RequestFailedError
-from chaos.python_process import spawn_context
 from node.hardening import TLS_BUFFER_BYTES
 from quorumvault import connection
+from quorumvault.local.python_process import spawn_context
 from quorumvault.vault import AsyncVault
 
 if TYPE_CHECKING:

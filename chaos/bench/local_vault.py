@@ -16,8 +16,8 @@ from chaos.bench.measure import measure_idle, measure_logins, measure_registrati
 from chaos.bench.nodes import Nodes
 from chaos.bench.overload import OverloadRun, measure_overload
 from chaos.bench.report import Run, report_of
-from chaos.process.cluster import SEATS
 from cluster.limits import ERASE_AFTER_START_NS, SECOND
+from quorumvault.local.cluster import SEATS
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -22,9 +22,9 @@ PASSWORD = "correct horse battery staple"  # noqa: S105 - for accounts that live
 class DistantLoop(asyncio.SelectorEventLoop):
     """An event loop in which a TCP handshake takes the round trip to its node.
 
-    A proxy of `chaos.wan` accepts at once, so any node could win a race of connections. The proxy
-    holds the first bytes until one round trip after it has accepted. The wait here runs during
-    that same time, and is therefore not counted twice.
+    A proxy of `quorumvault.local.wan` accepts at once, so any node could win a race of connections.
+    The proxy holds the first bytes until one round trip after it has accepted. The wait here runs
+    during that same time, and is therefore not counted twice.
     """
 
     def __init__(self, file: Path, round_trips_ms: dict[str, float]) -> None:

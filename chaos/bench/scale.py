@@ -26,11 +26,11 @@ from chaos.bench.load import Accounts, BenchError, Load, Phones, Tally
 from chaos.bench.measure import measure_logins
 from chaos.plain_session import RequestFailedError
 from chaos.process import replacement, restore
-from chaos.process.cluster import SEATS, ClusterError, ProcessCluster
-from chaos.process.reopening import reopen
 from cluster.membership import cluster_file
 from cluster.storage.format import DATA_FILE
 from quorumvault.admin.client import AdminClient
+from quorumvault.local.cluster import SEATS, ClusterError, ProcessCluster
+from quorumvault.local.reopening import reopen
 
 BASELINE: Final = 10_000
 DISK_BYTES_PER_RECORD: Final = 7_000

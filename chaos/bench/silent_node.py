@@ -11,7 +11,7 @@ import typer
 
 from chaos.bench.builds import Build, balance_leaders, clean_up_when_terminated
 from chaos.bench.load import BenchError
-from chaos.process.cluster import ClusterError, run
+from quorumvault.local.cluster import ClusterError, run
 
 PHONE: Final = Path(__file__).with_name("pausing_phone.py")
 

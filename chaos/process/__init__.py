@@ -1,1 +1,1 @@
-"""A vault of five node processes on this machine, with real faults."""
+"""Injects real faults into a vault of node processes on this machine (`quorumvault.local`)."""

@@ -25,12 +25,12 @@ from chaos.operator_faults import Operator
 from chaos.process import replacement
 from chaos.process.clock import SOURCE as CLOCK_SOURCE
 from chaos.process.clock import WallClock, ahead_s
-from chaos.process.cluster import ClusterError, ProcessCluster
 from chaos.process.disk import NodeDisk, why_no_mount
 from chaos.process.disk_shim import DiskShim, DiskShimError, build
 from node.monitoring.client_checks import CLIENT_CHECKS
 from node.monitoring.verdict import Silent
 from quorumvault.admin.client import AdminClient
+from quorumvault.local.cluster import ClusterError, ProcessCluster
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from msgspec import Struct
 
     from chaos.faults import Fault
-    from chaos.wan import Wan
+    from quorumvault.local.wan import Wan
 
 EXIT_UNEXPECTED: Final = 1
 EXIT_CONFLICT: Final = 8

@@ -15,20 +15,20 @@ from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from chaos.process.cluster import ClusterError, ProcessNode, run, softhsm_module
-from chaos.python_process import QUORUMVAULT
 from quorumvault.admin.errors import AdminError
 from quorumvault.admin.restore.vault import RestoreOptions, RestorePlan, prepare_restore
 from quorumvault.admin.vault_backup import KEEP
 from quorumvault.admin.vault_backup.job import BackupJob
 from quorumvault.backup.errors import BackupError
 from quorumvault.backup.storage import Storage
+from quorumvault.local.cluster import ClusterError, ProcessNode, run, softhsm_module
+from quorumvault.local.python_process import QUORUMVAULT
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Iterable, Iterator
     from pathlib import Path
 
-    from chaos.process.cluster import ProcessCluster
+    from quorumvault.local.cluster import ProcessCluster
 
 
 async def command(*words: object, node: ProcessNode | None = None) -> Any:

@@ -8,11 +8,11 @@ import sys
 import tempfile
 from pathlib import Path
 
-from chaos.process.cluster import ClusterError
 from chaos.restore_drill import slowdown
 from chaos.restore_drill.drill import running
 from cluster.membership.cluster_file import MAX_SHARDS
 from quorumvault.errors import VaultError
+from quorumvault.local.cluster import ClusterError
 
 
 async def _run(root: Path, options: argparse.Namespace) -> list[str]:

@@ -12,15 +12,15 @@ import aiohttp
 
 from chaos import witness
 from chaos.process import restore
-from chaos.process.cluster import ProcessCluster, answers
 from chaos.restore_drill.users import PATIENCE_S, POLL_S, Load, Users, for_all, key_of, password_of
 from cluster.types import EPOCH_SPAN
+from quorumvault.local.cluster import ProcessCluster, answers
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterator, Sequence
     from pathlib import Path
 
-    from chaos.process.cluster import ProcessNode
+    from quorumvault.local.cluster import ProcessNode
 
 LIMIT: Final = 10
 AFTER_RESTORE: Final = 3

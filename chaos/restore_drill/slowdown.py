@@ -11,8 +11,8 @@ from itertools import pairwise
 from typing import TYPE_CHECKING, Final
 
 from chaos.process import restore
-from chaos.python_process import spawn_context
 from chaos.restore_drill.users import Load
+from quorumvault.local.python_process import spawn_context
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -19,7 +19,6 @@ from msgspec.structs import replace
 
 from chaos.checkers import Final as FinalState
 from chaos.checkers import NodeState, judge
-from chaos.python_process import spawn_context
 from chaos.sim.api import SimApi
 from chaos.sim.backups import BackupService, BackupStorage
 from chaos.sim.clients import Clients
@@ -38,6 +37,7 @@ from chaos.witness import gathered
 from cluster.raft.boot import BootRefused
 from cluster.snapshots import compaction
 from cluster.types import NodeId
+from quorumvault.local.python_process import spawn_context
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping

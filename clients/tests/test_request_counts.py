@@ -18,8 +18,8 @@ import msgspec
 import pytest
 
 from chaos.bench.relay import counting_relays
-from chaos.conformance.contract import Task
 from quorumvault.admin import app_file
+from quorumvault.conformance.contract import Task
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.release, pytest.mark.timeout(1800)]

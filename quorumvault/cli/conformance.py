@@ -18,8 +18,8 @@ from quorumvault.cli.options import TextFormat, TextOutput, with_options
 from quorumvault.cli.output import one_line, print_json, table
 
 if TYPE_CHECKING:
-    from chaos.conformance.trial import Scenario, Verdict
     from cluster.transport.certificates import Authority
+    from quorumvault.conformance.trial import Scenario, Verdict
 
 PROGRAM_TIMEOUT_S: Final = 120.0
 """An operation may take 30 s, and the start of a program on a busy machine some more."""
@@ -82,7 +82,7 @@ def conformance(options: Options) -> None:
     """
     import msgspec
 
-    from chaos.conformance.contract import OPTIONAL_FEATURES
+    from quorumvault.conformance.contract import OPTIONAL_FEATURES
 
     scenarios = _matching("--only", options.only or ["*"])
     skipped = _matching("--skip", options.skip or [])
@@ -110,7 +110,7 @@ def conformance(options: Options) -> None:
 
 
 def _matching(option: str, patterns: list[str]) -> list[Scenario]:
-    from chaos.conformance.scenarios import SCENARIOS
+    from quorumvault.conformance.scenarios import SCENARIOS
 
     names: set[str] = set()
     for pattern in (each.strip() for text in patterns for each in text.split(",")):
@@ -157,12 +157,12 @@ def _run(
     options: Options, scenarios: list[Scenario], selected: list[Scenario]
 ) -> tuple[list[Verdict], dict[str, bool]]:
     """The verdicts; and for each feature, whether the client declares it, if it was asked."""
-    from chaos.conformance.clients import CannotStartError, Program, Remote
-    from chaos.conformance.contract import OPTIONAL_FEATURES, REQUIRED_FEATURES
-    from chaos.conformance.listeners import Listeners, PortError
-    from chaos.conformance.trial import Trial, ask_for_features
-    from chaos.conformance.vault import HonestVault
     from cluster.transport.certificates import CertificateError
+    from quorumvault.conformance.clients import CannotStartError, Program, Remote
+    from quorumvault.conformance.contract import OPTIONAL_FEATURES, REQUIRED_FEATURES
+    from quorumvault.conformance.listeners import Listeners, PortError
+    from quorumvault.conformance.trial import Trial, ask_for_features
+    from quorumvault.conformance.vault import HonestVault
     from quorumvault_engines.inputs import InputError
 
     client = (

@@ -19,7 +19,6 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from msgspec import structs
 from typer.testing import CliRunner
 
-from chaos.conformance.wire import problem
 from cluster.transport import certificates
 from node.monitoring.status_report import CheckReport
 from quorumvault.admin.client import AdminClient
@@ -34,6 +33,7 @@ from quorumvault.admin.errors import (
     UnreachableError,
 )
 from quorumvault.cli import app
+from quorumvault.conformance.wire import problem
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.keys import private_pem
 from tests.support.docs.pages import blocks

@@ -12,12 +12,12 @@ import sys
 import pytest
 from typer.testing import CliRunner
 
-from chaos.conformance.wire import problem
 from quorumvault.admin.probe.exporter import ProbeMetrics
 from quorumvault.admin.probe.rounds import Probe, ProbeResult, ProbeStep, WrongAnswer
 from quorumvault.cli import app
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.probe import output
+from quorumvault.conformance.wire import problem
 from quorumvault.connection import load
 from quorumvault.errors import Denied, Unavailable
 from tests.support.sdk.served_vault import skip_pauses

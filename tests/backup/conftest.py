@@ -14,11 +14,11 @@ from uuid import uuid4
 
 import pytest
 
-from chaos.conformance.vault import HonestVault
 from quorumvault import backup
 from quorumvault.backup.key import strength, verifier
 from quorumvault.backup.operations import devices
 from quorumvault.backup.storage import Storage
+from quorumvault.conformance.vault import HonestVault
 from tests.support.backup.backup_shell import Shell
 from tests.support.backup.real_servers import Server, running
 from tests.support.backup.storage_servers import (

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from chaos.process.cluster import ProcessNode
-from chaos.python_process import spawn_context
+from quorumvault.local.cluster import ProcessNode
+from quorumvault.local.python_process import spawn_context
 from tests.support import ROOT
 
 COMMAND = str(Path(sys.executable).with_name("quorumvault"))

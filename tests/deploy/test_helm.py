@@ -17,9 +17,9 @@ import yaml
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from chaos.process.cluster import softhsm_module
 from cluster.membership.cluster_file import NodeEntry
 from quorumvault.admin.create import create_cluster
+from quorumvault.local.cluster import softhsm_module
 from tests.support import ROOT
 from tests.support.cluster.link_mesh import free_ports
 from tests.support.waiting import wait_until

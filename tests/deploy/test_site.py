@@ -7,8 +7,8 @@ import shutil
 
 import pytest
 
-from chaos.process.cluster import PortBlock
 from quorumvault.admin.certs import key_pair
+from quorumvault.local.cluster import PortBlock
 from tests.support.deploy.compose_stack import READY_S, SEATS, docker
 from tests.support.deploy.sites import (
     CREATE,

@@ -10,11 +10,11 @@ from uuid import uuid4
 import pytest
 from typer.testing import CliRunner
 
-from chaos.conformance.vault import HonestVault
 from quorumvault import AsyncVault, ConnectionFileError, Vault, VaultError, connection
 from quorumvault.admin.create import create_cluster
 from quorumvault.cli import app
 from quorumvault.cli.exits import Exit
+from quorumvault.conformance.vault import HonestVault
 from quorumvault.errors import Tampered
 from quorumvault.events import EventReader
 from quorumvault_engines.encoding import b64u_encode

@@ -17,12 +17,12 @@ import threading
 
 import pytest
 
-from chaos.conformance.other_device import OtherDevice
-from chaos.conformance.wire import Reply
 from quorumvault import AsyncVault, errors
 from quorumvault._io import storage
 from quorumvault._protocol import attempt as _attempt
 from quorumvault._protocol import registration
+from quorumvault.conformance.other_device import OtherDevice
+from quorumvault.conformance.wire import Reply
 from tests.support.sampling import strides
 from tests.support.sdk.served_vault import KEY, lose_attempts, open_vault, skip_pauses
 from tests.support.waiting import wait_until

@@ -16,13 +16,13 @@ import weakref
 
 import pytest
 
-from chaos.conformance.vault import HonestVault
-from chaos.conformance.wire import problem
 from quorumvault import AsyncVault, Vault, errors
 from quorumvault._io import state_file, transport
 from quorumvault._protocol import open_attempts
 from quorumvault._protocol.password import other_form, password_bytes
 from quorumvault.backup import errors as backup_errors
+from quorumvault.conformance.vault import HonestVault
+from quorumvault.conformance.wire import problem
 from tests.support.sdk.client import Client
 from tests.support.sdk.served_vault import lose_attempts
 

@@ -9,10 +9,10 @@ from uuid import uuid4
 
 import pytest
 
-from chaos.conformance.vault import HonestVault
-from chaos.conformance.wire import Reply, problem
 from quorumvault import errors
 from quorumvault._protocol.state import State
+from quorumvault.conformance.vault import HonestVault
+from quorumvault.conformance.wire import Reply, problem
 from quorumvault_engines.api import decode
 from tests.support.sdk.client import Client, Killed
 

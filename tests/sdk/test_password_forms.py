@@ -9,10 +9,10 @@ from uuid import uuid4
 
 import pytest
 
-from chaos.conformance.vault import HonestVault
 from quorumvault import Vault, errors
 from quorumvault._protocol.password import password_bytes
 from quorumvault.admin import create, directory
+from quorumvault.conformance.vault import HonestVault
 from tests.support import ROOT
 from tests.support.sdk.client import Client
 from tests.support.sdk.python_flows import PythonFlows

@@ -7,10 +7,10 @@ import json
 
 import pytest
 
-from chaos.conformance.vault import HonestVault
-from chaos.conformance.wire import Reply, problem
 from quorumvault import errors
 from quorumvault._protocol.sealing import random_key
+from quorumvault.conformance.vault import HonestVault
+from quorumvault.conformance.wire import Reply, problem
 from quorumvault_engines import _engines
 from quorumvault_engines.encoding import b64u_encode
 from tests.support.sdk.client import Client, Killed

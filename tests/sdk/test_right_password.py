@@ -14,9 +14,9 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from chaos.conformance.vault import HonestVault
 from cluster.state_machine.commands import Charge
 from quorumvault import errors
+from quorumvault.conformance.vault import HonestVault
 from quorumvault_engines.identifiers import attempt_id
 from tests.support.sampling import strides
 from tests.support.sdk.client import Client, Killed

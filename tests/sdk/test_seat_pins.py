@@ -6,10 +6,10 @@ import ssl
 
 import pytest
 
-from chaos.conformance.vault import CLUSTER, SEATS
 from cluster.transport.certificates import create_authority, node_uri
 from quorumvault import Endpoint, Vault, errors
 from quorumvault._io.transport import PinnedNode
+from quorumvault.conformance.vault import CLUSTER, SEATS
 
 
 def open_vault(served, *, pinned=True):

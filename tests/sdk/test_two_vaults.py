@@ -10,7 +10,6 @@ from uuid import uuid4
 import pytest
 from typer.testing import CliRunner
 
-from chaos.conformance.vault import CLUSTER, HonestVault
 from quorumvault import (
     AsyncVault,
     ConnectionFileError,
@@ -22,6 +21,7 @@ from quorumvault import (
 )
 from quorumvault.cli import backup, cluster, record
 from quorumvault.cli.exits import Exit
+from quorumvault.conformance.vault import CLUSTER, HonestVault
 from tests.support.sdk.served_vault import Served
 
 OLD, NEW = "connection.json", "new/connection.json"

@@ -10,11 +10,11 @@ import jwt
 import pytest
 
 import quorumvault
-from chaos.conformance.vault import CLUSTER
-from chaos.conformance.wire import problem
 from cluster.transport.certificates import create_authority, operator_uri
 from quorumvault import AsyncVault, Endpoint, Vault, errors
 from quorumvault._io.transport import PinnedNode
+from quorumvault.conformance.vault import CLUSTER
+from quorumvault.conformance.wire import problem
 from tests.support.sdk.served_vault import skip_pauses
 
 QUICK = {"hazmat_identity_ksf": True}

@@ -20,7 +20,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from chaos.python_process import QUORUMVAULT
+from quorumvault.local.python_process import QUORUMVAULT
 from tests.support import ROOT
 from tests.support.docs.pages import blocks
 from tests.support.terminal import CTRL_C, Terminal

@@ -13,14 +13,14 @@ import pytest
 
 from chaos.bench.builds import CHECKOUT, Build
 from chaos.process import replacement, restore
-from chaos.process.cluster import ClusterError, ProcessCluster
-from chaos.process.cluster import run as run_program
 from cluster.membership.cluster_file import encode, load
 from hsm.ceremony import join_seat_key
 from hsm.package import open_package
 from hsm.prf import check_value
 from quorumvault import Locked, NotRegistered, Tampered, Vault, VaultError, WrongPassword
 from quorumvault.cli.exits import Exit, Failure
+from quorumvault.local.cluster import ClusterError, ProcessCluster
+from quorumvault.local.cluster import run as run_program
 from tests.support.life.operations import vault_of_release
 from tests.support.system.released_vault import (
     PROGRAM,

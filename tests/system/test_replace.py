@@ -12,7 +12,7 @@ import pytest
 from chaos import witness
 from chaos.clients.client import Endpoints
 from chaos.process import replacement
-from chaos.process.cluster import ProcessNode
+from quorumvault.local.cluster import ProcessNode
 from tests.support.engines import sodium_client as opaque
 from tests.support.system.accounts import Account, Guess
 from tests.support.system.background_load import Load

@@ -8,9 +8,9 @@ import json
 import pytest
 
 from chaos.process import replacement, restore
-from chaos.process.cluster import ClusterError, run
-from chaos.python_process import QUORUMVAULT
 from chaos.restore_drill.drill import running
+from quorumvault.local.cluster import ClusterError, run
+from quorumvault.local.python_process import QUORUMVAULT
 
 pytestmark = pytest.mark.slow
 

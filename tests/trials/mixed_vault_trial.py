@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from chaos.process.cluster import ClusterError, ProcessCluster, ProcessNode, run
 from quorumvault import Vault, WrongPassword
+from quorumvault.local.cluster import ClusterError, ProcessCluster, ProcessNode, run
 from tests.support.hsm.other_modules import SOFTHSM, VendorModule, nss_token
 
 DEVICES = {1: "softhsm", 2: "nss", 3: "cloudhsm", 4: "nshield", 5: "yubihsm"}

@@ -19,7 +19,6 @@ from chaos.bench.load import KEY, PASSWORD, Accounts
 from chaos.plain_phone import session_for
 from chaos.plain_session import RequestFailedError
 from chaos.process import replacement, restore
-from chaos.process.cluster import ProcessCluster
 from chaos.restore_drill.users import Load, Users, for_all
 from cluster.membership.cluster_file import load
 from cluster.vault_backup.document import BackupDamagedError
@@ -30,6 +29,7 @@ from quorumvault import connection
 from quorumvault.admin.client import AdminClient
 from quorumvault.admin.vault_backup.repository import Repository
 from quorumvault.backup.storage import Storage
+from quorumvault.local.cluster import ProcessCluster
 from tests.support import ROOT
 from tests.support.system import scaled_down
 from tests.support.system.scaled_down import FACTOR

@@ -15,7 +15,7 @@ import sys
 
 import pytest
 
-from chaos.process.cluster import ClusterError
+from quorumvault.local.cluster import ClusterError
 from tests.support.deploy.customers import Crowd, crowd
 from tests.support.system.released_vault import PROGRAM, ReleasedVault, killed_at, released_vault
 

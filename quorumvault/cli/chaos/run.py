@@ -105,8 +105,8 @@ def run(
     _check(scenario, duration, root, history, report, drawn=drawn)
     profile = _profile(driver, wan)
     from chaos.driver import DriverError, FaultRefusedError, possible
-    from chaos.process.workers import parse_workers
     from chaos.report import as_json, as_text
+    from quorumvault.local.workers import parse_workers
 
     numbers = () if workers is None else parse_workers(workers, shards)
     folder = root or Path(tempfile.mkdtemp(prefix="quorumvault-chaos-"))

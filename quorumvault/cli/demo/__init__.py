@@ -27,9 +27,9 @@ from quorumvault_engines.inputs import InputError
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from chaos.process.cluster import ProcessCluster
     from quorumvault.cli.demo.folder import Wishes
     from quorumvault.cli.demo.page_server import PageServer
+    from quorumvault.local.cluster import ProcessCluster
 
 DEFAULT_PORT: Final = 8610
 
@@ -175,9 +175,9 @@ async def _demo(
     stay: bool,
     page_server: PageServer | None,
 ) -> int:
-    from chaos.process import pages
-    from chaos.process.cluster import ClusterError
     from quorumvault.cli.demo import folder, story, supervisor
+    from quorumvault.local import pages
+    from quorumvault.local.cluster import ClusterError
 
     continues = folder.has_vault(root)
     signals = _signals_cancel()

@@ -7,9 +7,6 @@ import shutil
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from chaos.process import reopening
-from chaos.process.cluster import ProcessCluster
-from chaos.process.workers import parse_workers
 from cluster.levels import WORKERS_LEVEL
 from cluster.membership.cluster_file import ClusterFileError, load
 from quorumvault.admin import connection_file
@@ -18,6 +15,9 @@ from quorumvault.admin.create import DEFAULT_GRACE_S, DEFAULT_SHARDS, write_word
 from quorumvault.cli import certs
 from quorumvault.cli.exits import Exit, Failure, failing
 from quorumvault.cli.output import print_message, print_warning
+from quorumvault.local import reopening
+from quorumvault.local.cluster import ProcessCluster
+from quorumvault.local.workers import parse_workers
 
 if TYPE_CHECKING:
     from pathlib import Path

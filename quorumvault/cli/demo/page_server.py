@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, Any, Final
 from aiohttp import web
 from typer import echo
 
-from chaos.process import pages
 from node.api.tokens import MAX_SUB_BYTES
 from quorumvault.cli.output import print_message
 from quorumvault.connection import load
+from quorumvault.local import pages
 from quorumvault_engines.inputs import InputError
 
 if TYPE_CHECKING:
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
     from aiohttp.typedefs import Handler
 
-    from chaos.process.cluster import ProcessCluster
+    from quorumvault.local.cluster import ProcessCluster
 
 MAX_REPORTS: Final = 20
 """The number of different refusals that are printed, so that no site can flood the terminal."""

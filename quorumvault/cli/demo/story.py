@@ -21,7 +21,7 @@ from quorumvault.connection import load
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from chaos.process.cluster import ProcessCluster, ProcessNode
+    from quorumvault.local.cluster import ProcessCluster, ProcessNode
 
 ACCOUNT = "alice"
 PASSWORD = "correct horse battery staple"  # noqa: S105 - shown on the screen

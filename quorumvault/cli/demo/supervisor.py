@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator
     from pathlib import Path
 
-    from chaos.process.cluster import ProcessCluster, ProcessNode
+    from quorumvault.local.cluster import ProcessCluster, ProcessNode
 
 
 def copy_connection(cluster: ProcessCluster, path: Path | None) -> None:

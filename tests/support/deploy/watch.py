@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Any
 
 import yaml
 
-from chaos.process.cluster import PortBlock
+from quorumvault.local.cluster import PortBlock
 from tests.support import ROOT
 from tests.support.deploy import quicker
 from tests.support.waiting import wait_until

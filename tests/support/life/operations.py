@@ -22,7 +22,6 @@ import aiohttp
 
 from chaos import witness
 from chaos.process import replacement, restore
-from chaos.process.cluster import ClusterError, ProcessCluster, ProcessNode, answers, run
 from chaos.verdict import SIGNS
 from cluster.levels import HIGHEST_LEVEL
 from cluster.membership.cluster_file import at_level, load, save
@@ -31,6 +30,7 @@ from cluster.storage.scan import has_unsharded_ledger
 from cluster.vault_backup.document import time_of
 from quorumvault.admin.client import AdminClient
 from quorumvault.cli.exits import Exit
+from quorumvault.local.cluster import ClusterError, ProcessCluster, ProcessNode, answers, run
 from tests.support.forked_nodes import ForkedProcess
 from tests.support.life.judge import (
     AFTER_RESTORE,

@@ -9,12 +9,12 @@ from __future__ import annotations
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, ClassVar, Literal
 
-from chaos.conformance.vault import SEATS, HonestVault
-from chaos.conformance.wire import Reply
 from cluster.state_machine.restore import restored
 from quorumvault._io.state_file import StateFile
 from quorumvault._protocol.session import Endpoint
 from quorumvault._protocol.state import State
+from quorumvault.conformance.vault import SEATS, HonestVault
+from quorumvault.conformance.wire import Reply
 from tests.support.sdk.effects import EffectError, Killed
 from tests.support.sdk.python_flows import PythonFlows
 

@@ -11,13 +11,13 @@ from aiohttp import web
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from chaos.conformance.listeners import Listeners
-from chaos.conformance.vault import HonestVault
-from chaos.conformance.wire import problem
 from cluster.transport.certificates import create_authority
 from quorumvault import Vault
 from quorumvault._io.runner import FlowRunner
 from quorumvault._protocol.session import Session
+from quorumvault.conformance.listeners import Listeners
+from quorumvault.conformance.vault import HonestVault
+from quorumvault.conformance.wire import problem
 
 KEY = b"k" * 32
 

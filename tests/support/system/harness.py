@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Any
 
 import jwt
 
-from chaos.process.cluster import ProcessCluster
-from chaos.process.workers import parse_workers
 from quorumvault.admin.create import DEFAULT_SHARDS
+from quorumvault.local.cluster import ProcessCluster
+from quorumvault.local.workers import parse_workers
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterator

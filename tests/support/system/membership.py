@@ -21,8 +21,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
-    from chaos.process.cluster import ProcessNode
     from node.monitoring.status_report import StatusReport
+    from quorumvault.local.cluster import ProcessNode
     from tests.support.system.accounts import Account
     from tests.support.system.harness import Vault5
 

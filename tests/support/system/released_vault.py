@@ -22,12 +22,18 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
 from typer.testing import CliRunner
 
-from chaos.process.cluster import PORT_BLOCK, PortBlock, ProcessCluster, ProcessNode, softhsm_module
-from chaos.python_process import QUORUMVAULT
 from cluster.membership.cluster_file import load
 from cluster.storage.layout import data_files
 from cluster.storage.scan import has_unsharded_ledger
 from quorumvault.cli import app
+from quorumvault.local.cluster import (
+    PORT_BLOCK,
+    PortBlock,
+    ProcessCluster,
+    ProcessNode,
+    softhsm_module,
+)
+from quorumvault.local.python_process import QUORUMVAULT
 
 HERE = Path(__file__).parent
 PROGRAM = QUORUMVAULT

@@ -8,8 +8,8 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from chaos.conformance.trial import Scenario, Trial
 from cluster.state_machine.record import decode_record
+from quorumvault.conformance.trial import Scenario, Trial
 
 FILE = Path(__file__).with_name("states.json")
 

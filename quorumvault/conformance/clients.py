@@ -20,7 +20,7 @@ from typing import Final, get_args
 import msgspec
 from aiohttp import web
 
-from chaos.conformance.contract import (
+from quorumvault.conformance.contract import (
     CONTRACT,
     MAX_RESULT_BYTES,
     Mistake,
@@ -29,7 +29,7 @@ from chaos.conformance.contract import (
     Task,
     decode_result,
 )
-from chaos.conformance.listeners import read_body
+from quorumvault.conformance.listeners import read_body
 
 POLL_S: Final = 0.02
 FAREWELL_S: Final = 10.0

@@ -6,13 +6,13 @@ import os
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from chaos.conformance.scenarios.group import Group
-from chaos.conformance.trial import OTHER_PASSWORD, Trial, require
-from chaos.conformance.vault import SEATS, THRESHOLD
+from quorumvault.conformance.scenarios.group import Group
+from quorumvault.conformance.trial import OTHER_PASSWORD, Trial, require
+from quorumvault.conformance.vault import SEATS, THRESHOLD
 
 if TYPE_CHECKING:
-    from chaos.conformance.trial import Answer
-    from chaos.conformance.wire import Call, Reply
+    from quorumvault.conformance.trial import Answer
+    from quorumvault.conformance.wire import Call, Reply
 
 SCENARIOS: Final = Group()
 

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from chaos.conformance.scenarios import (
+from quorumvault.conformance.scenarios import (
     dishonest,
     honest,
     order,

@@ -16,15 +16,15 @@ from typing import TYPE_CHECKING, Any, Final
 
 from aiohttp import web
 
-from chaos.process.forwarder import forward
 from quorumvault.admin import app_file
+from quorumvault.local.forwarder import forward
 from quorumvault_engines.durable_file import replace_file
 from quorumvault_engines.inputs import InputError
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Sequence
 
-    from chaos.process.cluster import ProcessCluster, ProcessNode
+    from quorumvault.local.cluster import ProcessCluster, ProcessNode
 
 _MARK: Final = "# for this run"
 _OWN_LINES: Final = re.compile(rf"^(?:\[clients\]|origins = .*) {_MARK}\n", re.MULTILINE)

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from chaos.conformance.scenarios.group import Group
-from chaos.conformance.scenarios.unreliable import kill_at
-from chaos.conformance.trial import OTHER_PASSWORD, Trial
-from chaos.conformance.vault import GUESSES_AFTER_RESTORE
+from quorumvault.conformance.scenarios.group import Group
+from quorumvault.conformance.scenarios.unreliable import kill_at
+from quorumvault.conformance.trial import OTHER_PASSWORD, Trial
+from quorumvault.conformance.vault import GUESSES_AFTER_RESTORE
 
 if TYPE_CHECKING:
-    from chaos.conformance.trial import Answer
-    from chaos.conformance.wire import Call, Reply
+    from quorumvault.conformance.trial import Answer
+    from quorumvault.conformance.wire import Call, Reply
 
 SCENARIOS: Final = Group("a-restored-vault")
 

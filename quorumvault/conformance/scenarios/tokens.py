@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from chaos.conformance.scenarios.group import Group
-from chaos.conformance.scenarios.unreliable import register_and_recover
-from chaos.conformance.trial import FRESH_TOKEN, PASSWORD, Trial
-from chaos.conformance.vault import SEATS
-from chaos.conformance.wire import Call, Reply, problem
+from quorumvault.conformance.scenarios.group import Group
+from quorumvault.conformance.scenarios.unreliable import register_and_recover
+from quorumvault.conformance.trial import FRESH_TOKEN, PASSWORD, Trial
+from quorumvault.conformance.vault import SEATS
+from quorumvault.conformance.wire import Call, Reply, problem
 
 if TYPE_CHECKING:
-    from chaos.conformance.contract import Operation
-    from chaos.conformance.trial import Answer
+    from quorumvault.conformance.contract import Operation
+    from quorumvault.conformance.trial import Answer
 
 SCENARIOS: Final = Group("refusals-and-retries")
 

@@ -6,15 +6,15 @@ import hashlib
 import os
 from typing import TYPE_CHECKING, Any, Final
 
-from chaos.conformance.contract import Range
-from chaos.conformance.scenarios.group import Group
-from chaos.conformance.scenarios.unreliable import AWAY, kill_at
-from chaos.conformance.trial import OTHER_PASSWORD, PASSWORD, Trial, require
-from chaos.conformance.vault import SEATS
-from chaos.conformance.wire import Call, Reply, ok
+from quorumvault.conformance.contract import Range
+from quorumvault.conformance.scenarios.group import Group
+from quorumvault.conformance.scenarios.unreliable import AWAY, kill_at
+from quorumvault.conformance.trial import OTHER_PASSWORD, PASSWORD, Trial, require
+from quorumvault.conformance.vault import SEATS
+from quorumvault.conformance.wire import Call, Reply, ok
 
 if TYPE_CHECKING:
-    from chaos.conformance.trial import Answer
+    from quorumvault.conformance.trial import Answer
 
 SCENARIOS: Final = Group("moving-a-key", feature="succession")
 

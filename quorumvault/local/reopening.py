@@ -17,7 +17,9 @@ import tomllib
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from chaos.process.cluster import (
+from cluster.membership.cluster_file import split_address
+from cluster.storage.data_dir import LOCK_NAME
+from quorumvault.local.cluster import (
     POLL_S,
     PORT_BLOCK,
     ClusterError,
@@ -25,9 +27,7 @@ from chaos.process.cluster import (
     ProcessCluster,
     ProcessNode,
 )
-from chaos.wan import DATA_CENTERS
-from cluster.membership.cluster_file import split_address
-from cluster.storage.data_dir import LOCK_NAME
+from quorumvault.local.wan import DATA_CENTERS
 from quorumvault_engines.durable_file import replace_file
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.files import read_text

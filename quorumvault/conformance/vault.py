@@ -16,7 +16,6 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, Final
 from uuid import UUID
 
-from chaos.conformance.wire import Call, Reply, ok, parse, problem
 from cluster.state_machine.commands import (
     Activate,
     Charge,
@@ -29,6 +28,7 @@ from cluster.state_machine.commands import (
 from cluster.state_machine.record import Rules, apply, state_of
 from cluster.state_machine.restore import restored
 from node.problems import Code, Problem, malformed
+from quorumvault.conformance.wire import Call, Reply, ok, parse, problem
 from quorumvault_engines import _engines, identifiers
 from quorumvault_engines.api import KSF, SUITE
 from quorumvault_engines.encoding import b64u_encode, enc

@@ -13,15 +13,15 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 
 from aiohttp import web
 
-from chaos.conformance.vault import SEATS, HonestVault
-from chaos.conformance.wire import MAX_BODY_BYTES
 from cluster.transport.certificates import Authority, issue, node_uri
+from quorumvault.conformance.vault import SEATS, HonestVault
+from quorumvault.conformance.wire import MAX_BODY_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
     from pathlib import Path
 
-    from chaos.conformance.wire import Reply
+    from quorumvault.conformance.wire import Reply
 
     Handler: TypeAlias = Callable[[web.BaseRequest], Awaitable[web.Response]]
 

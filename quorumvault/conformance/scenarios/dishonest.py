@@ -7,18 +7,18 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 from uuid import uuid4
 
-from chaos.conformance.scenarios.group import Group
-from chaos.conformance.trial import OTHER_PASSWORD, Trial
-from chaos.conformance.vault import CLUSTER, SEATS, random_element
-from chaos.conformance.wire import Call, Reply, problem
 from cluster.transport.certificates import create_authority, node_uri
+from quorumvault.conformance.scenarios.group import Group
+from quorumvault.conformance.trial import OTHER_PASSWORD, Trial
+from quorumvault.conformance.vault import CLUSTER, SEATS, random_element
+from quorumvault.conformance.wire import Call, Reply, problem
 from quorumvault_engines import _engines, identifiers
 from quorumvault_engines.encoding import b64u_decode, b64u_encode
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from chaos.conformance.trial import Answer
+    from quorumvault.conformance.trial import Answer
 
 SCENARIOS: Final = Group()
 

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from chaos.conformance.scenarios.group import Group
-from chaos.conformance.scenarios.unreliable import kill_at
-from chaos.conformance.trial import OTHER_PASSWORD, Trial
-from chaos.conformance.vault import open_sealed
-from chaos.conformance.wire import ok
+from quorumvault.conformance.scenarios.group import Group
+from quorumvault.conformance.scenarios.unreliable import kill_at
+from quorumvault.conformance.trial import OTHER_PASSWORD, Trial
+from quorumvault.conformance.vault import open_sealed
+from quorumvault.conformance.wire import ok
 
 if TYPE_CHECKING:
-    from chaos.conformance.trial import Answer
-    from chaos.conformance.wire import Call, Reply
+    from quorumvault.conformance.trial import Answer
+    from quorumvault.conformance.wire import Call, Reply
 
 SCENARIOS: Final = Group("saved-attempts", feature="saved-attempts")
 

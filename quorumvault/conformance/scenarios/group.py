@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from chaos.conformance.trial import Scenario, Trial
+from quorumvault.conformance.trial import Scenario, Trial
 
 if TYPE_CHECKING:
     from collections.abc import Callable

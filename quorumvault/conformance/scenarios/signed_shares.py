@@ -5,15 +5,15 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from chaos.conformance.scenarios.dishonest import ALL, other_evaluation
-from chaos.conformance.scenarios.group import Group
-from chaos.conformance.stand_ins import StandIns
-from chaos.conformance.trial import OTHER_PASSWORD, PASSWORD, Trial
-from chaos.conformance.vault import SEATS
+from quorumvault.conformance.scenarios.dishonest import ALL, other_evaluation
+from quorumvault.conformance.scenarios.group import Group
+from quorumvault.conformance.stand_ins import StandIns
+from quorumvault.conformance.trial import OTHER_PASSWORD, PASSWORD, Trial
+from quorumvault.conformance.vault import SEATS
 
 if TYPE_CHECKING:
-    from chaos.conformance.trial import Answer
-    from chaos.conformance.wire import Call, Reply
+    from quorumvault.conformance.trial import Answer
+    from quorumvault.conformance.wire import Call, Reply
 
 SCENARIOS: Final = Group("signed-shares", feature="signed-shares")
 

@@ -11,15 +11,15 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from chaos.conformance.scenarios.dishonest import other_evaluation
-from chaos.conformance.scenarios.group import Group
-from chaos.conformance.scenarios.unreliable import AWAY
-from chaos.conformance.trial import OTHER_PASSWORD, Trial
-from chaos.conformance.vault import SEATS
+from quorumvault.conformance.scenarios.dishonest import other_evaluation
+from quorumvault.conformance.scenarios.group import Group
+from quorumvault.conformance.scenarios.unreliable import AWAY
+from quorumvault.conformance.trial import OTHER_PASSWORD, Trial
+from quorumvault.conformance.vault import SEATS
 
 if TYPE_CHECKING:
-    from chaos.conformance.trial import Answer
-    from chaos.conformance.wire import Call, Reply
+    from quorumvault.conformance.trial import Answer
+    from quorumvault.conformance.wire import Call, Reply
 
 SCENARIOS: Final = Group("recovery")
 

@@ -6,13 +6,13 @@ import copy
 import os
 from typing import TYPE_CHECKING
 
-from chaos.conformance.vault import SEATS
+from quorumvault.conformance.vault import SEATS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from chaos.conformance.vault import HonestVault
-    from chaos.conformance.wire import Call, Reply
+    from quorumvault.conformance.vault import HonestVault
+    from quorumvault.conformance.wire import Call, Reply
 
 
 class StandIns:

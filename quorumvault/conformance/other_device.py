@@ -9,10 +9,10 @@ from __future__ import annotations
 import os
 from typing import Final
 
-from chaos.conformance.contract import Mistake
-from chaos.conformance.vault import HonestVault, open_sealed
 from cluster.state_machine.commands import Activate, Charge, Prove, Register
 from quorumvault._protocol import sealing
+from quorumvault.conformance.contract import Mistake
+from quorumvault.conformance.vault import HonestVault, open_sealed
 from quorumvault_engines import _engines, identifiers
 
 _BOXES: Final = ("Seal both boxes as in the worked vector.", "protocol/client.md#the-boxes")

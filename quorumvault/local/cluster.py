@@ -2,8 +2,8 @@
 
 `quorumvault demo`, the system tests and the chaos runs use it. Each node has its own data directory
 and SoftHSM token directory, and is provisioned with the same commands that an operator uses. Only
-the distances between nodes are simulated (`chaos.wan`). All ports are on loopback, and only
-processes started here are ended.
+the distances between nodes are simulated (`quorumvault.local.wan`). All ports are on loopback, and
+only processes started here are ended.
 """
 
 from __future__ import annotations
@@ -30,13 +30,13 @@ from cryptography.hazmat.primitives.serialization import (
     PublicFormat,
 )
 
-from chaos.process.workers import processes_of, with_workers
-from chaos.python_process import QUORUMVAULT
-from chaos.wan import DATA_CENTERS, Wan
 from cluster.membership.cluster_file import NodeEntry, split_address
 from cluster.types import NodeId, Seat
 from quorumvault.admin import connection_file
 from quorumvault.admin import create as creation
+from quorumvault.local.python_process import QUORUMVAULT
+from quorumvault.local.wan import DATA_CENTERS, Wan
+from quorumvault.local.workers import processes_of, with_workers
 from quorumvault_engines.durable_file import replace_file
 
 if TYPE_CHECKING:

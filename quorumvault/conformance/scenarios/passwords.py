@@ -5,9 +5,9 @@ from __future__ import annotations
 import os
 from typing import Final
 
-from chaos.conformance.scenarios.group import Group
-from chaos.conformance.scenarios.unreliable import kill_at
-from chaos.conformance.trial import OTHER_PASSWORD, Trial
+from quorumvault.conformance.scenarios.group import Group
+from quorumvault.conformance.scenarios.unreliable import kill_at
+from quorumvault.conformance.trial import OTHER_PASSWORD, Trial
 
 SCENARIOS: Final = Group("passwords")
 

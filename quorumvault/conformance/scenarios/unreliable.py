@@ -6,14 +6,14 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from chaos.conformance.scenarios.group import Group
-from chaos.conformance.trial import OTHER_PASSWORD, PASSWORD, Trial, require
-from chaos.conformance.vault import SEATS
-from chaos.conformance.wire import Call, Reply, problem
+from quorumvault.conformance.scenarios.group import Group
+from quorumvault.conformance.trial import OTHER_PASSWORD, PASSWORD, Trial, require
+from quorumvault.conformance.vault import SEATS
+from quorumvault.conformance.wire import Call, Reply, problem
 
 if TYPE_CHECKING:
-    from chaos.conformance.contract import Operation
-    from chaos.conformance.trial import Answer
+    from quorumvault.conformance.contract import Operation
+    from quorumvault.conformance.trial import Answer
 
 SCENARIOS: Final = Group()
 

@@ -9,17 +9,17 @@ from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
 from msgspec import Struct, structs
 
-from chaos.conformance.contract import REQUIRED_FEATURES, Access, Endpoint, Mistake, Task
-from chaos.conformance.other_device import OtherDevice
-from chaos.conformance.vault import PREVIOUS_CLUSTER, HonestVault
+from quorumvault.conformance.contract import REQUIRED_FEATURES, Access, Endpoint, Mistake, Task
+from quorumvault.conformance.other_device import OtherDevice
+from quorumvault.conformance.vault import PREVIOUS_CLUSTER, HonestVault
 from quorumvault_engines.encoding import b64u_encode
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection
 
-    from chaos.conformance.contract import Client, Operation, Outcome, Result
-    from chaos.conformance.listeners import Listeners
-    from chaos.conformance.wire import Call, Reply
+    from quorumvault.conformance.contract import Client, Operation, Outcome, Result
+    from quorumvault.conformance.listeners import Listeners
+    from quorumvault.conformance.wire import Call, Reply
 
     Answer: TypeAlias = Callable[[], Reply]
     Fault: TypeAlias = Callable[[Call, Answer], Reply | None]
