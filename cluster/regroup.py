@@ -2,8 +2,8 @@
 
 Rows of a shard are copied unchanged. Ledger totals, marks and the head of the audit trail belong to
 a whole store, so they are divided or joined. From level 5 on, the new stores have a sharded ledger,
-so the same number of workers converts a store. This module writes nothing itself. `node.move` does
-the writing, in an order that survives a crash.
+so the same number of workers converts a store. This module writes nothing itself.
+`node.startup.move` does the writing, in an order that survives a crash.
 """
 
 from __future__ import annotations

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
     import structlog
 
-    from cluster.host import Host
+    from cluster.host.host import Host
     from cluster.membership.cluster_file import ClusterFile
     from cluster.storage.disk_space import Space
     from cluster.types import NodeId

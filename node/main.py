@@ -12,15 +12,15 @@ import sys
 from contextlib import AsyncExitStack, suppress
 from typing import TYPE_CHECKING
 
-from cluster.components import NONCE_BYTES
 from cluster.fatal import end_process, report_with
+from cluster.host.components import NONCE_BYTES
 from node import systemd
 from node.exits import EXIT_CONFIGURATION, EXIT_OK, StartRefused
 from node.hardening import harden
 from node.log_writer import drain_all, unblocked_output
 from node.node import Node
 from node.process import Process
-from node.start import claim_node, open_worker, prepare_node
+from node.startup.start import claim_node, open_worker, prepare_node
 from node.worker import Siblings, Worker
 from node.workers.group import MANAGER, WorkerGroup
 from node.workers.mesh import Mesh
@@ -29,7 +29,7 @@ from node.workers.processes import Children
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from node.start import ClaimedNode, OpenedNode
+    from node.startup.start import ClaimedNode, OpenedNode
     from node.workers.processes import Parent
 
 

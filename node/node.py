@@ -14,9 +14,9 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from cluster.fatal import end_process
-from cluster.host import Host
+from cluster.host.host import Host
+from cluster.host.runtime import Runtime
 from cluster.membership.cluster_file import split_address
-from cluster.runtime import Runtime
 from cluster.transport.certificates import (
     files_in_memory,
     server_context,
@@ -62,7 +62,7 @@ if TYPE_CHECKING:
     from cluster.membership.cluster_file import ClusterFile
     from cluster.types import NodeId
     from node.config.reload_plan import ReloadPlan
-    from node.start import OpenedNode
+    from node.startup.start import OpenedNode
     from node.worker import Siblings
 
 HANDOVER_S: Final = 6.0

@@ -12,7 +12,7 @@ from cluster.storage.open_file import OpenFile
 from node.audit.database import DIRECTORY_NAME, FILE_NAME
 
 if TYPE_CHECKING:
-    from node.start import OpenedNode
+    from node.startup.start import OpenedNode
 
 FILES_ARE_BACK: Final = "the node halted when its store was gone, and its files are back"
 """In the last line of a node that exits in order to be started again."""

@@ -10,8 +10,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, assert_never
 
 from cluster.api import NotLeader, NotVoter, TargetNotReady, TimedOut, Transferred
-from cluster.host import Host
-from cluster.runtime import Runtime
+from cluster.host.host import Host
+from cluster.host.runtime import Runtime
 from cluster.workers import worker_of
 from node.api.admission import RequestGate
 

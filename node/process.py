@@ -17,7 +17,7 @@ from node.log_writer import LogWriter, unblocked_output
 if TYPE_CHECKING:
     from collections.abc import Awaitable
 
-    from node.start import OpenedNode
+    from node.startup.start import OpenedNode
     from node.workers.group import WorkerGroup
 
 LOOP_ERRORS: Final = 4

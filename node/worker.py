@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 
 from cluster.fatal import end_process
-from cluster.host import Host
+from cluster.host.host import Host
+from cluster.host.runtime import Runtime
 from cluster.next_step import for_node
-from cluster.runtime import Runtime
 from cluster.storage.snapshot_dir import SnapshotDirectory
 from cluster.transport.certificates import files_in_memory, replace_certificate, to_pem
 from cluster.transport.links import PeerLinks
@@ -55,7 +55,7 @@ if TYPE_CHECKING:
     from node.config.running import RunningConfig
     from node.config.tls_files import TlsPair
     from node.delivery.service import Deliveries
-    from node.start import OpenedNode
+    from node.startup.start import OpenedNode
     from node.workers.group import WorkerGroup
     from node.workers.mesh import MeshEnds
 

@@ -20,7 +20,7 @@ from chaos.sim.device import AKE, SimDevice
 from chaos.sim.event_loop import SimLoop
 from chaos.sim.units import CLUSTER, MS
 from cluster.api import Applied, Give, NotAppended
-from cluster.host import Host
+from cluster.host.host import Host
 from cluster.membership.cluster_file import VERSION, ClusterFile
 from cluster.membership.restore_point import Restore
 from cluster.state_machine.commands import Barrier, encode_command

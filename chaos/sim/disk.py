@@ -2,7 +2,7 @@
 
 LMDB commits a batch with one page write after the fsync, so a power cut leaves all of a batch or
 nothing of it. The tables here hold what was fsynced; a batch in flight is `SimWorker.pending`.
-The free space is judged as in `cluster.runtime` and before a start (ADR 0011).
+The free space is judged as in `cluster.host.runtime` and before a start (ADR 0011).
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from quorumvault_engines.identifiers import ID_BYTES, shard_of
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
-    from cluster.host import Host
+    from cluster.host.host import Host
 
 Rows = dict[bytes, bytes]
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Literal, ParamSpec, Protocol, TypeVar
 from chaos.sim.clock import SimClock, VirtualTime
 from chaos.sim.disk import SimStore
 from chaos.sim.worker import SimWorker, Slowness
-from cluster.components import NONCE_BYTES
+from cluster.host.components import NONCE_BYTES
 from cluster.levels import SHARDED_LEDGER_LEVEL
 from cluster.raft.boot import BootRefused, BootState, boot
 from cluster.raft.hsm_stamp import enrolment, next_incarnation
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
     from chaos.sim.members import SimMembers
     from chaos.sim.worker import Watcher
-    from cluster.host import Host
+    from cluster.host.host import Host
     from cluster.membership.config import ClusterConfig
     from cluster.ports import Network
 
@@ -162,7 +162,7 @@ class SimNode(SimWorker):
         ]
 
     def _move(self, sources: Booted, config: ClusterConfig, count: int) -> Booted:
-        """Move the shards as `node.move` does, but in one step that no fault interrupts."""
+        """Move the shards as `node.startup.move` does, but in one step that no fault interrupts."""
         stamps = regrouped_stamps([state for _, state in sources], config, count)
         slots = [WorkerSlot(index, count, config.shards) for index in range(count)]
         self.slot, self.store, self.stamp = slots[0], SimStore(), stamps[0]

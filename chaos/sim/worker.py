@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from chaos.sim.clock import SimClock
-    from cluster.host import Host
+    from cluster.host.host import Host
     from cluster.membership.config import ClusterConfig
     from cluster.ports import Network
     from cluster.raft.boot import BootState

@@ -21,7 +21,7 @@ from chaos.sim.members import SimMembers
 from chaos.sim.node import SimNode
 from chaos.sim.units import MS, SECOND
 from cluster.api import Applied, ProposalResult
-from cluster.host import Host
+from cluster.host.host import Host
 from cluster.levels import WORKERS_LEVEL
 from cluster.raft.messages import HostFrame, Item, RaftMessages, decode_frame, encode_frame
 from cluster.raft.state import LEADER, Group

@@ -83,7 +83,7 @@ class MembershipView(Struct, frozen=True):
     alive: frozenset[NodeId]
     """This node, and all connected ones that were heard within two seconds."""
     promotable: frozenset[NodeId]
-    """Learners that have met the conditions for a vote for a while; see `cluster.reconcile`."""
+    """Learners that have met the conditions for a vote for a while (`cluster.host.reconcile`)."""
 
 
 def next_change(config: ClusterConfig, view: MembershipView) -> MemberChange | Blocked | None:

@@ -18,8 +18,8 @@ number of the node's start, its *incarnation*, and a random nonce. A peer refuse
 incarnation than it has seen, or the same one with another nonce.
 
 These checks cannot notice that all five nodes were rolled back together, and a mark reaches the
-peers' disks a little after the write that it reports. `cluster.inbound` catches some of the rest
-while the node runs. The ledger bounds the guesses whatever happens to the log, as long as the
+peers' disks a little after the write that it reports. `cluster.host.inbound` catches some of the
+rest while the node runs. The ledger bounds the guesses whatever happens to the log, as long as the
 node's own disk is current.
 """
 

@@ -176,7 +176,7 @@ class Attempt:
         )
 
     def _refuse_late_copy(self) -> None:
-        """Refuse a Charge that could count the attempt a second time (`cluster.late_copies`).
+        """Refuse a Charge that could count the attempt a second time (`cluster.host.late_copies`).
 
         A Charge that cannot count in the record's present era is harmless, because it is stale in
         any later one. It goes ahead, so that the client gets the real answer.

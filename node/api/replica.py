@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from cluster.api import ShareServer
-    from cluster.host import Host
+    from cluster.host.host import Host
     from cluster.membership.cluster_file import ClusterFile
     from cluster.state_machine.record import Record
     from node.api.tokens import Caller

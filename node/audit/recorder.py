@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from cluster.host import Host
+from cluster.host.host import Host
 from cluster.transport.certificates import CertificateError
 from cluster.types import HostStopped
 from cluster.workers import WorkerSlot

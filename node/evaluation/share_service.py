@@ -42,7 +42,7 @@ from quorumvault_engines._engines import element_is_valid, threshold_share, thre
 if TYPE_CHECKING:
     from uuid import UUID
 
-    from cluster.host import Host
+    from cluster.host.host import Host
     from node.evaluation.hsm_port import HsmPort
     from node.evaluation.witness import Kind, WitnessFile
     from node.monitoring.metrics import Metrics

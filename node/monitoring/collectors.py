@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
     from prometheus_client.core import Metric
 
-    from cluster.status import HostStatus
+    from cluster.host.status import HostStatus
     from cluster.transport.links import LinkReport
     from hsm.requests import HsmStats
     from node.config.running import RunningConfig

@@ -18,7 +18,7 @@ from node.monitoring.verdict import ranges
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    from cluster.status import GroupReport, HostStatus
+    from cluster.host.status import GroupReport, HostStatus
     from cluster.storage.disk_space import Space
 
 MAX_AGE_S: Final = 0.5

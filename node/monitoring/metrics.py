@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from prometheus_client.samples import Sample
 
     from cluster.api import ProposalResult
-    from cluster.status import HostStatus
+    from cluster.host.status import HostStatus
 
 BUCKETS_S: Final = (0.005, 0.01, 0.025, 0.05, 0.1, 0.2, 0.4, 0.8, 1.6, 3.2, 6.4, 12.8)
 """From one LAN round trip to beyond every deadline."""

@@ -15,7 +15,7 @@ from node.monitoring.client_checks import CLIENT_CHECKS, NOT_CHECKED
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
-    from cluster.status import GroupReport, HostStatus
+    from cluster.host.status import GroupReport, HostStatus
     from cluster.transport.links import LinkReport
     from node.monitoring.events import Kind, Level
     from node.monitoring.health import HealthCheck

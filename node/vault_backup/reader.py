@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
     from pathlib import Path
 
-    from cluster.host import Host
+    from cluster.host.host import Host
     from cluster.ports import Store
     from cluster.types import ShardId
     from node.api.replica import Replica

@@ -7,7 +7,7 @@ import time
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
-from cluster.host import Host
+from cluster.host.host import Host
 from cluster.limits import MIB
 from cluster.state_machine.endings import ENTRY
 from cluster.types import ShardId
@@ -24,7 +24,7 @@ from node.workers.merge import host_status
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from cluster.status import HostStatus
+    from cluster.host.status import HostStatus
     from cluster.vault_backup.document import Author
     from cluster.vault_backup.shard_file import ShardFile
     from node.config.cluster_updates import RunningClusterFile

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from cluster.host import Host
+from cluster.host.host import Host
 from node.workers.group import MANAGER
 
 if TYPE_CHECKING:

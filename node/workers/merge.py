@@ -14,8 +14,8 @@ from msgspec import Struct
 from msgspec.structs import astuple
 from prometheus_client.core import Metric
 
+from cluster.host.status import HostStatus, PeerReport
 from cluster.raft.alarms import most_important
-from cluster.status import HostStatus, PeerReport
 from cluster.storage.disk_space import Space, SpaceLevel
 from cluster.transport.links import LinkReport
 from node.monitoring.health import HealthInputs

@@ -16,8 +16,8 @@ from cluster.state_machine.endings import MOVED
 from cluster.storage.data_dir import DataDir
 from hsm import HsmSettings, Pin, stamps
 from hsm.provisioning import with_token
-from node import move
-from node.stores import read_stamps
+from node.startup import move
+from node.startup.stores import read_stamps
 from quorumvault.admin.restore import next_life, room
 from quorumvault.cli import terminal
 from tests.support.admin.lost_vault import ADA, BOB, cut, flip

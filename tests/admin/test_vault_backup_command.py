@@ -19,7 +19,7 @@ import pytest
 import structlog
 
 from chaos.sim import Account, World
-from cluster.host import Host
+from cluster.host.host import Host
 from cluster.storage.disk_space import Space
 from cluster.vault_backup.document import Author, new_id
 from cluster.vault_backup.ended_list import open_ended, unpack

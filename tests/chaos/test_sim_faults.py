@@ -15,7 +15,7 @@ from chaos.sim.shares import ShareLog
 from chaos.sim.trace import Trace
 from chaos.sim.units import CLUSTER, MS, SECOND
 from chaos.sim.worker import NO_SPACE
-from cluster.peers import PeerMessaging
+from cluster.host.peers import PeerMessaging
 from cluster.raft.rollback_check import StartGate
 from cluster.state_machine.record import Rules
 from cluster.storage.disk_space import FULL_BYTES, SHORT_BYTES, SpaceLevel

@@ -15,7 +15,7 @@ from chaos.sim.plan import WORKS, Settings, draw, from_json, to_json
 from chaos.sim.run import run_plan, run_seed
 from chaos.sim.shrink import shrink
 from cluster.api import Give
-from cluster.late_copies import LateCopies
+from cluster.host.late_copies import LateCopies
 from cluster.raft import boot, share_servers
 from cluster.types import Era, RegistrationId
 

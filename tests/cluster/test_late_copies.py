@@ -3,8 +3,8 @@
 import pytest
 
 from chaos.sim import Account, World
-from cluster import late_copies
-from cluster.late_copies import GENERATION_NS, LateCopies
+from cluster.host import late_copies
+from cluster.host.late_copies import GENERATION_NS, LateCopies
 from cluster.types import ShardId
 
 SHARD = ShardId(0)

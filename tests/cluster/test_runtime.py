@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from cluster.api import Applied, NotAppended, Unknown
+from cluster.host.runtime import TICK_S
 from cluster.membership.cluster_file import NodeEntry, replaced
-from cluster.runtime import TICK_S
 from cluster.state_machine.commands import Barrier, OutcomeStatus, RegisterOutcome
 from cluster.types import HostStopped, InvariantError
 from tests.support.cluster.link_mesh import free_ports

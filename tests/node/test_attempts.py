@@ -8,7 +8,7 @@ import time
 import pytest
 
 from cluster.api import Applied, NotAppended, Unknown
-from cluster.late_copies import GENERATION_NS
+from cluster.host.late_copies import GENERATION_NS
 from cluster.state_machine.commands import Charge, ChargeOutcome, OutcomeStatus
 from cluster.types import Index, ShardId
 from node.api.attempts import MAX_ROUNDS_S

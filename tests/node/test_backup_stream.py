@@ -11,7 +11,7 @@ import structlog
 from aiohttp import ClientPayloadError, ClientSession
 from aiohttp.test_utils import RawTestServer
 
-from cluster.host import Host
+from cluster.host.host import Host
 from cluster.ports import Batch
 from cluster.storage.disk_space import Space
 from cluster.storage.store import LmdbStore

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from cluster.api import Counters
-from cluster.status import GroupReport, HostStatus
+from cluster.host.status import GroupReport, HostStatus
 from cluster.storage.disk_space import SpaceLevel
 from cluster.transport.links import LinkReport
 from node.monitoring.events import (

@@ -20,8 +20,9 @@ import pytest
 import trustme
 from aiohttp import web
 
-from node import listeners, start
+from node import listeners
 from node.listeners import Listener, accept_with_first_byte, track_request
+from node.startup import start
 from tests.support.node.api_client import until_closed
 from tests.support.waiting import until
 

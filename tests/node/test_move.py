@@ -19,9 +19,9 @@ from cluster.storage.scan import has_unsharded_ledger
 from hsm import provisioning, stamps
 from hsm.provisioning import with_token
 from hsm.token import OpenToken
-from node import move
 from node.config import node_toml
 from node.exits import EXIT_CONFIGURATION, EXIT_CONFLICT, EXIT_UNEXPECTED, StartRefused
+from node.startup import move
 from quorumvault.admin.doctor import gather, judge
 from quorumvault.admin.doctor.facts import Level
 from tests.support.node.stopped_node import StoppedNode, put

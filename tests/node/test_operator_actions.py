@@ -10,8 +10,8 @@ import pytest
 
 from chaos.sim import World as SimWorld
 from cluster.api import NotLeader, NotVoter, TargetNotReady, TimedOut, Transferred
-from cluster.host import Host
-from cluster.runtime import Runtime
+from cluster.host.host import Host
+from cluster.host.runtime import Runtime
 from cluster.storage.disk_space import Space
 from node.api.admission import RequestGate
 from node.monitoring.events import EventLog, Query

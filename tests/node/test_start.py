@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from cluster.membership.cluster_file import NodeEntry, replaced, save
 from cluster.storage.data_dir import DataDir
 from node.exits import EXIT_CONFIGURATION, EXIT_CONFLICT, StartRefused
-from node.start import claim_node, open_worker, prepare_node
+from node.startup.start import claim_node, open_worker, prepare_node
 from quorumvault.admin.create import create_cluster
 from tests.support.cluster.link_mesh import free_ports
 from tests.support.node.node_toml import node_toml

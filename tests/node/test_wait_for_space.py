@@ -13,7 +13,7 @@ from chaos.process.disk import NodeDisk, why_no_mount
 from cluster.ports import Batch
 from cluster.storage.data_dir import DataDir, DataDirError
 from cluster.storage.store import MIN_MAP_BYTES, LmdbStore
-from node.wait_for_space import wait_for_space
+from node.startup.wait_for_space import wait_for_space
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -32,7 +32,7 @@ def test_with_enough_space_the_node_starts_at_once(tmp_path: Path) -> None:
 
 @pytest.fixture
 def disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[NodeDisk]:
-    monkeypatch.setattr("node.wait_for_space.POLL_S", 0.01)
+    monkeypatch.setattr("node.startup.wait_for_space.POLL_S", 0.01)
     monkeypatch.setattr("chaos.process.disk.FILL_PAUSE_S", 0)
     if (why := why_no_mount()) is not None:
         pytest.skip(why)

@@ -13,8 +13,8 @@ import msgspec
 import pytest
 
 from chaos.sim import World
-from cluster.host import Host
-from cluster.status import HostStatus, PeerReport
+from cluster.host.host import Host
+from cluster.host.status import HostStatus, PeerReport
 from cluster.storage.disk_space import Space, SpaceLevel
 from cluster.transport.links import LinkReport
 from cluster.types import HostStopped

@@ -28,7 +28,7 @@ _SERVER.set_forkserver_preload(
         *(
             "quorumvault.admin.create",
             "node.main",
-            "node.start",
+            "node.startup.start",
             "quorumvault.backup.client",
             "quorumvault.vault",
         ),

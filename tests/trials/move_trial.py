@@ -17,7 +17,7 @@ from tests.support.node.stopped_node import StoppedNode
 ACCOUNTS = int(os.environ.get("ACCOUNTS", "500000"))
 PREPARE = """
 import pathlib, sys
-from node.start import claim_node, prepare_node
+from node.startup.start import claim_node, prepare_node
 claimed = claim_node(pathlib.Path(sys.argv[1]))
 with claimed.closing:
     prepare_node(claimed, print)

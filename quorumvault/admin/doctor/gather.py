@@ -28,7 +28,7 @@ from cluster.storage.disk_space import Space
 from cluster.storage.layout import data_files, layouts
 from cluster.storage.scan import has_unsharded_ledger
 from node.hardening import open_files
-from node.move import check_room, check_room_to_convert
+from node.startup.move import check_room, check_room_to_convert
 from quorumvault._constants import VERSION
 from quorumvault.admin.doctor.facts import (
     ClockFacts,

@@ -41,7 +41,7 @@ from hsm.softhsm_sync import has_foreign_files
 from hsm.speed import measure_hmac_ms
 from hsm.token import open_token
 from node.config.hsm_settings import hsm_settings
-from node.stores import check_layout, check_shards, read_stamps
+from node.startup.stores import check_layout, check_shards, read_stamps
 from quorumvault.admin.doctor.facts import HsmFacts
 from quorumvault_engines._engines import StoreDamage, StoreFile
 from quorumvault_engines.encoding import b64u_encode

@@ -33,10 +33,10 @@ from hsm import stamps
 from hsm.errors import KeyMismatch, KeyMissing, StampMissing
 from hsm.probe import open_keys
 from hsm.provisioning import with_token
-from node import move
 from node.config import node_toml
 from node.config.hsm_settings import hsm_settings
-from node.stores import read_stamps
+from node.startup import move
+from node.startup.stores import read_stamps
 from quorumvault.admin.errors import (
     AdminError,
     ConflictError,
@@ -173,7 +173,7 @@ def restore_node(
 
 @dataclass(frozen=True, slots=True)
 class _Loader:
-    """Puts stores into a locked data directory, with the marker and the stamps of `node.move`."""
+    """Puts stores into a locked data directory, with a marker and stamps (`node.startup.move`)."""
 
     node: NodeConfig
     config: ClusterConfig

@@ -13,7 +13,7 @@ from cluster.storage.data_dir import DataDirError
 from cluster.storage.disk_space import SHORT_SHARE
 from cluster.workers import worker_of
 from node.monitoring.capacity import WARNING_SHARE
-from node.move import lacking_space
+from node.startup.move import lacking_space
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

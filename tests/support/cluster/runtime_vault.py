@@ -7,11 +7,11 @@ import hashlib
 import time
 from typing import TYPE_CHECKING
 
-from cluster.host import Host
+from cluster.host.host import Host
+from cluster.host.runtime import Runtime
 from cluster.membership.config import ClusterConfig
 from cluster.raft.boot import boot
 from cluster.raft.hsm_stamp import enrolment
-from cluster.runtime import Runtime
 from cluster.state_machine.commands import Register
 from cluster.storage.snapshot_dir import SnapshotDirectory
 from cluster.storage.store import LmdbStore

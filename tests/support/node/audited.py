@@ -8,7 +8,7 @@ import structlog
 from cryptography import x509
 
 from chaos.sim import World
-from cluster.host import Host
+from cluster.host.host import Host
 from cluster.schema import META_AUDIT_HEAD
 from cluster.transport.certificates import create_authority, issue, node_uri
 from node.audit.lines import decode_line

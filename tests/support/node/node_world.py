@@ -33,7 +33,8 @@ from cluster.api import (
     ShareServer,
     Wait,
 )
-from cluster.late_copies import LateCopies
+from cluster.host.late_copies import LateCopies
+from cluster.host.status import GroupReport, HostStatus, PeerReport
 from cluster.levels import HIGHEST_LEVEL
 from cluster.membership.cluster_file import ClusterFile, NodeEntry
 from cluster.state_machine import ledger
@@ -41,7 +42,6 @@ from cluster.state_machine.commands import Barrier, BarrierOutcome, unwrapped
 from cluster.state_machine.ledger import ShareRefusal
 from cluster.state_machine.record import Rules
 from cluster.state_machine.record import apply as apply_command
-from cluster.status import GroupReport, HostStatus, PeerReport
 from cluster.storage.disk_space import SpaceLevel
 from cluster.storage.store import Space
 from cluster.types import Era, NodeId, RegistrationId, Seat
@@ -136,7 +136,7 @@ class TableProposal:
 
 
 class TableHost:
-    """The methods of `cluster.host.Host`, for the shared log."""
+    """The methods of `cluster.host.host.Host`, for the shared log."""
 
     def __init__(self, world: World, node_id: int) -> None:
         self.world = world

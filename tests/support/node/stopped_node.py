@@ -24,7 +24,7 @@ from hsm import stamps
 from hsm.provisioning import with_token
 from node.config import node_toml
 from node.config.hsm_settings import hsm_settings
-from node.start import OpenedNode, claim_node, open_worker, prepare_node
+from node.startup.start import OpenedNode, claim_node, open_worker, prepare_node
 from quorumvault.admin.doctor import gather, hsm, judge
 from quorumvault.admin.doctor.facts import Finding
 from quorumvault.admin.seats import seat_of

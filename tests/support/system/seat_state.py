@@ -18,7 +18,7 @@ from pathlib import Path
 from cluster.schema import WHOLE_TABLE
 from cluster.state_machine.record import decode_record
 from hsm.errors import SealBroken
-from node.start import claim_node, open_worker, prepare_node
+from node.startup.start import claim_node, open_worker, prepare_node
 
 
 def main(config: Path, registrations: list[bytes]) -> None:

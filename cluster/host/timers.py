@@ -24,8 +24,8 @@ from cluster.state_machine.commands import Attributed, Barrier, Expire
 from cluster.storage.disk_space import SpaceLevel
 
 if TYPE_CHECKING:
-    from cluster.components import HostComponents
-    from cluster.peers import PeerMessaging
+    from cluster.host.components import HostComponents
+    from cluster.host.peers import PeerMessaging
     from cluster.state_machine.commands import Command
     from cluster.types import ShardId
 

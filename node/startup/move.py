@@ -41,7 +41,7 @@ from cluster.storage.store import LmdbStore
 from cluster.workers import WorkerSlot
 from hsm import HsmError, stamps
 from node import systemd
-from node.stores import check_layout, open_store, read_stamps
+from node.startup.stores import check_layout, open_store, read_stamps
 from quorumvault_engines.durable_file import sync_directory
 
 if TYPE_CHECKING:

@@ -56,9 +56,9 @@ from node.exits import (
     StartRefused,
 )
 from node.listeners import accept_with_first_byte
-from node.move import ShardMover
-from node.stores import open_store
-from node.wait_for_space import StopRequested, wait_for_space
+from node.startup.move import ShardMover
+from node.startup.stores import open_store
+from node.startup.wait_for_space import StopRequested, wait_for_space
 from quorumvault_engines.inputs import InputError
 
 if TYPE_CHECKING:

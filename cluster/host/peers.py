@@ -41,7 +41,7 @@ from cluster.state_hash import encode_hash
 from cluster.types import ShardId
 
 if TYPE_CHECKING:
-    from cluster.components import HostComponents
+    from cluster.host.components import HostComponents
     from cluster.raft.messages import HashPoint, Item
     from cluster.raft.state import Peer
     from cluster.schema import ShardMark

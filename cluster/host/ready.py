@@ -22,8 +22,8 @@ from cluster.state_machine.log_entry import NORMAL_ENTRY, entry_level
 from cluster.types import InvariantError, NodeId
 
 if TYPE_CHECKING:
-    from cluster.components import HostComponents
-    from cluster.peers import PeerMessaging
+    from cluster.host.components import HostComponents
+    from cluster.host.peers import PeerMessaging
     from cluster.raft.state import Group
     from quorumvault_engines._engines import Ready
 

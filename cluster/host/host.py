@@ -5,12 +5,12 @@ hands out a *Ready*: entries to store, messages to send, and committed entries t
 does that work for all shards at once, so that one fsync serves them all. Raft's promises hold only
 if the host keeps the order below (raft-host.md, One turn).
 
-**Take in.** A turn passes the peers' messages to raft-rs (`cluster.peers`), runs the timers
-(`cluster.timers`), and forwards this node's commands to their leaders (`cluster.raft.forwarding`).
+**Take in.** A turn passes the peers' messages to raft-rs (`peers.py`), runs the timers
+(`timers.py`), and forwards this node's commands to their leaders (`cluster.raft.forwarding`).
 None of that starts a disk write, so it goes on while the disk is busy.
 
 **Take the Readies, unless a batch is being written.** The leader appends the queued commands, and
-the host moves the contents of each Ready into the next batch (`cluster.ready`). Without the pause,
+the host moves the contents of each Ready into the next batch (`ready.py`). Without the pause,
 unwritten entries would pile up in memory behind a stalled disk. That node would also go on sending
 heartbeats, so nobody would take over the shards that it can no longer serve.
 
@@ -38,16 +38,16 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from cluster.components import HostComponents
+from cluster.host.components import HostComponents
+from cluster.host.peers import PeerMessaging
+from cluster.host.ready import ReadyHandler
+from cluster.host.status import status
+from cluster.host.timers import HostTimers
 from cluster.limits import SECOND
 from cluster.membership.config import is_newer, membership_diff
-from cluster.peers import PeerMessaging
 from cluster.raft.state import Peer
-from cluster.ready import ReadyHandler
 from cluster.schema import META_IDENTITY, META_SHARDED_LEDGER, StoreIdentity, encode_row
-from cluster.status import status
 from cluster.storage.disk_space import SpaceLevel
-from cluster.timers import HostTimers
 from cluster.types import HostStopped, Index, ShardId, check
 from quorumvault_engines.identifiers import shard_of
 
@@ -55,6 +55,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
     from cluster.api import ProposalResult, ShareServer, ShareVerdict, TransferResult
+    from cluster.host.status import HostStatus
     from cluster.membership.config import ClusterConfig
     from cluster.ports import Ports
     from cluster.raft.boot import BootState
@@ -64,14 +65,13 @@ if TYPE_CHECKING:
     from cluster.state_machine.ledger import LedgerRow
     from cluster.state_machine.outbox import Pending, Position
     from cluster.state_machine.record import Record
-    from cluster.status import HostStatus
     from cluster.types import AttemptId, Era, NodeId, RecordId
 
 
 class Host:
     """The Raft groups of one worker: all of the node, unless it has several (workers.md).
 
-    Call it on the loop thread only, and through `cluster.failstop`: after an exception it must not
+    Call it on the loop thread only, and through `failstop.py`: after an exception it must not
     be called again. Callbacks come on the loop thread too, never inside the call that registered
     them.
     """
@@ -151,7 +151,7 @@ class Host:
 
         self._parts.durability.write_stamp(written)
 
-    # ---- for the driver (cluster.runtime)
+    # ---- for the driver (runtime.py)
 
     def on_frame(self, sender: NodeId, payload: bytes) -> None:
         """Queue a frame from a peer. Frames are dropped until the HSM has stamped this start."""

@@ -6,8 +6,9 @@ from typing import TYPE_CHECKING
 
 from cluster import limits
 from cluster.api import Counters
-from cluster.inbound import InboundRaft
-from cluster.late_copies import LateCopies
+from cluster.host.inbound import InboundRaft
+from cluster.host.late_copies import LateCopies
+from cluster.host.reconcile import Reconciler
 from cluster.raft.durability import Durability
 from cluster.raft.elections import ElectionTimeouts
 from cluster.raft.forwarding import ProposalRouter
@@ -18,7 +19,6 @@ from cluster.raft.rollback_check import PeerMemory, StartGate
 from cluster.raft.share_servers import Shares
 from cluster.raft.stamp_waits import StampWaits
 from cluster.raft.state import Group, HostState, Peer
-from cluster.reconcile import Reconciler
 from cluster.snapshots.compaction import Compaction
 from cluster.snapshots.file_transfers import IncomingFiles
 from cluster.snapshots.ledger_receiver import LedgerReceiver

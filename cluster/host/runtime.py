@@ -16,8 +16,8 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar, TypeVarTuple
 
-from cluster.failstop import FailStop
 from cluster.fatal import end_process
+from cluster.host.failstop import FailStop
 from cluster.limits import TICK_MS
 from cluster.membership.config import ClusterConfig
 from cluster.ports import Ports
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
 
     from cluster.api import TransferResult
-    from cluster.host import Host
+    from cluster.host.host import Host
     from cluster.membership.cluster_file import ClusterFile
     from cluster.ports import SnapshotFiles
     from cluster.storage.store import LmdbStore

@@ -19,7 +19,7 @@ from quorumvault_engines.api import RecordState
 # ruff: noqa: TC001, TC003 - msgspec reads the annotations at run time
 
 if TYPE_CHECKING:
-    from cluster.components import HostComponents
+    from cluster.host.components import HostComponents
     from cluster.raft.state import Group, HostState, Peer
 
 

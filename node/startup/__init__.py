@@ -1,0 +1,1 @@
+"""Opens a node's data directory, HSM and stores before it serves. Begin with `start.py`."""
