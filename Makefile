@@ -274,7 +274,7 @@ site: $(SITE_TOOLS)/.ready
 check-site: setup-test
 	@$(MAKE) $(PARALLEL) site ARGS= >/dev/null
 
-$(SITE_TOOLS)/.ready: requirements-site.lock | $(BIN)/pip
+$(SITE_TOOLS)/.ready: requirements/site.lock | $(BIN)/pip
 	@rm -rf $(SITE_TOOLS)
 	@$(PIP) install --require-hashes --no-deps --no-compile --target $(SITE_TOOLS) -r $<
 	@touch $@
@@ -357,17 +357,17 @@ $(BIN)/pip:
 	@echo "Setting up the environment in $(VENV); the first time this takes about two minutes."
 	@$(PYTHON) -m venv $(VENV)
 
-$(VENV)/.tools: requirements-build.lock | $(BIN)/pip
+$(VENV)/.tools: requirements/build.lock | $(BIN)/pip
 	@$(PIP) install --require-hashes --no-deps -r $<
 	@touch $@
 
-$(VENV)/.packages: requirements.lock $(VENV)/.tools
+$(VENV)/.packages: requirements/runtime.lock $(VENV)/.tools
 	@echo "  installing Python packages"
 	@$(PIP) install --require-hashes --no-deps -r $<
 	@touch $@
 
 # The tests import a small part of these, so compiling all of them would be wasted.
-$(VENV)/.packages-dev: requirements-dev.lock $(VENV)/.packages
+$(VENV)/.packages-dev: requirements/dev.lock $(VENV)/.packages
 	@$(PIP) install --require-hashes --no-deps --no-compile -r $<
 	@touch $@
 
@@ -384,11 +384,11 @@ $(VENV)/.ready: pyproject.toml $(VENV)/.compiled $(VENV)/.packages | $(filter %-
 # Needs uv (pip install uv). The files pin every package with its hashes.
 LOCK := uv pip compile --quiet --universal --generate-hashes --no-header --python-version 3.11
 lock:
-	$(LOCK) pyproject.toml -o requirements.lock
-	$(LOCK) --extra dev -c requirements.lock pyproject.toml -o requirements-dev.lock
-	$(LOCK) --extra s3 --extra sftp --extra webdav -c requirements-dev.lock --no-annotate pyproject.toml -o deploy/image/requirements.lock
-	printf 'maturin\nprotoc-wheel-0\n' | $(LOCK) -c requirements-dev.lock --no-annotate - -o requirements-build.lock
-	echo mkdocs-material | $(LOCK) -c requirements-dev.lock --no-annotate - -o requirements-site.lock
+	$(LOCK) pyproject.toml -o requirements/runtime.lock
+	$(LOCK) --extra dev -c requirements/runtime.lock pyproject.toml -o requirements/dev.lock
+	$(LOCK) --extra s3 --extra sftp --extra webdav -c requirements/dev.lock --no-annotate pyproject.toml -o deploy/image/requirements.lock
+	printf 'maturin\nprotoc-wheel-0\n' | $(LOCK) -c requirements/dev.lock --no-annotate - -o requirements/build.lock
+	echo mkdocs-material | $(LOCK) -c requirements/dev.lock --no-annotate - -o requirements/site.lock
 	echo 'canaille[front,oidc,sqlite,server]' | $(LOCK) --no-annotate - -o tests/support/system/canaille.lock
 	echo pip-audit | $(LOCK) --no-annotate - -o deploy/release/requirements.lock
 

@@ -17,8 +17,8 @@ RUN sh /usr/local/bin/apt-install python3-venv && python3 -m venv /tools \
  && find /extra-ca -type f ! -name '.*' -exec awk 1 {} + >>/etc/ssl/certs/ca-certificates.crt
 ENV PATH=/tools/bin:$PATH PIP_CERT=/etc/ssl/certs/ca-certificates.crt PIP_NO_CACHE_DIR=1
 WORKDIR /source
-COPY requirements-build.lock ./
-RUN pip install --quiet --require-hashes --no-deps -r requirements-build.lock \
+COPY requirements/build.lock ./
+RUN pip install --quiet --require-hashes --no-deps -r build.lock \
  && if [ -n "$CARGO_MIRROR" ]; then \
       printf '[source]\ncrates-io.replace-with = "mirror"\nmirror.registry = "%s"\n' "$CARGO_MIRROR" >"$CARGO_HOME/config.toml"; \
     fi

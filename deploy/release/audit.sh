@@ -32,7 +32,7 @@ pip_audit() { $tools/bin/python -m pip_audit --disable-pip --no-deps --strict --
 echo aiohttp==3.9.0 >$tools/vulnerable.txt
 if ! [[ $(pip_audit -r $tools/vulnerable.txt) =~ Found\ [0-9]+\ known ]]; then
     echo "pip-audit: NOT CHECKED, because PyPI could not be reached or gave no advisories"
-elif report=$(pip_audit "${advisories[@]/#/--ignore-vuln=}" -r deploy/image/requirements.lock -r requirements-build.lock); then
+elif report=$(pip_audit "${advisories[@]/#/--ignore-vuln=}" -r deploy/image/requirements.lock -r requirements/build.lock); then
     echo "pip-audit: no advisory applies, except for those accepted below"
 else
     fail pip-audit
