@@ -62,9 +62,8 @@ def test_the_blocking_client_registers_and_recovers(served):
 
 @pytest.mark.slow
 def test_only_the_winners_of_a_race_get_a_handshake(served, monkeypatch):
-    monkeypatch.setattr(
-        "quorumvault._protocol.session.PATIENCE_S", 60
-    )  # a busy machine is no silent node
+    # A busy machine must not be taken for a silent node.
+    monkeypatch.setattr("quorumvault._protocol.session.PATIENCE_S", 60)
     handshakes, check = [], PinnedNode.check
     monkeypatch.setattr(PinnedNode, "check", lambda *both: handshakes.append(1) or check(*both))
 

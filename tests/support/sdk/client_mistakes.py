@@ -145,7 +145,11 @@ MISTAKES = [
     (
         "register",
         "is not a field",
-        ("_protocol.registration.seal", "encode(start)", "encode(start).replace(b'_k', b'K')"),
+        (
+            "_protocol.registration.seal",
+            "encode(start_body)",
+            "encode(start_body).replace(b'_k', b'K')",
+        ),
     ),
     (
         "recover",
@@ -255,7 +259,7 @@ MISTAKES = [
         "lying-superseded",
         "new KE1",
         ("_protocol.attempt._send_proof", "OVERTAKEN_SEATS", "2"),
-        ("_protocol.retries.Retries.follow_other_device", "_protocol.attempt.OVERTAKEN_SEATS", "2"),
+        ("_protocol.retries.Retries.follow_other_device", "attempt.OVERTAKEN_SEATS", "2"),
         ("_protocol.retries._era_has_passed", "era > signed.era", "era >= signed.era"),
     ),
     (
