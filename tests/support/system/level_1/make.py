@@ -22,7 +22,6 @@ import time
 from pathlib import Path
 
 from chaos.processes import ProcessCluster
-
 from quorumvault import Vault, WrongPassword
 
 HERE = Path(__file__).resolve().parent
