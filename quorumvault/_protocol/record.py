@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from dataclasses import dataclass, fields, replace
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final, Literal
 
 from msgspec import UNSET
@@ -25,7 +25,7 @@ ERAS_PER_EPOCH: Final = 2**40
 QUICK_READ: Final = replace(GET_RECORD, timeout_s=2.0, deadline_part=0.1)
 
 
-@dataclass(frozen=True)  # With slots, Python before 3.11.4 would replace `__setstate__`.
+@dataclass(frozen=True, slots=True)
 class RecordStatus:
     """What the vault keeps for the account.
 
@@ -65,12 +65,14 @@ class RecordStatus:
     moved_from: bytes | None = None
     unfinished_registration: bool = False
 
-    def __getstate__(self) -> list[object]:
-        return [getattr(self, each.name) for each in fields(self)]
 
-    def __setstate__(self, values: list[Any]) -> None:
-        """A pickle of an earlier release has fewer values. The newer fields get their defaults."""
-        RecordStatus.__init__(self, *values)
+def _load_pickled(status: RecordStatus, values: list[Any]) -> None:
+    """A pickle of an earlier release has fewer values. The newer fields get their defaults."""
+    RecordStatus.__init__(status, *values)
+
+
+# Before Python 3.11.4, `dataclass` replaces a `__setstate__` in the body of a class with slots.
+RecordStatus.__setstate__ = _load_pickled  # type: ignore[attr-defined]
 
 
 def was_used(era: int) -> bool:
