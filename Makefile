@@ -94,6 +94,7 @@ demo: setup
 
 # A messenger's backup settings in the browser, on a demo vault (clients/example/README.md).
 example: setup
+	@echo "Building the SDK for the browser; the first time this takes about two minutes."
 	@$(MAKE) $(PARALLEL) -C clients WASM_PROFILE=quick build-typescript
 	@exec $(BIN)/python -m clients.example.server $(ARGS)
 

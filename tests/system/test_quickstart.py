@@ -118,6 +118,8 @@ def test_every_step_works_as_written_and_ctrl_c_leaves_nothing_behind(tmp_path: 
         first.press(CTRL_C)
         assert first.end() == 0, first.screen
         assert not any(psutil.pid_exists(node["pid"]) for node in nodes)
+        assert "quorumvault cluster status --connection connection.json" in first.screen
+        assert "The demo's vault is deleted, so connection.json no longer works." in first.screen
 
     assert [sentence for sentence in STORY if sentence not in story] == []
     screens = without_times(story + second.screen)

@@ -150,6 +150,8 @@ def demo(
             page_server.close()
         if root is None:
             shutil.rmtree(folder, ignore_errors=True)
+    if root is None and connection_file is not None and command is None:
+        print_message(f"The demo's vault is deleted, so {connection_file} no longer works.")
     raise typer.Exit(code)
 
 
@@ -203,7 +205,7 @@ async def _demo(
         supervisor.copy_connection(cluster, connection_file)  # Two nodes have new process ids.
         if stay or sys.stdout.isatty():
             async with _in_service(cluster, connection_file, page_server):
-                story.say_where(cluster)
+                story.say_where(cluster, connection_file or cluster.connection_file)
                 if page_server is not None:
                     page_server.say_where()
                 await asyncio.Event().wait()

@@ -6,6 +6,7 @@ Every step is checked; the demo ends with an error if a result is not as describ
 from __future__ import annotations
 
 import secrets
+import shlex
 import shutil
 import sys
 import time
@@ -20,6 +21,7 @@ from quorumvault.connection import load
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
+    from pathlib import Path
 
     from quorumvault.local.cluster import ProcessCluster, ProcessNode
 
@@ -137,7 +139,7 @@ async def _guess(cluster: ProcessCluster) -> None:
     echo("   No administrator can undo this. Alice can only register a new key.")
 
 
-def say_where(cluster: ProcessCluster) -> None:
+def say_where(cluster: ProcessCluster, connection_file: Path) -> None:
     """Print addresses and commands for the running nodes."""
     echo()
     echo("The five nodes stay up until you press Ctrl-C.")
@@ -146,5 +148,6 @@ def say_where(cluster: ProcessCluster) -> None:
         echo(f"   {_name(node):24} http://{node.entry.ops}/")
     echo("Each address also serves /readyz and /metrics. In another terminal, try:")
     command = "quorumvault" if shutil.which("quorumvault") else sys.argv[0]
-    echo(f"   {command} cluster status --connection {cluster.connection_file}")
-    echo(f"   {command} record register --account bob --connection {cluster.connection_file}")
+    connection = shlex.join(["--connection", str(connection_file)])
+    echo(f"   {command} cluster status {connection}")
+    echo(f"   {command} record register --account bob {connection}")
