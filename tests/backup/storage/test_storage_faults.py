@@ -442,6 +442,23 @@ def test_a_new_object_that_a_listing_lacks_is_found_by_name(
     assert {stored.name for stored in storage.list("qv1-00ff/chunks/")} == {CHUNK, OTHER}
 
 
+def test_a_new_folder_that_a_listing_lacks_is_found_by_name(webdav_server: str) -> None:
+    """The second device is told that it cannot create the folder, as the slower thread is."""
+    path = f"backups/{uuid4().hex}"
+    with (
+        proxied(webdav_server) as proxy,
+        webdav_storage_at(webdav_server, path) as first,
+        webdav_storage_at(proxy.address, path) as second,
+    ):
+        assert not list(second.list("qv1-00ff/chunks/"))
+        before = proxy.as_it_was()
+        first.put(CHUNK, b"1")
+        with lagging(proxy, "webdav", before):
+            assert not list(second.list("qv1-00ff/chunks/"))
+            second.put(OTHER, b"2")
+        assert first.get(OTHER, 1) == b"2"
+
+
 def test_a_removed_object_that_a_listing_shows_is_not_found_by_name(
     storage: Storage, proxy: Proxy, kind: str
 ) -> None:

@@ -203,6 +203,11 @@ class Exchange:
             self.handler.connection.shutdown(socket.SHUT_RDWR)
 
 
+def _question(handler: BaseHTTPRequestHandler) -> tuple[str, ...]:
+    """What a request asks. In WebDAV, only the depth tells a listing from a look-up by name."""
+    return handler.command, handler.path, handler.headers.get("Depth", "")
+
+
 @dataclass
 class Proxy:
     """The proxy; `address` is where clients go."""
@@ -211,7 +216,7 @@ class Proxy:
     address: str = ""
     rules: list[Rule] = field(default_factory=list)
     seen: list[tuple[str, str]] = field(default_factory=list)
-    remembered: dict[tuple[str, str], Answer] = field(default_factory=dict)
+    remembered: dict[tuple[str, ...], Answer] = field(default_factory=dict)
     closing: threading.Event = field(default_factory=threading.Event)
     lock: threading.Condition = field(default_factory=threading.Condition)
 
@@ -256,7 +261,7 @@ class Proxy:
         finally:
             connection.close()
         with self.lock:
-            self.remembered[handler.command, handler.path] = answer
+            self.remembered[_question(handler)] = answer
         return answer
 
     def as_it_was(self) -> Callable[[Exchange], None]:
@@ -265,7 +270,7 @@ class Proxy:
             answers = dict(self.remembered)
 
         def act(exchange: Exchange) -> None:
-            answer = answers.get((exchange.handler.command, exchange.handler.path))
+            answer = answers.get(_question(exchange.handler))
             if answer is None:
                 answer = exchange.forward()
             else:
