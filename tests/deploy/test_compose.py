@@ -406,9 +406,9 @@ def test_a_second_restore_revives_a_deleted_key_and_shows_the_count_and_its_warn
         client.delete()
     stack.must("backup", "--ended-only")
     stack.must("stop")
-    told = stack.must("restore", "--with-moved", "--ended-until", attack, CONFIRM="yes")
+    told = stack.must("restore", "--ended-until", attack, CONFIRM="yes")
     assert re.search(r"Revived keys: +0 locked and 1 deleted", told)
-    assert "Warning: check that backup" in told
+    assert re.search(r"Warning: backup \S+ may have been running at the time", told), told
     restored(stack, "victim")
     restored(stack, KEEPER)
 
