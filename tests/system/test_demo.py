@@ -203,3 +203,13 @@ def test_a_folder_that_is_not_empty_is_refused_and_left_alone(tmp_path: Path):
     (tmp_path / "mine").write_text("precious")
     assert "not empty" in refusal(tmp_path)
     assert (tmp_path / "mine").read_text() == "precious"
+
+
+def test_a_demo_that_is_interrupted_at_its_start_says_nothing_of_a_file_it_never_wrote(tmp_path):
+    argv = [*DEMO, "--connection-file", tmp_path / "another.json"]
+    with subprocess.Popen(argv, stderr=subprocess.PIPE, text=True) as starting:
+        assert starting.stderr.readline()  # It has begun to create the vault.
+        starting.send_signal(signal.SIGINT)
+        said = starting.stderr.read()
+    assert starting.returncode == 128 + signal.SIGINT
+    assert "another.json" not in said

@@ -150,7 +150,7 @@ def demo(
             page_server.close()
         if root is None:
             shutil.rmtree(folder, ignore_errors=True)
-    if root is None and connection_file is not None and command is None:
+    if code == 0 and command is None and root is None and connection_file is not None:
         print_message(f"The demo's vault is deleted, so {connection_file} no longer works.")
     raise typer.Exit(code)
 
