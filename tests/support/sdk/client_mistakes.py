@@ -292,7 +292,16 @@ MISTAKES = [
         ("_io.transport.Transport._send", "total=timeout_s", "total=timeout_s / 4"),
         gives_up("isinstance(reply, NoAnswer) and request.charges"),
     ),
-    ("slow-body", "`unavailable`", gives_up("isinstance(reply, NoAnswer) and reply.timeout")),
+    (
+        "slow-body",
+        "`unavailable`",
+        # With an extra copy to the next node, the client would never reach the timeout.
+        never(
+            "_protocol.round.Round._receive",
+            "any(each not in self.receipts for each in candidates)",
+        ),
+        gives_up("isinstance(reply, NoAnswer) and reply.timeout"),
+    ),
     ("unsaved-registration", "PUT", IGNORES_FAILED_SAVE),
     ("unsaved-recovery", "POST /v1/attempts ", IGNORES_FAILED_SAVE),
     (
