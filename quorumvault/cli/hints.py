@@ -16,14 +16,18 @@ MEANT: Final = {
     "backup ls": "backup list",
     "backup check": "backup verify",
     "backup prune": "backup forget",
+    "backup delete": "backup forget",
     "backup extract": "backup restore",
     "cluster init": "cluster create",
     "cluster health": "cluster status",
     "cluster snapshot": "cluster backup",
+    "cluster drain": "node drain",
     "member list": "cluster members",
     "node start": "node run",
     "record get": "record recover",
+    "record restore": "record recover",
     "record put": "record register",
+    "record create": "record register",
 }
 """What restic, borg, etcdctl and similar programs call our commands."""
 _NO_UNLOCK: Final = (
@@ -39,8 +43,10 @@ def command_hint(group: str, word: str) -> str | None:
     typed = f"{group} {word}".strip()
     if typed in _IMPOSSIBLE:
         return _IMPOSSIBLE[typed]
-    in_other_groups = [words for words in EXAMPLES if words.endswith(f" {word}")]
-    meant = [MEANT[typed]] if typed in MEANT else in_other_groups
+    # This finds a command only if its group was left out. The same word in another group is no
+    # good guess: somebody who types `node delete` must not be sent to `record delete`.
+    with_group = [words for words in EXAMPLES if words.endswith(f" {typed}")]
+    meant = [MEANT[typed]] if typed in MEANT else with_group
     return f"Did you mean {' or '.join(map(repr, meant))}?" if meant else None
 
 
@@ -64,7 +70,7 @@ def hint_at_json(command: TyperCommand | TyperGroup) -> None:
     elif any("-o" in each.opts for each in command.params):
         hint = "For JSON, use '--output json'."
     else:
-        hint = "This command has no JSON output."
+        hint = "This command has only one output format."
     parse = command.parse_args
 
     def parse_args(ctx: Any, args: list[str]) -> list[str]:

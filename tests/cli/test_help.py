@@ -11,7 +11,7 @@ from typer.testing import CliRunner
 
 from quorumvault.cli import COMMANDS, GROUPS, PANELS, app, local
 from quorumvault.cli.examples import EXAMPLES
-from quorumvault.cli.hints import MEANT
+from quorumvault.cli.hints import MEANT, command_hint
 from tests.support.docs import commands_page
 
 WITH_FORMAT = {
@@ -59,18 +59,28 @@ def test_a_command_without_its_group_gets_a_hint():
         ("version", "Did you mean '--version'?"),
         ("backup init", "Did you mean 'backup enable'?"),
         ("backup snapshots", "Did you mean 'backup list'?"),
+        ("backup delete", "Did you mean 'backup forget'?"),
+        ("record restore", "Did you mean 'record recover'?"),
         ("cluster drain 3", "Did you mean 'node drain'?"),
         ("record unlock", "Nobody can unlock an account"),
         ("cluster status --json", "use '--output json'"),
         ("cluster status --format=json", "use '--output json'"),
         ("--json cluster status", "put '--output json' after the whole command"),
-        ("demo --json", "no JSON output"),
+        ("demo --json", "only one output format"),
+        ("audit export --json", "only one output format"),
     ],
 )
 def test_a_word_from_another_program_gets_a_hint(typed, hint):
     code, shown = run(*typed.split())
     assert code == 2
     assert hint in shown
+
+
+@pytest.mark.parametrize("group", GROUPS)
+def test_a_group_does_not_suggest_the_command_of_another_group_for_its_name_alone(group):
+    names = {words.split()[-1] for words in EXAMPLES}
+    unknown = [name for name in names if f"{group} {name}" not in EXAMPLES | MEANT]
+    assert [name for name in unknown if command_hint(group, name)] == []
 
 
 def test_every_hint_leads_from_no_command_to_a_real_one():
