@@ -242,7 +242,7 @@ def _say_findings(backup: LastBackup, sources: Sources) -> None:
 
 
 def report_doubts(doubts: Sequence[str]) -> None:
-    """Print why the registration is not confirmed."""
+    """Print why the registration is not confirmed, and how to confirm it."""
     if doubts:
         say(
             "The key is stored, but not yet confirmed. This is usual while nodes are down:",
@@ -250,3 +250,4 @@ def report_doubts(doubts: Sequence[str]) -> None:
         )
         for doubt in doubts:
             say(f"  - {one_line(doubt)}")
+        say("To confirm it, run `quorumvault backup recover` when all data centers are back.")

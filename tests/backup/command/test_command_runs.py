@@ -183,6 +183,19 @@ def test_webdav_works_with_its_password_in_a_file(shell, webdav_server):
 
 
 @pytest.mark.slow
+def test_the_warning_about_an_unconfirmed_key_names_a_command_that_checks_it(vaulted):
+    options = ("--account", "alice", "--password-file", "-")
+    vaulted.served.vault.down = {2, 4}
+    enabled = vaulted.run("enable", *options, typed=f"{PASSWORD}\n")
+    assert "not yet confirmed" in enabled.stderr
+    assert "run `quorumvault backup recover`" in enabled.stderr
+    vaulted.served.vault.down = set()
+    # The device has the key already, and must ask the vault all the same.
+    assert vaulted.fails("recover", *options, typed="wrong\n")[1]["guesses_remaining"] == 9
+    assert vaulted.ok("recover", *options, typed=f"{PASSWORD}\n")["mode"] == "password"
+
+
+@pytest.mark.slow
 def test_a_script_can_enable_change_and_switch_a_password(vaulted):
     enabled = _enable(vaulted)
     assert (enabled["mode"], enabled["doubts"]) == ("password", [])
