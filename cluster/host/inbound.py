@@ -1,8 +1,10 @@
 """Checks the Raft messages of peers, and hands them to raft-rs.
 
 raft-rs trusts its peers and its own disk. Two kinds of message show that a disk has gone back in
-time although the checks at the start found nothing: one that acknowledges entries which this node
-does not have, and one that contradicts an entry which this node has committed.
+time although the checks at the start found nothing: one that contradicts an entry which this node
+has committed, and one that counts on entries which this node no longer has. A leader sees the
+second kind when a follower acknowledges more than the leader's log. A follower sees it when a
+heartbeat commits more than the follower's log.
 """
 
 from __future__ import annotations

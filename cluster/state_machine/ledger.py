@@ -12,6 +12,10 @@ different guesses over the nodes. With a limit of 10, five honest nodes give 50 
 guesses. With one compromised seat, four nodes give 40 shares and a guess needs two of them: 20
 guesses. With two seats it is 30. Three seats need no honest share, and can guess without limit.
 
+These numbers assume that the honest nodes keep their rows. Each replacement of an honest node adds
+up to 3, 5 or 10 guesses in the three cases (`ledger_merge.py`), and a restore of the vault adds
+some too (restore.md, Bound).
+
 A forged log can also end a registration, which destroys the key but gives no guess. The bound holds
 because the log cannot empty the row of a registration that stays current:
 
@@ -28,8 +32,9 @@ because the log cannot empty the row of a registration that stays current:
   *epoch*, and registrations and proofs of other epochs do not count. The restored registration is
   current from the start (restore.md, Ledgers).
 
-When the log asks for something that these rules forbid, the row stays as it is and the node raises
-an alarm. An honest log never does that. crypto.md, Ledger, has the transitions as a table.
+When the log asks for something that these rules forbid, the node leaves that change out of the row
+and raises an alarm. An honest log never causes an alarm on a node with a complete ledger.
+crypto.md, Ledger, has the transitions as a table.
 
 Only outcomes that had an effect (DONE) change a row, and REPLAYED for a charge. All functions are
 pure; an unchanged row is returned as the same object.

@@ -10,9 +10,13 @@ least one of three ledgers. The merge takes the most restrictive view: the highe
 proof, and the attempts of all rows that have this proof.
 
 A dishonest seat can do limited harm. It cannot invent a proof to empty the list, because
-`row_error` verifies each one, and a seat with an impossible row is not used at all. It can hide the
-attempts that only it knows, which the bound allows for (crypto.md, Bound). And it can add attempts
-or raise the floor, which makes the new node deny shares but gives no guess.
+`row_error` verifies each one, and a seat with an impossible row is not used at all. It can add
+attempts or raise the floor, which makes the new node deny shares but gives no guess.
+
+But it can also hide the attempts that only it and the old node knew, and the new node then has room
+for others. At worst the merge learns nothing, and the seat gives `limit` further shares. So with a
+forged log and a limit of 10, a replacement adds at most 3 guesses to the bound of `ledger.py`, or 5
+with one compromised seat, or 10 with two (crypto.md, Bound). With an honest log it adds none.
 """
 
 from __future__ import annotations

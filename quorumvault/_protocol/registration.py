@@ -122,7 +122,8 @@ class Registered:
 class Consent:
     """Which active key a registration may destroy. By default, only one that this device knows.
 
-    Without a state file the device knows no key, so the default is any key, with a warning.
+    Without a state file the device forgets its key when the program ends. So the default then
+    also replaces an unknown key, with a warning.
 
     Attributes:
         replace: any key, even if another device has registered it.
