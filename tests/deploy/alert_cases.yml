@@ -390,22 +390,22 @@ BudgetViolation:
 
 PeerLinkDown:
   fires:
-    quorumvault_stepping{job="quorumvault",instance="node-4:9090",node="4",dc="dc-2"}: "1x90"
+    quorumvault_stepping{$4}: "1x90"
     quorumvault_peer_connected{$1,peer="4"}: "0x90"
     at 30m: ['{$1,peer="4"}']
   near miss:
-    quorumvault_stepping{job="quorumvault",instance="node-4:9090",node="4",dc="dc-2"}: "1x90"
+    quorumvault_stepping{$4}: "1x90"
     quorumvault_peer_connected{$1,peer="4"}: "0 1x90"
     at 30m: []
   clears:
-    quorumvault_stepping{job="quorumvault",instance="node-4:9090",node="4",dc="dc-2"}: "1x90"
+    quorumvault_stepping{$4}: "1x90"
     quorumvault_peer_connected{$1,peer="4"}: "0x30 1x60"
     at 30m: ['{$1,peer="4"}']
     at 60m: []
   the peer is down, which NodeDown tells:
     quorumvault_peer_connected{$1,peer="4"}: "0x90"
     quorumvault_stepping{$1}: "1x90"
-    up{job="quorumvault",instance="node-4:9090",dc="dc-2"}: "0x90"
+    up{job="quorumvault",instance="node-4:9090",dc="dc-4"}: "0x90"
     at 30m: []
 
 PeerSlow:
