@@ -61,7 +61,7 @@ A debug bundle of a vault, made by 'quorumvault debug bundle'.
 Included
   manifest.json       time and version, and for each part its URL, how long the request took, and
                       why the part is missing if it is
-  overview.json       the cluster's health as in 'quorumvault cluster status -o json'
+  overview.json       the vault's health as in 'quorumvault cluster status -o json'
   nodes/N/status.json    status of node N (GET /v1/status)
   nodes/N/config.json    effective configuration, with the source of each value (GET /v1/config)
   nodes/N/cluster.json   cluster file (GET /v1/cluster)

@@ -118,7 +118,7 @@ MEANINGS: Final = {
     "tenants.jwks_url": "The HTTPS URL of a JWK Set.",
     "tenants.jwks_ca_file": "The CAs to trust for `jwks_url` instead of the system's.",
     "tenants.jwks_rsa_alg": "The algorithm of the RSA keys to which the JWK Set gives no `alg`, or several; by default `RS256`.",
-    "tenants.audience": "The accepted audiences; by default the name of the cluster.",
+    "tenants.audience": "The accepted audiences; by default the name of the vault.",
     "tenants.audience_claim": "The claim with the audience; by default `aud`. If you set `audience_claim`, also set `audience`.",
     "tenants.account_claim": "The claim that names the account.",
     "tenants.integer_account": "Accept an integer as the account, and treat it as a string of digits.",
