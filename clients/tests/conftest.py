@@ -94,11 +94,17 @@ def kotlin():
     return Driver(*KOTLIN)
 
 
-@pytest.fixture(scope="module", name="chromium")
-def in_chromium(browser, site):
+@pytest.fixture(scope="session")
+def typescript_url(site):
+    """The address of the TypeScript package. All modules share the site, so it is linked once."""
     (site.folder / "between-languages").symlink_to(ROOT / "clients/typescript")
+    return f"{site.origin}/between-languages/"
+
+
+@pytest.fixture(scope="module", name="chromium")
+def in_chromium(browser, typescript_url):
     with browser.new_context(ignore_https_errors=True) as context:
-        yield Chromium(context, f"{site.origin}/between-languages/")
+        yield Chromium(context, typescript_url)
 
 
 @pytest.fixture(scope="module")
