@@ -61,6 +61,7 @@ def test_a_command_without_its_group_gets_a_hint():
         ("backup snapshots", "Did you mean 'backup list'?"),
         ("backup delete", "Did you mean 'backup forget'?"),
         ("record restore", "Did you mean 'record recover'?"),
+        ("node replace", "Did you mean 'member replace'?"),
         ("cluster drain 3", "Did you mean 'node drain'?"),
         ("record unlock", "Nobody can unlock an account"),
         ("cluster status --json", "use '--output json'"),
