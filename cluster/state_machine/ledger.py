@@ -13,7 +13,7 @@ guesses. With one compromised seat, four nodes give 40 shares and a guess needs 
 guesses. With two seats it is 30. Three seats need no honest share, and can guess without limit.
 
 These numbers assume that the honest nodes keep their rows. Each replacement of an honest node adds
-up to 3, 5 or 10 guesses in the three cases (`ledger_merge.py`), and a restore of the vault adds
+up to 4, 5 or 10 guesses in the three cases (`ledger_merge.py`), and a restore of the vault adds
 some too (restore.md, Bound).
 
 A forged log can also end a registration, which destroys the key but gives no guess. The bound holds

@@ -1,10 +1,10 @@
 """Builds the ledger of a replacement node from its own rows and those of three other seats.
 
 A replacement has the keys of its seat, but the ledger of the old node is gone. If it began with an
-empty one, every replacement would give an attacker with a forged log a fresh set of shares. It
+empty one, an attacker with a forged log who has used up all guesses would get fresh shares. It
 cannot trust the log to fill the gap either, because the ledger exists to distrust the log.
 
-So it asks other seats. Every evaluation that the old node took part in needed shares from two of
+So it asks other seats. Every finished evaluation with the old node also needed shares from two of
 the four other seats. Any three of those four include one of the two, so every such attempt is in at
 least one of three ledgers. The merge takes the most restrictive view: the highest floor, the latest
 proof, and the attempts of all rows that have this proof.
@@ -13,10 +13,12 @@ A dishonest seat can do limited harm. It cannot invent a proof to empty the list
 `row_error` verifies each one, and a seat with an impossible row is not used at all. It can add
 attempts or raise the floor, which makes the new node deny shares but gives no guess.
 
-But it can also hide the attempts that only it and the old node knew, and the new node then has room
-for others. At worst the merge learns nothing, and the seat gives `limit` further shares. So with a
-forged log and a limit of 10, a replacement adds at most 3 guesses to the bound of `ledger.py`, or 5
-with one compromised seat, or 10 with two (crypto.md, Bound). With an honest log it adds none.
+The merge can still miss attempts in two ways. A dishonest seat can hide the attempts that it knows.
+And a forged log can take the old node's share first, and show the attempt to other seats only after
+the merge. At worst the merge learns nothing, and the seat gives `limit` further shares. With a
+limit of 10, the 50 shares of `ledger.py` become 60, and its 16 guesses become 20. With one
+compromised seat a replacement adds at most 5 guesses, and with two it adds at most 10 (crypto.md,
+Bound). With an honest log it adds none.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Five seats, of which `owned` are compromised: they give any share, and send forged rows. Every
 honest seat has the real ledger. An attempt is evaluated when three seats gave shares for it.
-Without a replacement ⌊(5-c)·L/(3-c)⌋ attempts can be; one replacement adds at most ⌊L/(3-c)⌋.
+Each honest node gives L shares, so with r replacements at most ⌊(5-c+r)·L/(3-c)⌋ attempts can be.
 """
 
 import itertools
@@ -62,7 +62,7 @@ class Game:
 
 
 def bound(owned, replacements=0):
-    return (5 - owned) * LIMIT // (3 - owned) + replacements * (LIMIT // (3 - owned))
+    return (5 - owned + replacements) * LIMIT // (3 - owned)
 
 
 def pairs(*seats):
@@ -91,6 +91,28 @@ def test_with_one_compromised_seat_a_replacement_allows_half_a_list_of_guesses()
     game.replace(2, (1, 4, 5))
     game.exhaust(pairs(2, 4, 5))
     assert game.evaluated == 25 == bound(1, replacements=1)
+
+
+@pytest.mark.parametrize(
+    ("owned", "replacements", "guesses"),
+    [(0, 1, 20), (1, 1, 25), (1, 2, 30), (2, 1, 40), (2, 2, 50)],
+)
+def test_attempts_that_only_the_old_node_saw_reach_the_bound(owned, replacements, guesses):
+    """The leader takes the old node's shares first, and the other shares after the merge."""
+    game = Game(owned)
+    attempts = itertools.cycle(map(att, range(guesses)))
+
+    def take_all_shares(seat):
+        for attempt in itertools.islice(attempts, LIMIT):
+            assert game.charge((seat,), attempt)
+        assert not game.charge((seat,), h("one more"))
+
+    for _ in range(replacements):
+        take_all_shares(5)
+        game.replace(5, (1, 2, 3))
+    for seat in reversed(game.honest):
+        take_all_shares(seat)
+    assert game.evaluated == guesses == bound(owned, replacements)
 
 
 def test_without_a_compromised_seat_the_merged_ledger_has_every_evaluated_attempt():
