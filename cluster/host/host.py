@@ -422,6 +422,10 @@ class Host:
         """Avoid leadership while the certificate is invalid: a lost link would not come back."""
         self._core.certificate_valid = valid
 
+    def set_overloaded(self, *, overloaded: bool) -> None:
+        """Tell the host whether this worker is turning the calls of many accounts away."""
+        self._core.overloaded = overloaded
+
     def transfer(self, shard: int, to: int, done: Callable[[TransferResult], None]) -> None:
         """Transfer a shard that this node leads to node `to`; `done` is called within 5 s."""
         self._parts.transfers.start(shard, to, done)

@@ -235,6 +235,10 @@ class Runtime:
             self._links.adopt(cluster)
         self._call_host(self._host.adopt, ClusterConfig.from_file(cluster, self._links.node_id))
 
+    def set_overloaded(self, *, overloaded: bool) -> None:
+        """Say whether this worker is turning the calls of many accounts away."""
+        self._call_host(partial(self._host.set_overloaded, overloaded=overloaded))
+
     def send_service(self, to: NodeId, payload: bytes, shard: int | None = None) -> bool:
         """Queue one service frame; see `PeerLinks.send`."""
         return self._links.send(to, SERVICE_CHANNEL, payload, shard)

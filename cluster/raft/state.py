@@ -186,6 +186,7 @@ class HostState:
     drained: bool = False
     """An operator drained the node."""
     certificate_valid: bool = True
+    overloaded: bool = False
     stopped: bool = False
     """Nothing is sent or called back any more."""
     room: SpaceLevel = SpaceLevel.ENOUGH
