@@ -169,7 +169,7 @@ import PackageDescription
 let sdk = Target.Dependency.product(name: "Quorumvault", package: "quorumvault-swift")
 let package = Package(
     name: "App",
-    dependencies: [.package(url: "{repository.as_uri()}", from: "0.4.0")],
+    dependencies: [.package(url: "{repository.as_uri()}", from: "0.5.0")],
     targets: [.executableTarget(name: "App", dependencies: [sdk])]
 )
 """)

@@ -83,5 +83,5 @@ COPY --from=vault /vault /
 ARG COMMIT=unknown
 LABEL org.opencontainers.image.title="Quorumvault" \
       org.opencontainers.image.licenses="Apache-2.0" \
-      org.opencontainers.image.version="0.4.0" \
+      org.opencontainers.image.version="0.5.0" \
       org.opencontainers.image.revision="$COMMIT"
