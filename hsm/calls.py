@@ -82,7 +82,7 @@ class Calls:
         for _ in self._tries("C_GetAttributeValue"):
             item = _TypedValue(name, ctypes.addressof(out), len(out))
             code = self._once("C_GetAttributeValue", c_ulong(handle), byref(item), c_ulong(1))
-            if code not in codes.BUSY:
+            if code not in codes.BUSY_READING:
                 break
         if code in (codes.ATTRIBUTE_TYPE_INVALID, codes.BUFFER_TOO_SMALL):
             return b""
@@ -211,7 +211,7 @@ class Calls:
                     if code not in codes.BUSY:
                         break
                 codes.check("C_Sign", code)
-                self._module.thread.progress()
+            self._module.thread.progress()
             if size.value != PRF_BYTES:
                 raise HsmAway(f"C_Sign returned {size.value} bytes")
             return out.raw

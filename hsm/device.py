@@ -3,7 +3,8 @@
 Requests wait in a `RequestQueue` for the PKCS#11 thread. After any unexpected error of the session
 or device, the HSM counts as away: waiting requests fail with HsmAway, nothing is computed (I9), and
 the thread tries to open and verify the token again until that succeeds. A refused PIN is not tried
-again: the HSM stays away until the PIN file has another one.
+again: the HSM stays away until the PIN file has another one. A device that keeps failing stays
+away until it has passed its checks for a while (`hsm.probation`).
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from hsm.errors import (
 )
 from hsm.module import get_module
 from hsm.pkcs11_thread import STUCK_S
+from hsm.probation import Probation
 from hsm.probe import Seat, SeatKeys, check_device, health_checks, open_keys
 from hsm.request_queue import RequestQueue, Work
 from hsm.requests import HsmStats, Operation
@@ -86,8 +88,12 @@ class Hsm:
         self._healthy = False
         self._reason = "not opened yet"
         self._refusal: HsmRefused | None = None
-        self._stamp_refused = False
-        """The device refused the last stamp, so it is not healthy until it takes one."""
+        self._stamp_failed = False
+        """The last stamp was not written, so the device is not healthy until it takes one."""
+        self._is_open = False
+        """The token was verified and has not failed since. It may still be on probation."""
+        self._probation = Probation()
+        self._last_failure = ""
         self._closed = False
         self._timer = 0
         """The number of the latest scheduled check; earlier ones do nothing."""
@@ -247,10 +253,10 @@ class Hsm:
     def _write_stamp(self, token: OpenToken, data: bytes) -> None:
         try:
             stamps.write(token, data, self._stamp_label)
-        except HsmRefused:
-            self._stamp_refused = True
+        except HsmAway:
+            self._stamp_failed = True
             raise
-        self._stamp_refused = False
+        self._stamp_failed = False
 
     def read_stamp(self) -> bytes:
         """Return the newest stamp; blocks. Raises StampMissing, HsmAway, HsmClosed."""
@@ -260,8 +266,9 @@ class Hsm:
         """Run `work` on the token; blocks, so it is only for a start. Raises HsmAway, HsmClosed."""
 
         def run() -> _T:
+            token, _ = self._session()
             try:
-                return work(self._session()[0])
+                return work(token)
             except HsmAway as error:
                 self._mark_away(error)
                 raise
@@ -291,18 +298,23 @@ class Hsm:
     # ---------------------------------------------------------------- PKCS#11 thread: requests
 
     def _run(self, work: Work) -> object:
+        token, keys = self._session()
         try:
-            return work(*self._session())
+            return work(token, keys)
         except HsmAway as error:
             self._mark_away(error)
             raise self._unavailable() from None
 
     def _session(self) -> tuple[OpenToken, SeatKeys]:
-        """Return the open token; open it again if the module was initialised for another token."""
+        """Return the token for a request."""
         if self._closed:
             raise HsmAway("closed")
         if not self._healthy:
             raise self._unavailable()
+        return self._current_token()
+
+    def _current_token(self) -> tuple[OpenToken, SeatKeys]:
+        """Return the open token; open it again if the module was initialised for another token."""
         if self._token is not None and not self._token.is_current:
             try:
                 self._open(reinitialise=False)
@@ -339,12 +351,13 @@ class Hsm:
             keys = open_keys(token, self._seat)
             stamp = stamps.read(token, self._stamp_label)
             self._check_same_node(token, keys)
-            if self._stamp_refused:
+            if self._stamp_failed:
                 self._write_stamp(token, stamp)
         except Exception:
             token.close()
             raise
         self._token, self._keys = token, keys
+        self._is_open = True
 
     def _check_same_node(self, token: OpenToken, keys: SeatKeys) -> None:
         """The MACs of the store use the state key with which this process began."""
@@ -356,20 +369,33 @@ class Hsm:
         if timer != self._timer or self._closed:
             return
         self._schedule_check(REOPEN_MOST_S)  # scheduled first, in case the code below raises
-        if self._healthy:
+        if self._is_open:
             self._check()
         else:
             self._reopen()
 
     def _check(self) -> None:
         try:
-            pause_s = self._check_some(*self._session())
+            pause_s = self._check_some(*self._current_token())
         except HsmError as error:
             self._mark_away(error)
         except Exception as error:
             self._mark_away(HsmAway(f"health check ended with {type(error).__name__}"))
             raise
         else:
+            self._passed(pause_s)
+
+    def _passed(self, pause_s: float) -> None:
+        """The device has passed a check, which makes it healthy unless it is on probation."""
+        left_s = self._probation.ends_at - time.monotonic()
+        if left_s > 0:
+            rule = (
+                f"it keeps failing, so it must pass its checks for {self._probation.length_s:g} s"
+            )
+            self._set_health(HsmAway(f"{self._last_failure}; {rule}"))
+            self._schedule_check(min(pause_s, left_s))
+        else:
+            self._set_health(None)
             self._schedule_check(pause_s)
 
     def _check_some(self, token: OpenToken, keys: SeatKeys) -> float:
@@ -401,15 +427,18 @@ class Hsm:
         else:
             self._stats.reopened += 1
             self._backoff_s = REOPEN_FIRST_S
-            self._set_health(None)
-            self._schedule_check(HEALTH_EVERY_S)
+            self._probation.begin(time.monotonic())
+            self._passed(HEALTH_EVERY_S)
 
     def _mark_away(self, error: HsmError) -> None:
-        if not self._healthy:
+        if not self._is_open:
             return
+        self._is_open = False
         self._stats.lost += 1
+        self._last_failure = _reason(error)
+        self._probation.failed(time.monotonic())
         self._set_health(error)
-        self._schedule_check(0.0)
+        self._schedule_check(min(self._probation.length_s, REOPEN_MOST_S))
 
     def _schedule_check(self, after_s: float) -> None:
         self._timer += 1

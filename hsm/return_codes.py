@@ -10,6 +10,7 @@ OK: Final = 0x0
 GENERAL_ERROR: Final = 0x5
 CANT_LOCK: Final = 0xA
 ATTRIBUTE_TYPE_INVALID: Final = 0x12
+DEVICE_ERROR: Final = 0x30
 FUNCTION_NOT_SUPPORTED: Final = 0x54
 OBJECT_HANDLE_INVALID: Final = 0x82
 TOKEN_NOT_PRESENT: Final = 0xE0
@@ -29,6 +30,8 @@ PIN_UNUSABLE: Final = {
 
 BUSY: Final = {0x6: "FUNCTION_FAILED", 0x90: "OPERATION_ACTIVE"}
 """PKCS#11 has no code for "busy". AWS CloudHSM uses these, in its SDKs 5 and 3."""
+BUSY_READING: Final = {*BUSY, DEVICE_ERROR}
+"""The answers of C_GetAttributeValue from a throttled CloudHSM (AWS's known issue ki-pkcs11-15)."""
 _BAD_PIN: Final = {0xA1: "PIN_INVALID", 0xA2: "PIN_LEN_RANGE", 0x1B8: "PIN_TOO_WEAK"}
 _PERMANENT: Final = {
     0x7: "ARGUMENTS_BAD",
@@ -57,7 +60,7 @@ _PERMANENT: Final = {
 _NAMES: Final = {
     GENERAL_ERROR: "GENERAL_ERROR",
     CANT_LOCK: "CANT_LOCK",
-    0x30: "DEVICE_ERROR",
+    DEVICE_ERROR: "DEVICE_ERROR",
     0x31: "DEVICE_MEMORY",
     0x32: "DEVICE_REMOVED",
     OBJECT_HANDLE_INVALID: "OBJECT_HANDLE_INVALID",
