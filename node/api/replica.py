@@ -13,9 +13,11 @@ from typing import TYPE_CHECKING, Final, assert_never
 from cluster.api import Applied, NotAppended, ProposalResult, Unknown
 from cluster.levels import ATTRIBUTION_LEVEL
 from cluster.state_machine.commands import (
+    ActivateOutcome,
     Attributable,
     Attributed,
     Barrier,
+    BarrierOutcome,
     ChargeOutcome,
     Command,
     OutcomeStatus,
@@ -127,11 +129,17 @@ class Replica:
         """Propose a command that charges nothing and is safe to repeat.
 
         Raises:
-            Problem: 503 or 429, with `charged: no`.
+            Problem: 503 or 429, with `charged: no`. After a 503 the command may take effect.
 
         """
         result = await self.propose(command, shard)
         match result:
+            case Applied() if _refusal_in_doubt(result):
+                raise Problem(
+                    Code.NO_QUORUM,
+                    "this node does not know whether the request took effect; ask again, at any "
+                    "node",
+                )
             case Applied():
                 return result
             case NotAppended() | Unknown():
@@ -158,6 +166,19 @@ class Replica:
             version=version,
             restore_epoch=self._epoch,
         )
+
+
+def _refusal_in_doubt(result: Applied) -> bool:
+    """Whether this copy of the command was refused, but another one may change the record.
+
+    An earlier copy may be hidden in a snapshot. A later copy is refused for its era, except that
+    of an activation, whose registration may be pending by then.
+    """
+    outcome = result.outcome
+    refusals = OutcomeStatus.STALE, OutcomeStatus.CONFLICT, OutcomeStatus.SUPERSEDED
+    if isinstance(outcome, BarrierOutcome) or outcome.status not in refusals:
+        return False
+    return result.jumped or (isinstance(outcome, ActivateOutcome) and result.sends > 1)
 
 
 def charged_by(result: Applied, outcome: ChargeOutcome) -> Charged:
