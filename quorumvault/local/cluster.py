@@ -521,7 +521,8 @@ class ProcessCluster:
         waiting = set(which)
         query = "&".join(f"exclude={name}" for name in exclude)
         try:
-            async with asyncio.timeout(timeout_s), aiohttp.ClientSession() as session:
+            # The session closes outside the time limit, which only a node may exceed.
+            async with aiohttp.ClientSession() as session, asyncio.timeout(timeout_s):
                 while waiting:
                     for number in sorted(waiting):
                         node = self.nodes[number]

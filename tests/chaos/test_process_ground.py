@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import subprocess
 import sys
 from types import SimpleNamespace
 
+import aiohttp
 import pytest
 
 from chaos.process.clock import SOURCE, WallClock
@@ -27,6 +29,7 @@ from cluster.storage.format import StoreDamagedError
 from cluster.storage.store import LmdbStore
 from node.monitoring.verdict import Silent
 from quorumvault.admin.client import AdminClient
+from quorumvault.local.cluster import ProcessCluster
 from quorumvault_engines.encoding import u64
 from tests.support.cluster.cluster_files import after_replacements
 
@@ -183,3 +186,18 @@ def test_the_end_of_a_run_waits_only_for_successors_that_are_still_members():
     assert still_joining(cluster_file) == [6, 1]
     assert cluster_file.successor(3) == 6
     assert still_joining(after_replacements()) == []
+
+
+async def test_the_wait_for_ready_nodes_may_close_its_connections_after_its_time_limit(
+    tmp_path, monkeypatch
+):
+    close, closed = aiohttp.ClientSession.close, []
+
+    async def close_late(session):
+        await close(session)
+        await asyncio.sleep(0)  # A time limit of 0 ends at the first pause.
+        closed.append(session)
+
+    monkeypatch.setattr(aiohttp.ClientSession, "close", close_late)
+    await ProcessCluster(tmp_path, "demo", "none").until_ready([], timeout_s=0)
+    assert closed
