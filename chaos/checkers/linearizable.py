@@ -4,10 +4,12 @@ For each record it runs the search of Wing and Gong, with Lowe's cache of visite
 porcupine does. Each operation becomes steps with the span of history in which they can happen:
 
 - An answered effect is a step that must happen.
-- An effect that cannot be excluded is a step that may happen, at any time after the invoke. An
-  operation with a definite answer can have had an earlier effect, too: if a snapshot replaced the
-  entry with the outcome, the host does not learn it and proposes again. An attempt answered as
-  newly charged or as `charged: no` has no such effect (I5, I12).
+- An effect that cannot be excluded is a step that may happen, at any time after the invoke. A
+  success can have had an earlier effect, too: if a snapshot replaced the entry with the outcome,
+  the host does not learn it and proposes again. An attempt answered as newly charged has no such
+  effect (I5).
+- A refusal has no effect, neither before its answer nor after it. What any error says about the
+  record is a step that must happen and changes nothing.
 
 If no order is found, the search is repeated with rare cases: commands that are applied twice, then
 attempts that are charged in two eras (see `Search`).
@@ -28,11 +30,12 @@ import math
 from collections import Counter
 from dataclasses import dataclass
 from enum import Flag, auto
+from functools import partial
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
 from chaos.checkers.findings import Violation
-from chaos.checkers.model import Model, ModelState
+from chaos.checkers.model import ABOUT_THE_RECORD, Model, ModelState
 from chaos.checkers.operations import NEVER, by_account
 
 if TYPE_CHECKING:
@@ -45,9 +48,8 @@ MAX_CONFIGURATIONS: Final = 1_000_000
 usually need thousands of configurations; with many unanswered requests up to half a million
 (simulator seed 1100207).
 """
-LEARNT: Final = {"stale", "conflict", "superseded"}
-"""Refusals that report an applied outcome; an earlier effect may be hidden by a snapshot."""
-
+MAX_STEPS: Final = 4
+"""The most steps of one operation: an attempt that is charged in two eras, and then superseded."""
 UNFENCED: Final = {"register", "activate", "delete"}
 
 
@@ -88,6 +90,8 @@ class Step:
     after it.
     """
     silent: int
+    follows: int
+    """The bit of the step that must happen before this one, or 0."""
     operation: Operation
     run: Callable[[ModelState], ModelState | None]
     end: float
@@ -129,7 +133,7 @@ class Search:
     sends again, so the log can have a command twice. The era stops all such copies except those
     that concern a *pending* registration: a Register in its era, a Delete that found nothing, an
     Activate that came before its Register. They can cause a conflict, but never cost a key or a
-    guess.
+    guess. A refused request has no such copy.
 
     With `CROSSINGS` an attempt may also be charged in an earlier era: the node lost that outcome to
     a snapshot, found that the era had ended, and proposed it again in the next one (simulator seed
@@ -140,7 +144,7 @@ class Search:
         self._model = model
         self._steps = _Steps(model, made, crossings=Rare.CROSSINGS in rare).steps
         self._required = [each for each in self._steps if each.required]
-        self._top = 2 * len(made) - 1
+        self._top = MAX_STEPS * len(made) - 1
         """The bit of the first step; each further step has the next lower one."""
         self._must = sum(self._own(each) for each in self._required)
         self._may = sum(self._own(each) for each in self._steps if not each.required)
@@ -157,7 +161,7 @@ class Search:
         copied = {
             (each.op, each.call.registration_id, each.call.era): each
             for each in reversed(made)  # Keep the first.
-            if each.op in UNFENCED and not each.is_start
+            if each.op in UNFENCED and not each.is_start and not each.failed
         }
         self._copied = list(copied.values()) if Rare.LATE_COPIES in rare else []
         known = [each.version for each in self._required if each.version < math.inf]
@@ -230,7 +234,7 @@ class Search:
         """All configurations after one more step."""
         after: list[tuple[int, ModelState]] = []
         for each in possible:
-            result = each.run(state)
+            result = None if each.follows & ~done else each.run(state)
             if result is None or result.version > ceiling:
                 continue
             if result is not state:
@@ -296,37 +300,43 @@ class _Steps:
         self._model = model
         self._crossings = crossings
         self._named = Counter(each.attempt_id for each in made if each.attempt_id)
-        self._bits = 1 << 2 * len(made)
+        self._bits = 1 << MAX_STEPS * len(made)
         self.steps: list[Step] = []
         for each in made:
             self._of(each)
 
     def _of(self, each: Operation) -> None:
         if each.ok:
-            self._answered(each, lambda state: self._model.answered(each, state))
-        elif each.op == "attempt":
-            self._attempt(each)
-        elif each.op == "observe" or each.is_start:
+            self._success(each)
             return
-        elif each.unknown:
-            self._add(each, self._effect(each), required=False)
-        elif each.code in LEARNT | {"proof-rejected"}:
-            self._answered(each, self._refusal(each))
+        last = self._effects_despite_error(each)
+        if each.code in ABOUT_THE_RECORD or each.remaining is not None:
+            then = partial(self._add, each, required=True, end=each.answered)
+            last = then(self._refusal(each), follows=last)
+            if (each.op, each.code) == ("attempt", "superseded"):
+                then(partial(self._model.unlisted, each), follows=last)
 
-    def _attempt(self, each: Operation) -> None:
-        """An attempt without a success; `charged` says whether it had an effect."""
+    def _effects_despite_error(self, each: Operation) -> int:
+        """Add what a request without a success did or may do; returns the bit of what it did."""
+        if each.op != "attempt":
+            if each.unknown and each.op != "observe" and not each.is_start:
+                self._add(each, self._effect(each), required=False)
+            return 0
+        if each.charged == "no":
+            return 0
         before = 0
-        if each.charged != "no" and self._crossings:
+        if self._crossings:
             before = self._add(each, self._effect(each), required=False, alone=True)
         if each.charged == "yes":
-            self._add(each, self._charge(each), required=True, end=each.answered, closes=before)
-        elif each.charged == "no":
-            self._add(each, self._refusal(each), required=True, end=each.answered)
-        else:
-            self._add(each, self._effect(each), required=False)
+            charge = self._charge(each)
+            return self._add(each, charge, required=True, end=each.answered, closes=before)
+        # If the error says whether this attempt was listed, no other one can stand in for it.
+        self._add(each, self._effect(each), required=False, alone=each.code in ABOUT_THE_RECORD)
+        return 0
 
-    def _answered(self, each: Operation, run: Callable[[ModelState], ModelState | None]) -> None:
-        """The steps for a definite answer, and for the earlier effect that it may hide."""
+    def _success(self, each: Operation) -> None:
+        """The steps for a success, and for the earlier effect that it may hide."""
+        run = partial(self._model.answered, each)
         newly = each.op == "attempt" and each.answer is not None and each.answer.replayed is False
         silent = 0
         fenced = newly and not self._crossings  # `Model` limits it to its era.
@@ -342,6 +352,7 @@ class _Steps:
         required: bool,
         end: float = NEVER,
         closes: int = 0,
+        follows: int = 0,
         alone: bool = False,
     ) -> int:
         self._bits >>= 1
@@ -351,7 +362,9 @@ class _Steps:
         if each.op == "attempt" and not required and end == NEVER and not alone:
             twins = each.attempt_id if self._named[each.attempt_id] > 1 else ""
         self.steps.append(
-            Step(self._bits | closes, closes, each, run, end, required, version, due, twins)
+            Step(
+                self._bits | closes, closes, follows, each, run, end, required, version, due, twins
+            )
         )
         return self._bits
 

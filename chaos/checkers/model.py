@@ -7,10 +7,16 @@ same object.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 if TYPE_CHECKING:
     from chaos.checkers.operations import Operation
+
+ABOUT_THE_RECORD: Final = frozenset({
+    "not-registered", "exhausted", "locked", "stale", "conflict", "superseded", "proof-rejected",
+    "sign-in-required",
+})  # fmt: skip
+"""The codes that the model can judge. All others are about the node, the token or the syntax."""
 
 
 class ModelState(NamedTuple):
@@ -186,20 +192,26 @@ class Model:
         return ("active", left) if left > 0 else ("exhausted", 0)
 
     def refused(self, each: Operation, state: ModelState) -> bool:
-        """Whether this refusal is correct; a refusal because of the node's own state always is."""
+        """Whether all that an error says about the record is true in this state."""
+        if each.remaining not in (None, self.standing(state)[1]):
+            return False
+        if each.code not in ABOUT_THE_RECORD:
+            return True
+        if each.op == "attempt":
+            return self._attempt_refused(each, state)
+        return self._other_refused(each, state)
+
+    def _other_refused(self, each: Operation, state: ModelState) -> bool:
+        known = each.registration_id in (state.active or None, state.pending or None)
         match each.op, each.code:
-            case "attempt", "exhausted":
-                return self.standing(state)[0] == "exhausted" and (
-                    each.attempt_id not in state.attempts
-                )
-            case "attempt", "locked":
-                return state.locked
-            case "attempt", "not-registered":
-                return not state.active and not state.locked
+            case "register" | "delete", "sign-in-required":
+                return True
             case "register", "stale":
-                return each.call.era != state.era or each.call.era is None
+                return not each.is_start and not known and each.call.era != state.era
+            case "register", "conflict":
+                return known
             case "activate", "conflict":
-                return each.registration_id not in (state.active or None, state.pending or None)
+                return not known
             case "activate" | "prove", "proof-rejected":
                 return each.call.forged
             case "prove", "superseded":
@@ -207,4 +219,17 @@ class Model:
             case "delete", "stale":
                 return self.anything(state) and each.call.era != state.era
             case _:
-                return True
+                return False
+
+    def _attempt_refused(self, each: Operation, state: ModelState) -> bool:
+        listed = each.attempt_id in state.attempts
+        if each.code == "superseded":  # If the attempt is listed, `unlisted` must follow.
+            return listed or (state.proven is not None and state.proven[0] == each.attempt_id)
+        standing = self.standing(state)[0]
+        code = {"none": "not-registered", "active": "sign-in-required"}.get(standing, standing)
+        return not listed and each.code == code
+
+    @staticmethod
+    def unlisted(each: Operation, state: ModelState) -> ModelState | None:
+        """The same state, if it does not list the attempt."""
+        return None if each.attempt_id in state.attempts else state

@@ -131,6 +131,8 @@ class Flight:
     gone: bool = False
     """The client no longer waits."""
     rounds: int = 0
+    in_doubt: bool = False
+    """Another copy of the command may contradict a refusal."""
     registration: str = ""
     facts: dict[str, Any] = field(default_factory=dict)
 
@@ -266,9 +268,11 @@ class Life:
             return True
         outcome = self.applied(flight.command)
         if self.random.random() < 0.1 and flight.op != "attempt":
+            flight.in_doubt = True
             return True  # A snapshot covered the outcome, so the command is proposed again.
         if self.random.random() < 0.2:
             self.late.append(flight.command)
+            flight.in_doubt |= flight.op == "activate"
         flight.answer = self.told(flight, outcome)
         if flight.gone and flight.answer is not None:
             self.flights.remove(flight)
@@ -311,6 +315,8 @@ class Life:
             if flight.op == "prove":
                 good["wrapped"] = b64u_encode(outcome.grant.registration_id)
             return "ok", good
+        if flight.in_doubt:
+            return "info", {"code": "no-quorum"}
         return "fail", {"code": str(status)}
 
     def told_of_attempt(self, flight, outcome, good):
