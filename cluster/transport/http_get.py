@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, cast
 import aiohttp
 
 from cluster.membership.cluster_file import split_address
+from cluster.transport import names
 from cluster.transport.abort import abort_transport
 from cluster.transport.server_name import server_name
 
@@ -85,7 +86,9 @@ async def get_with_certificate(
 
     """
     timeout = aiohttp.ClientTimeout(total=None, sock_connect=stall_s, sock_read=stall_s)
-    connector = aiohttp.TCPConnector(ssl=context, limit=1, force_close=True)
+    connector = aiohttp.TCPConnector(
+        ssl=context, limit=1, force_close=True, resolver=names.Resolver()
+    )
     async with (
         aiohttp.ClientSession(
             connector=connector,

@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Final, NoReturn
 import aiohttp
 
 from cluster.limits import MAX_FRAME_BYTES
+from cluster.transport import names
 from cluster.transport.certificates import CertificateError
 from cluster.transport.framing import (
     CHANNELS,
@@ -48,7 +49,10 @@ if TYPE_CHECKING:
     from cluster.workers import WorkerSlot
 
 CONNECT_TIMEOUT_S: Final = 3.0
-"""TCP, TLS and upgrade are three round trips: 1.2 s at 400 ms."""
+"""The limit for TCP and TLS, which take two round trips. It is short, so that a link returns soon
+after the network does."""
+HANDSHAKE_S: Final = 10.0
+"""The limit including the answer to the first request. A peer that has finished TLS is alive."""
 PING_EVERY_S: Final = 0.5
 PING_AFTER_S: Final = 1.0
 """Pings begin this long after the last answer to a heartbeat. Those are at most 0.8 s apart."""
@@ -220,8 +224,11 @@ class OutgoingLink:
         url = self._url.removesuffix(LINK_PATH)
         try:
             async with (
-                asyncio.timeout(CONNECT_TIMEOUT_S),
-                get_with_certificate(self.context, url) as (certificate, response),
+                names.timeout_after_lookup(self._url, HANDSHAKE_S),
+                get_with_certificate(self.context, url, stall_s=CONNECT_TIMEOUT_S) as (
+                    certificate,
+                    response,
+                ),
             ):
                 self._verify(certificate)
                 return parsedate_to_datetime(response.headers.get("Date", "")).timestamp()
@@ -275,12 +282,16 @@ class OutgoingLink:
     async def _connect_and_use(self) -> str:
         """Run one connection; return why it ended."""
         # With its own session, closing aborts the connection at once in any state.
-        connector = aiohttp.TCPConnector(ssl=self.context, limit=1, force_close=True)
+        connector = aiohttp.TCPConnector(
+            ssl=self.context, limit=1, force_close=True, resolver=names.Resolver()
+        )
         async with aiohttp.ClientSession(
-            connector=connector, middlewares=(self._keep_greeting,)
+            connector=connector,
+            middlewares=(self._keep_greeting,),
+            timeout=aiohttp.ClientTimeout(sock_connect=CONNECT_TIMEOUT_S),
         ) as session:
             try:
-                async with asyncio.timeout(CONNECT_TIMEOUT_S):
+                async with names.timeout_after_lookup(self._url, HANDSHAKE_S):
                     websocket = await session.ws_connect(
                         self._url,
                         server_hostname=server_name(self.shard),
@@ -291,8 +302,10 @@ class OutgoingLink:
                         compress=0,
                         max_msg_size=MAX_MESSAGE_BYTES,
                     )
-            except TimeoutError:
+            except aiohttp.ConnectionTimeoutError:
                 return f"no answer within {CONNECT_TIMEOUT_S:g} s"
+            except TimeoutError:
+                return f"no answer within {HANDSHAKE_S:g} s"
             except aiohttp.WSServerHandshakeError as error:
                 if error.status in (BAD_REQUEST, FORBIDDEN, GONE):
                     return await self._ask_why()
@@ -321,7 +334,7 @@ class OutgoingLink:
         greeting = self._authorizer.greeting
         try:
             async with (
-                asyncio.timeout(CONNECT_TIMEOUT_S),
+                names.timeout_after_lookup(self._url, HANDSHAKE_S),
                 get_with_certificate(
                     self.context, self._url, headers=greeting, shard=self.shard
                 ) as (
@@ -334,7 +347,7 @@ class OutgoingLink:
         except LinkLostError as lost:
             return str(lost)
         except TimeoutError:
-            return f"no answer within {CONNECT_TIMEOUT_S:g} s"
+            return f"no answer within {HANDSHAKE_S:g} s"
         except (aiohttp.ClientError, OSError) as error:
             return f"cannot connect ({failure_reason(error)})"
         line = printable(" ".join(text.split()), "")
@@ -356,6 +369,8 @@ class OutgoingLink:
         try:
             self._authorizer.check_server(certificate, self._peer, self._url)
         except CertificateError as error:
+            # If another peer has this address now, each try would replace our link to that peer.
+            names.forget(names.host_of(self._url))
             raise LinkLostError(str(error)) from error
 
     def _came_up(self, websocket: aiohttp.ClientWebSocketResponse) -> None:

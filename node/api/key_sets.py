@@ -25,6 +25,7 @@ import aiohttp
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
+from cluster.transport import names
 from cluster.transport.http_get import failure_reason, get_with_certificate
 from node.config.public_keys import MAX_SET_BYTES, NO_USABLE_KEY, parse_key_set, reasons
 from node.config.tenants import KeySetUrl
@@ -99,7 +100,7 @@ async def _download(source: KeySetUrl) -> bytes:
     try:
         context = await asyncio.to_thread(trusting, source.authorities)
         async with (
-            asyncio.timeout(FETCH_S),
+            names.timeout_after_lookup(source.url, FETCH_S),
             get_with_certificate(context, source.url) as (_, answer),
         ):
             if (status := answer.status) != HTTPStatus.OK:

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 import aiohttp
 from msgspec import Struct
 
+from cluster.transport import names
 from cluster.transport.http_get import failure_reason
 from cluster.types import check
 from node.monitoring.judge import judge
@@ -37,8 +38,11 @@ if TYPE_CHECKING:
     from cluster.membership.cluster_file import ClusterFile, NodeEntry
     from node.config.cluster_updates import RunningClusterFile
 
-ASK_S: Final = 1.0
-"""Time limit for one node's whole answer; two round trips of the longest links are 0.8 s."""
+LOOKUP_S: Final = 1.0
+"""A page cannot wait for a slow name server. A later survey gets the result of the lookup."""
+ASK_S: Final = 2.5
+"""Time limit for one node's whole answer. Two round trips of the longest links take 0.8 s, and an
+overloaded node needs time too."""
 FRESH_S: Final = 0.5
 """How long an answer is reused: pages ask every two seconds, and there may be many."""
 MAX_ANSWER_BYTES: Final = 1 << 20
@@ -136,8 +140,8 @@ class ClusterSurvey:
         except Unintelligible as error:
             return Silent(str(error))
         except TimeoutError:
-            return Silent(f"no answer from {entry.ops} within {ASK_S:.0f} s")
-        except aiohttp.ClientConnectorError as error:
+            return Silent(f"no answer from {entry.ops} within {ASK_S:g} s")
+        except (aiohttp.ClientConnectorError, names.NameLookupError) as error:
             return Silent(f"{entry.ops}: {cut(failure_reason(error))}")
         except (aiohttp.ClientError, OSError, ValueError) as error:
             return Silent(f"{entry.ops} does not answer as a node does ({type(error).__name__})")
@@ -154,8 +158,11 @@ class ClusterSurvey:
                 cookie_jar=aiohttp.DummyCookieJar(),
                 headers={"Accept-Encoding": "identity"},
                 trust_env=False,
-                connector=aiohttp.TCPConnector(force_close=True),
+                connector=aiohttp.TCPConnector(
+                    force_close=True, resolver=names.Resolver(), use_dns_cache=False
+                ),
             )
+        await names.look_up(names.host_of(url), LOOKUP_S)
         async with (
             asyncio.timeout(ASK_S),
             self._session.get(url, allow_redirects=False, timeout=NO_TIMEOUT) as answer,

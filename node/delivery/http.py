@@ -11,6 +11,7 @@ from urllib.parse import urlsplit
 
 import aiohttp
 
+from cluster.transport import names
 from cluster.transport.certificates import files_in_memory
 from cluster.transport.http_get import failure_reason
 from node.delivery.loop import DeliveryError
@@ -46,7 +47,9 @@ class HttpClient:
         self._host = urlsplit(target.address).netloc
         self._context: ssl.SSLContext | None = None
         self._session = aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(limit=MAX_CONNECTIONS),
+            connector=aiohttp.TCPConnector(
+                limit=MAX_CONNECTIONS, resolver=names.Resolver(), use_dns_cache=False
+            ),
             cookie_jar=aiohttp.DummyCookieJar(),
             auto_decompress=False,
             headers={"User-Agent": "quorumvault"},
@@ -62,7 +65,7 @@ class HttpClient:
             if self._target.tls and not self._context:
                 self._context = await asyncio.to_thread(tls_context, self._target.tls)
             async with (
-                asyncio.timeout(SEND_S),
+                names.timeout_after_lookup(self._target.address, SEND_S),
                 self._session.post(
                     self._target.address,
                     data=body,

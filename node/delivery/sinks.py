@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from cluster.transport import names
 from node.audit.lines import Line, decode_line
 from node.config.delivery import Http, LogFile, Syslog
 from node.delivery.http import SEND_S, HttpClient, tls_context
@@ -97,14 +98,23 @@ def _send_local(path: str, lines: Sequence[bytes]) -> None:
             channel.send(message)
 
 
-def _send_remote(address: tuple[str, int], target: Syslog, lines: Sequence[bytes]) -> None:
+def _connect(addresses: Sequence[str], port: int) -> socket.socket:
+    for address in addresses[:-1]:
+        with suppress(OSError):
+            return socket.create_connection((address, port), SOCKET_S)
+    return socket.create_connection((addresses[-1], port), SOCKET_S)
+
+
+def _send_remote(
+    address: tuple[str, int], target: Syslog, found: Sequence[str], lines: Sequence[bytes]
+) -> None:
     """Send with octet counting (RFC 5425, RFC 6587), over one connection for each batch.
 
     Syslog has no acknowledgement. But a server that closes after us, without a reset, has read
-    everything.
+    everything. `found` has the IP addresses of the server.
     """
     data = b"".join(b"%d %b" % (len(each), each) for each in _syslog_messages(lines))
-    with socket.create_connection(address, SOCKET_S) as channel:
+    with _connect(found, address[1]) as channel:
         if target.tls is not None:
             _send_tls(channel, tls_context(target.tls), address[0], data)
         elif _send_and_close(channel, data):
@@ -155,19 +165,32 @@ def _wait_for_tcp_acknowledgement(channel: socket.socket) -> None:
 class _ThreadWriter:
     """Writes in a thread of its own, so that a sink that hangs delays nothing else."""
 
-    def __init__(self, address: str, write: Callable[[Sequence[bytes]], None]) -> None:
-        self._address = address
-        self._write = write
+    def __init__(self, target: LogFile | Syslog) -> None:
+        self._target = target
+        address = target.address
+        self._address = join_address(*address) if isinstance(address, tuple) else str(address)
         self._thread = ThreadPoolExecutor(1, "sink")
 
     async def write(self, lines: Sequence[bytes]) -> None:
         try:
+            write = await self._prepare()
             async with asyncio.timeout(SEND_S):
-                await asyncio.wrap_future(self._thread.submit(self._write, lines))
+                await asyncio.wrap_future(self._thread.submit(write, lines))
         except TimeoutError:
             raise DeliveryError(f"{self._address} does not answer in time") from None
         except OSError as error:
             raise DeliveryError(f"{self._address}: {error.strerror or error}") from None
+
+    async def _prepare(self) -> Callable[[Sequence[bytes]], None]:
+        """Return the blocking function that writes a batch."""
+        target = self._target
+        if isinstance(target, LogFile):
+            return partial(_append, target.address)
+        if isinstance(target.address, str):
+            return partial(_send_local, target.address)
+        # Without TLS, nothing would show that an old address now belongs to another server.
+        found = await names.look_up(target.address[0], fresh=target.tls is None)
+        return partial(_send_remote, target.address, target, found)
 
     async def aclose(self) -> None:
         self._thread.shutdown(wait=False, cancel_futures=True)
@@ -183,14 +206,7 @@ class _HttpWriter(HttpClient):
 
 
 def _writer(target: LogFile | Syslog | Http) -> _ThreadWriter | _HttpWriter:
-    if isinstance(target, Http):
-        return _HttpWriter(target)
-    if isinstance(target, LogFile):
-        return _ThreadWriter(str(target.address), partial(_append, target.address))
-    address = target.address
-    if isinstance(address, str):
-        return _ThreadWriter(address, partial(_send_local, address))
-    return _ThreadWriter(join_address(*address), partial(_send_remote, address, target))
+    return _HttpWriter(target) if isinstance(target, Http) else _ThreadWriter(target)
 
 
 async def probe_sink(sink: Sink) -> None:

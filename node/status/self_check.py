@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final
 from cryptography import x509
 
 from cluster.membership.cluster_file import split_address
+from cluster.transport import names
 from cluster.transport.abort import abort_transport
 from cluster.transport.certificates import to_pem
 from cluster.transport.http_get import failure_reason
@@ -39,7 +40,8 @@ if TYPE_CHECKING:
 LISTENER_EVERY_S: Final = 15.0
 """The interval between two checks of the listener. After a failure, a reload or a new address,
 the next tick checks it at once."""
-HANDSHAKE_S: Final = 3.0
+HANDSHAKE_S: Final = 5.0
+"""The limit for TCP and TLS at one address, without the name lookup."""
 WRONG_CLOCK_EVERY_S: Final = 5.0
 CLOCKS_EVERY_S: Final = 120.0
 """The interval between two comparisons of the clocks, which is enough to notice a drift. If this
@@ -52,11 +54,8 @@ async def listener_problem(address: str, name: str, pair: TlsPair) -> str:
     context = trusting(to_pem(pair.authorities).decode("ascii"))
     host, port = split_address(address)
     try:
-        async with asyncio.timeout(HANDSHAKE_S):
-            transport, _ = await asyncio.get_running_loop().create_connection(
-                asyncio.Protocol, host, port, ssl=context, server_hostname=name
-            )
-    except ssl.SSLCertVerificationError as error:
+        transport = await _connect(host, port, context, name)
+    except (ssl.SSLCertVerificationError, names.NameLookupError) as error:
         return f"{address}: {failure_reason(error)}"
     except ValueError:
         return f"{address}: the host name is invalid; correct it"
@@ -69,6 +68,23 @@ async def listener_problem(address: str, name: str, pair: TlsPair) -> str:
     if shown.public_key() != pair.own.public_key():
         return f"{address}: another node answers; each node needs an address of its own"
     return ""
+
+
+async def _connect(host: str, port: int, context: ssl.SSLContext, name: str) -> asyncio.Transport:
+    """Finish a TLS handshake at the first address of `host` that accepts a connection."""
+    errors: list[OSError] = []
+    for address in await names.look_up(host):
+        try:
+            async with asyncio.timeout(HANDSHAKE_S):
+                transport, _ = await asyncio.get_running_loop().create_connection(
+                    asyncio.Protocol, address, port, ssl=context, server_hostname=name
+                )
+                return transport
+        except ssl.SSLError:
+            raise
+        except OSError as error:
+            errors.append(error)
+    raise next((each for each in errors if isinstance(each, TimeoutError)), errors[0])
 
 
 class SelfCheck:

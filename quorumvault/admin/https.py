@@ -18,7 +18,7 @@ import socket
 import ssl
 import threading
 import time
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future
 from dataclasses import dataclass
 from itertools import zip_longest
 from queue import SimpleQueue
@@ -26,6 +26,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import aiohttp
 
+from cluster.transport import names
 from node.monitoring.untrusted import cut
 from node.monitoring.verdict import Silent
 from quorumvault.admin.errors import InvalidInputError
@@ -39,7 +40,7 @@ from quorumvault_engines.node_uri import parse_node_uri
 from quorumvault_engines.tls import trusting
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+    from collections.abc import AsyncIterator, Coroutine, Iterator, Sequence
     from pathlib import Path
 
     from aiohttp.connector import Connection
@@ -49,6 +50,8 @@ T = TypeVar("T")
 TIMEOUT_S: Final = 5.0
 TOTAL_TIMEOUTS: Final = 2
 """The timeout applies to each read. A whole answer may take this many times as long."""
+LOOKUP_TIMEOUTS: Final = 4
+"""A name lookup comes first, and may take this many timeouts. Each silent name server costs 5 s."""
 MAX_BYTES: Final = 4 << 20
 """The size limit of an answer. A status with 256 shards has 200 KiB, the metrics 100 KiB."""
 MAX_REASON: Final = 200
@@ -117,7 +120,12 @@ def request(
 
     With `node`, the request is sent only if the server has the certificate of that node.
     """
-    return _start(_exchange(context, url, method, data, timeout_s, MAX_BYTES, node)).result()
+
+    async def send() -> HttpResponse | Silent:
+        failure = await _look_up(url, timeout_s)
+        return failure or await _exchange(context, url, method, data, timeout_s, MAX_BYTES, node)
+
+    return _start(send()).result()
 
 
 def get_all(
@@ -133,12 +141,13 @@ def get_all(
     `nodes` may name the node of each URL, whose certificate the server must then have.
     """
 
+    async def ask(url: str, node: int | None, failure: Silent | None) -> HttpResponse | Silent:
+        return failure or await _exchange(context, url, "GET", None, timeout_s, max_bytes, node)
+
     async def get() -> list[HttpResponse | Silent]:
-        requests = (
-            _exchange(context, url, "GET", None, timeout_s, max_bytes, node)
-            for url, node in zip_longest(urls, nodes)
-        )
-        return await asyncio.gather(*requests)
+        # All lookups come first, because callers compare the clocks and indexes in the answers.
+        failures = await asyncio.gather(*(_look_up(url, timeout_s) for url in urls))
+        return await asyncio.gather(*(ask(*each) for each in zip_longest(urls, nodes, failures)))
 
     return _start(get()).result()
 
@@ -178,43 +187,37 @@ def stream(
         wants_more.put(item=False)
 
 
-class _DaemonThreads(ThreadPoolExecutor):
-    """Runs each job in a new daemon thread.
+def _start(work: Coroutine[None, None, T]) -> Future[T]:
+    """Start `work` in a new event loop, in a thread that does not delay the end of the process."""
+    future: Future[T] = Future()
 
-    A name lookup cannot be cancelled. In an ordinary pool, a lookup that hangs would delay the
-    lookups of other nodes, the end of the event loop, and the end of the process.
-    """
+    def run() -> None:
+        try:
+            future.set_result(asyncio.run(work))
+        except BaseException as error:  # noqa: BLE001 - the future passes it to the caller
+            future.set_exception(error)
 
-    def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
-        future: Future[T] = Future()
-        future.set_running_or_notify_cancel()
-
-        def run() -> None:
-            try:
-                future.set_result(fn(*args, **kwargs))
-            except BaseException as error:  # noqa: BLE001 - the future passes it to the caller
-                future.set_exception(error)
-
-        threading.Thread(target=run, daemon=True).start()
-        return future
+    threading.Thread(target=run, daemon=True).start()
+    return future
 
 
-def _start(work: Awaitable[T]) -> Future[T]:
-    """Start `work` in a new event loop, in another thread."""
-    threads = _DaemonThreads()
-
-    async def main() -> T:
-        asyncio.get_running_loop().set_default_executor(threads)
-        return await work
-
-    return threads.submit(asyncio.run, main())
+async def _look_up(url: str, timeout_s: float) -> Silent | None:
+    """Look up the host before the time of a request begins to run, and return any failure."""
+    try:
+        if host := names.host_of(url):
+            await names.look_up(host, LOOKUP_TIMEOUTS * timeout_s)
+    except names.NameLookupError as error:
+        return _silent(error)
+    except ValueError:
+        pass  # The request says what is wrong with the URL.
+    return None
 
 
 class _Connector(aiohttp.TCPConnector):
     """Opens the connection of one request, and checks who answers before anything is sent."""
 
     def __init__(self, context: ssl.SSLContext, node: int | None) -> None:
-        super().__init__(ssl=context, resolver=aiohttp.ThreadedResolver())
+        super().__init__(ssl=context, resolver=names.Resolver())
         self._node = node
         self.socket: socket.socket | None = None
         self.certificate: bytes | None = None
@@ -345,8 +348,8 @@ def _owner(tls: ssl.SSLObject) -> str:
 
     The cluster id is not compared, because a node of another cluster refuses our certificate.
     """
-    names = (tls.getpeercert() or {}).get("subjectAltName", ())
-    uris = [str(name[1]) for name in names if name[0] == "URI"]
+    listed = (tls.getpeercert() or {}).get("subjectAltName", ())
+    uris = [str(name[1]) for name in listed if name[0] == "URI"]
     named = parse_node_uri(uris[0]) if len(uris) == 1 else None
     return f"node {named.node_id}" if named else "a server that is no node"
 

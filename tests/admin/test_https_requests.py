@@ -144,7 +144,8 @@ async def test_a_request_works_inside_a_running_event_loop():
         assert ask(listener.url).body == b"ok"
 
 
-def test_name_lookups_that_hang_delay_neither_the_call_nor_other_requests(monkeypatch):
+def test_name_lookups_that_hang_are_named_and_do_not_fail_other_requests(monkeypatch):
+    monkeypatch.setattr("quorumvault.admin.https.LOOKUP_TIMEOUTS", 1)
     over, look_up = threading.Event(), socket.getaddrinfo
 
     def hanging(host, *args, **kwargs):
@@ -158,7 +159,12 @@ def test_name_lookups_that_hang_delay_neither_the_call_nor_other_requests(monkey
         urls = [*["http://hangs.invalid/"] * 33, listener.url.replace("127.0.0.1", "localhost")]
         *late, last = get_all(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), urls, timeout_s=1.5)
         over.set()
-    assert {each.reason for each in late} == {"no answer within 3 s"}
+    assert {each.reason for each in late} == {
+        (
+            "the DNS lookup of hangs.invalid got no answer within 1.5 s; "
+            "check the name servers in /etc/resolv.conf"
+        )
+    }
     assert last.body == b"ok"
 
 

@@ -39,7 +39,7 @@ from cluster.transport.framing import (
     frames,
     head,
 )
-from cluster.transport.outgoing import DEAD_AFTER_S, OutgoingLink
+from cluster.transport.outgoing import CONNECT_TIMEOUT_S, DEAD_AFTER_S, OutgoingLink
 from cluster.types import InvariantError
 from tests.support import ROOT
 from tests.support.cluster.link_mesh import CLUSTER_ID, LinkNode, Mesh, write_tls
@@ -549,3 +549,19 @@ async def test_a_link_that_ends_with_an_unexpected_error_is_dialled_again(
     await one.heard.wait_for(lambda: 2 in one.heard.up)
     await two.heard.wait_for(lambda: 1 in two.heard.up)
     assert "the socket is gone already" in caplog.text
+
+
+@pytest.mark.release
+async def test_a_peer_that_is_slow_after_tls_is_linked_at_the_first_try(mesh: Mesh) -> None:
+    one, two = mesh.node(1), mesh.node(2)
+    handle = two.links._incoming._handle
+
+    async def late(request):
+        await asyncio.sleep(CONNECT_TIMEOUT_S + 0.5)
+        return await handle(request)
+
+    two.links._incoming._handle = late
+    await two.start()
+    await one.start()
+    await one.heard.wait_for(lambda: one.heard.up == [2])
+    assert one.links.report()[0].failures == 0

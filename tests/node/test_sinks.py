@@ -113,7 +113,7 @@ def test_lines_that_a_syslog_server_never_read_count_as_undelivered(monkeypatch)
         server.accept()[0].close()
         monkeypatch.setattr(socket, "create_connection", lambda *_: channel)
         with pytest.raises(OSError, match=r"pipe|reset|not connected"):
-            sinks._send_remote(address, Syslog(address), [encode_line(event(1))[0]])
+            sinks._send_remote(address, Syslog(address), address[:1], [encode_line(event(1))[0]])
 
 
 @pytest.mark.parametrize("fault", ["refuses the client", "does not read"])
@@ -133,7 +133,7 @@ def test_lines_that_a_tls_syslog_server_dropped_count_as_undelivered(mutual_tls,
         pool.submit(serve)
         target = Syslog(server.getsockname(), tls if "read" in fault else Tls(tls.authorities))
         with pytest.raises(OSError):
-            sinks._send_remote(target.address, target, [encode_line(event(1))[0]])
+            sinks._send_remote(target.address, target, ["127.0.0.1"], [encode_line(event(1))[0]])
 
 
 async def test_a_local_syslog_socket_gets_one_datagram_for_each_line(node, tmp_path, monkeypatch):

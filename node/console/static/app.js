@@ -15,7 +15,7 @@ import { ago, clock, counted, grouped, moment, named, plural, span } from "./wor
 
 const POLL_MS = 2000;
 const HIDDEN_POLL_MS = 10_000; // while the page is in the background
-const ANSWER_MS = 5000; // the node waits one second for its peers
+const ANSWER_MS = 5000; // the node waits up to 3.5 s for its peers
 const STALE_MS = 6000; // three polls without an answer
 const TICK_MS = 1000;
 const WHY_LINES = 5;

@@ -17,6 +17,7 @@ from node.config.files import ConfigError
 from node.hardening import files_needed
 from quorumvault.admin.doctor import (
     clients,
+    dns,
     gather,
     hsm,
     judge,
@@ -99,6 +100,7 @@ def _examine_member(
     listen = {name: getattr(config.listen, name) for name in LISTENERS}
     findings += [judge.port(facts, data.holder) for facts in gather.ports(listen)]
     findings += clients.addresses(config, entry)
+    findings += dns.examine(dns.dialled_hosts(config, cluster))
     if data.holder:
         findings.append(clients.readiness(config))
     trip = hsm.round_trip(config, cluster, entry, data.holder)

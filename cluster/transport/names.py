@@ -1,0 +1,181 @@
+"""Looks up host names, so that a slow name server does not make a working server look dead.
+
+A lookup has its own time limit, which is no part of the limit of a request. If a lookup is slow, or
+the name servers fail, the last known addresses are used. That is safe where TLS shows who answers.
+
+A lookup cannot be cancelled. So each runs in its own daemon thread, where it delays neither other
+work nor the end of the process, and a process has at most one running lookup for each name. Names
+come only from configuration files, which bounds their number.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ipaddress
+import logging
+import math
+import socket
+import threading
+from concurrent.futures import Future
+from typing import TYPE_CHECKING, Final
+from urllib.parse import urlsplit
+
+from aiohttp.abc import AbstractResolver, ResolveResult
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Callable
+
+LOOKUP_S: Final = 30.0
+"""By default, glibc asks up to three name servers twice, and waits 5 s for each (resolv.conf)."""
+PATIENCE_S: Final = 0.25
+"""When a lookup has run for this long, its callers take the last known addresses."""
+REUSE_S: Final = 1.0
+"""How long an answer is used without a new lookup."""
+SLOW_S: Final = 1.0
+"""The log and `doctor` warn of a lookup that takes longer."""
+WARN_EVERY_S: Final = 600.0
+CHECK_SERVERS: Final = "check the name servers in /etc/resolv.conf"
+_NO_SUCH_NAME: Final = (socket.EAI_NONAME, socket.EAI_NODATA)
+
+_log = logging.getLogger("quorumvault.names")
+_log.addHandler(logging.NullHandler())  # Commands use this module too, and have no log.
+
+
+class NameLookupError(OSError):
+    """No address of a host is known. The message has the cause and the next step."""
+
+
+class _Name:
+    """What this process knows about one host name."""
+
+    def __init__(self, host: str) -> None:
+        self._host = host
+        self._lock = threading.Lock()
+        self._lookup: Future[str] | None = None
+        self.addresses: tuple[str, ...] = ()
+        self.asked_at = self.answered_at = self._warned_at = -math.inf
+
+    def refresh(self, clock: Callable[[], float]) -> Future[str]:
+        """Start a lookup, or join the running one. Its result is the problem, or empty."""
+        with self._lock:
+            if self._lookup is None or self._lookup.done():
+                lookup: Future[str] = Future()
+                lookup.set_running_or_notify_cancel()
+                self.asked_at = clock()
+                threading.Thread(
+                    target=lambda: lookup.set_result(self._ask(clock)), name="lookup", daemon=True
+                ).start()
+                self._lookup = lookup
+            return self._lookup
+
+    def _ask(self, clock: Callable[[], float]) -> str:
+        try:
+            found = socket.getaddrinfo(
+                self._host, 0, type=socket.SOCK_STREAM, flags=socket.AI_ADDRCONFIG
+            )
+            # Unlike the first part of a socket address, this text has the zone of an IPv6 address.
+            numeric = socket.NI_NUMERICHOST | socket.NI_NUMERICSERV
+            self.addresses = tuple(socket.getnameinfo(each[4], numeric)[0] for each in found)  # type: ignore[arg-type]
+        except OSError as error:
+            if error.errno in _NO_SUCH_NAME:
+                self.addresses = ()
+                return f"failed: {error.strerror}; check the name and its DNS record"
+            problem = f"failed: {error.strerror or error}; {CHECK_SERVERS}"
+            self._warn(problem, clock())
+            return problem
+        self.answered_at = now = clock()
+        if now - self.asked_at > SLOW_S:
+            self._warn(f"took {now - self.asked_at:.1f} s; {CHECK_SERVERS}", now)
+        return ""
+
+    def _warn(self, problem: str, now: float) -> None:
+        if now - self._warned_at >= WARN_EVERY_S:
+            self._warned_at = now
+            _log.warning("the DNS lookup of %s %s", self._host, problem)
+
+
+_names: dict[str, _Name] = {}
+
+
+def _name(host: str) -> _Name:
+    key = host.encode("idna").decode("ascii").lower()
+    return _names.setdefault(key, _Name(key))
+
+
+def is_address(host: str) -> bool:
+    """Whether `host` is an IP address, which needs no lookup."""
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return False
+    return True
+
+
+def host_of(url: str) -> str:
+    """Return the host of a URL, without the brackets of an IPv6 address."""
+    return urlsplit(url).hostname or ""
+
+
+async def look_up(host: str, limit_s: float = LOOKUP_S, *, fresh: bool = False) -> tuple[str, ...]:
+    """Return the IP addresses of a host. With `fresh`, do not fall back on the last known ones.
+
+    Raises:
+        NameLookupError: the lookup failed, or is still running after `limit_s`.
+        ValueError: DNS cannot encode the name.
+
+    """
+    if is_address(host):
+        return (host,)
+    name, clock = _name(host), asyncio.get_running_loop().time
+    if (addresses := name.addresses) and clock() - name.answered_at < REUSE_S:
+        return addresses
+    lookup = name.refresh(clock)
+    wait_s = name.asked_at + PATIENCE_S - clock() if addresses and not fresh else limit_s
+    problem = f"got no answer within {limit_s:g} s; {CHECK_SERVERS}"
+    if wait_s > 0:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(wait_s):
+                problem = await asyncio.wrap_future(lookup)
+    if (addresses := name.addresses) and not (fresh and problem):
+        return addresses
+    raise NameLookupError(f"the DNS lookup of {host} {problem or 'named another server'}")
+
+
+def forget(host: str) -> None:
+    """Drop the last known addresses of a host, because another server has answered there."""
+    _name(host).addresses = ()
+
+
+@contextlib.asynccontextmanager
+async def timeout_after_lookup(url: str, seconds: float) -> AsyncIterator[None]:
+    """Limit a request that uses `Resolver`, from the moment when its host's address is known."""
+    await look_up(host_of(url), fresh=urlsplit(url).scheme != "https")
+    async with asyncio.timeout(seconds):
+        yield
+
+
+class Resolver(AbstractResolver):
+    """Makes a connector of aiohttp use `look_up`."""
+
+    async def resolve(
+        self,
+        host: str,
+        port: int = 0,
+        family: socket.AddressFamily = socket.AF_UNSPEC,  # noqa: ARG002 - no connector here sets one
+    ) -> list[ResolveResult]:
+        """Return the addresses of both IP versions."""
+        return [
+            ResolveResult(
+                hostname=host,
+                host=address,
+                port=port,
+                family=socket.AF_INET6 if ":" in address else socket.AF_INET,
+                proto=socket.IPPROTO_TCP,
+                flags=socket.AI_NUMERICHOST | socket.AI_NUMERICSERV,
+            )
+            for address in await look_up(host)
+        ]
+
+    async def close(self) -> None:
+        """Do nothing, because the lookups belong to the process."""
