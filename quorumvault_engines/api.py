@@ -202,6 +202,7 @@ class VaultAnswer(Struct, frozen=True):
     node: int
     nodes: tuple[NodePlace, ...]
     restored: Restored | UnsetType = UNSET
+    overloaded: bool | UnsetType = UNSET
 
 
 class SignedShare(Struct, frozen=True):
