@@ -115,6 +115,20 @@ class SlowWire(Struct, tag="slow-wire", **_FIXED):
     high_ms: int
 
 
+class LinkSlow(Struct, tag="link-slow", **_FIXED):
+    """Each link of a node takes at least this long, one way; 0: the usual time."""
+
+    node: NodeId
+    ms: int
+
+
+class LookupSlow(Struct, tag="lookup-slow", **_FIXED):
+    """Each lookup of a host name takes this long; 0: the usual time."""
+
+    node: NodeId
+    ms: int
+
+
 class DiskSlow(Struct, tag="disk-slow", **_FIXED):
     """Each fsync takes this long; 0: the usual time."""
 
@@ -252,6 +266,8 @@ Fault = (
     | Plug
     | BadWire
     | SlowWire
+    | LinkSlow
+    | LookupSlow
     | DiskSlow
     | DiskFull
     | DiskFreed
@@ -273,10 +289,8 @@ Fault = (
     | Heal
 )
 KINDS: Final[tuple[type[Struct], ...]] = get_args(Fault)
-NOT_SIMULATED: Final[tuple[type[Struct], ...]] = (Stop, Unplug, Plug)
-"""The simulator has no processes to stop and no network interfaces; it has kills, drains and
-partitions instead.
-"""
+NOT_SIMULATED: Final[tuple[type[Struct], ...]] = (Stop, Unplug, Plug, LookupSlow)
+"""The simulator has no processes to stop, no network interfaces and no host names."""
 
 
 class Planned(Struct, frozen=True, forbid_unknown_fields=True):

@@ -13,7 +13,7 @@ class Violation(Struct, frozen=True):
     check: str
     """The module of the check."""
     rule: str
-    """I1 to I12 of rules.md."""
+    """Its number in rules.md."""
     sentence: str
 
     def __str__(self) -> str:

@@ -48,6 +48,8 @@ SIMULATOR: Final = "use the simulator"
 NEVER: Final[dict[type[msgspec.Struct], str]] = {
     f.BadWire: f"TCP does not lose, duplicate or reorder data; {SIMULATOR}",
     f.SlowWire: f"delays need the kernel module netem, which is often missing; {PROCESS}",
+    f.LinkSlow: f"delays need the kernel module netem, which is often missing; {PROCESS}",
+    f.LookupSlow: f"Docker's name server cannot be slowed down; {PROCESS}",
     f.DiskSlow: f"Docker cannot make a volume fail or slow; {PROCESS}",
     f.DiskFull: f"a Docker volume has no size limit; {PROCESS}",
     f.DiskFreed: f"a Docker volume has no size limit; {PROCESS}",

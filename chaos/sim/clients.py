@@ -146,7 +146,7 @@ class Clients:
         """Answers by operation, phase and code."""
         self.running = 0
         """Number of jobs that wait or run."""
-        self._clients: dict[int, _Client] = {}
+        self.by_number: dict[int, SimClient] = {}
 
     def _account(self, number: int, shards: int) -> Someone:
         base = digest("account", self.plan.seed, number)
@@ -161,7 +161,7 @@ class Clients:
         guess = self.new_attempt(job)
         for place, seat in enumerate(job.nodes):
             client = self._client(PARALLEL_CLIENTS + job.number * 8 + place)
-            client.add(job, partial(_Client.send, guess=guess, seat=seat))
+            client.add(job, partial(SimClient.send, guess=guess, seat=seat))
 
     def maybe_copy(self, job: Job, guess: SimGuess) -> None:
         """Perhaps send the attempt to a second node too."""
@@ -171,11 +171,11 @@ class Clients:
             seat = NodeId(1 + (job.nodes[0] + other % (NODES - 1)) % NODES)
             self._client(PARALLEL_CLIENTS + job.number * 8).add(
                 msgspec.structs.replace(job, patience_ms=COPY_PATIENCE_MS),
-                partial(_Client.send, guess=guess, seat=seat, held_ms=held_ms),
+                partial(SimClient.send, guess=guess, seat=seat, held_ms=held_ms),
             )
 
-    def _client(self, number: int) -> _Client:
-        return self._clients.setdefault(number, _Client(self, number))
+    def _client(self, number: int) -> SimClient:
+        return self.by_number.setdefault(number, SimClient(self, number))
 
     def read(self, seat: NodeId, account: int, number: int) -> None:
         """Read an account at one node, at the end of the run."""
@@ -189,12 +189,12 @@ class Clients:
 
     def stop(self) -> None:
         """Start nothing new."""
-        for client in self._clients.values():
+        for client in self.by_number.values():
             client.stop()
 
     def close(self) -> None:
         """Cancel the running jobs."""
-        for client in self._clients.values():
+        for client in self.by_number.values():
             if client.task is not None:
                 client.task.cancel()
         self.loop.close()
@@ -207,7 +207,7 @@ class Clients:
         return guess
 
 
-class _Client:
+class SimClient:
     """One client; it has one operation open at a time."""
 
     def __init__(self, clients: Clients, number: int) -> None:
@@ -244,12 +244,13 @@ class _Client:
         """Send a request to one node after the other until one gives a final answer."""
         reply = LOST
         for seat in job.nodes:
-            reply = await self._send(job, ask, seat)
+            reply = await self.request(job, ask, seat)
             if reply.ok or not reply.retryable:
                 break
         return reply
 
-    async def _send(self, job: Job, ask: Ask, seat: NodeId, held_ms: int = 0) -> Reply:
+    async def request(self, job: Job, ask: Ask, seat: NodeId, held_ms: int = 0) -> Reply:
+        """Send one request to one node, and record it in the history."""
         clients = self._clients
         node = clients.injector.member(seat).id
         self._record(ask, node, "invoke", {})
@@ -268,6 +269,7 @@ class _Client:
                 reply = await answered
         except TimeoutError:
             reply = LOST
+        finally:
             if request is not None:
                 request.abandon()
         phase = reply.phase(ask.op)
@@ -290,8 +292,11 @@ class _Client:
     def _account(self, job: Job) -> Someone:
         return self._clients.accounts[job.account]
 
+    def _has_sign_in_limits(self, job: Job) -> bool:
+        return job.account % 4 == 1 and job not in self._clients.plan.calls
+
     def _ask_attempt(self, job: Job, guess: SimGuess) -> Ask:
-        """Every fourth account has sign-in limits, at the nodes whose cluster file allows them."""
+        """Sign-in limits apply only at the nodes whose cluster file allows them."""
         age_s = SIGN_IN_AGES_S[digest("sign-in", job.number)[0] % len(SIGN_IN_AGES_S)]
         auth_time = max(1, job.at_ms // 1000 - age_s)
 
@@ -299,7 +304,7 @@ class _Client:
             node: CallContext, caller: Caller, body: messages.AttemptBody, sent_ns: int
         ) -> Struct:
             level = self._clients.world.config(node.node_id).level
-            if job.account % 4 == 1 and level >= ATTRIBUTION_LEVEL:
+            if self._has_sign_in_limits(job) and level >= ATTRIBUTION_LEVEL:
                 caller = replace(caller, limits=SIGN_IN_LIMITS, auth_time=auth_time)
             return await Attempt(node, caller, body, sent_ns).answer()
 
@@ -314,7 +319,7 @@ class _Client:
 
     async def send(self, job: Job, guess: SimGuess, seat: NodeId, held_ms: int = 0) -> None:
         """Send an attempt to one node, once."""
-        await self._send(job, self._ask_attempt(job, guess), seat, held_ms)
+        await self.request(job, self._ask_attempt(job, guess), seat, held_ms)
 
     async def enrol(self, job: Job) -> None:
         """Register and activate."""
@@ -451,16 +456,16 @@ class _Client:
             self.add(job, lambda client, job: client._until_answered(job, ask))  # noqa: SLF001
 
 
-_Do = Callable[[_Client, Job], Coroutine[Any, Any, object]]
+_Do = Callable[[SimClient, Job], Coroutine[Any, Any, object]]
 _WORKS: Final[dict[Work, _Do]] = {
-    "enrol": _Client.enrol,
-    "login": _Client.login,
-    "guess": _Client.guess,
-    "late": _Client.late,
-    "alias": _Client.alias,
-    "forge": _Client.forge,
-    "observe": _Client.observe,
-    "delete": _Client.delete,
-    "again": _Client.again,
-    "brink": _Client.brink,
+    "enrol": SimClient.enrol,
+    "login": SimClient.login,
+    "guess": SimClient.guess,
+    "late": SimClient.late,
+    "alias": SimClient.alias,
+    "forge": SimClient.forge,
+    "observe": SimClient.observe,
+    "delete": SimClient.delete,
+    "again": SimClient.again,
+    "brink": SimClient.brink,
 }

@@ -133,13 +133,15 @@ class Injector:
             case f.Cut(sender, receiver):
                 ends = self.member(sender).id, self.member(receiver).id
                 self._links.cut(*ends, stalled=rng.random() < 0.4)
-            case f.Stop() | f.Unplug() | f.Plug():
+            case f.Stop() | f.Unplug() | f.Plug() | f.LookupSlow():
                 raise ValueError(f"{name} is not simulated (chaos.faults.NOT_SIMULATED)")
             case f.BadWire(loss, double, reorder):
                 self._world.loss, self._world.refused = loss / 2, loss / 2
                 self._world.double, self._world.reorder = double, reorder
             case f.SlowWire(low_ms, high_ms):
                 self._world.delay_ms = (low_ms, high_ms)
+            case f.LinkSlow(seat, ms):
+                self._world.link_ms[self.member(seat).id] = ms
             case _:
                 self._at(fault, self.member(fault.node), rng)
 
@@ -273,6 +275,7 @@ class Injector:
         self._filling.clear()
         world.loss = world.refused = world.double = world.reorder = 0.0
         world.delay_ms = (2, 20)
+        world.link_ms.clear()
         self._links.heal()
         for node in list(world.nodes.values()):
             node.disk_fails = False

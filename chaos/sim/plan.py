@@ -15,6 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from chaos import faults as f
+from chaos.checkers.progress import TIME_LIMIT_MS
 from chaos.faults import KINDS
 from chaos.plan import DECK, Draws, Episode, Steps, kinds_of
 from chaos.sim.worker import Slowness
@@ -27,6 +28,8 @@ LANES: Final = 6
 FIRST_FREE_SEED: Final = 42
 """Lower seeds draw neither workers nor copies: the bug bank names them, so they stay as they are.
 """
+CALL_EVERY_MS: Final = 3_000
+"""Calls come so rarely that even slow devices keep up with them."""
 
 Work = Literal[
     "enrol",
@@ -127,6 +130,8 @@ class Plan(Struct, frozen=True, forbid_unknown_fields=True):
     """By seat; it lasts for the whole run, also after the healing."""
     copies: bool = False
     """Whether clients send some attempts to a second node too, where they may arrive late."""
+    calls: tuple[Job, ...] = ()
+    """Jobs that retry as a real client does, and must succeed within its time limit (I14)."""
 
 
 def to_json(plan: Plan) -> bytes:
@@ -162,6 +167,25 @@ def draw(seed: int, settings: Settings) -> Plan:
     if settings.restores:
         plan = _with_disasters(rng, plan)
     return replace(plan, finalize_ms=int(rng.choice([0, rng.random()]) * settings.seconds * 700))
+
+
+def with_calls(seed: int, faults: f.Schedule) -> Plan:
+    """A plan in which users register and log in throughout these faults, each with one call."""
+    rng = random.Random(seed)  # noqa: S311
+    nodes = [NodeId(node) for node in range(1, NODES + 1)]
+    start_ms = 2_000  # Those who will log in register first.
+    faults = tuple(replace(each, at_ms=start_ms + each.at_ms) for each in faults)
+    times = range(start_ms, faults[-1].at_ms, CALL_EVERY_MS)
+    calls: list[Job] = []
+    for user, at_ms in enumerate(times):
+        works: dict[Work, int] = {"enrol": 0, "login": at_ms} if user % 4 else {"enrol": at_ms}
+        order = tuple(rng.sample(nodes, NODES))
+        for work, at in works.items():
+            calls.append(Job(at, len(calls), user, work, len(calls), order, TIME_LIMIT_MS))
+    settings = Settings(seconds=faults[-1].at_ms / 1000, shards=3, accounts=len(times), limit=10)
+    return Plan(
+        seed, settings, faults, (), (5, 20), curious=False, finalize_ms=0, calls=tuple(calls)
+    )
 
 
 def _slowness(seed: int) -> tuple[Slowness, ...]:
@@ -264,6 +288,11 @@ def _slow_hsm(draws: Draws, victims: list[NodeId], _: list[NodeId], hold: int) -
     return [(0, f.HsmSlow(victims[0], ms)), (hold, f.HsmSlow(victims[0], 4))]
 
 
+def _slow_link(draws: Draws, victims: list[NodeId], _: list[NodeId], hold: int) -> Steps:
+    ms = draws.choice([100, 400, 3_000])
+    return [(0, f.LinkSlow(victims[0], ms)), (hold, f.LinkSlow(victims[0], 0))]
+
+
 _SIMULATED: Final = kinds_of(*KINDS) - kinds_of(*f.NOT_SIMULATED)
 _LEFT_OUT: Final = {"old-image", "replace"}
 """Kinds that the simulator does not draw. `old-image` needs a fault that puts the right disk back;
@@ -278,6 +307,8 @@ _DECK: Final = (
     Episode("bad-wire", 0, _bad_wire, kinds_of(f.BadWire)),
     Episode("slow-hsm", 1, _slow_hsm, kinds_of(f.HsmSlow)),
 )
+_ON_REQUEST: Final = (Episode("slow-link", 1, _slow_link, kinds_of(f.LinkSlow)),)
+"""Drawn only if the settings name them, because a longer deck changes the plan of every seed."""
 _LOSES_DISKS: Final = kinds_of(f.DiskRestored, f.ByteFlipped, f.Replace)
 MAX_LOST: Final = 2
 """Nodes that lose their disk in one run; the vault does not survive more."""
@@ -287,7 +318,7 @@ def _faults(draws: Draws, settings: Settings) -> f.Schedule:
     """Draw episodes of some kinds, on any number of nodes at a time; ends with `Heal`."""
     nodes = [NodeId(node) for node in range(1, NODES + 1)]
     wanted = set(settings.kinds)
-    deck = [each for each in _DECK if not wanted or each.kinds & wanted]
+    deck = [each for each in _DECK + _ON_REQUEST if each.kinds & wanted] if wanted else _DECK
     chosen = draws.sample(deck, draws.randint(1, len(deck))) if deck else []
     pause = draws.choice([300, 800, 2_000])
     at, end = 500, int(settings.seconds * 1_000)

@@ -18,7 +18,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from chaos.checkers import Final as FinalState
-from chaos.checkers import NodeState, judge
+from chaos.checkers import NodeState, judge, progress
 from chaos.sim.api import SimApi
 from chaos.sim.backups import BackupService, BackupStorage
 from chaos.sim.clients import Clients
@@ -32,6 +32,7 @@ from chaos.sim.shares import ShareLog
 from chaos.sim.trace import Trace
 from chaos.sim.trails import check_trails
 from chaos.sim.units import MS, SECOND
+from chaos.sim.users import Users
 from chaos.sim.world import World
 from chaos.witness import gathered
 from cluster.raft.boot import BootRefused
@@ -136,6 +137,7 @@ class Verdict:
     totals: SimTotals
     history: History
     """The requests of the clients, and their answers."""
+    calls: tuple[progress.Call, ...] = ()
 
     @property
     def rule(self) -> str:
@@ -207,6 +209,7 @@ class _Life:
         self._api = SimApi(world, self._invariants, self._reference, self._shares, self._break)
         self._injector = Injector(world, self._invariants, self.trace, self._break)
         self._clients = Clients(world, plan, self._api, self._shares, self._injector, self.trace)
+        self._users = Users(self._clients)
         self._start = world.now
         self._at_ms = self._backups = self._listed = 0
         if inherited is not None:
@@ -269,6 +272,7 @@ class _Life:
             trace=self.trace.lines(),
             totals=totals,
             history=clients.history,
+            calls=tuple(self._users.calls),
         )
 
     def _play(self) -> None:
@@ -287,6 +291,8 @@ class _Life:
         self._injector.heal()
         self._turn(self._quiet, HEALING_S, "the healed vault does not settle")
         self._read_out()
+        for finding in progress.check(self._users.calls):
+            self._break(f"{finding.check}: {finding}")
 
     def _start_nodes(self) -> None:
         world = self._world
@@ -303,6 +309,7 @@ class _Life:
         """Schedule the jobs and faults of this life; returns the plan's time of the last one."""
         end = math.inf if self._disaster is None else self._disaster.at_ms
         calls = [(job.at_ms, partial(self._clients.begin, job)) for job in self._plan.jobs]
+        calls += [(job.at_ms, partial(self._users.begin, job)) for job in self._plan.calls]
         for place, planned in enumerate(self._plan.faults):
             calls.append((planned.at_ms, partial(self._injector.do, planned.fault, place)))
         if self._plan.finalize_ms is not None:

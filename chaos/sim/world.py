@@ -96,6 +96,7 @@ class World:
         self.now = SECOND
         self.shards, self.limit, self.grace_s = shards, limit, grace_s
         self.delay_ms = delay_ms
+        self.link_ms: dict[NodeId, int] = {}  # The least one-way delay of each slow node.
         self.disk_ms, self.slowness_by_seat = disk_ms, dict(enumerate(slowness, 1))
         self.fetch_ms = 30
         self.refuse_file: Callable[[NodeId, str], bool] | None = None
@@ -113,7 +114,7 @@ class World:
         """
         self.held: dict[tuple[int, int], list[Callable[[], object]]] = {}
         self.events: list[tuple[int, int, Callable[[], object]]] = []
-        self.number = 0
+        self.number = self.frames = 0
         self.cut_pairs: set[tuple[int, int]] = set()
         self.links: set[Lives] = set()
         self.last_arrival: dict[tuple[SimWorker, SimWorker], int] = {}
@@ -123,7 +124,6 @@ class World:
         self.moves = 0
         """Starts with another number of workers."""
         self.cuts: list[tuple[NodeId, NodeId, str]] = []
-        self.frames = 0
         self.late_frames = late_frames
         """Whether frames of a process that has ended still arrive, as from a socket buffer."""
         self.lives: list[Callable[[SimNode, str], object]] = []
@@ -255,7 +255,7 @@ class World:
                         self._down(worker, link)
                 if want and lives not in self.links:
                     self.links.add(lives)
-                    one.soon(self._delay(), partial(self._up, worker, b))
+                    one.soon(self._delay(a, b), partial(self._up, worker, b))
 
     def _down(self, worker: SimWorker, link: Lives) -> None:
         node = self.machines[worker.id]
@@ -268,9 +268,10 @@ class World:
         if self.reaches(worker, b):
             worker.running.on_link_up(b)
 
-    def _delay(self) -> int:
+    def _delay(self, a: NodeId, b: NodeId) -> int:
         low, high = self.delay_ms
-        return int((low + (high - low) * self.random.random()) * MS)
+        usual = low + (high - low) * self.random.random()
+        return int(max(usual, self.link_ms.get(a, 0), self.link_ms.get(b, 0)) * MS)
 
     def carry(self, a: NodeId, b: NodeId, frame: bytes) -> bool:
         """Send a host frame between nodes of one worker each; tests replace this method."""
@@ -302,7 +303,7 @@ class World:
 
     def _queue(self, a: SimWorker, b: SimWorker, take: Callable[[], object]) -> None:
         self.frames += 1
-        arrival = max(self.now + self._delay(), self.last_arrival.get((a, b), 0) + 1)
+        arrival = max(self.now + self._delay(a.id, b.id), self.last_arrival.get((a, b), 0) + 1)
         self.last_arrival[a, b] = arrival
         self.arrive(a, b, take, arrival)
 

@@ -117,6 +117,7 @@ def test_a_seed_draws_the_speed_of_all_devices_without_changing_the_rest_of_its_
 
 def test_the_fixed_seeds_cover_every_kind_of_fault_and_operation():
     plans = [draw(seed, Settings()) for seed in SEEDS]
+    plans.append(draw(1, Settings(kinds=("link-slow",))))
     kinds = {kind(each.fault) for plan in plans for each in plan.faults}
     assert kinds == set(map(tag, KINDS)) - set(map(tag, NOT_SIMULATED))
     works = {job.work for plan in plans for job in plan.jobs}
