@@ -4,6 +4,10 @@ A hand-over between threads costs more than a request. So a loop wakes the threa
 requests of one turn, and the thread wakes the loop once for all answers. Finished answers never
 wait for anything slow: a slow device, a stamp, or the pause for a busy device.
 
+Requests are served in the order of their arrival, but some get a head start (I14). A stamp always
+goes first, because an election waits for it. Sealing and unsealing are short, and finish calls for
+which the vault has worked already, so they overtake shares, without being able to starve them.
+
 There is no lock: a deque is thread-safe, and each flag is cleared before the queue is read, so a
 race can only cause a needless wake-up.
 """
@@ -12,6 +16,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import time
 from collections import defaultdict, deque
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
@@ -32,7 +37,13 @@ Work: TypeAlias = "Callable[[OpenToken, SeatKeys], object]"
 _Answer: TypeAlias = "tuple[asyncio.Future[Any], object, Exception | None]"
 
 MAX_WAITING: Final = 4096
-"""About a second of work; later answers would be useless."""
+"""Bounds the memory if peers ask for more than the admission of honest nodes would let them."""
+HEAD_START_S: Final[dict[Operation, float]] = {
+    "write_stamp": math.inf,
+    "seal": 3.0,
+    "unseal": 3.0,
+    "subset_prfs": 0.0,
+}
 BATCH_S: Final = 0.01
 """After this time a batch ends: its answers are delivered, and timers and other tokens run."""
 
@@ -46,29 +57,31 @@ class RequestQueue:
         self._module = module
         self._run = run
         self._stats = stats
-        self._waiting: deque[tuple[asyncio.Future[Any], Operation, Work, float]] = deque()
+        self._waiting: dict[Operation, deque[tuple[asyncio.Future[Any], Work, float]]] = {
+            operation: deque() for operation in HEAD_START_S
+        }
         self._answers: dict[asyncio.AbstractEventLoop, list[_Answer]] = defaultdict(list)
         self._waking_loop: asyncio.AbstractEventLoop | None = None
         """This loop will wake the thread after its current turn."""
         self._posted = False
 
     def __len__(self) -> int:
-        return len(self._waiting)
+        return sum(map(len, self._waiting.values()))
 
     def submit(
         self, operation: Operation, work: Callable[[OpenToken, SeatKeys], _T]
     ) -> asyncio.Future[_T]:
         """Queue a request of the running loop; raises HsmBusy, LoadedBeforeFork."""
-        if len(self._waiting) >= MAX_WAITING:
+        if operation != "write_stamp" and len(self) >= MAX_WAITING:
             self._stats.busy += 1
-            raise HsmBusy(len(self._waiting))
+            raise HsmBusy(len(self))
         loop = asyncio.get_running_loop()
         if self._waking_loop is not loop:
             self._module.check_process()
             self._waking_loop = loop
             loop.call_soon(self._after_turn)
         future: asyncio.Future[_T] = loop.create_future()
-        self._waiting.append((future, operation, work, time.monotonic()))
+        self._waiting[operation].append((future, work, time.monotonic()))
         return future
 
     def _after_turn(self) -> None:
@@ -76,16 +89,20 @@ class RequestQueue:
         self._post_batch()
 
     def _post_batch(self) -> None:
-        if self._waiting and not self._posted:
+        if len(self) and not self._posted:
             self._posted = True
             self._module.thread.post(self._serve_batch, before_pause=self._deliver)
 
+    def _next_operation(self) -> Operation | None:
+        ranks = [(x[0][2] - HEAD_START_S[name], name) for name, x in self._waiting.items() if x]
+        return min(ranks)[1] if ranks else None
+
     def _serve_batch(self) -> None:
         self._posted = False
-        waiting, counters = self._waiting, self._stats.operations
+        counters = self._stats.operations
         deadline = time.monotonic() + BATCH_S
-        while waiting:
-            future, operation, work, since = waiting.popleft()
+        while operation := self._next_operation():
+            future, work, since = self._waiting[operation].popleft()
             if future.cancelled():
                 continue
             slow = operation == "write_stamp" or not self.fast_device

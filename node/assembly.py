@@ -7,13 +7,15 @@ import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from node.api.admission import AccountRate, RequestGate, RequestSlots
+from node.admission.gate import AccountRate, RequestGate
+from node.admission.queue import CallQueue
 from node.api.context import AkeKeys, CallContext
 from node.api.replica import Replica
 from node.api.server import Api
 from node.api.tokens import Tokens
 from node.evaluation.combine import Hedge
 from node.evaluation.exchange import Exchange
+from node.evaluation.recent_shares import RecentShares
 from node.evaluation.share_service import Scheme, ShareService
 from node.evaluation.witness import WitnessFile
 from node.exits import EXIT_CONFLICT, StartRefused
@@ -47,7 +49,7 @@ class Assembly:
     context: CallContext
     exchange: Exchange
     api: Api
-    slots: RequestSlots
+    queue: CallQueue
     gate: RequestGate
     check: Callable[[], HealthInputs]
     """Reads the worker's health, and closes the gate while the disk is nearly full or slow."""
@@ -111,11 +113,11 @@ def assemble(
     metrics.add_tenants(each.name for each in config.tenants)
     witness = WitnessFile(config.witness_file, entry.id, entry.seat)
     scheme = Scheme(cluster.cluster_id, entry.seat, len(cluster.nodes), cluster.threshold)
-    exchange = Exchange(
-        entry.id, ShareService(scheme, host, hsm, witness, metrics), send, metrics, route
-    )
+    queue = CallQueue(config.limits.concurrent_requests)
+    shares = RecentShares(on_new=queue.reconsider)
+    service = ShareService(scheme, host, hsm, witness, metrics, recent=shares)
+    exchange = Exchange(entry.id, service, send, metrics, route)
     gate = RequestGate()
-    slots = RequestSlots(config.limits.concurrent_requests)
     record_key, cluster_id = hsm.record_key, cluster.cluster_id
     context = CallContext(
         cluster=cluster,
@@ -140,9 +142,10 @@ def assemble(
             time.time,
             key_sets,
         ),
-        slots,
+        queue,
         AccountRate(config.limits.account_per_minute),
         gate,
+        shares=shares,
         max_body=config.limits.body_bytes,
         origins=config.origins,
         fatal=fatal,
@@ -168,6 +171,6 @@ def assemble(
         return inputs
 
     metrics.gauge("requests_in_flight", "Client requests under way.").set_function(
-        lambda: slots.taken
+        lambda: queue.running + queue.waiting
     )
-    return Assembly(context, exchange, api, slots, gate, check, metrics, witness)
+    return Assembly(context, exchange, api, queue, gate, check, metrics, witness)

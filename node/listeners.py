@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import select
 import socket
 import sys
 import time
@@ -39,6 +40,7 @@ if TYPE_CHECKING:
     from contextlib import AsyncExitStack
     from ssl import SSLContext
 
+    from node.admission.handshakes import HandshakePacer
     from node.hardening import ListenerName
     from node.workers.mesh import MeshEnds
 
@@ -76,14 +78,21 @@ def accept_with_first_byte(bound: socket.socket) -> None:
             bound.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, SILENT_S)
 
 
-def _has_ended(connected: socket.socket) -> bool:
-    """Whether the other side has closed or reset the connection, and nothing is left to read."""
+def _next_byte(connected: socket.socket) -> bytes | None:
+    """Look at the next byte: None if none has come yet, empty if the other side has closed."""
     try:
-        return not connected.recv(1, socket.MSG_PEEK | socket.MSG_DONTWAIT)
+        return connected.recv(1, socket.MSG_PEEK | socket.MSG_DONTWAIT)
     except BlockingIOError:
-        return False
+        return None
     except OSError:
-        return True
+        return b""
+
+
+def _has_hung_up(connected: socket.socket) -> bool:
+    """Whether the other side has closed the connection, even if it sent something before."""
+    poll = select.poll()
+    poll.register(connected, getattr(select, "POLLRDHUP", 0))
+    return bool(poll.poll(0))
 
 
 class Listener:
@@ -98,6 +107,7 @@ class Listener:
         limit: int,
         *,
         dealer: Dealer | None = None,
+        pacer: HandshakePacer | None = None,
     ) -> None:
         """Start accepting.
 
@@ -108,6 +118,7 @@ class Listener:
             make: an aiohttp server after its setup; creates the protocol of each connection.
             limit: how many connections may be open; it may be changed at any time.
             dealer: passes connections of clients and peers to other workers.
+            pacer: makes connections wait before TLS while the worker is short of CPU time.
 
         """
         if make is None:
@@ -126,6 +137,9 @@ class Listener:
         self._full_at = -FULL_S
         self._openings: set[asyncio.Task[None]] = set()
         self._pause: asyncio.TimerHandle | None = None
+        self._pacer = pacer
+        if pacer is not None:
+            pacer.begin = self._open_unless_left
         bound.setblocking(False)
         self._resume()
 
@@ -135,6 +149,8 @@ class Listener:
             self._pause.cancel()
         self._loop.remove_reader(self._socket)
         self._socket.close()
+        while self._pacer is not None and self._pacer.waiting:
+            self._pacer.close_oldest()
         for connection in list(self._open):
             if not connection.is_made:
                 connection.end()
@@ -149,7 +165,11 @@ class Listener:
     def report(self) -> ListenerReport:
         """The present state."""
         is_full = time.monotonic() - self._full_at < FULL_S
-        return ListenerReport(self._name, len(self._open), self.limit, dict(self._closed), is_full)
+        return ListenerReport(self._name, self._taken, self.limit, dict(self._closed), is_full)
+
+    @property
+    def _taken(self) -> int:
+        return len(self._open) + (0 if self._pacer is None else self._pacer.waiting)
 
     def _resume(self) -> None:
         self._pause = None
@@ -171,18 +191,30 @@ class Listener:
                     self._loop.remove_reader(self._socket)
                     self._pause = self._loop.call_later(pause_s, self._resume)
                 return
-            if _has_ended(accepted):
+            if (first := _next_byte(accepted)) == b"":
                 accepted.close()
             elif self._deal is None or not self._deal(accepted):
-                self._take(accepted)
+                self._take(accepted, is_silent=first is None)
 
-    def _take(self, accepted: socket.socket) -> None:
-        while len(self._open) >= self.limit and self._make_room():
+    def _take(self, accepted: socket.socket, *, is_silent: bool) -> None:
+        while self._taken >= self.limit and self._make_room():
             pass
-        if len(self._open) >= self.limit:
+        if self._taken >= self.limit:
             accepted.close()
             self._count("refused")
-            return
+        elif self._pacer is None or is_silent:  # silent ones must not use up the pacer's credits
+            self._open_connection(accepted)
+        else:
+            self._pacer.arrive(accepted)
+
+    def _open_unless_left(self, accepted: socket.socket) -> bool:
+        if _has_hung_up(accepted):
+            accepted.close()
+            return False
+        self._open_connection(accepted)
+        return True
+
+    def _open_connection(self, accepted: socket.socket) -> None:
         accepted.setblocking(False)
         connection = _Connection(self, accepted, self._make())
         self._open[connection] = None
@@ -212,6 +244,9 @@ class Listener:
 
     def _make_room(self) -> bool:
         """Close the connection that the node has waited for longest; False: there is none."""
+        if self._pacer is not None and self._pacer.waiting > len(self._open):
+            self._pacer.close_oldest()  # a crowd before TLS must not displace running calls
+            return True
         longest = next((each for each in self._open if each.is_awaited), None)
         if longest is None:
             return False
@@ -273,7 +308,7 @@ class _Connection(asyncio.Protocol):
 
     def has_ended(self) -> bool:
         """Whether the client has closed the connection, even if asyncio has not read that yet."""
-        return _has_ended(self._socket)
+        return _next_byte(self._socket) == b""
 
     def end(self) -> None:
         """Close it at once."""
@@ -411,6 +446,7 @@ class Listeners:
         name: ListenerName,
         handler: Handler,
         context: SSLContext | None,
+        pacer: HandshakePacer | None = None,
     ) -> None:
         """Serve a listener until `closing` ends it.
 
@@ -425,7 +461,7 @@ class Listeners:
         }
         server = web.Server(partial(track_request, handler=handler), **options)
         runner = web.ServerRunner(server, shutdown_timeout=CLOSE_S)
-        await self._serve(closing, name, runner, context)
+        await self._serve(closing, name, runner, context, pacer)
 
     async def listen_to_peers(
         self, closing: AsyncExitStack, routes: Iterable[web.AbstractRouteDef], context: SSLContext
@@ -447,12 +483,19 @@ class Listeners:
         name: ListenerName,
         runner: web.BaseRunner,
         context: SSLContext | None,
+        pacer: HandshakePacer | None = None,
     ) -> None:
         await runner.setup()
         closing.push_async_callback(runner.cleanup)
         limit = CONNECTION_LIMITS.get(name, self.client_limit)
         listener = Listener(
-            name, self._sockets[name], context, runner.server, limit, dealer=self._dealer
+            name,
+            self._sockets[name],
+            context,
+            runner.server,
+            limit,
+            dealer=self._dealer,
+            pacer=pacer,
         )
         closing.callback(listener.stop)
         self._open[name] = listener

@@ -13,7 +13,7 @@ from cluster.api import NotLeader, NotVoter, TargetNotReady, TimedOut, Transferr
 from cluster.host.host import Host
 from cluster.host.runtime import Runtime
 from cluster.workers import worker_of
-from node.api.admission import RequestGate
+from node.admission.gate import RequestGate
 
 if TYPE_CHECKING:
     from collections.abc import Callable

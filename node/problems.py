@@ -42,7 +42,7 @@ STEP_UP_CHALLENGE: Final = (
 """Asks the client for a new sign-in (RFC 9470, section 3). `max_age` is 0, because otherwise the
 issuer might make the new token from the sign-in that was just refused."""
 RETRY_AFTER_S: Final = 1
-"""The default Retry-After; an election takes about two seconds, and an overload usually less."""
+"""The default Retry-After; an election takes about two seconds."""
 
 
 class Charged(StrEnum):
@@ -111,6 +111,7 @@ class Problem(Exception):  # noqa: N818 - the name in RFC 9457
         retry_after_s: replaces the default Retry-After of a retryable problem.
         allow: the methods of the path, for 405.
         bearer_error: the error code of a 401, if the request had a token (RFC 6750, section 3.1).
+        overloaded: the request got no turn, because more calls arrive than the vault can serve.
 
     """
 
@@ -124,6 +125,7 @@ class Problem(Exception):  # noqa: N818 - the name in RFC 9457
         retry_after_s: int | None = None,
         allow: str | None = None,
         bearer_error: str | None = None,
+        overloaded: bool = False,
     ) -> None:
         super().__init__(detail)
         self.code = code
@@ -133,6 +135,7 @@ class Problem(Exception):  # noqa: N818 - the name in RFC 9457
         self.retry_after_s = retry_after_s
         self.allow = allow
         self.bearer_error = bearer_error
+        self.overloaded = overloaded
 
     @property
     def status(self) -> int:
@@ -168,6 +171,8 @@ class Problem(Exception):  # noqa: N818 - the name in RFC 9457
         }
         if self.guesses_remaining is not None:
             document["guesses_remaining"] = self.guesses_remaining
+        if self.overloaded:
+            document["overloaded"] = True
         return msgspec.json.encode(document)
 
 

@@ -25,7 +25,8 @@ from cluster.transport.links import PeerLinks
 from cluster.types import NodeId
 from hsm.errors import HsmAway, HsmBusy
 from node import logs
-from node.api.admission import RequestGate
+from node.admission.gate import RequestGate
+from node.admission.handshakes import HandshakePacer
 from node.api.key_sets import KeySetCopies, KeySets
 from node.assembly import assemble
 from node.config import public_certificate
@@ -126,6 +127,8 @@ class Worker:
             tenant_events=tenant_events,
         )
         closing.callback(self.parts.witness.close)
+        self._pacer = HandshakePacer(self.parts.queue.refusals)
+        self.parts.queue.on_finished = self._pacer.finished
         self.parts.metrics.collect(lambda: hsm_metrics(opened.hsm.stats))
         self.parts.metrics.collect(lambda: log_metrics(dropped_lines()))
         self._files = OpenFiles(opened)
@@ -184,16 +187,16 @@ class Worker:
     async def serve_clients(self) -> None:
         """Open the client listener."""
         tls = self._opened.client_tls
-        await self.listeners.listen(self._closing, "client", self.parts.api.serve, tls)
+        await self.listeners.listen(self._closing, "client", self.parts.api.serve, tls, self._pacer)
 
     def refuse_requests(self) -> int:
         """Refuse new requests from now on, and return the number of those under way."""
         self.parts.gate.draining = True
-        return self.parts.slots.taken
+        return self.parts.queue.running + self.parts.queue.waiting
 
     async def finish_requests(self) -> None:
         """Return when no request is under way."""
-        await self.parts.slots.until_idle()
+        await self.parts.queue.until_idle()
 
     def follow(self, cluster: ClusterFile) -> None:
         """Follow a newer cluster file."""
@@ -227,6 +230,7 @@ class Worker:
         """Bring the host and the request gate up to date with HSM, certificate and disk."""
         self._update_hsm()  # a hanging HSM cannot report that it is unhealthy
         self.runtime.host.set_certificate(valid=not self._certificate_problem())
+        self.runtime.set_overloaded(overloaded=self.parts.queue.refusals.short() is not None)
         health = self.parts.check()
         alarms = (
             *health.status.alarms,
@@ -269,6 +273,8 @@ class Worker:
     def _on_tick_late(self, seconds: float) -> None:
         self.parts.metrics.late(seconds)
         self._timings.tick_late(seconds)
+        self.parts.queue.limit.tick(seconds)
+        self._pacer.tick(seconds)
 
     def _on_hsm_thread(self, _healthy: bool) -> None:  # noqa: FBT001 - the HSM's callback
         with suppress(RuntimeError):  # the loop is closed already

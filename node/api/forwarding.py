@@ -26,8 +26,8 @@ if TYPE_CHECKING:
     from node.api.operations import ApiOperation
     from node.workers.mesh import MeshEnds
 
-ANSWER_S: Final = 30.0
-"""Limit for the owner's answer. Its own deadlines end a request after 24 s, unless it hangs."""
+ANSWER_S: Final = 40.0
+"""Limit for the owner's answer. Unless it hangs, a request waits 10 s and runs 24 s at most."""
 
 
 class Call(Struct, array_like=True, gc=False):
@@ -53,6 +53,7 @@ class _Refusal(Struct, array_like=True, gc=False):
     retry_after_s: int | None
     allow: str | None
     bearer_error: str | None
+    overloaded: bool
 
 
 class _Reply(Struct, array_like=True, gc=False):

@@ -97,6 +97,10 @@ def _problem() -> Schema:
                 "description": "whether this request charged the attempt",
             },
             "guesses_remaining": {"type": "integer", "minimum": 0},
+            "overloaded": {
+                "type": "boolean",
+                "description": "the request was turned away because the vault has too many calls",
+            },
         },
     }
 

@@ -26,6 +26,7 @@ from cluster.state_machine.commands import (
 )
 from cluster.state_machine.record import Rules
 from cluster.types import AttemptId, Index, RecordId, ShardId
+from node.admission.queue import waited_for_log
 from node.problems import Charged, Code, Problem
 from quorumvault_engines.api import Receipt
 from quorumvault_engines.identifiers import account_hash, account_key, shard_of
@@ -111,7 +112,9 @@ class Replica:
 
     async def propose(self, command: Command, shard: ShardId | None = None) -> ProposalResult:
         """Propose a command and wait for its result."""
-        result: asyncio.Future[ProposalResult] = asyncio.get_running_loop().create_future()
+        loop = asyncio.get_running_loop()
+        began = loop.time()
+        result: asyncio.Future[ProposalResult] = loop.create_future()
 
         def done(each: ProposalResult) -> None:
             self._count(each)
@@ -124,6 +127,8 @@ class Replica:
         except asyncio.CancelledError:
             proposal.cancel()
             raise
+        finally:
+            waited_for_log(loop.time() - began)
 
     async def applied(self, command: Command, shard: ShardId | None = None) -> Applied:
         """Propose a command that charges nothing and is safe to repeat.

@@ -2,7 +2,7 @@
 
 It uses aiohttp's low-level server and finds the operation by the raw path, so that an id is exactly
 what the client sent. Every request passes the same steps: size, draining, body, token, the
-account's rate, a slot, fields, operation. Every failure becomes one problem and one log line.
+account's rate, fields, its turn, operation. Every failure becomes one problem and one log line.
 The log has nothing that a client sent, except the request id (I11). With several workers, the
 steps after the token run in the worker that has the account's shard.
 """
@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from aiohttp import web
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from cluster.types import HostStopped, InvariantError
 from node.api import cors, proofs, records, registrations
@@ -25,6 +26,7 @@ from node.api.fields import decode_body, decode_id, decode_query
 from node.api.forwarding import Call, Forwarder, charged_if_lost
 from node.api.openapi import document
 from node.api.operations import OPERATIONS, ApiOperation
+from node.api.priority import continues_a_call
 from node.listeners import client_has_left, sent_after_ns
 from node.problems import PROBLEM_CONTENT_TYPE, Charged, Code, Problem, malformed
 from quorumvault_engines.api import (
@@ -46,11 +48,13 @@ if TYPE_CHECKING:
     from msgspec import Struct
 
     from cluster.membership.cluster_file import ClusterFile
-    from node.api.admission import AccountRate, RequestGate, RequestSlots
+    from node.admission.gate import AccountRate, RequestGate
+    from node.admission.queue import CallQueue
     from node.api.context import CallContext
     from node.api.events import TenantEvents
     from node.api.tokens import Caller, Tokens
     from node.config.node_toml import NodeConfig
+    from node.evaluation.recent_shares import RecentShares
     from node.workers.mesh import MeshEnds
 
 BODY_TIMEOUT_S: Final = 10.0
@@ -69,11 +73,10 @@ _HANDLERS: Final[dict[str, Callable[..., Awaitable[Struct]]]] = {
     "activateRegistration": registrations.activate,
     "prove": proofs.prove,
     "getRecord": records.look,
-    "getEra": records.applied_era,
     "deleteRecord": records.delete,
 }
-"""All operations but the attempt. Arguments: context, caller, and the path id, body and query if
-the operation has them."""
+"""All operations but the attempt and the era. Arguments: context, caller, and the path id, body and
+query if the operation has them."""
 
 
 class Api:
@@ -83,10 +86,11 @@ class Api:
         self,
         context: CallContext,
         tokens: Tokens,
-        slots: RequestSlots,
+        queue: CallQueue,
         rate: AccountRate,
         gate: RequestGate,
         *,
+        shares: RecentShares,
         max_body: int,
         origins: tuple[str, ...],
         fatal: Callable[[str], None],
@@ -94,7 +98,8 @@ class Api:
     ) -> None:
         self._context = context
         self._tokens = tokens
-        self._slots = slots
+        self._queue = queue
+        self._shares = shares
         self._rate = rate
         self._gate = gate
         self._max_body = max_body
@@ -136,11 +141,12 @@ class Api:
             restored=UNSET if restore is UNSET else Restored(restore.epoch, restore.guesses),
         )
         self._documents["/v1/vault"] = encode(answer)
+        self._overloaded_vault = encode(replace(answer, overloaded=True))
 
     def retune(self, config: NodeConfig) -> None:
         """Use other limits, origins and tenants from now on; running requests finish."""
         limits = config.limits
-        self._slots.resize(limits.concurrent_requests)
+        self._queue.most = limits.concurrent_requests
         self._rate.retune(limits.account_per_minute)
         self._max_body = limits.body_bytes
         self._origins = config.origins
@@ -210,6 +216,8 @@ class Api:
         """A document that needs no token; otherwise 404 or 405."""
         if method == "GET" and path in self._documents:
             decode_query(query, [])
+            if path == "/v1/vault" and self._queue.refusals.short():
+                return self._overloaded_vault
             return self._documents[path]
         methods = sorted(self._methods.get(path, ()))
         if not methods:
@@ -224,7 +232,7 @@ class Api:
         self, request: web.BaseRequest, operation: ApiOperation, path_id: list[str], query: str
     ) -> bytes:
         self._gate.check()
-        # Neither a slow body nor a request without a token may occupy a slot.
+        # Neither a slow body nor a request without a token may occupy a place in the queue.
         body = await self._body(request)
         if operation.name == "attempt" and client_has_left(request):
             raise asyncio.CancelledError  # as aiohttp would do, but only after the Charge has left
@@ -233,9 +241,8 @@ class Api:
         if workers is None or (owner := workers.owner(caller.record_id)) == workers.index:
             sent_after = sent_after_ns(request)
             return await self._perform(operation, caller, path_id, query, body, sent_after)
-        return await self._slots.elsewhere(
-            workers.ask(owner, operation, _call(request, caller, body))
-        )
+        with self._queue.forwarded():
+            return await workers.ask(owner, operation, _call(request, caller, body))
 
     async def _perform(
         self,
@@ -246,14 +253,25 @@ class Api:
         body: bytes,
         sent_after: int,
     ) -> bytes:
-        self._rate.admit(caller.record_id)
-        with self._slots:
-            named = decode_query(query, operation.query, operation.options)
-            arguments: list[Any] = [decode_id(*path_id)] if path_id else []
-            if operation.body is not None:
-                arguments.append(decode_body(operation.body, body))
-            elif body:
-                raise malformed("body", "this call has none; leave it out")
+        record_id = caller.record_id
+        self._rate.admit(record_id)
+        named = decode_query(query, operation.query, operation.options)
+        arguments: list[Any] = [decode_id(*path_id)] if path_id else []
+        fields = None
+        if operation.body is not None:
+            arguments.append(fields := decode_body(operation.body, body))
+        elif body:
+            raise malformed("body", "this call has none; leave it out")
+        if operation.name == "getEra":
+            with self._queue.at_once(record_id):
+                return encode(await records.applied_era(self._context, caller))
+
+        def continues() -> bool:
+            record, _ = self._context.replica.view(record_id)
+            return continues_a_call(record_id, record, fields, self._shares)
+
+        async with self._queue.turn(caller.tenant, record_id, continues):
+            self._gate.check()  # a drain may have begun while the request waited
             if operation.name == "attempt":
                 attempt = Attempt(self._context, caller, arguments[0], sent_after)
                 return encode(await self._counted(caller.tenant, attempt.answer()))
@@ -270,7 +288,8 @@ class Api:
         if self._workers is None or self._workers.index == 0:
             return await self._perform_for_tenant(operation, authorization, query)
         call = _call(request, authorization.encode(errors=_ANY_TEXT), b"")
-        return await self._slots.elsewhere(self._workers.ask(0, operation, call))
+        with self._queue.forwarded():
+            return await self._workers.ask(0, operation, call)
 
     async def _perform_for_tenant(
         self, operation: ApiOperation, authorization: str, query: str
@@ -279,7 +298,7 @@ class Api:
             detail = "Authorization: must be 'Bearer <token>', from a subscription's token_file"
             raise Problem(Code.TOKEN, detail, bearer_error=authorization and "invalid_token")
         self._rate.admit(tenant.encode())
-        with self._slots:
+        with self._queue.at_once(tenant.encode()):
             return encode(await self._events.answer(operation, tenant, query))
 
     async def _counted(self, tenant: str, attempt: Awaitable[Struct]) -> Struct:

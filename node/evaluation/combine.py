@@ -47,7 +47,7 @@ if TYPE_CHECKING:
 COLLECT_S: Final = 8.0
 """How long shares may take once the charge is applied here; a peer waits as long for the charge."""
 MIN_HEDGE_S: Final = 0.05
-MAX_HEDGE_S: Final = 1.0
+MAX_HEDGE_S: Final = COLLECT_S / 2
 HEDGE_FACTOR: Final = 3.0
 """Ask further peers after three times the usual duration: rarely under steady load, but soon when
 a peer hangs."""

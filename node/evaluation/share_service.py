@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import hmac
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, assert_never
+from typing import TYPE_CHECKING, Any, Final, TypeVar, assert_never
 
 from cluster.api import (
     Give,
@@ -35,11 +35,13 @@ from node.evaluation.messages import (
     RegistrationAsk,
     RegistrationShare,
 )
+from node.evaluation.recent_shares import RecentShares
 from node.refusals import Reason
 from quorumvault_engines import identifiers
 from quorumvault_engines._engines import element_is_valid, threshold_share, threshold_share_proven
 
 if TYPE_CHECKING:
+    from collections.abc import Callable, Coroutine
     from uuid import UUID
 
     from cluster.host.host import Host
@@ -49,8 +51,8 @@ if TYPE_CHECKING:
 
 MAX_WAIT_S: Final = 8.0
 """How long a request waits for its charge; the proposer has the same deadline."""
-MAX_WAITING: Final = 8192
-"""Waiting requests of all peers: four nodes with 1,024 client requests each, and room to spare."""
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,6 +76,7 @@ class ShareService:
         witness: WitnessFile,
         metrics: Metrics,
         *,
+        recent: RecentShares | None = None,
         max_wait_s: float = MAX_WAIT_S,
     ) -> None:
         self._scheme = scheme
@@ -82,7 +85,7 @@ class ShareService:
         self._witness = witness
         self._metrics = metrics
         self._max_wait_s = max_wait_s
-        self._waiting = 0
+        self._recent = recent or RecentShares()
 
     async def attempt(self, ask: AttemptAsk) -> Answer:
         """Answer a request for an attempt; waits until the charge is applied and durable here.
@@ -93,13 +96,7 @@ class ShareService:
         element = ask.ke1[:32]
         if not element_is_valid(element):
             return self._refuse(ask, Reason.REFUSED, "not a group element")
-        if self._waiting >= MAX_WAITING:
-            return self._refuse(ask, Reason.BUSY, "too many requests wait here")
-        self._waiting += 1
-        try:
-            verdict = await self._verdict(RecordId(ask.record_id), Era(ask.era), attempt)
-        finally:
-            self._waiting -= 1
+        verdict = await self._verdict(RecordId(ask.record_id), Era(ask.era), attempt)
         match verdict:
             case Give():
                 return await self._give_attempt(ask, attempt, element, verdict)
@@ -149,9 +146,13 @@ class ShareService:
         self, ask: AttemptAsk, attempt: bytes, element: bytes, verdict: Give
     ) -> Answer:
         scheme = self._scheme
-        try:
+
+        async def compute() -> bytes:
             prfs = await self._device.subset_prfs(verdict.registration_id)
-            share = threshold_share(scheme.seat, scheme.seats, scheme.threshold, prfs, element)
+            return threshold_share(scheme.seat, scheme.seats, scheme.threshold, prfs, element)
+
+        try:
+            share = await self._once(ask, verdict.registration_id + element, compute)
         except HsmError:
             return self._refuse(ask, Reason.HSM_AWAY, "the HSM is away")
         except ValueError:
@@ -176,9 +177,10 @@ class ShareService:
         if not element_is_valid(ask.request):
             return self._refuse(ask, Reason.REFUSED, "not a group element")
         scheme = self._scheme
-        try:
+
+        async def compute() -> tuple[bytes, bytes, bytes]:
             prfs = await self._device.subset_prfs(computed)
-            share, point, proof = threshold_share_proven(
+            return threshold_share_proven(
                 scheme.cluster_id.bytes,
                 computed,
                 scheme.seat,
@@ -187,6 +189,9 @@ class ShareService:
                 prfs,
                 ask.request,
             )
+
+        try:  # the id covers the request, so it names the share
+            share, point, proof = await self._once(ask, computed, compute)
         except HsmError:
             return self._refuse(ask, Reason.HSM_AWAY, "the HSM is away")
         except ValueError:
@@ -201,6 +206,14 @@ class ShareService:
         )
         self._metrics.share("registration", "given")
         return RegistrationShare(ask.ask, computed, ask.era, share, point, proof)
+
+    async def _once(
+        self, ask: Ask, name: bytes, compute: Callable[[], Coroutine[Any, Any, T]]
+    ) -> T:
+        """Compute a share, or use an earlier result. An HSM that is away gives neither (I9)."""
+        if not self._device.healthy:
+            raise HsmError("the HSM is away")
+        return await self._recent.get(ask.record_id, name, compute)
 
     def _refuse(self, ask: Ask, reason: Reason, why: str, era: int = 0) -> Declined:
         if isinstance(ask, AttemptAsk):

@@ -228,8 +228,9 @@ async def test_a_finished_answer_does_not_wait_for_a_slow_request(ground, monkey
             token.module.thread.pause(0)
         return answered.wait(15)
 
-    first = made._ask("seal", lambda *_: None)
-    second = made._ask("write_stamp" if cause == "stamp" else "seal", slow)
+    operation = "write_stamp" if cause == "stamp" else "seal"
+    first = made._ask(operation, lambda *_: None)
+    second = made._ask(operation, slow)
     await first
     answered.set()
     assert await second

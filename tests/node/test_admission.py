@@ -1,4 +1,4 @@
-"""A node admits a limited number of requests at once, and of requests for one account."""
+"""A node admits a limited number of requests for one account."""
 
 from __future__ import annotations
 
@@ -6,32 +6,14 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.api.admission import AccountRate, RequestSlots
-from node.problems import Code, Problem
-
-
-def test_request_slots_are_always_released():
-    slots = RequestSlots(1)
-    with pytest.raises(RuntimeError), slots:
-        raise RuntimeError
-    with slots, pytest.raises(Problem) as raised, slots:
-        pass
-    assert raised.value.code is Code.BUSY
-    assert slots.taken == 0
-
-
-async def test_until_idle_waits_for_the_last_request():
-    slots = RequestSlots(2)
-    await slots.until_idle()
-    with slots:
-        assert not slots._idle.is_set()
-    await slots.until_idle()
+from node.admission.gate import AccountRate
+from node.problems import Problem
 
 
 def test_the_rate_limit_refills_evenly_and_forgets_idle_accounts(monkeypatch):
-    from node.api import admission
+    from node.admission import gate
 
-    monkeypatch.setattr(admission, "MAX_ACCOUNTS", 10)
+    monkeypatch.setattr(gate, "MAX_ACCOUNTS", 10)
     clock = SimpleNamespace(now=0.0)
     rate = AccountRate(6, lambda: clock.now)
     for _ in range(6):

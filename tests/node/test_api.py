@@ -464,7 +464,7 @@ async def test_a_node_without_free_request_slots_answers_busy(tmp_path):
     world = World(tmp_path, limits=Limits(concurrent_requests=1, account_per_minute=0))
     async with listening(world) as session:
         edge = ApiClient(world, session)
-        with world.nodes[1].assembly.slots:
+        with world.nodes[1].assembly.queue.at_once(b"other"):
             body = await edge.problem("POST", "/v1/attempts", good_values(AttemptBody))
         assert (body["status"], body["code"], body["charged"]) == (429, "busy", "no")
         assert (await edge.ask("GET", "/v1/record"))[0] == 200

@@ -27,7 +27,8 @@ from cluster.transport.certificates import (
     to_pem,
 )
 from node import reload
-from node.api.admission import AccountRate, RequestSlots
+from node.admission.gate import AccountRate
+from node.admission.queue import CallQueue
 from node.api.tokens import Scope, Tokens
 from node.config import tls_files as pairs
 from node.config.node_toml import ConfigError, load
@@ -503,12 +504,12 @@ def test_a_missing_or_malformed_tls_file_is_reported_with_its_setting(ground, fi
 
 
 def test_a_lowered_slot_limit_counts_the_running_requests(ground):
-    slots = RequestSlots(3)
-    with slots, slots:
-        slots.resize(1)
-        with pytest.raises(Problem), slots:
+    queue = CallQueue(3)
+    with queue.at_once(b"a"), queue.at_once(b"b"):
+        queue.most = 1
+        with pytest.raises(Problem), queue.at_once(b"c"):
             pass
-    with slots:
+    with queue.at_once(b"c"):
         pass
 
 

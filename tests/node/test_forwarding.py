@@ -143,13 +143,13 @@ async def test_the_charge_is_unknown_if_the_owning_worker_does_not_answer(two, m
 
 async def test_a_client_that_hangs_up_frees_its_slot_and_is_counted(two):
     (await held_attempt(two)).cancel()
-    await until(lambda: two.owner.assembly.slots.taken == 0)
+    await until(lambda: two.owner.assembly.queue.running == 0)
     assert counted(two.owner, "tenant_guesses", charged="unknown") == 1
 
 
 async def test_both_workers_wait_for_a_forwarded_request_when_they_drain(two):
     held = await held_attempt(two)
-    idle = [asyncio.create_task(x.assembly.slots.until_idle()) for x in (two.entry, two.owner)]
+    idle = [asyncio.create_task(x.assembly.queue.until_idle()) for x in (two.entry, two.owner)]
     two.owner.assembly.gate.draining = True
     body = await two.edge.problem(*two.attempt)
     assert (body["code"], body["charged"]) == ("draining", "no")

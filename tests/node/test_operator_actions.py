@@ -13,7 +13,7 @@ from cluster.api import NotLeader, NotVoter, TargetNotReady, TimedOut, Transferr
 from cluster.host.host import Host
 from cluster.host.runtime import Runtime
 from cluster.storage.disk_space import Space
-from node.api.admission import RequestGate
+from node.admission.gate import RequestGate
 from node.monitoring.events import EventLog, Query
 from node.monitoring.health import HealthInputs, checks
 from node.operator_actions import OperatorActions, Stopping

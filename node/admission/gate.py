@@ -1,4 +1,4 @@
-"""Limits what a node accepts: concurrent requests, and requests per account; none while it drains.
+"""Refuses requests whatever the load is: of an account that sends too many, or during a drain.
 
 A request that is refused here was not proposed, so its problem has `charged: no` (I12). Requests
 that are running continue.
@@ -6,69 +6,17 @@ that are running continue.
 
 from __future__ import annotations
 
-import asyncio
 import time
 from typing import TYPE_CHECKING, Final
 
 from node.problems import Code, Problem
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-    from types import TracebackType
+    from collections.abc import Callable
 
 WINDOW_S: Final = 60.0
 MAX_ACCOUNTS: Final = 100_000
 """Accounts that are remembered at once; about 10 MB."""
-
-
-class RequestSlots:
-    """Limits the concurrent requests; each runs inside `with slots:`."""
-
-    def __init__(self, limit: int) -> None:
-        self._limit = limit
-        self.taken = 0
-        self._elsewhere = 0
-        self._idle = asyncio.Event()
-        self._idle.set()
-
-    def resize(self, limit: int) -> None:
-        """Change the limit; running requests finish."""
-        self._limit = limit
-
-    async def until_idle(self) -> None:
-        """Wait until no request is running."""
-        await self._idle.wait()
-
-    async def elsewhere(self, answer: Awaitable[bytes]) -> bytes:
-        """Await a request that takes its slot in another worker; a drain waits for it here too."""
-        self._elsewhere += 1
-        self._idle.clear()
-        try:
-            return await answer
-        finally:
-            self._elsewhere -= 1
-            if self.taken == self._elsewhere == 0:
-                self._idle.set()
-
-    def __enter__(self) -> None:
-        if self.taken >= self._limit:
-            raise Problem(
-                Code.BUSY,
-                f"this node serves {self._limit} requests at once and all are taken; "
-                "ask again or ask another node",
-            )
-        self.taken += 1
-        self._idle.clear()
-
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
-        self.taken -= 1
-        if self.taken == self._elsewhere == 0:
-            self._idle.set()
 
 
 class AccountRate:

@@ -1,0 +1,89 @@
+"""Paces the TLS handshakes of clients while a worker is short of CPU time.
+
+A call that the queue turns away has still cost a handshake, and a waiting client tries further
+nodes. Far above the vault's capacity, those handshakes alone would take all its CPU time. So each
+handshake needs a *credit*, and a connection without one waits before TLS, where it costs next to
+nothing. Credits have two sources:
+
+- Each finished request earns a few, so handshakes get a bounded part of a busy worker's time.
+- Each tick earns as many as there were punctual ticks in a row. A worker with time to spare thus
+  has more than it can use, and nobody waits.
+
+As in the queue, the newest connection goes first, and the others are kept for a while, because
+their clients would be back at once. Nothing depends on a client's address, which a proxy hides.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import deque
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    import socket
+    from collections.abc import Callable
+
+    from node.admission.report import Refusals
+
+LATE_S: Final = 0.05
+"""A tick that is later than this is not punctual. That is below the delay which `limit` accepts, so
+calls take CPU time from surplus handshakes, and not the other way round."""
+FOR_A_NEW_CALL: Final = 3
+FOR_A_LATER_STEP: Final = 1
+"""Credits for a finished request. A recovery needs two connections, and earns four."""
+FOR_A_LATE_TICK: Final = 0.2
+"""A worker that is always late must still get the requests that earn it credits."""
+SAVED_CREDITS: Final = 16
+"""A busy worker saves no more, so that a burst of handshakes cannot delay its heartbeats."""
+MAX_PUNCTUAL_TICKS: Final = 200
+HOLD_S: Final = 5.0
+
+
+class HandshakePacer:
+    """Stands before one worker's client listener; used on the event loop.
+
+    Attributes:
+        begin: begins the handshake of a connection; false if its client has left.
+
+    """
+
+    def __init__(self, refusals: Refusals, clock: Callable[[], float] = time.monotonic) -> None:
+        self._refusals = refusals
+        self._clock = clock
+        self.begin: Callable[[socket.socket], bool] = lambda _connection: False
+        self._credits: float = SAVED_CREDITS
+        self._punctual_ticks = 0
+        self._waiting: deque[tuple[float, socket.socket]] = deque()
+
+    @property
+    def waiting(self) -> int:
+        """The number of connections that wait for their handshake."""
+        return len(self._waiting)
+
+    def arrive(self, accepted: socket.socket) -> None:
+        """Take over a connection whose client has begun TLS."""
+        self._waiting.append((self._clock(), accepted))
+        self._earn(0)
+
+    def tick(self, late_s: float) -> None:
+        """Note the delay of a tick, and close the connections that have waited in vain."""
+        is_punctual = late_s <= LATE_S
+        self._punctual_ticks = min(self._punctual_ticks + 1, MAX_PUNCTUAL_TICKS) * is_punctual
+        self._earn(self._punctual_ticks or FOR_A_LATE_TICK)
+        while self._waiting and self._waiting[0][0] < self._clock() - HOLD_S:
+            self.close_oldest()
+
+    def finished(self, began_a_call: bool) -> None:  # noqa: FBT001 - the queue's callback
+        """Earn the credits for a request."""
+        self._earn(FOR_A_NEW_CALL if began_a_call else FOR_A_LATER_STEP)
+
+    def close_oldest(self) -> None:
+        """Turn away the connection that has waited longest."""
+        self._waiting.popleft()[1].close()
+        self._refusals.of_connection()
+
+    def _earn(self, earned: float) -> None:
+        self._credits = min(self._credits + earned, SAVED_CREDITS + self._punctual_ticks)
+        while self._waiting and self._credits >= 1:
+            if self.begin(self._waiting.pop()[1]):
+                self._credits -= 1

@@ -1,0 +1,73 @@
+"""Estimates how many calls a worker can run at once and still answer each of them soon.
+
+When a resource is saturated, the wait for it grows in proportion to the number of running calls
+(Little's law). So each finished call gives an estimate: if 6 calls were running and this one waited
+twice as long as we accept, then 3 calls fit. The limit follows the lowest estimate among the three
+resources, and that resource is the one that is short.
+
+The accepted waits are far above those of a calm vault, because calls that run together share fsyncs
+and messages. A limit that kept the latency near its minimum would halve the vault's capacity.
+"""
+
+from __future__ import annotations
+
+from typing import Final, Literal, NamedTuple
+
+Resource = Literal["hsm", "cpu", "log"]
+"""`log` stands for what a commit needs: the disks of three nodes, and the links between them."""
+
+
+class _Target(NamedTuple):
+    wait_s: float
+    """The wait for the resource that we accept."""
+    spare: int
+    """Calls that are added to the estimate. A part may be slow even without load, and must still
+    get work. The addition also makes nodes that share a resource converge on equal parts of it."""
+
+
+TARGETS: Final[dict[Resource, _Target]] = {
+    "hsm": _Target(wait_s=1.5, spare=1),
+    "log": _Target(wait_s=2.5, spare=4),
+    "cpu": _Target(wait_s=0.15, spare=4),
+}
+"""The first two are well below the deadlines for shares and for a commit. The third is the delay of
+the event loop, and is well below the silence after which a shard holds an election."""
+FIRST_LIMIT: Final = 4
+MAX_GROWTH: Final = 4
+"""An estimate is trusted up to this multiple of the calls that were running."""
+MEMORY_S: Final = 2.0
+"""The limit follows the estimates of about this period, or of the last two rounds of slow calls."""
+LAG_SMOOTHING: Final = 0.1
+
+
+class CallLimit:
+    """The limit of one worker. It has no clock: the caller reports all durations."""
+
+    def __init__(self) -> None:
+        self.calls: float = FIRST_LIMIT
+        self.short: Resource = "cpu"
+        """The resource that has given the lowest estimate last."""
+        self._lag_s = 0.0
+
+    def tick(self, late_s: float) -> None:
+        """Note by how much the event loop has delayed a tick."""
+        self._lag_s += LAG_SMOOTHING * (late_s - self._lag_s)
+
+    def learn(self, running: float, took_s: float, log_s: float) -> None:
+        """Learn from a request that took `took_s`, of which it waited `log_s` for commits.
+
+        `running` is the number of calls that ran at that time, this one included.
+        """
+        # A peer gives its share when its own disk has the charge, which can take as long again as
+        # the commit. Only the time beyond that is put down to the HSMs.
+        waits_s = {"hsm": took_s - 2 * log_s, "log": log_s, "cpu": self._lag_s}
+        estimates = {
+            name: target.spare + running * target.wait_s / max(waits_s[name], 1e-6)
+            for name, target in TARGETS.items()
+        }
+        self.short = min(estimates, key=estimates.__getitem__)
+        estimate = min(estimates[self.short], FIRST_LIMIT + MAX_GROWTH * running)
+        # A request counts by the time that it took. Otherwise a flood of requests that are refused
+        # at once would raise the limit for the expensive ones.
+        weight = min(took_s / MEMORY_S, 0.5) / running
+        self.calls *= (estimate / self.calls) ** weight

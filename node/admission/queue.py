@@ -1,0 +1,249 @@
+"""Begins only as many calls as the vault answers in time. The others wait, uncharged (I14).
+
+A request either *begins* a call, like a new attempt, or *continues* one, like its proof. Each kind
+has its own places, so new calls never keep the vault from finishing what it has charged for.
+
+Among new calls the newest goes first. Under a lasting overload, the oldest would always have waited
+until its client was about to leave, and the vault would charge guesses for answers that nobody
+reads. A request that gets no turn is refused only after WAIT_S, because a quick refusal would send
+its client to the other nodes, which share the same HSMs and disks.
+
+A request that is refused here was not proposed, so its problem has `charged: no` (I12).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import asynccontextmanager, contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+from node.admission.limit import CallLimit
+from node.admission.lines import Lines
+from node.admission.report import AdmissionReport, Refusals
+from node.problems import Code, Problem
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Callable, Iterator
+
+WAIT_S: Final = 10
+"""The longest wait for a turn. Clients up to release 0.4.0 give a request up after 12 s."""
+CONTINUING_PLACES: Final = 4
+"""Places for requests that continue a call, for each place of a new call. A registration has nine
+such requests, but they are shorter than its first."""
+
+
+@dataclass(slots=True, eq=False)
+class _Request:
+    tenant: str
+    account: bytes
+    continues: Callable[[], bool]
+    admitted: asyncio.Future[bool]
+    has_priority: bool = False
+    is_waiting: bool = False
+    is_running: bool = False
+    log_s: float = 0.0
+
+
+_current: Final[ContextVar[_Request | None]] = ContextVar("admitted request", default=None)
+
+
+def waited_for_log(seconds: float) -> None:
+    """Note that the request of the current task has waited this long for a commit."""
+    if (request := _current.get()) is not None:
+        request.log_s += seconds
+
+
+class CallQueue:
+    """The client requests of one worker; used on the event loop.
+
+    Attributes:
+        most: how many requests may run and wait together (`limits.concurrent_requests`).
+        on_finished: is told for each request that has run whether it began a call.
+
+    """
+
+    def __init__(self, most: int) -> None:
+        self.most = most
+        self.limit = CallLimit()
+        self.refusals = Refusals()
+        self.on_finished: Callable[[bool], None] = lambda _began_a_call: None
+        self.running = 0
+        self._new = Lines[_Request](newest_first=True)
+        self._continuing = Lines[_Request](newest_first=False)
+        self._running_new = self._running_continuing = self._forwarded = 0
+        self._with_priority: set[bytes] = set()
+        """The accounts of which a request with priority runs or waits; each has one at most."""
+        self._idle = asyncio.Event()
+        self._idle.set()
+
+    @property
+    def waiting(self) -> int:
+        """The number of requests that wait for their turn."""
+        return len(self._new) + len(self._continuing)
+
+    def report(self) -> AdmissionReport:
+        """The present state."""
+        refusals = self.refusals
+        return AdmissionReport(refusals.short(), self.running, self.waiting, dict(refusals.counts))
+
+    async def until_idle(self) -> None:
+        """Wait until no request runs or waits."""
+        await self._idle.wait()
+
+    @asynccontextmanager
+    async def turn(
+        self, tenant: str, account: bytes, continues: Callable[[], bool]
+    ) -> AsyncIterator[None]:
+        """Run a request in its turn. `continues` says whether its call has begun by now.
+
+        Raises:
+            Problem: 429, the request got no turn.
+
+        """
+        loop = asyncio.get_running_loop()
+        request = _Request(tenant, account, continues, loop.create_future())
+        self._make_room(account)
+        self._enter(request, priority=self._deserves_priority(request))
+        try:
+            self._admit()
+            await self._wait(request)
+            with self._measured(request, loop.time):
+                yield
+        finally:
+            self._leave(request)
+
+    @contextmanager
+    def at_once(self, account: bytes) -> Iterator[None]:
+        """Run a request that needs neither the log nor an HSM; raises Problem (429)."""
+        self._make_room(account)
+        self.running += 1
+        self._idle.clear()
+        try:
+            yield
+        finally:
+            self.running -= 1
+            self._update_idle()
+
+    @contextmanager
+    def forwarded(self) -> Iterator[None]:
+        """Count a request that gets its turn in another worker, so that a drain waits for it."""
+        self._forwarded += 1
+        self._idle.clear()
+        try:
+            yield
+        finally:
+            self._forwarded -= 1
+            self._update_idle()
+
+    def reconsider(self, account: bytes) -> None:
+        """Give priority to the account's waiting request, if its call has begun meanwhile."""
+        request = self._new.first_of(account)
+        if request is not None and self._deserves_priority(request):
+            self._stop_waiting(request)
+            self._enter(request, priority=True)
+            self._admit()
+
+    def _deserves_priority(self, request: _Request) -> bool:
+        return request.account not in self._with_priority and request.continues()
+
+    def _make_room(self, account: bytes) -> None:
+        """If the queue is full, refuse the request with the least prospect of a turn."""
+        if self.running + self.waiting < self.most:
+            return
+        last = self._new.last() or self._continuing.last()
+        if last is None or self._new.first_of(account) is not None:
+            self.refusals.of_request(account, self.limit.short)
+            raise Problem(
+                Code.BUSY,
+                f"this node serves {self.most} requests at once and all are taken; "
+                "ask again or ask another node",
+            )
+        self._decide(last, admitted=False)
+
+    def _lines_of(self, request: _Request) -> Lines[_Request]:
+        return self._continuing if request.has_priority else self._new
+
+    def _enter(self, request: _Request, *, priority: bool) -> None:
+        request.has_priority, request.is_waiting = priority, True
+        if priority:
+            self._with_priority.add(request.account)
+        self._lines_of(request).add(request.tenant, request.account, request)
+        self._idle.clear()
+
+    def _stop_waiting(self, request: _Request) -> None:
+        if request.is_waiting:
+            request.is_waiting = False
+            self._lines_of(request).remove(request.tenant, request.account, request)
+
+    def _admit(self) -> None:
+        """Fill the free places. A tenant begins no call while a call of its own waits to go on."""
+        places = round(self.limit.calls)
+        while self._running_continuing < CONTINUING_PLACES * places and (
+            request := self._continuing.take_turn()
+        ):
+            self._decide(request, admitted=True)
+        while self._running_new < places and (request := self._new.take_turn(self._continuing)):
+            self._decide(request, admitted=True)
+
+    def _decide(self, request: _Request, *, admitted: bool) -> None:
+        self._stop_waiting(request)
+        if request.admitted.done():  # it has its decision, or its client has just left
+            return
+        request.admitted.set_result(admitted)
+        if admitted:
+            request.is_running = True
+            self._count_running(request, 1)
+
+    async def _wait(self, request: _Request) -> None:
+        if not request.admitted.done():
+            loop = asyncio.get_running_loop()
+            timer = loop.call_later(WAIT_S, lambda: self._decide(request, admitted=False))
+            try:
+                await request.admitted
+            finally:
+                timer.cancel()
+        if not request.is_running:
+            self.refusals.of_request(request.account, self.limit.short)
+            raise Problem(
+                Code.BUSY,
+                "the vault is overloaded and has not begun this request; nothing was charged, "
+                "try again later",
+                retry_after_s=0 if request.has_priority else WAIT_S,
+                overloaded=True,
+            )
+
+    @contextmanager
+    def _measured(self, request: _Request, clock: Callable[[], float]) -> Iterator[None]:
+        began, running_before = clock(), self._running_new
+        _current.set(request)
+        try:
+            yield
+        finally:
+            _current.set(None)
+            if not request.has_priority:
+                running = (running_before + self._running_new) / 2
+                self.limit.learn(running, clock() - began, request.log_s)
+            self.on_finished(not request.has_priority)
+
+    def _leave(self, request: _Request) -> None:
+        self._stop_waiting(request)
+        if request.is_running:
+            self._count_running(request, -1)
+        if request.has_priority:
+            self._with_priority.remove(request.account)
+        self.reconsider(request.account)
+        self._admit()
+        self._update_idle()
+
+    def _count_running(self, request: _Request, change: int) -> None:
+        self.running += change
+        if request.has_priority:
+            self._running_continuing += change
+        else:
+            self._running_new += change
+
+    def _update_idle(self) -> None:
+        if self.running == self.waiting == self._forwarded == 0:
+            self._idle.set()
