@@ -12,6 +12,7 @@ from typing import Annotated, Final
 import msgspec
 import typer
 
+from chaos.bench import overload
 from chaos.bench.builds import Build, clean_up_when_terminated
 from chaos.bench.devices import DeviceRun
 from chaos.bench.etcd import Etcd
@@ -20,7 +21,6 @@ from chaos.bench.figures import AnyRun, tables
 from chaos.bench.hashicorp import HashiCorpVault
 from chaos.bench.load import Accounts, BenchError, Load
 from chaos.bench.local_vault import FailoverRun, LocalVault, Variant
-from chaos.bench.overload import OverloadRun
 from chaos.bench.report import Run
 from quorumvault.errors import VaultError
 
@@ -81,6 +81,11 @@ def main(
         typer.echo(f"{clients} clients; the first round also registers {accounts:,} accounts")
         for number in range(1, runs + 1):
             typer.echo(f"round {number} of {runs}")
+            if number == runs and Part.OVERLOAD in chosen:  # it takes too long for every round
+                builds = {x: each.build for x, each in variants.items() if x in {"logins", "other"}}
+                plan = overload.Plan(seconds=overload.DURATIONS * seconds)
+                steps.append(("", partial(overload.measure, builds, plan, root)))
+                planned += 1
             _round(steps, results)
             reports = {name: vault.report() for name, vault in vaults.items() if vault.runs}
             encoded = msgspec.json.encode({"reports": reports, "runs": results})
@@ -95,10 +100,7 @@ def _steps(
 ) -> list[tuple[str, Step]]:
     """The steps of a round, each with the name of its system."""
     builds = [name for name in ("logins", "other") if name in vaults]
-    steps: list[tuple[str, Step]] = [
-        (name, partial(vaults[name].measure, load, overload=Part.OVERLOAD in chosen))
-        for name in builds
-    ]
+    steps: list[tuple[str, Step]] = [(name, partial(vaults[name].measure, load)) for name in builds]
     certificates = root / Part.LOGINS / "cluster"
     peers = {
         "etcd": Etcd(certificates, load, Accounts(accounts)),
@@ -119,13 +121,13 @@ def _round(steps: list[tuple[str, Step]], results: defaultdict[str, list[AnyRun]
         try:
             runs = step()
         except (BenchError, VaultError, OSError) as error:
-            typer.echo(f"  {system} failed: {error}", err=True)
+            typer.echo(f"  {system or Part.OVERLOAD} failed: {error}", err=True)
             steps.remove((system, step))
             continue
-        typer.echo(f"  {system} ({time.monotonic() - began:.0f} s)")
+        typer.echo(f"  {system or Part.OVERLOAD} ({time.monotonic() - began:.0f} s)")
         for name, run in runs.items():
-            results[f"{system}.{name}" if name else system].append(run)
-            typer.echo(f"    {name or 'warm':17}{_summary(run)}")
+            results[".".join(filter(None, (system, name)))].append(run)
+            typer.echo(f"    {name or 'warm':16} {_summary(run)}")
             for reason in run.invalid_because:
                 typer.echo(f"      invalid: {reason}")
 
@@ -143,11 +145,8 @@ def _summary(run: AnyRun) -> str:
                 f"{run.calls_per_second} calls/s; CPU each: nodes {run.node_cpu_ms} ms,"
                 f" SDK {run.client_cpu_ms} ms; {run.requests} requests, {run.handshakes} handshakes"
             )
-        case OverloadRun():
-            return (
-                f"{run.completed} of {run.offered} calls/s completed;"
-                f" {sum(run.failures.values())} calls failed"
-            )
+        case overload.OverloadRun():
+            return f"{run.completed} of {run.offered} calls/s completed"
         case FailoverRun():
             return f"median {run.median_s} s, longest {run.max_s} s"
     return (

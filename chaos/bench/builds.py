@@ -21,7 +21,7 @@ from quorumvault.admin.errors import AdminError
 from quorumvault_engines import _engines
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Mapping
 
 CHECKOUT: Final = Path(__file__).parents[2]
 INTERFACE: Final = "quorumvault_engines/_engines.pyi"
@@ -71,10 +71,16 @@ class Build:
         return kept | {"PYTHONSAFEPATH": "1", "PYTHONPATH": str(self.source or "")}
 
     @contextlib.contextmanager
-    def demo(self, root: Path, *options: str, workers: int = 1) -> Iterator[Path]:
+    def demo(
+        self,
+        root: Path,
+        *options: str,
+        workers: int = 1,
+        variables: Mapping[str, str] | None = None,
+    ) -> Iterator[Path]:
         """Run five nodes below `root`, and yield their connection file; raises BenchError."""
         log = root.with_suffix(".log")
-        environment = self.environment()
+        environment = self.environment() | dict(variables or {})
         if workers > 1:
             environment["QUORUMVAULT_WORKERS"] = str(workers)
         argv = [

@@ -1,22 +1,64 @@
 """Makes the calls of new devices: each has its own SDK client, and so its own connections.
 
-`chaos.bench.devices` runs this file with the SDK of any build, so it uses only released names. It
+`chaos.bench.devices` runs this file with the SDK of any build, so it needs only released names. It
 reads one order on each line, and answers with one line; both are JSON. It leaves out Argon2id,
 which costs the device and not the vault.
+
+With `--crowd`, each device has another nearest node, and a call costs this process far less.
 """
 
 import asyncio
+import contextlib
+import gc
+import importlib
 import itertools
 import json
+import logging
+import random
+import ssl
 import sys
 import time
+from asyncio.sslproto import SSLProtocol
 from collections import Counter
+from collections.abc import Generator
+from typing import Any
 
-from quorumvault import AsyncVault, VaultError
+from quorumvault import AsyncVault, VaultError, connection
 
 PASSWORD = b"correct horse battery staple"
 KEY = b"\x5a" * 32
 """Both are those of `chaos.bench.load`, which registers the accounts that are recovered."""
+IS_CROWD = "--crowd" in sys.argv
+SIGNED: dict[object, tuple[bool, int]] = {}
+"""By the task of a call: whether its proof had a witness, and the guesses that were used before."""
+
+
+def prepare_crowd() -> None:
+    """Share the TLS settings among the devices, and watch their era checks.
+
+    The SDK offers neither, so this replaces two private functions of release 0.4.0 and later.
+    """
+    SSLProtocol.max_size = 16_384
+    gc.set_threshold(10_000, 10, 100)
+    logging.disable()
+    transport: Any = importlib.import_module("quorumvault._io.transport")
+    era_check = importlib.import_module("quorumvault._protocol.era_check").EraCheck
+    make_context, confirm = transport.tls_context, era_check.confirm
+    contexts: dict[int, ssl.SSLContext] = {}
+
+    def shared_context(authority: str, identity: Any) -> ssl.SSLContext:
+        if identity.node not in contexts:
+            contexts[identity.node] = make_context(authority, identity)
+            contexts[identity.node].set_ecdh_curve("prime256v1")
+        return contexts[identity.node]
+
+    def watched(check: object, attempted: Any) -> Generator[object, object, object]:
+        witness = yield from confirm(check, attempted)
+        used = attempted.value.limit - attempted.value.guesses_remaining - 1
+        SIGNED[asyncio.current_task()] = witness is not None, used
+        return witness
+
+    transport.tls_context, era_check.confirm = shared_context, watched
 
 
 class NewState:
@@ -54,13 +96,29 @@ class Devices:
         self.failures: Counter[str] = Counter()
         self.late_s = 0.0
         """The longest time by which this process was behind its rate."""
+        self.waits_s: list[float] = []
+        """How long each call in `ended_s` took."""
+        self.unwitnessed_s: list[float] = []
+        """The entries of `ended_s` whose proof had no witness."""
+        self.guesses_given_back = 0
+        """Guesses that failed calls had used, until a later call proved the password."""
+        self._connection = connection.load(file)
+
+    def _new_device(self) -> AsyncVault:
+        account, state = next(self._accounts), NewState()
+        if not IS_CROWD:
+            return AsyncVault.from_connection(
+                self._file, account, state_file=state, hazmat_identity_ksf=True
+            )
+        given = self._connection.client(account)
+        given["endpoints"] = random.sample(list(given["endpoints"]), len(given["endpoints"]))
+        return AsyncVault(**given, state_file=state, hazmat_identity_ksf=True)
 
     async def _one_call(self) -> None:
         self.started += 1
+        began = time.monotonic()
         try:
-            async with AsyncVault.from_connection(
-                self._file, next(self._accounts), state_file=NewState(), hazmat_identity_ksf=True
-            ) as vault:
+            async with self._new_device() as vault:
                 if self._call == "register":
                     await vault.register(PASSWORD, KEY)
                 elif await vault.recover(PASSWORD) != KEY:
@@ -69,37 +127,41 @@ class Devices:
             self.failures[type(error).__name__] += 1
         else:
             self.ended_s.append(time.monotonic() - self._began)
+            self.waits_s.append(time.monotonic() - began)
+            had_witness, used = SIGNED.pop(asyncio.current_task(), (True, 0))
+            self.guesses_given_back += used
+            if not had_witness:
+                self.unwitnessed_s.append(self.ended_s[-1])
 
     async def in_turn(self, at_once: int) -> None:
         """Begin a call whenever one ends; those that are under way at the end may finish."""
 
-        async def repeat() -> None:
+        async def repeat(number: int) -> None:
+            if IS_CROWD:  # a burst would overload a build that could keep up with these devices
+                await asyncio.sleep((self._until - self._began) / 6 * number / at_once)
             while time.monotonic() < self._until:
                 await self._one_call()
 
-        await asyncio.gather(*(repeat() for _ in range(at_once)))
+        await asyncio.gather(*map(repeat, range(at_once)))
 
     async def at_rate(self, per_second: float) -> None:
-        """Begin calls on time, however many are under way; those are cancelled at the end."""
+        """Begin calls on time, however many are under way; those may finish at the end."""
         calls: list[asyncio.Task[None]] = []
         while (now := time.monotonic()) < self._until:
             self.late_s = max(self.late_s, now - self._began - len(calls) / per_second)
             due = int((now - self._began) * per_second) + 1
             calls += [asyncio.create_task(self._one_call()) for _ in range(due - len(calls))]
             await asyncio.sleep(self._began + due / per_second - now)
-        for call in calls:
-            call.cancel()
-        await asyncio.wait(calls)
-        for call in calls:
-            if not call.cancelled():
-                call.result()
+        await asyncio.gather(*calls)
 
 
 if __name__ == "__main__":
+    if IS_CROWD:
+        with contextlib.suppress(ModuleNotFoundError):
+            prepare_crowd()
     for order in map(json.loads, sys.stdin):
         devices = Devices(order["file"], order["call"], order["accounts"], order["seconds"])
         rate = order["per_second"]
         asyncio.run(devices.at_rate(rate) if rate else devices.in_turn(order["at_once"]))
-        names = ("started", "ended_s", "failures", "late_s")
-        result = {name: getattr(devices, name) for name in names}
+        result = {name: value for name, value in vars(devices).items() if name[0] != "_"}
         print(json.dumps(result), flush=True)  # noqa: T201

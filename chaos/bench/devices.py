@@ -41,6 +41,9 @@ class Outcome(Struct, frozen=True):
     ended_s: list[float]
     failures: dict[str, int]
     late_s: float
+    waits_s: list[float]
+    unwitnessed_s: list[float]
+    guesses_given_back: int
 
 
 class DeviceRun(Struct, frozen=True):
@@ -66,9 +69,9 @@ class Devices:
 
     @classmethod
     @contextlib.contextmanager
-    def of(cls, build: Build, accounts: Accounts) -> Iterator[Devices]:
+    def of(cls, build: Build, accounts: Accounts, *options: str) -> Iterator[Devices]:
         """Start the process. It recovers the keys of `accounts`, and registers new accounts."""
-        argv, pipe = [str(build.python), str(SCRIPT)], subprocess.PIPE
+        argv, pipe = [str(build.python), str(SCRIPT), *options], subprocess.PIPE
         # Linux may divide the CPU by session, so this process has its own, as each node does.
         with subprocess.Popen(
             argv, env=build.environment(), stdin=pipe, stdout=pipe, start_new_session=True

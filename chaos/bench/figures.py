@@ -3,9 +3,10 @@
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
+from chaos.bench import overload
 from chaos.bench.local_vault import VaultRun
 from chaos.bench.peers import PeerRun
-from chaos.bench.report import Range, ratio
+from chaos.bench.report import Range, markdown, ratio
 
 AnyRun = VaultRun | PeerRun
 Results = Mapping[str, Sequence[AnyRun]]
@@ -23,7 +24,7 @@ class Figure(NamedTuple):
 
 CPU, RATE, CEILING = "node_cpu_ms_per_login", "logins_per_second", "busiest_thread_ceiling"
 COMMITS, MEMBER_CPU = "commits_per_second", "member_cpu_ms_per_commit"
-RECOVER, REGISTER, OVERLOAD = "logins.recover", "logins.register", "logins.overload"
+RECOVER, REGISTER = "logins.recover", "logins.register"
 
 
 def _of_a_new_device(call: str, runs: str) -> Iterator[Figure]:
@@ -45,12 +46,6 @@ OWN: Final = (
     Figure("warm login: logins/s, client on the same cores", ("logins", RATE)),
     Figure("five idle nodes (% of a core)", ("logins", "idle_cpu_percent")),
     Figure("failover (s)", ("logins.failover", "median_s")),
-    Figure("slowed vault: recoveries/s that it can serve", (OVERLOAD, "capacity")),
-    Figure("under twice that load: completed/s", (OVERLOAD, "completed")),
-    Figure(
-        "under twice that load: completed/s, second half", (OVERLOAD, "completed_in_second_half")
-    ),
-    Figure("under twice that load: requests for each call", (OVERLOAD, "requests_per_call")),
 )
 """The figures of one build, which are also compared with those of another."""
 RATIOS: Final = (
@@ -99,7 +94,10 @@ def tables(results: Results) -> str:
         for figure in RATIOS
         if all(name in results for name, _ in _sources(figure))
     ]
-    return "\n\n".join(_markdown(rows) for rows in (own, ratios) if rows[1:])
+    overloads = overload.rows(
+        run for runs in results.values() for run in runs if isinstance(run, overload.OverloadRun)
+    )
+    return "\n\n".join(markdown(rows) for rows in (own, ratios, overloads) if rows[1:])
 
 
 def _sources(figure: Figure) -> list[tuple[str, str]]:
@@ -118,8 +116,3 @@ def _cell(figure: Figure, results: Results) -> str:
         text += f" ({found.min:g} to {found.max:g})"
     is_valid = not any(run.invalid_because for runs, _ in sources for run in runs)
     return text if is_valid else f"{text}, invalid"
-
-
-def _markdown(rows: list[list[str]]) -> str:
-    head, *body = (f"| {' | '.join(row)} |" for row in rows)
-    return "\n".join((head, "|---" * len(rows[0]) + "|", *body))

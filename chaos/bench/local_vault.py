@@ -14,7 +14,7 @@ from chaos.bench.devices import CALLS, DeviceRun, Devices, measure_call
 from chaos.bench.load import BenchError
 from chaos.bench.measure import measure_idle, measure_logins, measure_registrations
 from chaos.bench.nodes import Nodes
-from chaos.bench.overload import OverloadRun, measure_overload
+from chaos.bench.overload import OverloadRun
 from chaos.bench.report import Run, report_of
 from cluster.limits import ERASE_AFTER_START_NS, SECOND
 from quorumvault.local.cluster import SEATS
@@ -61,7 +61,7 @@ class LocalVault:
         self._registrations: Registrations | None = None
         self._pgo: bool | None = None
 
-    def measure(self, load: Load, *, overload: bool = False) -> dict[str, VaultRun]:
+    def measure(self, load: Load) -> dict[str, VaultRun]:
         """Start the vault, make one run of each kind, and stop it; raises BenchError or VaultError.
 
         The run of warm logins has the empty name.
@@ -82,8 +82,6 @@ class LocalVault:
             with Devices.of(variant.build, self._of_devices) as devices:
                 for call in CALLS:
                     runs[call] = measure_call(devices, call, file, load, idle_percent)
-                if overload:
-                    runs["overload"] = measure_overload(devices, file, load)
         self.runs.append(run)
         return runs
 

@@ -1,119 +1,245 @@
-"""Measures how many recoveries a vault completes when twice as many arrive as it can serve.
+"""Measures what a vault completes, and what its failed calls cost, when too many calls arrive.
 
-A call costs the SDK about as much CPU time as the nodes, so on shared cores the devices could not
-overload the vault. The nodes are therefore slowed down: together they get only a part of a core.
+`make bench ARGS=overload` runs the default plan, and `python -m chaos.bench.overload` any other.
 """
 
-from __future__ import annotations
-
+import asyncio
 import contextlib
-import os
-import signal
-import threading
-import time
-from typing import TYPE_CHECKING, Final
+import statistics
+import tempfile
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Annotated, Final
 
+import typer
 from msgspec import Struct
 
-from chaos.bench.cpu import process_cpu_s
-from chaos.bench.load import BenchError, Tally
+from chaos.bench.bottlenecks import Bottleneck, Brake
+from chaos.bench.builds import Build, balance_leaders, clean_up_when_terminated
+from chaos.bench.devices import Call, Devices, Outcome
+from chaos.bench.load import Accounts, BenchError, register
 from chaos.bench.measure import observe
-from chaos.bench.nodes import Nodes
-from chaos.bench.report import objections, ratio
+from chaos.bench.relay import counting_relays
+from chaos.bench.report import markdown, ratio
+from quorumvault import AsyncVault
 
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator
-    from pathlib import Path
-
-    from chaos.bench.devices import Devices, Outcome
-    from chaos.bench.load import Load
-
-NODE_CORES: Final = 0.3
-SLICE_S: Final = 0.01
-"""The nodes run for this long at a time. The pause that follows is far below any timeout."""
-CATCH_UP_S: Final = 0.1
-"""The nodes may make up for a delay of this length, but cannot save up for a burst."""
-SATURATING_DEVICES: Final = 8
-"""They keep the slowed nodes busy, and still get their answers too soon to repeat a request."""
-OVERLOAD: Final = 2
-DURATIONS: Final = 6
-"""The overload lasts this many runs: by default twice the time after which the SDK gives up."""
-MAX_LATE_S: Final = 0.5
+DURATIONS: Final = 18
+"""In `make bench`, a load lasts this many times as long as another run."""
+SATURATING_DEVICES: Final = (8, 24, 64)
+"""The peak rate is the best among these. More devices share more fsyncs, but repeat requests."""
+SHARDS: Final = 5
+CALL_S: Final = 35
+"""Longer than a call can take. No account is used twice within this time."""
+MAX_LATE_S: Final = 2.0
 """Devices that begin their calls later than this are overloaded themselves."""
+READS_AT_ONCE: Final = 32
+
+
+@dataclass(frozen=True)
+class Plan:
+    """What to measure; the options of `main` explain the fields."""
+
+    bottlenecks: Sequence[Bottleneck] = tuple(Bottleneck)
+    loads: Sequence[float] = (0.8, 2, 5)
+    seconds: float = 180
+    call: Call = "recover"
+    workers: int = 1
+    proxy: bool = False
+    sdk: Build | None = None
+    capacity: float | None = None
 
 
 class OverloadRun(Struct, frozen=True):
-    """The results of one run, in recoveries a second."""
+    """The results of one load. Rates are in calls a second."""
 
+    title: str
     capacity: float
     offered: float | None
     completed: float | None
     completed_in_second_half: float | None
     """By then, the calls that wait have piled up."""
+    median_wait_s: float | None
+    unwitnessed_percent: float | None
+    """Both are of the calls that succeeded in the second half."""
     requests_per_call: float | None
     """That the nodes answered, for each call that began."""
     failures: dict[str, int]
+    lost_guesses: int
+    """That the failed calls of the whole run have cost."""
     invalid_because: list[str]
 
 
-@contextlib.contextmanager
-def slowed(pids: Collection[int]) -> Iterator[None]:
-    """Hold these processes to NODE_CORES by pausing them; afterwards they run."""
-    done = threading.Event()
+class _SlowVault:
+    """A new vault of one build. It is slow only while devices call it."""
 
-    def send(sign: signal.Signals) -> None:
-        for pid in pids:
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(pid, sign)
+    def __init__(self, build: Build, plan: Plan, brake: Brake, file: Path) -> None:
+        self._sdk, self._plan, self._brake, self._file = plan.sdk or build, plan, brake, file
 
-    def cost_s() -> float:
-        """The time in which NODE_CORES would have given them the CPU time that they have used."""
-        return sum(map(process_cpu_s, pids)) / NODE_CORES
+    @classmethod
+    @contextlib.contextmanager
+    def of(cls, build: Build, plan: Plan, kind: Bottleneck, folder: Path) -> Iterator["_SlowVault"]:
+        with tempfile.TemporaryDirectory(dir=folder) as temporary:
+            root, options = Path(temporary, "vault"), ("--wan=none", f"--shards={SHARDS}")
+            brake = Brake(kind, root)
+            demo = build.demo(root, *options, workers=plan.workers, variables=brake.environment)
+            with demo as file:
+                balance_leaders(file)
+                yield cls(build, plan, brake, file)
 
-    def alternate() -> None:
-        due, before = time.monotonic(), cost_s()
-        while not done.wait(SLICE_S):
-            now = cost_s()
-            due, before = due + now - before, now
-            if (pause_s := due - time.monotonic()) > 0:
-                send(signal.SIGSTOP)
-                time.sleep(pause_s)
-                send(signal.SIGCONT)
-            due = max(due, time.monotonic() - CATCH_UP_S)
+    def peak_rate(self) -> float:
+        seconds, counts = self._plan.seconds / 6, []
+        accounts = self._accounts(5 * max(SATURATING_DEVICES))
+        for at_once in SATURATING_DEVICES:
+            ended_s = self._call(accounts, seconds, at_once=at_once).ended_s
+            counts.append(sum(seconds / 3 < each <= seconds for each in ended_s))
+        return max(counts) / (seconds * 2 / 3)
 
-    thread = threading.Thread(target=alternate)
-    thread.start()
-    try:
-        yield
-    finally:
-        done.set()
-        thread.join()
+    def under_load(self, title: str, capacity: float, load: float) -> OverloadRun:
+        seconds, rate = self._plan.seconds, load * capacity
+        accounts = self._accounts(round(rate * CALL_S))
+        outcome, usage = observe(self._file, lambda: self._call(accounts, seconds, rate=rate))
+        calls = zip(outcome.ended_s, outcome.waits_s, strict=True)
+        judged = {ended: wait for ended, wait in calls if seconds / 2 < ended <= seconds}
+        behind = f"the process of the devices fell behind by {outcome.late_s:.1f} s"
+        unwitnessed = sum(each in judged for each in outcome.unwitnessed_s)
+        return OverloadRun(
+            title=title,
+            capacity=round(capacity, 2),
+            offered=ratio(outcome.started, seconds),
+            completed=ratio(sum(each <= seconds for each in outcome.ended_s), seconds),
+            completed_in_second_half=ratio(len(judged), seconds / 2),
+            median_wait_s=round(statistics.median(judged.values()), 2) if judged else None,
+            unwitnessed_percent=ratio(unwitnessed, len(judged), 100),
+            requests_per_call=ratio(usage.grown("requests_total"), outcome.started),
+            failures=outcome.failures,
+            lost_guesses=outcome.guesses_given_back + asyncio.run(self._used_guesses(accounts)),
+            invalid_because=[behind] if outcome.late_s > MAX_LATE_S else [],
+        )
+
+    def _accounts(self, count: int) -> Accounts:
+        accounts = Accounts(count if self._plan.call == "recover" else 0)
+        asyncio.run(register(self._file, accounts))
+        return accounts
+
+    def _call(
+        self, accounts: Accounts, seconds: float, *, at_once: int = 1, rate: float = 0
+    ) -> Outcome:
+        def call(file: Path) -> Outcome:
+            return devices.call(self._plan.call, file, seconds, at_once=at_once, per_second=rate)
+
+        async def through_relays() -> Outcome:
+            async with counting_relays(self._file) as (relayed, _):
+                return await asyncio.to_thread(call, relayed)
+
+        with Devices.of(self._sdk, accounts, "--crowd") as devices, self._brake.applied(self._file):
+            return asyncio.run(through_relays()) if self._plan.proxy else call(self._file)
+
+    async def _used_guesses(self, accounts: Accounts) -> int:
+        async def read(numbers: Iterator[int]) -> int:
+            used = 0
+            for number in numbers:
+                vault = shared.for_account(f"{accounts.prefix}{number}", state_file=None)
+                status = await vault.status()
+                used += status.limit - (status.guesses_remaining or 0)
+            return used
+
+        waiting = iter(range(accounts.count))
+        async with AsyncVault.from_connection(self._file, "any", state_file=None) as shared:
+            return sum(await asyncio.gather(*(read(waiting) for _ in range(READS_AT_ONCE))))
 
 
-def measure_overload(devices: Devices, file: Path, load: Load) -> OverloadRun:
-    """Find what the slowed vault can serve, and offer it twice that; raises BenchError."""
-    seconds = DURATIONS * load.seconds
-    with slowed(Nodes(file).pids):
-        full = devices.call("recover", file, load.seconds, at_once=SATURATING_DEVICES)
-    if not full.ended_s:
-        raise BenchError(f"the slowed vault completed no recovery: {full.failures}")
-    capacity = len(full.ended_s) / max(full.ended_s)
+def measure(builds: Mapping[str, Build], plan: Plan, folder: Path) -> dict[str, OverloadRun]:
+    """Offer each build the same loads; returns the runs by their names in the report.
 
-    def overload() -> Outcome:
-        with slowed(Nodes(file).pids):
-            return devices.call("recover", file, seconds, per_second=OVERLOAD * capacity)
+    Raises:
+        BenchError: a vault did not start, or completed no call.
+    """
+    runs = {}
+    for kind in plan.bottlenecks:
+        capacity = plan.capacity or _capacity(builds.values(), plan, kind, folder)
+        for load, name in ((load, name) for load in plan.loads for name in builds):
+            title = f"{kind}, {load:g} times" + (", the other build" if name == "other" else "")
+            with _SlowVault.of(builds[name], plan, kind, folder) as vault:
+                run = vault.under_load(title, capacity, load)
+            # The report of release 0.4.0 had only one case, which keeps its name.
+            case = "" if (kind, load) == (Bottleneck.CPU, 2) else f".{kind}.{load:g}"
+            runs[f"{name}.overload{case}"] = run
+            typer.echo(f"    {'; '.join(rows([run])[1])}")
+    return runs
 
-    outcome, usage = observe(file, overload)
-    in_time = [each for each in outcome.ended_s if each <= seconds]
-    reasons = objections(Tally(full.ended_s), usage.cpu)  # failed calls are a result here
-    if outcome.late_s > MAX_LATE_S:
-        reasons.append(f"the process of the devices fell behind by {outcome.late_s:.1f} s")
-    return OverloadRun(
-        capacity=round(capacity, 2),
-        offered=ratio(outcome.started, seconds),
-        completed=ratio(len(in_time), seconds),
-        completed_in_second_half=ratio(sum(each > seconds / 2 for each in in_time), seconds / 2),
-        requests_per_call=ratio(usage.grown("requests_total"), outcome.started),
-        failures=outcome.failures,
-        invalid_because=reasons,
-    )
+
+def _capacity(builds: Iterable[Build], plan: Plan, kind: Bottleneck, folder: Path) -> float:
+    rates = []
+    for build in builds:
+        with _SlowVault.of(build, plan, kind, folder) as vault:
+            rates.append(vault.peak_rate())
+    typer.echo(f"    {kind}: peak rates of {' and '.join(f'{x:.1f}' for x in rates)} calls/s")
+    if not any(rates):
+        raise BenchError(f"the vault with a slow {kind} completed no call; give it more --seconds")
+    return max(rates)
+
+
+def rows(runs: Iterable[OverloadRun]) -> list[list[str]]:
+    """The table of these runs, with its head."""
+    head = ["bottleneck and load", "capacity (calls/s)", "completed, of the capacity"]
+    head += ["median wait (s)", "failed calls that cost a guess", "proofs without a witness"]
+    return [head] + [
+        [
+            run.title + (", invalid" if run.invalid_because else ""),
+            f"{run.capacity:g}",
+            f"{100 * (run.completed_in_second_half or 0) / run.capacity:.0f} %",
+            f"{run.median_wait_s or '-'}",
+            f"{run.lost_guesses} of {sum(run.failures.values())}",
+            f"{run.unwitnessed_percent or 0:.1f} %",
+        ]
+        for run in runs
+    ]
+
+
+def main(
+    *,
+    bottleneck: Annotated[list[Bottleneck] | None, typer.Option(help="By default all.")] = None,
+    load: Annotated[
+        list[float] | None, typer.Option(min=0.1, max=20, help="A multiple of the capacity.")
+    ] = None,
+    seconds: Annotated[float, typer.Option(min=10, max=3600, help="Of each load.")] = Plan.seconds,
+    registrations: Annotated[bool, typer.Option(help="In place of recoveries.")] = False,
+    workers: Annotated[int, typer.Option(min=1, max=SHARDS, help="Of each node.")] = 1,
+    proxy: Annotated[bool, typer.Option(help="Put a TCP proxy before each node.")] = False,
+    other: Annotated[str | None, typer.Option(help="Also measure this commit or checkout.")] = None,
+    sdk: Annotated[str | None, typer.Option(help="Use this commit's or checkout's SDK.")] = None,
+    capacity: Annotated[
+        float | None, typer.Option(min=0.1, help="In calls/s, if an earlier run has found it.")
+    ] = None,
+    folder: Annotated[Path, typer.Option(file_okay=False, help="For all data.")] = Path(
+        "target/bench"
+    ),
+) -> None:
+    """Overload a slowed vault of this build. Exit code 1 if a run failed or is invalid."""
+    folder.mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory(dir=folder.resolve()) as temporary:
+        root, builds = Path(temporary), {"logins": Build()}
+        try:
+            if other is not None:
+                builds["other"] = Build.of(other, root / "other")
+            plan = Plan(
+                bottlenecks=bottleneck or Plan.bottlenecks,
+                loads=load or Plan.loads,
+                seconds=seconds,
+                call="register" if registrations else "recover",
+                workers=workers,
+                proxy=proxy,
+                sdk=None if sdk is None else Build.of(sdk, root / "sdk"),
+                capacity=capacity,
+            )
+            runs = measure(builds, plan, root).values()
+        except BenchError as error:
+            raise SystemExit(str(error)) from error
+    typer.echo(f"\n{markdown(rows(runs))}")
+    raise typer.Exit(int(any(run.invalid_because for run in runs)))
+
+
+if __name__ == "__main__":
+    clean_up_when_terminated()
+    typer.run(main)

@@ -31,7 +31,6 @@ enum { ON_WRITE, ON_SYNC, RULES };
 
 static struct rule *rules;
 static char below[PATH_MAX];
-static size_t below_length;
 
 __attribute__((constructor)) static void load(void) {
     const char *path = getenv("QUORUMVAULT_SHIM_RULES"), *root = getenv("QUORUMVAULT_SHIM_BELOW");
@@ -42,7 +41,6 @@ __attribute__((constructor)) static void load(void) {
     close(fd);
     if (map == MAP_FAILED) return;
     strcpy(below, root);
-    below_length = strlen(below);
     rules = map;
 }
 
@@ -50,9 +48,13 @@ static int is_below(int fd) {
     char link[64], path[PATH_MAX];
     snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
     ssize_t length = readlink(link, path, sizeof path - 1);
-    if (length <= (ssize_t)below_length || memcmp(path, below, below_length) != 0) return 0;
+    if (length <= 0) return 0;
     path[length] = 0;
-    const char *rest = path + below_length;
+    const char *rest = path;
+    for (const char *wanted = below; *wanted; wanted++) {
+        if (*wanted == '*') rest += strcspn(rest, "/");
+        else if (*wanted != *rest++) return 0;
+    }
     if (*rest == '-') rest += 1 + strspn(rest + 1, "0123456789"); /* store-N */
     return *rest == '/';
 }

@@ -62,7 +62,8 @@ class DiskShim:
     Args:
         library: the path from `build`.
         rules: the rules file; it is created without rules.
-        below: only files in this directory, and in `below`-N of N workers, are affected.
+        below: only files in this directory, and in `below`-N of N workers, are affected. A `*`
+            in it stands for any folder.
     """
 
     def __init__(self, library: Path, rules: Path, below: Path) -> None:
