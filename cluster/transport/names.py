@@ -76,7 +76,7 @@ class _Name:
             )
             # Unlike the first part of a socket address, this text has the zone of an IPv6 address.
             numeric = socket.NI_NUMERICHOST | socket.NI_NUMERICSERV
-            self.addresses = tuple(socket.getnameinfo(each[4], numeric)[0] for each in found)  # type: ignore[arg-type]
+            self.addresses = tuple(socket.getnameinfo(each[4], numeric)[0] for each in found)
         except OSError as error:
             if error.errno in _NO_SUCH_NAME:
                 self.addresses = ()

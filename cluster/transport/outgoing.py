@@ -48,9 +48,9 @@ if TYPE_CHECKING:
     from cluster.types import NodeId, ShardId
     from cluster.workers import WorkerSlot
 
-CONNECT_TIMEOUT_S: Final = 3.0
-"""The limit for TCP and TLS, which take two round trips. It is short, so that a link returns soon
-after the network does."""
+CONNECT_TIMEOUT_S: Final = 4.0
+"""The limit for TCP and TLS, which take two round trips: enough for any link whose pings return
+within DEAD_AFTER_S. It is no longer, so that a link returns soon after the network does."""
 HANDSHAKE_S: Final = 10.0
 """The limit including the answer to the first request. A peer that has finished TLS is alive."""
 PING_EVERY_S: Final = 0.5

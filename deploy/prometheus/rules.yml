@@ -65,7 +65,9 @@ groups:
             while three of five nodes are up; see QuorumAtRisk.
           runbook_url: "{{ $externalURL }}/user/runbooks/NodeDown.md"
       - alert: NodeNotReady
-        expr: quorumvault_ready == 0 and on (instance) quorumvault_draining == 0
+        expr: |-
+          (quorumvault_ready == 0 or changes(quorumvault_ready[4m]) > 2)
+          and on (instance) quorumvault_draining == 0
         for: 5m
         labels:
           severity: ticket
@@ -73,7 +75,7 @@ groups:
           summary: "Node {{ $labels.node }} ({{ $labels.dc }}) is not ready"
           description: >-
             Node {{ $labels.node }} ({{ $labels.dc }}) runs, but a check of /readyz has failed for
-            five minutes. `quorumvault-local ready` names it.
+            five minutes, or keeps failing. `quorumvault-local ready` names it.
           runbook_url: "{{ $externalURL }}/user/runbooks/NodeNotReady.md"
       - alert: ClientsRefused
         expr: |-
@@ -173,7 +175,9 @@ groups:
             neither votes nor leads once it must write a stamp.
           runbook_url: "{{ $externalURL }}/user/runbooks/HSMDown.md"
       - alert: HSMErrors
-        expr: sum without (operation) (rate(quorumvault_hsm_errors_total[5m])) > 0.05
+        expr: |-
+          sum without (operation) (rate(quorumvault_hsm_errors_total[5m])) > 0.05
+          or changes(quorumvault_hsm_sessions_lost_total[4m]) > 2
         for: 5m
         labels:
           severity: ticket
@@ -181,7 +185,7 @@ groups:
           summary: "The HSM of node {{ $labels.node }} ({{ $labels.dc }}) fails requests"
           description: >-
             More than three HSM requests a minute have failed on node {{ $labels.node }} ({{
-            $labels.dc }}) for five minutes.
+            $labels.dc }}) for five minutes, or the node keeps losing its session.
           runbook_url: "{{ $externalURL }}/user/runbooks/HSMErrors.md"
       - alert: ShareGiversShort
         expr: max(quorumvault_share_givers) <= max(quorumvault_share_threshold)
@@ -276,7 +280,7 @@ groups:
           runbook_url: "{{ $externalURL }}/user/runbooks/BudgetViolation.md"
       - alert: PeerLinkDown
         expr: |-
-          quorumvault_peer_connected == 0
+          (quorumvault_peer_connected == 0 or changes(quorumvault_peer_connected[10m]) > 6)
           and on (peer) label_replace(quorumvault_stepping, "peer", "$1", "node", "(.+)")
         for: 2m
         labels:
@@ -285,7 +289,8 @@ groups:
           summary: "No link from node {{ $labels.node }} ({{ $labels.dc }}) to node {{ $labels.peer }}"
           description: >-
             Node {{ $labels.node }} ({{ $labels.dc }}) cannot send to node {{ $labels.peer }}, which
-            answers Prometheus. The network between them is broken, or one refuses the other.
+            answers Prometheus. The network between them is broken or keeps failing, or one
+            refuses the other.
           runbook_url: "{{ $externalURL }}/user/runbooks/PeerLinkDown.md"
       - alert: PeerSlow
         expr: quorumvault_peer_rtt_seconds > 0.4

@@ -11,13 +11,14 @@ import itertools
 import socket
 from typing import TYPE_CHECKING, Final
 
+from cluster.transport.outgoing import CONNECT_TIMEOUT_S
 from cluster.transport.server_name import MAX_HELLO_BYTES, hello_bytes, named_shard
 from cluster.workers import worker_of
 
 if TYPE_CHECKING:
     from node.workers.mesh import MeshEnds
 
-HELLO_S: Final = 3.0
+HELLO_S: Final = CONNECT_TIMEOUT_S
 """Limit for a peer's ClientHello; after this time the peer itself has given up."""
 
 

@@ -22,6 +22,16 @@ NodeDown:
     at 60m: []
 
 NodeNotReady:
+  comes and goes:
+    quorumvault_ready{$1}: "1 0 1 0 1 0 1 0 1 0 1x20"
+    quorumvault_draining{$1}: "0x90"
+    at 10m: ['{$1}']
+    at 20m: []
+  fails twice:
+    quorumvault_ready{$1}: "1 0 1 0 1x20"
+    quorumvault_draining{$1}: "0x90"
+    at 5m: []
+    at 8m: []
   fires:
     quorumvault_ready{$1}: "0x90"
     quorumvault_draining{$1}: "0x90"
@@ -270,6 +280,13 @@ HSMDown:
     at 60m: []
 
 HSMErrors:
+  keeps losing its session without requests:
+    quorumvault_hsm_sessions_lost_total{$1}: "0+1x30 30x30"
+    at 30m: ['{$1}']
+    at 40m: []
+  all workers lose their sessions once:
+    quorumvault_hsm_sessions_lost_total{$1}: "0 8x30"
+    at 6m: []
   fires:
     quorumvault_hsm_errors_total{$1,operation="seal"}: "0+6x90"
     at 30m: ['{$1}']
@@ -389,6 +406,11 @@ BudgetViolation:
     at 100m: []
 
 PeerLinkDown:
+  comes and goes:
+    quorumvault_stepping{$4}: "1x90"
+    quorumvault_peer_connected{$1,peer="4"}: "1 0 1 0 1 0 1 0 1 0 1x20"
+    at 10m: ['{$1,peer="4"}']
+    at 20m: []
   fires:
     quorumvault_stepping{$4}: "1x90"
     quorumvault_peer_connected{$1,peer="4"}: "0x90"
