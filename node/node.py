@@ -293,7 +293,7 @@ class Node:
             if restart.is_due(halted=inputs.status.halted, files_in_place=in_place):
                 end_process(f"{FILES_ARE_BACK}: start the node again")
             self._key_sets.tick()
-            self._self_check.tick(self._overview.links)
+            self._self_check.tick(self._overview.links, self._overview.admission)
             self._leaders = {group.shard: group.leader for group in inputs.status.groups}
             now = Observation(
                 inputs.status,

@@ -239,7 +239,9 @@ class Worker:
         )
         status = msgspec.structs.replace(health.status, alarms=alarms)
         health = replace(health, status=status, lost_files=self._files.lost())
-        return WorkerState(health, self.links.report(), self.listeners.report())
+        return WorkerState(
+            health, self.links.report(), self.listeners.report(), self.parts.queue.report()
+        )
 
     def activity(self) -> Activity:
         """Return the current totals and timings of this worker."""

@@ -40,3 +40,6 @@ inhibit_rules:
   - source_matchers: ['alertname =~ "HSMDown|FilesGone|DiskFull|DiskSlow|StateHashMismatch"']
     target_matchers: ['alertname =~ "NodeNotReady|HSMErrors|DiskFillsSoon"']
     equal: [dc]
+  # These are effects of an overload.
+  - source_matchers: ['alertname = "Overloaded"']
+    target_matchers: ['alertname =~ "ProbeFailing|SlowRequests|EventLoopSlow|ListenerFull"']

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from panels import GREEN, MUST_BE_0, ORANGE, RED, Panel, dashboard, stat, states
-from queries import here, quantile, rate
+from queries import here, quantile, rate, rate_here
 
 
 def page() -> dict[str, Any]:
@@ -114,24 +114,28 @@ def page() -> dict[str, Any]:
                 ),
                 Panel(
                     "Requests in flight",
-                    "At most 1,024 per node by default; further requests get 429 busy.",
+                    "Requests that run or wait for their turn.",
                     ((here("quorumvault_requests_in_flight"), "node {{node}}"),),
                 ),
             ],
             [
                 Panel(
+                    "Calls turned away, by short resource",
+                    "Requests and connections that got no turn. The resource log stands for disks and links. Overloaded pages if this lasts.",
+                    ((rate_here("quorumvault_turned_away_total", "resource"), "{{resource}}"),),
+                    unit="reqps",
+                ),
+                Panel(
                     "Latency, median by route",
                     "Over all nodes.",
                     ((quantile(0.5, "quorumvault_request_seconds", "route"), "{{route}}"),),
                     unit="s",
-                    width=12,
                 ),
                 Panel(
                     "Latency, p99 by route",
                     "Over all nodes. SlowRequests opens a ticket above 3.2 s.",
                     ((quantile(0.99, "quorumvault_request_seconds", "route"), "{{route}}"),),
                     unit="s",
-                    width=12,
                     steps=((None, GREEN), (3.2, RED)),
                 ),
             ],

@@ -77,10 +77,14 @@ groups:
             Node {{ $labels.node }} ({{ $labels.dc }}) runs, but a check of /readyz has failed for
             five minutes, or keeps failing. `quorumvault-local ready` names it.
           runbook_url: "{{ $externalURL }}/user/runbooks/NodeNotReady.md"
+      # An overloaded vault turns the probe away too, which Overloaded reports.
       - alert: ClientsRefused
         expr: |-
           sum(quorumvault_ready) < max(quorumvault_share_threshold)
-          or sum(max by (node) (quorumvault_probe_success)) < max(quorumvault_share_threshold)
+          or (
+            sum(max by (node) (quorumvault_probe_success)) < max(quorumvault_share_threshold)
+            unless on () max_over_time(quorumvault_overloaded[1m]) == 1
+          )
         for: 1m
         labels:
           severity: page
@@ -90,6 +94,20 @@ groups:
             Fewer than three nodes are ready, or the probe succeeds at fewer than three. Clients
             cannot register, and may be unable to recover their keys.
           runbook_url: "{{ $externalURL }}/user/runbooks/ClientsRefused.md"
+      # The vault as a whole decides when this fires, because the short resource may keep changing.
+      - alert: Overloaded
+        expr: |-
+          count by (resource) (max_over_time(quorumvault_overloaded[1m]) == 1)
+          and on () max_over_time(quorumvault_overloaded[1m] offset 1m) == 1
+          and on () max_over_time(quorumvault_overloaded[1m] offset 2m) == 1
+        labels:
+          severity: page
+        annotations:
+          summary: "The vault is turning calls away: the resource {{ $labels.resource }} is short"
+          description: >-
+            More calls arrive than the vault can serve, and {{ $value }} of its nodes turn some
+            away. Those calls cost no guess. The resources are hsm, cpu, and log (disks and links).
+          runbook_url: "{{ $externalURL }}/user/runbooks/Overloaded.md"
       - alert: ProbeFailing
         expr: |-
           avg_over_time(quorumvault_probe_success[2m]) < 0.8
@@ -459,7 +477,14 @@ groups:
             been over a quarter of a second late. It has too little CPU.
           runbook_url: "{{ $externalURL }}/user/runbooks/EventLoopSlow.md"
       - alert: ErrorsHigh
-        expr: instance:quorumvault_requests_failed:ratio_rate5m > 0.05
+        # At an overloaded node, `busy` does not count, because Overloaded reports it.
+        expr: |-
+          (
+            instance:quorumvault_requests_failed:ratio_rate5m > 0.05
+            unless on (instance) max_over_time(quorumvault_overloaded[5m]) == 1
+          )
+          or sum without (code, route) (rate(quorumvault_requests_total{code=~"internal|no-quorum|hsm-unavailable|ledger-full"}[5m]))
+            / sum without (code, route) (rate(quorumvault_requests_total[5m])) > 0.05
         for: 5m
         labels:
           severity: page

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.raft.alarms import critical_runbook
 from node.monitoring.untrusted import cut
-from node.monitoring.verdict import Alarm, ranges
+from node.monitoring.verdict import OVERLOADED, Alarm, ranges
 from quorumvault_engines.version import describe
 
 if TYPE_CHECKING:
@@ -44,6 +44,11 @@ WITH_OWN_ALARM: Final = frozenset({"files", "hsm", "serving", "disk", "state-has
 """Checks whose failure has an alarm of its own."""
 NEED_MAJORITY: Final = frozenset({"raft", "quorum", "share-givers"})
 """Checks that fail on every node that does not reach a majority."""
+SHORTAGES: Final = {
+    "hsm": "the HSMs are at their limit",
+    "cpu": "CPU time is short",
+    "log": "disks or links are too slow",
+}
 
 
 def alarms(
@@ -62,6 +67,7 @@ def alarms(
     ]
     found += [*_of_shards(shards), *_of_links(answering, links), *_of_clocks(answering, reports)]
     found += _of_readiness(answering, shards, links)
+    found += _of_overload(reports)
     newest = max((report.revision for report in reports.values()), default=0)
     level = max((report.level for report in reports.values()), default=0)
     leaderless = {line.shard for line in shards if line.leader is None}
@@ -119,6 +125,26 @@ def unequal_settings(reports: Mapping[int, StatusReport]) -> Iterator[str]:
             names.setdefault(sides, []).append(name)
     for sides, each in names.items():
         yield f"node.toml must be equal in {', '.join(each)}, but differs between {sides}"
+
+
+def shortage(resource: str) -> str:
+    """Say that this resource is short."""
+    return SHORTAGES.get(resource, f"{resource} is short")
+
+
+def _of_overload(reports: Mapping[int, StatusReport]) -> Iterator[Alarm]:
+    """One alarm for each resource that is short.
+
+    It does not degrade the vault, because the rolling restart that adds capacity waits for a
+    healthy vault at each step.
+    """
+    nodes: dict[str, list[int]] = {}
+    for node in sorted(reports):
+        if resource := reports[node].admission.short:
+            nodes.setdefault(resource, []).append(node)
+    for resource, each in nodes.items():
+        text = f"the vault is turning calls away at node {ranges(each)}: {shortage(resource)}"
+        yield Alarm("critical", text, OVERLOADED, degrades=False)
 
 
 def _of_shards(shards: Sequence[ShardLine]) -> Iterator[Alarm]:

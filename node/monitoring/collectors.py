@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from cluster.host.status import HostStatus
     from cluster.transport.links import LinkReport
     from hsm.requests import HsmStats
+    from node.admission.report import AdmissionReport
     from node.config.running import RunningConfig
     from node.monitoring.health import HealthCheck, HealthInputs
     from node.monitoring.status_report import TenantLine
@@ -111,6 +112,18 @@ def health_metrics(inputs: HealthInputs, checks: Sequence[HealthCheck]) -> Itera
         rooms,
         "room",
     )
+
+
+def admission_metrics(report: AdmissionReport) -> Iterator[Metric]:
+    """Whether the node is turning calls away, and why."""
+    text = "1 while the node turns calls away because this resource (hsm, cpu or log) is short."
+    short = [((name,), name == report.short) for name in report.turned_away]
+    yield _gauge("overloaded", text, short, "resource")
+    text = "Requests and connections that got no turn, by the resource that was short."
+    counts = [((name,), count) for name, count in report.turned_away.items()]
+    yield _counter("turned_away", text, counts, "resource")
+    text = "Client requests that wait for their turn. The other requests in flight are running."
+    yield _gauge("requests_waiting", text, report.waiting)
 
 
 def log_metrics(dropped: int) -> Iterator[Metric]:

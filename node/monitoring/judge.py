@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final, Literal
 
 from msgspec.structs import replace
 
-from node.monitoring.alarms import alarms
+from node.monitoring.alarms import alarms, shortage
 from node.monitoring.client_checks import CLIENT_CHECKS
 from node.monitoring.reachability import Reachability
 from node.monitoring.verdict import LEADER, BackupLine, NodeLine, Overview, ShardLine, Silent
@@ -169,6 +169,9 @@ def _node_line(
             hsm="unknown", state_hash="unknown", problem=answer.reason,
         )  # fmt: skip
     state, detail = _state(answer, links)
+    label = _cause(answer) if state == "not ready" else state
+    if state == "ready" and answer.admission.short:
+        label, detail = "overloaded", shortage(answer.admission.short)
     commits = {line.shard: line.commit for line in shards}
     failed = [name for name, check in answer.checks.items() if not check.ok]
     return NodeLine(
@@ -178,7 +181,7 @@ def _node_line(
         reachable=True,
         ready=answer.ready,
         state=state,
-        label=_cause(answer) if state == "not ready" else state,
+        label=label,
         detail=detail,
         leads=leads,
         lag=sum(max(0, commits[each.shard] - each.applied) for each in answer.groups),

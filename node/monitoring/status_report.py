@@ -100,6 +100,15 @@ class TenantLine(Struct, frozen=True):
     """Why the last fetch of its `jwks_url` failed; empty if none did."""
 
 
+class AdmissionLine(Struct, frozen=True):
+    """The `AdmissionReport` of a node. Resources are text, since a later version may add one."""
+
+    short: str | None = None
+    running: int = 0
+    waiting: int = 0
+    turned_away: dict[str, int] = {}
+
+
 class StatusReport(Struct, frozen=True):
     """GET /v1/status."""
 
@@ -161,6 +170,7 @@ class StatusReport(Struct, frozen=True):
     """A digest of each setting that must be equal on all nodes."""
     capacity: dict[str, float] = {}
     """The share of each fixed limit that is used (`node.monitoring.capacity`)."""
+    admission: AdmissionLine = field(default_factory=AdmissionLine)
 
 
 class Counts(Struct, frozen=True):

@@ -11,6 +11,8 @@ if TYPE_CHECKING:
 LEADER: Final = "leader"
 OUTAGES: Final = ("NoLeader", "ShareGiversShort", "ClientsRefused")
 """The runbooks of the alarms that mean that clients are not served."""
+OVERLOADED: Final = "Overloaded"
+"""The runbook of the alarm that the vault is turning calls away."""
 
 Verdict = Literal["healthy", "degraded", "no-quorum"]
 NodeState = Literal["ready", "drained", "not ready", "cut off", "no answer"]
@@ -64,9 +66,10 @@ class NodeLine:
     ready: bool
     state: NodeState
     label: str
-    """`state` for people; instead of "not ready" the main cause, such as "HSM away"."""
+    """`state` for people; instead of "not ready" the main cause, such as "HSM away". A ready
+    node that turns calls away is "overloaded"."""
     detail: str
-    """Why it is in this state; empty when it is ready."""
+    """Why it is in this state; empty when it is ready and not overloaded."""
     leads: int
     """Number of shards that this node leads."""
     lag: int | None
@@ -125,6 +128,11 @@ class Overview:
         return sum(not line.served for line in self.shards)
 
     @property
+    def is_overloaded(self) -> bool:
+        """Whether a node is turning calls away."""
+        return any(alarm.runbook == OVERLOADED for alarm in self.alarms)
+
+    @property
     def headline(self) -> str:
         """Whether clients are served, and if so how many more nodes may fail."""
         if not any(line.reachable for line in self.nodes):
@@ -136,7 +144,8 @@ class Overview:
         if any(alarm.runbook == "ClientsRefused" for alarm in self.alarms):
             return "clients are refused: too few nodes are ready"
         nodes = "node" if self.failures_tolerated == 1 else "nodes"
-        return f"{self.verdict}: {self.failures_tolerated} more {nodes} may fail"
+        word = "overloaded" if self.verdict == "healthy" and self.is_overloaded else self.verdict
+        return f"{word}: {self.failures_tolerated} more {nodes} may fail"
 
     @property
     def reasons(self) -> list[str]:
@@ -146,7 +155,7 @@ class Overview:
 
     @property
     def next_step(self) -> str:
-        """What to do while clients are not served; else empty."""
+        """What to do while some clients are not served; else empty."""
         if sum(line.reachable for line in self.nodes) <= len(self.nodes) // 2:
             return (
                 "start the nodes that do not answer, or repair the network or their certificates"
@@ -155,6 +164,8 @@ class Overview:
         pages = [alarm.runbook for alarm in self.alarms if alarm.runbook in OUTAGES]
         if pages and any(alarm.runbook == "FilesGone" for alarm in self.alarms):
             pages = ["FilesGone"]  # the other runbooks may advise a restart, which loses the data
+        if self.is_overloaded:
+            pages.append(OVERLOADED)
         return f"follow docs/runbooks/{pages[0]}.md" if pages else ""
 
     def to_dict(self) -> dict[str, Any]:

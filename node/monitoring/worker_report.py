@@ -8,6 +8,7 @@ from msgspec import Struct
 
 if TYPE_CHECKING:
     from cluster.transport.links import LinkReport
+    from node.admission.report import AdmissionReport
     from node.hardening import ListenerName
     from node.monitoring.health import HealthInputs
     from node.monitoring.status_report import Counts
@@ -36,6 +37,7 @@ class WorkerState(NamedTuple):
     health: HealthInputs
     links: tuple[LinkReport, ...]
     listeners: tuple[ListenerReport, ...]
+    admission: AdmissionReport
 
 
 class Activity(NamedTuple):

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 from prometheus_client import generate_latest
 
 from cluster.fatal import end_process
+from node.admission.report import AdmissionReport
 from node.monitoring import collectors
 from node.monitoring.health import Health, HealthCheck
 from node.monitoring.verdict import ranges
@@ -49,8 +50,9 @@ class Overview:
         self._metrics = Poll(group, Worker.metrics, own)
         self.health = Health(self._read)
         self.links: tuple[LinkReport, ...] = ()
-        """`links` and `listeners` are updated together with the health checks."""
+        """`links`, `listeners` and `admission` are updated together with the health checks."""
         self.listeners: tuple[ListenerReport, ...] = ()
+        self.admission = AdmissionReport(None, 0, 0, {})
 
     async def start(self, closing: AsyncExitStack) -> None:
         """Get the first reports."""
@@ -100,11 +102,13 @@ class Overview:
         yield collectors.loop_metric(self.activity().loop_lag_ms)
         yield from collectors.link_metrics(self.links)
         yield from collectors.listener_metrics(self.listeners)
+        yield from collectors.admission_metrics(self.admission)
 
     def _read(self) -> HealthInputs:
         states = self._states.latest()
         self.links = merge.links([each.links for each in states])
         self.listeners = merge.listeners([each.listeners for each in states])
+        self.admission = merge.admission([each.admission for each in states])
         checks = self._client_checks()
         if self._workers > 1:
             silent = self._states.overdue(SILENT_S)

@@ -12,6 +12,7 @@ from cluster.levels import LEVELS
 from node.config import shared_settings
 from node.monitoring.capacity import used_shares
 from node.monitoring.status_report import (
+    AdmissionLine,
     CertificateLine,
     CheckReport,
     GroupLine,
@@ -125,6 +126,9 @@ class Reporter:
             backup_at_s=self._last_stored.backup_at_s,
             settings=shared_settings.digests(config),
             capacity=used_shares(inputs),
+            admission=msgspec.convert(
+                self._overview.admission, AdmissionLine, from_attributes=True
+            ),
             leaving=inputs.draining,
             groups=msgspec.convert(status.groups, list[GroupLine], from_attributes=True),
             peers=[

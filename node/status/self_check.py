@@ -21,6 +21,7 @@ from cluster.transport import names
 from cluster.transport.abort import abort_transport
 from cluster.transport.certificates import to_pem
 from cluster.transport.http_get import failure_reason
+from node.admission.report import LATELY_S
 from node.config.tls_files import certificate_problem, dates_problem
 from node.monitoring import client_checks
 from node.monitoring.health import HealthCheck
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
 
     from cluster.transport.links import LinkReport, PeerLinks
     from cluster.types import NodeId
+    from node.admission.report import AdmissionReport
     from node.config.cluster_updates import RunningClusterFile
     from node.config.running import RunningConfig
     from node.config.tls_files import TlsPair
@@ -47,10 +49,17 @@ CLOCKS_EVERY_S: Final = 120.0
 """The interval between two comparisons of the clocks, which is enough to notice a drift. If this
 node's clock jumps or a link comes up, they are compared at once."""
 CLOCK_STEP_S: Final = 2.0
+_TURNED_AWAY: Final = (TimeoutError, ConnectionResetError, ssl.SSLEOFError)
+"""What a client sees if its connection gets no turn (`node.admission.handshakes`)."""
 
 
-async def listener_problem(address: str, name: str, pair: TlsPair) -> str:
-    """Connect to `address` as a client that expects the host `name`; return the problem or ""."""
+async def listener_problem(
+    address: str, name: str, pair: TlsPair, is_crowded: Callable[[], bool] = bool
+) -> str:
+    """Connect to `address` as a client that expects the host `name`; return the problem or "".
+
+    Being turned away is no problem if `is_crowded()`, because an overloaded node stays ready (I14).
+    """
     context = trusting(to_pem(pair.authorities).decode("ascii"))
     host, port = split_address(address)
     try:
@@ -60,6 +69,8 @@ async def listener_problem(address: str, name: str, pair: TlsPair) -> str:
     except ValueError:
         return f"{address}: the host name is invalid; correct it"
     except OSError as error:
+        if isinstance(error, _TURNED_AWAY) and is_crowded():
+            return ""
         reason = "no answer" if isinstance(error, TimeoutError) else failure_reason(error)
         return f"{address}: {reason}; check listen.client, or set self_check_address"
     tls = transport.get_extra_info("ssl_object")
@@ -84,7 +95,7 @@ async def _connect(host: str, port: int, context: ssl.SSLContext, name: str) -> 
             raise
         except OSError as error:
             errors.append(error)
-    raise next((each for each in errors if isinstance(each, TimeoutError)), errors[0])
+    raise next((each for each in errors if isinstance(each, _TURNED_AWAY)), errors[0])
 
 
 class SelfCheck:
@@ -108,6 +119,8 @@ class SelfCheck:
         certificates look invalid, and no new measurement can succeed."""
         self.clock_offset_s = 0.0
         self._failed_before = True
+        self._turned_away = 0
+        self._crowded_at = -math.inf
         self._dialled: tuple[str, RunningConfig] | None = None
         self._dialled_at = self._measured_at = self._wall_at = -math.inf
         self._measured: list[NodeId] = []
@@ -128,10 +141,13 @@ class SelfCheck:
             )
         return tuple(HealthCheck(name, not text, text or "ok") for name, text in problems.items())
 
-    def tick(self, links: Sequence[LinkReport]) -> None:
+    def tick(self, links: Sequence[LinkReport], admission: AdmissionReport) -> None:
         """Start the measurements that are due; call it once a second."""
         self._tasks = {name: task for name, task in self._tasks.items() if not task.done()}
         now, running = time.monotonic(), self._reloader.running
+        # A node may turn this check away before it has turned enough away to count as overloaded.
+        if admission.short or admission.turned_away["cpu"] > self._turned_away:
+            self._turned_away, self._crowded_at = admission.turned_away["cpu"], now
         target = self._cluster_file.current.node(running.config.node_id).client, running
         is_due = now - self._dialled_at >= LISTENER_EVERY_S or target != self._dialled
         if "listener" not in self._tasks and (is_due or self._failed_before):
@@ -149,10 +165,14 @@ class SelfCheck:
 
     async def _check_listener(self, published: str, running: RunningConfig) -> None:
         address = running.config.self_check_address or published
-        problem = await listener_problem(address, split_address(published)[0], running.pair)
+        name = split_address(published)[0]
+        problem = await listener_problem(address, name, running.pair, self._is_crowded)
         # A single failure may be a lost packet, or a reload during the handshake.
         self._listener = problem if self._failed_before else ""
         self._failed_before = bool(problem)
+
+    def _is_crowded(self) -> bool:
+        return time.monotonic() - self._crowded_at < LATELY_S
 
     def _is_clock_due(self, now: float) -> bool:
         elapsed_s = now - self._measured_at

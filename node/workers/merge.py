@@ -8,6 +8,7 @@ new field that is not combined.
 from __future__ import annotations
 
 from collections import defaultdict
+from statistics import mode
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from msgspec import Struct
@@ -18,6 +19,7 @@ from cluster.host.status import HostStatus, PeerReport
 from cluster.raft.alarms import most_important
 from cluster.storage.disk_space import Space, SpaceLevel
 from cluster.transport.links import LinkReport
+from node.admission.report import AdmissionReport
 from node.monitoring.health import HealthInputs
 from node.monitoring.worker_report import ListenerReport
 
@@ -147,6 +149,19 @@ def listeners(parts: Sequence[tuple[ListenerReport, ...]]) -> tuple[ListenerRepo
             is_full=any(each.is_full for each in same),
         )
         for same in _grouped(parts, lambda listener: listener.name)
+    )
+
+
+def admission(parts: Sequence[AdmissionReport]) -> AdmissionReport:
+    """A node is overloaded if any worker is. It names the resource that most of those lack."""
+    short = [each.short for each in parts if each.short]
+    return AdmissionReport(
+        short=mode(short) if short else None,
+        running=sum(each.running for each in parts),
+        waiting=sum(each.waiting for each in parts),
+        turned_away={
+            name: sum(each.turned_away[name] for each in parts) for name in parts[0].turned_away
+        },
     )
 
 

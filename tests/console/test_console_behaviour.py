@@ -282,3 +282,13 @@ def _worse(state: dict[str, Any]) -> None:
         nodes[node] |= {"label": label, "detail": detail, "ready": False}
     state["shards"][5]["leader"] = None
     state["shards"][6]["applied_min"] -= 6000
+
+
+def test_the_banner_says_that_the_vault_is_turning_calls_away(console: ConsolePage) -> None:
+    text = "the vault is turning calls away at node 2: CPU time is short"
+    alarms = [{"severity": "critical", "text": text, "runbook": "Overloaded"}]
+    console.change_answers(
+        lambda state: state.update(verdict="healthy", failures_tolerated=2, why=[], alarms=alarms)
+    )
+    console.expect_verdict("Overloaded", "two more data centers may fail")
+    expect(console.page.locator("#why")).to_have_text(text)

@@ -46,7 +46,34 @@ NodeNotReady:
     at 30m: ['{$1}']
     at 60m: []
 
+Overloaded:
+  fires:
+    quorumvault_overloaded{$1,resource="hsm"}: "1x90"
+    quorumvault_overloaded{$2,resource="hsm"}: "1x90"
+    quorumvault_overloaded{$2,resource="cpu"}: "0x90"
+    at 150s: ['{resource="hsm",$value="2"}']
+  near miss:
+    quorumvault_overloaded{$1,resource="cpu"}: "0 0 1 0x90"
+    at 150s: []
+  the resource keeps changing:
+    quorumvault_overloaded{$1,resource="cpu"}: "1 1 0 0"
+    quorumvault_overloaded{$1,resource="log"}: "0 0 1 1"
+    at 3m: ['{resource="log",$value="1"}']
+  clears:
+    quorumvault_overloaded{$1,resource="log"}: "1x30 0x60"
+    at 30m: ['{resource="log",$value="1"}']
+    at 32m: []
+
 ClientsRefused:
+  overload explains a failing probe, but not unready nodes:
+    quorumvault_probe_success{node="1"}: "0x90"
+    quorumvault_ready{node="1"}: "1x90"
+    quorumvault_ready{node="2"}: "1x90"
+    quorumvault_ready{node="3"}: "1x30 0x60"
+    quorumvault_share_threshold: "3x90"
+    quorumvault_overloaded{$1,resource="cpu"}: "1x90"
+    at 30m: []
+    at 40m: ['{}']
   fires:
     quorumvault_ready{node="1"}: "1x90"
     quorumvault_ready{node="2"}: "1x90"
@@ -630,6 +657,14 @@ EventLoopSlow:
     at 30m: []
 
 ErrorsHigh:
+  overload explains only busy, and only at its own node:
+    quorumvault_requests_total{$1,code="busy",route="POST /v1/attempts"}: "0+50x30 1500x60"
+    quorumvault_overloaded{$1,resource="hsm"}: "1x30 0x60"
+    quorumvault_requests_total{$2,code="busy",route="POST /v1/attempts"}: "0+50x90"
+    quorumvault_requests_total{$3,code="internal",route="POST /v1/attempts"}: "0+50x90"
+    quorumvault_overloaded{$3,resource="hsm"}: "1x90"
+    at 30m: ['{$2}', '{$3}']
+    at 33m: ['{$2}', '{$3}']
   fires:
     quorumvault_requests_total{$1,code="no-quorum",route="POST /v1/attempts"}: "0+10x90"
     quorumvault_requests_total{$1,code="ok",route="POST /v1/attempts"}: "0+90x90"

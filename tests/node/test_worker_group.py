@@ -152,7 +152,8 @@ def test_no_default_hides_a_field_that_the_merge_forgets():
 
 
 async def test_the_metrics_have_the_current_lag_of_the_slowest_worker(world, monkeypatch):
-    state, lags = WorkerState(world.nodes[1].assembly.check(), (), ()), [1.0, 2.0, 3.0]
+    parts = world.nodes[1].assembly
+    state, lags = WorkerState(parts.check(), (), (), parts.queue.report()), [1.0, 2.0, 3.0]
     monkeypatch.setattr(Worker, "check", lambda _: state)
     monkeypatch.setattr(Worker, "activity", lambda i: Activity(msgspec.Struct(), None, lags[i]))
     monkeypatch.setattr(Worker, "metrics", lambda _: [])

@@ -36,7 +36,18 @@ LABELS = {
         "outcome",
         "peer",
     ),
-    *("reason", "result", "room", "route", "seat", "shard", "state", "verified", "version"),
+    *(
+        "reason",
+        "resource",
+        "result",
+        "room",
+        "route",
+        "seat",
+        "shard",
+        "state",
+        "verified",
+        "version",
+    ),
     *("charged", "limit", "tenant"),
 }
 """The labels that our metrics may have; each has a small closed set of values."""

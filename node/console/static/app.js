@@ -27,6 +27,7 @@ const VERDICTS = {
   degraded: { tone: "warn", title: "Degraded" },
   "no-quorum": { tone: "bad", title: "No quorum" },
 };
+const OVERLOADED = { tone: "warn", title: "Overloaded" };
 
 const views = {
   map: new MeshMap(byId("map")),
@@ -138,7 +139,11 @@ function showBanner() {
   const since = last.at ?? openedAt;
   const isStale = now - since > (document.hidden ? STALE_MS + HIDDEN_POLL_MS : STALE_MS);
   const { state } = last;
-  const { tone, title } = VERDICTS[state?.verdict] ?? { tone: "none", title: "Unknown" };
+  const overload = (state?.alarms ?? []).filter(({ runbook }) => runbook === "Overloaded");
+  const isOnlyOverloaded = state?.verdict === "healthy" && overload.length > 0;
+  const { tone, title } = isOnlyOverloaded
+    ? OVERLOADED
+    : VERDICTS[state?.verdict] ?? { tone: "none", title: "Unknown" };
   if (isStale) {
     const before =
       state === null
@@ -150,7 +155,8 @@ function showBanner() {
     const unavailable = state.shards.filter((shard) => !shard.served).length;
     const isPartial = state.verdict === "degraded" && unavailable > 0;
     const word = isPartial ? `${unavailable} of ${state.shards.length} shards unavailable` : title;
-    setBanner(isCritical ? "bad" : tone, word, outlook(state, unavailable), state.why);
+    const why = [...overload.map(({ text }) => text), ...state.why];
+    setBanner(isCritical ? "bad" : tone, word, outlook(state, unavailable), why);
   }
   setAttribute(document.body, "data-stale", isStale ? "" : null);
   setText(byId("fresh"), last.at === null ? "no answer yet" : `updated ${ago(now - since)}`);

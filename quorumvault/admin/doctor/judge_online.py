@@ -69,7 +69,7 @@ def judge(nodes: Sequence[NodeFacts], now: dt.datetime) -> list[Finding]:
 
 def cluster(found: Overview) -> Finding:
     """Report the verdict of `cluster status`."""
-    if found.verdict == "healthy":
+    if found.verdict == "healthy" and not found.is_overloaded:
         return ok("cluster", found.headline)
     step = "solve the problems below; quorumvault cluster status shows when the vault is healthy"
     kind = fail if found.verdict == "no-quorum" else warn

@@ -10,6 +10,8 @@ import textwrap
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from msgspec.structs import asdict
+
 from node.monitoring.untrusted import cut
 from node.monitoring.verdict import NodeLine, Silent
 from quorumvault.cli import output
@@ -52,6 +54,7 @@ class Row(NodeLine):
     levels: list[int] = field(default_factory=list)
     """The levels that the node's program knows."""
     restore_epoch: int | None = None
+    admission: dict[str, object] | None = None
 
 
 def rows(overview: Overview, statuses: Mapping[int, StatusReport | Silent]) -> list[Row]:
@@ -79,6 +82,7 @@ def _row(line: NodeLine, status: StatusReport | Silent | None) -> Row:
         level=status.level,
         levels=status.levels,
         restore_epoch=status.restore_epoch,
+        admission=asdict(status.admission),
     )
 
 
