@@ -32,6 +32,8 @@ TARGETS: Final[dict[Resource, _Target]] = {
 }
 """The first two are well below the deadlines for shares and for a commit. The third is the delay of
 the event loop, and is well below the silence after which a shard holds an election."""
+LATE_S: Final = 0.05
+"""A worker whose ticks are later than this has no CPU time to spare."""
 FIRST_LIMIT: Final = 4
 MAX_GROWTH: Final = 4
 """An estimate is trusted up to this multiple of the calls that were running."""
@@ -46,7 +48,7 @@ class CallLimit:
     def __init__(self) -> None:
         self.calls: float = FIRST_LIMIT
         self.short: Resource = "cpu"
-        """The resource that has given the lowest estimate last."""
+        """The resource that sets the limit."""
         self._lag_s = 0.0
 
     def tick(self, late_s: float) -> None:
@@ -65,8 +67,10 @@ class CallLimit:
             name: target.spare + running * target.wait_s / max(waits_s[name], 1e-6)
             for name, target in TARGETS.items()
         }
-        self.short = min(estimates, key=estimates.__getitem__)
-        estimate = min(estimates[self.short], FIRST_LIMIT + MAX_GROWTH * running)
+        lowest = min(estimates, key=estimates.__getitem__)
+        # A late event loop lengthens the other waits too.
+        self.short = "cpu" if self._lag_s > LATE_S else lowest
+        estimate = min(estimates[lowest], FIRST_LIMIT + MAX_GROWTH * running)
         # A request counts by the time that it took. Otherwise a flood of requests that are refused
         # at once would raise the limit for the expensive ones.
         weight = min(took_s / MEMORY_S, 0.5) / running

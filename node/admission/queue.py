@@ -29,6 +29,9 @@ if TYPE_CHECKING:
 
 WAIT_S: Final = 10
 """The longest wait for a turn. Clients up to release 0.4.0 give a request up after 12 s."""
+RETRY_AFTER_S: Final = 20
+"""With WAIT_S, this is the default time limit of a call. A client that came back sooner would count
+as the newest, although it has too little time left to finish."""
 CONTINUING_PLACES: Final = 4
 """Places for requests that continue a call, for each place of a new call. A registration has nine
 such requests, but they are shorter than its first."""
@@ -210,7 +213,7 @@ class CallQueue:
                 Code.BUSY,
                 "the vault is overloaded and has not begun this request; nothing was charged, "
                 "try again later",
-                retry_after_s=0 if request.has_priority else WAIT_S,
+                retry_after_s=0 if request.has_priority else RETRY_AFTER_S,
                 overloaded=True,
             )
 
