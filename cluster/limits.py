@@ -35,6 +35,26 @@ MAX_STAMP_MS: Final = 2_000
 STAMP_WAIT_NS: Final = 2 * MAX_STAMP_MS * MS + SECOND
 """The longest wait of an election for a peer: its stamp may have to wait for an earlier one."""
 
+# ---- slow parts
+USUAL_RTT_MS: Final = 400
+"""The longest round trip for which the timeouts above were chosen."""
+NOTICED_DELAY_MS: Final = 150
+"""The timeouts above allow for a write, or an addition to that round trip, that is shorter."""
+MAX_DELAY_MS: Final = 4_000
+"""The longest write for which Raft waits. A command needs up to two before its deadline."""
+PATIENT_TICKS: Final = 20
+"""While a shard with a leader waits for a slow quorum, only one of this many ticks counts."""
+CONTACT_NS: Final = ELECTION_TICKS * TICK_MS * MS
+"""A leader whose write takes long must have sent a frame within this time, or nobody waits."""
+STALL_TICKS: Final = 14
+"""A peer that is silent for this long, and then speaks again, lacks CPU time or loses packets."""
+LAGGING_DISK_MS: Final = 500
+"""With such writes, a login takes seconds, and a leader is close to losing its shards."""
+DISK_PROBE_NS: Final = 5 * SECOND
+"""After such a write, an idle node writes this often, to see whether the disk has recovered."""
+STEADY_NS: Final = 30 * SECOND
+"""How long a disk must be well to count as healthy, and a peer to be given a shard."""
+
 # ---- Raft sizes
 MAX_MESSAGE_BYTES: Final = 16 * 1024
 """raft-rs merges larger append messages without a bound: 256 of 1 MiB became one of 129 MB."""
@@ -148,13 +168,20 @@ DRAIN_NS: Final = 5 * SECOND
 TRANSFER_NS: Final = 5 * SECOND
 """A transfer is answered within this time. An election over the longest links takes half of it."""
 SPREAD_PERIOD_NS: Final = 5 * SECOND
-SPREAD_HEALTHY_NS: Final = 30 * SECOND
 SPREAD_AGAIN_NS: Final = 600 * SECOND
 """Delay before a seat that failed to become the leader is asked again: each try costs an
 election.
 """
 SPREAD_LAG_ENTRIES: Final = 64
-GRACE_PERIOD_NS: Final = 250 * MS
+
+# ---- grace
+GRACE_STEP_NS: Final = 250 * MS
+MAX_GRACE_EXTENSION_NS: Final = 3600 * SECOND
+"""The most that overload adds to a grace period: whoever causes it must not prevent a lock."""
+OVERLOAD_HOLD_NS: Final = 10 * SECOND
+"""Overload counts for this long after its end, because it comes in waves."""
+MAX_OPEN_EXPIRES: Final = 64
+"""Records of a shard that are being locked at once, so that clients' commands still have room."""
 
 # ---- members
 RECONCILE_NS: Final = SECOND
@@ -199,6 +226,9 @@ check(
     < MAX_ELECTION_TICKS,
     "limits: the last slot of the reluctant must fit below the maximum",
 )
+check(2 * MAX_DELAY_MS <= PROPOSER_DEADLINE_S * 1000, "limits: a command must outlast two writes")
+check(DISK_PROBE_NS + SLOW_DISK_MS * MS < SLOW_DISK_NS, "limits: an idle disk must stay slow")
+check(STALL_TICKS * TICK_MS * MS > STATUS_PERIOD_NS, "limits: an idle peer has not stalled")
 check(MAX_ENTRY_BYTES < MAX_UNCOMMITTED_BYTES, "limits: one entry must fit into the window")
 check(LOG_KEEP_ENTRIES < LOG_CUT_ENTRIES, "limits: a cut must remove something")
 check(FRAME_BYTES * 2 < MAX_FRAME_BYTES, "limits: own frames must pass the peer's check")

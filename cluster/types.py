@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from enum import IntEnum
 from typing import Final, NewType
 
 
@@ -26,6 +27,15 @@ MAX_COUNTER: Final = 2**53
 EPOCH_SPAN: Final = 2**40
 """After a restore, eras, versions and log indexes begin at its epoch times this."""
 MAX_EPOCH: Final = MAX_COUNTER // EPOCH_SPAN - 1
+
+
+class Access(IntEnum):
+    """Whether clients get through, from the best to the worst. Nodes exchange these numbers."""
+
+    OPEN = 0
+    HINDERED = 1
+    """Some clients may not, as under overload."""
+    CLOSED = 2
 
 
 class InvariantError(Exception):

@@ -167,7 +167,7 @@ def assemble(
         )
         gate.halted = status.halted
         gate.disk_short = inputs.is_short
-        gate.disk_slow = inputs.status.slow_disk
+        gate.disk_slow = status.disk_refuses
         return inputs
 
     metrics.gauge("requests_in_flight", "Client requests under way.").set_function(

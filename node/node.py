@@ -34,6 +34,7 @@ from node.console.state import ClusterSurvey
 from node.console.stream import Streams
 from node.delivery.service import Deliveries
 from node.delivery.webhooks import Peers
+from node.monitoring.client_checks import access
 from node.monitoring.collectors import (
     certificate_metrics,
     tenant_metrics,
@@ -292,6 +293,8 @@ class Node:
             in_place = self._overview.is_current and not inputs.lost_files
             if restart.is_due(halted=inputs.status.halted, files_in_place=in_place):
                 end_process(f"{FILES_ARE_BACK}: start the node again")
+            failed = [check.name for check in checks if not check.ok]
+            self._workers.tell_all(Host.set_access, access(failed, self._key_sets.report()))
             self._key_sets.tick()
             self._self_check.tick(self._overview.links, self._overview.admission)
             self._leaders = {group.shard: group.leader for group in inputs.status.groups}

@@ -76,6 +76,9 @@ index of the sending worker. A life is the number of a start of that node.
 class World:
     """Five nodes (or three) and the links between them."""
 
+    old_links: frozenset[int] = frozenset()
+    """Nodes that speak only the link versions of release 0.4.0."""
+
     def __init__(
         self,
         seed: int = 1,
@@ -456,6 +459,10 @@ class SimNetwork:
     def cut(self, peer: NodeId, reason: str) -> None:
         """Record that a peer broke the protocol."""
         self.world.cuts.append((self.worker.id, peer, reason))
+
+    def knows_conditions(self, peer: NodeId) -> bool:
+        """Whether both ends speak link 4."""
+        return self.world.old_links.isdisjoint((self.worker.id, peer))
 
     def workers_of(self, peer: NodeId) -> int:
         """The peer's number of workers."""

@@ -15,6 +15,7 @@ from cluster.raft.forwarding import ProposalRouter
 from cluster.raft.hash_check import HashCheck
 from cluster.raft.leadership import Leadership, Transfers
 from cluster.raft.proposals import Proposals
+from cluster.raft.quorum_waits import QuorumWaits
 from cluster.raft.rollback_check import PeerMemory, StartGate
 from cluster.raft.share_servers import Shares
 from cluster.raft.stamp_waits import StampWaits
@@ -28,7 +29,6 @@ from cluster.snapshots.sender import SnapshotSender
 from cluster.snapshots.spare_slots import SpareSlots
 from cluster.state_hash import decode_hash
 from cluster.state_machine.apply import StateMachine
-from cluster.state_machine.grace import Grace
 from cluster.state_machine.overlay import Overlay, ShardRecords
 from cluster.state_machine.watchers import Watchers
 from quorumvault_engines._engines import MultiRaft
@@ -83,6 +83,7 @@ class HostComponents:
         self.late_copies = LateCopies(core.now())
         self.timeouts = ElectionTimeouts(core.raft, seat, shards, ports.random)
         self.stamp_waits = StampWaits(core, self.memory)
+        self.quorum_waits = QuorumWaits(core)
         self.durability = Durability(
             core, self.memory, self.timeouts, self.stamp_waits, state.incarnation, on_durable
         )
@@ -90,12 +91,11 @@ class HostComponents:
         self.router = ProposalRouter(core, self.proposals, state.incarnation)
         self.leadership = Leadership(core)
         self.transfers = Transfers(core)
-        self.grace = Grace(config.grace_s, self.machine, shards)
         incoming = IncomingFiles(core)
         self.sender = SnapshotSender(core)
         self.spare_slots = SpareSlots(core, self.durability)
         self.receiver = SnapshotReceiver(core, rules, self.durability, incoming, self.spare_slots)
-        self.inbound = InboundRaft(core, self.receiver)
+        self.inbound = InboundRaft(core, self.receiver, self.quorum_waits)
         self.ledger_sender = LedgerSender(core)
         self.ledger_receiver = LedgerReceiver(core, rules, self.durability, incoming)
         self.compaction = Compaction(core, self.durability, self.sender)
@@ -172,7 +172,7 @@ def _make_machine(core: HostState, rules: Rules, state: BootState) -> StateMachi
         core.ledger_refused,
     )
     for group in state.groups:
-        machine.full[group.shard] = dict(group.full)
+        machine.grace[group.shard].load(dict(group.full))
         machine.states[group.shard] = dict(group.states)
         core.overlay.shards[group.shard].size = group.size
         machine.endings[group.shard].load(group.row.applied, group.ended)

@@ -43,7 +43,7 @@ from cluster.host.peers import PeerMessaging
 from cluster.host.ready import ReadyHandler
 from cluster.host.status import status
 from cluster.host.timers import HostTimers
-from cluster.limits import SECOND
+from cluster.limits import OVERLOAD_HOLD_NS, SECOND
 from cluster.membership.config import is_newer, membership_diff
 from cluster.raft.state import Peer
 from cluster.schema import META_IDENTITY, META_SHARDED_LEDGER, StoreIdentity, encode_row
@@ -65,7 +65,7 @@ if TYPE_CHECKING:
     from cluster.state_machine.ledger import LedgerRow
     from cluster.state_machine.outbox import Pending, Position
     from cluster.state_machine.record import Record
-    from cluster.types import AttemptId, Era, NodeId, RecordId
+    from cluster.types import Access, AttemptId, Era, NodeId, RecordId
 
 
 class Host:
@@ -424,7 +424,13 @@ class Host:
 
     def set_overloaded(self, *, overloaded: bool) -> None:
         """Tell the host whether this worker is turning the calls of many accounts away."""
+        if self._core.overloaded:
+            self._core.overloaded_until = self._core.now() + OVERLOAD_HOLD_NS
         self._core.overloaded = overloaded
+
+    def set_access(self, access: Access) -> None:
+        """Tell the host whether faults that it cannot see keep clients from using this node."""
+        self._core.access = access
 
     def transfer(self, shard: int, to: int, done: Callable[[TransferResult], None]) -> None:
         """Transfer a shard that this node leads to node `to`; `done` is called within 5 s."""

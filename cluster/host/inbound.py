@@ -22,6 +22,7 @@ from cluster.storage.disk_space import SpaceLevel
 from cluster.types import HostStopped
 
 if TYPE_CHECKING:
+    from cluster.raft.quorum_waits import QuorumWaits
     from cluster.raft.state import HostState, Peer
     from cluster.snapshots.receiver import SnapshotReceiver
     from cluster.types import ShardId
@@ -34,14 +35,16 @@ SNAPSHOT = 7
 HEARTBEAT = 8
 HEARTBEAT_RESPONSE = 9
 PRE_VOTE_REQUEST = 17
+PRE_VOTE_RESPONSE = 18
 
 
 class InboundRaft:
     """Takes the Raft messages for one host."""
 
-    def __init__(self, core: HostState, receiver: SnapshotReceiver) -> None:
+    def __init__(self, core: HostState, receiver: SnapshotReceiver, waits: QuorumWaits) -> None:
         self._core = core
         self._receiver = receiver
+        self._waits = waits
 
     def step_all(self, peer: Peer, messages: list[tuple[int, bytes]]) -> None:
         """Check and step the messages in order: a check may depend on the message before.
@@ -67,6 +70,7 @@ class InboundRaft:
         self._check_rolled_back(peer, shard, header)
         if self._core.room is SpaceLevel.FULL and header.kind in (APPEND, SNAPSHOT):
             return
+        self._watch_election(shard, header)
         if header.kind in (VOTE_REQUEST, VOTE_RESPONSE):
             peer.spoken[shard] = (header.term, False)
         elif header.kind == PRE_VOTE_REQUEST:  # It names the term after the sender's.
@@ -80,6 +84,15 @@ class InboundRaft:
                     return
         for _, manifest, snapshot in raft.step_frame(peer.node_id, [(shard, message)]):
             self._receiver.on_offer(peer.node_id, self._core.groups[shard], manifest, snapshot)
+
+    def _watch_election(self, shard: ShardId, header: RaftHeader) -> None:
+        """Nobody waits for a candidate whose log is too short to get this node's vote."""
+        group = self._core.groups[shard]
+        if header.kind in (VOTE_RESPONSE, PRE_VOTE_RESPONSE) or (
+            header.kind in (VOTE_REQUEST, PRE_VOTE_REQUEST)
+            and (header.log_term, header.at) >= (group.last_term, group.last_index)
+        ):
+            self._waits.election_step(group, header.kind, header.term)
 
     def _check_entry(self, shard: int, data: bytes) -> None:
         """Refuse an entry that this version could not apply.

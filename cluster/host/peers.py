@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final, assert_never
 
 from msgspec.structs import replace
 
+from cluster.host.access import own_access
 from cluster.limits import (
     HEARTBEAT_TICKS,
     MARKS_AGAIN_NS,
@@ -20,6 +21,7 @@ from cluster.limits import (
 )
 from cluster.raft.messages import (
     Accepted,
+    Condition,
     Forward,
     FrameError,
     HashReport,
@@ -38,7 +40,7 @@ from cluster.raft.messages import (
 )
 from cluster.raft.state import LEADER
 from cluster.state_hash import encode_hash
-from cluster.types import ShardId
+from cluster.types import Access, ShardId
 
 if TYPE_CHECKING:
     from cluster.host.components import HostComponents
@@ -62,6 +64,7 @@ class PeerMessaging:
         self._next_status = 0
         self._next_marks = 0
         self._status: StatusHeartbeat | None = None
+        self._condition = Condition(Access.OPEN, 0)
         self._patience_ticks = 0
         """How long after the last frame to a peer routine items wait for the next one."""
 
@@ -73,7 +76,7 @@ class PeerMessaging:
         if peer is None:
             return  # it was replaced meanwhile
         peer.connected = True
-        peer.connected_since = self._core.now()
+        peer.well_since = self._core.now()
         peer.welcomed = False
         self._queue_all_marks(peer)
         if greet:
@@ -104,11 +107,26 @@ class PeerMessaging:
         """Queue what is due. While a peer is silent, the quorum has less margin: nothing waits."""
         self._patience_ticks = HEARTBEAT_TICKS
         for peer in self._core.peers.values():
-            peer.quiet_ticks += 1
+            peer.tick(now)
             if not peer.heard(now):
                 self._patience_ticks = 0
         if now >= self._next_status:
             self._queue_status(now)
+        self._update_condition(now)
+
+    def _update_condition(self, now: int) -> None:
+        """Report a change at once. During slow writes, the report also replaces the heartbeats."""
+        core, before = self._core, self._condition
+        self._condition = Condition(own_access(core, now), core.disk.write_ms)
+        changed = self._condition != before
+        if changed or core.disk.write_ms:
+            for peer in core.peers.values():
+                if changed or peer.quiet_ticks >= HEARTBEAT_TICKS:
+                    self._queue_condition(peer)
+
+    def _queue_condition(self, peer: Peer) -> None:
+        if peer.connected and self._core.ports.network.knows_conditions(peer.node_id):
+            peer.outbox.add(self._condition)
 
     def _queue_status(self, now: int) -> None:
         """Queue a status heartbeat, and Hello again for peers that did not answer."""
@@ -161,6 +179,7 @@ class PeerMessaging:
         core, outbox = self._core, peer.outbox
         if peer.unsent_status is not None:
             outbox.add(replace(peer.unsent_status, sent_ns=core.now()))
+            self._queue_condition(peer)
         if peer.pong_offset is not None:
             outbox.add(Pong(min(core.now() + peer.pong_offset, MAX_TIME_NS)))
         peer.unsent_status = peer.pong_offset = None
@@ -232,7 +251,7 @@ class PeerMessaging:
             self._core.ports.network.cut(peer.node_id, str(error))
             return
         if frame.incarnation == peer.incarnation:
-            peer.last_contact = now
+            peer.contact(now)
 
     def _on_hello(self, peer: Peer, hello: Hello) -> None:
         if hello.cluster_id != self._core.config.life_id.bytes:
@@ -250,6 +269,7 @@ class PeerMessaging:
         if peer.incarnation != hello.incarnation:
             peer.incarnation = hello.incarnation
             peer.welcomed = False  # it restarted: greet the new process too
+            peer.condition = None  # it may have been downgraded
         self._queue_all_marks(peer)
 
     def _on_welcome(self, peer: Peer, welcome: Welcome, incarnation: int) -> None:
@@ -262,7 +282,7 @@ class PeerMessaging:
         if incarnation == peer.incarnation and welcome.nonce == self._hello.nonce:
             peer.welcomed = True
 
-    def _on_item(self, peer: Peer, item: Item, now: int) -> None:  # noqa: C901 - one case for each
+    def _on_item(self, peer: Peer, item: Item, now: int) -> None:  # noqa: C901, PLR0912 - one case for each
         parts, core = self._parts, self._core
         match item:
             case RaftMessages():
@@ -283,6 +303,8 @@ class PeerMessaging:
                 peer.serves_bits, peer.ledger_bits = item.serves, item.ledgers
                 peer.revision = item.revision
                 peer.pong_offset = item.sent_ns - now
+            case Condition():
+                peer.condition = item
             case Pong():
                 peer.rtt_ns = max(0, now - item.sent_ns)
                 core.ports.network.answered(peer.node_id, peer.rtt_ns)

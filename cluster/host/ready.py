@@ -82,7 +82,7 @@ class ReadyHandler:
         parts.reconciler.members_changed(group)
         parts.timeouts.mark_stale([shard])
         parts.ledger_receiver.snapshot_installed(shard)
-        parts.machine.full[shard] = parsed.census.full
+        parts.machine.grace[shard].load(parsed.census.full)
         parts.machine.states[shard] = parsed.census.states
         self._core.overlay.shards[shard].size = parsed.census.size
         parts.machine.endings[shard].load(group.applied, parsed.census.ended)
@@ -130,6 +130,7 @@ class ReadyHandler:
         parts.timeouts.mark_stale([group.shard])
         if group.term != old_term:
             group.awaited.clear()
+            group.election_steps.clear()
         if ready.role is not None:
             led = group.role == LEADER
             group.role = ready.role
@@ -137,13 +138,13 @@ class ReadyHandler:
                 self._core.counters.elections_won += 1
             elif led and group.role != LEADER:
                 parts.sender.not_leader(group.shard)
-                parts.grace.not_leader(group.shard)
         if ready.leader is not None:
             group.leader = NodeId(ready.leader)
         if group.role != LEADER:
             parts.router.not_leader(group.shard)
         if group.leader != NO_NODE and (group.leader, group.term) != before:
             group.leader_changes += 1
+            parts.quorum_waits.election_over(group.shard)
             parts.proposals.leader_changed(group.shard, group.leader, group.term)
             parts.proposals.wake(group.shard)
             self._core.ports.wake()

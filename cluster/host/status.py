@@ -9,6 +9,7 @@ import msgspec
 from msgspec import Struct
 
 from cluster.api import Counters
+from cluster.host.access import disk_refuses
 from cluster.limits import MS
 from cluster.raft.state import LEADER, ROLE_NAMES
 from cluster.state_machine.restore import filling_bytes
@@ -103,7 +104,7 @@ class HostStatus(Struct, frozen=True):
     batch_in_flight_ms: float
     """How long the current batch has been waiting for the disk, or 0.0 if there is none.
 
-    After 2 s the node reports that it is not ready, and after 30 s it exits.
+    After 2 s the disk counts as slow, and after 30 s the node exits.
     """
     proposals: int
     """The number of commands that this node has proposed and that have no result yet."""
@@ -113,6 +114,10 @@ class HostStatus(Struct, frozen=True):
     """See `Host.halt`."""
     slow_disk: bool
     """Writing a batch took more than 2 s, now or within the last 10 s."""
+    disk_refuses: bool
+    """The disk is slow, and so clients are sent to other nodes."""
+    lagging_disk: bool
+    """Batches have repeatedly taken 0.5 s or more within the last 30 s."""
     drained: bool
     """An operator drained this node: it avoids leadership, but continues to run."""
 
@@ -139,6 +144,8 @@ def status(parts: HostComponents, *, waiting_for: str) -> HostStatus:
         room=core.room,
         halted=core.halted,
         slow_disk=core.slow_disk,
+        disk_refuses=disk_refuses(core, now),
+        lagging_disk=core.disk.is_lagging(now),
         drained=core.drained,
     )
 

@@ -8,19 +8,16 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from cluster.levels import ATTRIBUTION_LEVEL
+from cluster.host.expiry import Expiry
 from cluster.limits import (
-    GRACE_PERIOD_NS,
     HASH_PERIOD_NS,
     PROPOSER_DEADLINE_S,
     RECONCILE_NS,
     SECOND,
-    SLOW_DISK_MS,
-    SLOW_DISK_NS,
 )
 from cluster.raft.state import LEADER
 from cluster.state_hash import encode_hash
-from cluster.state_machine.commands import Attributed, Barrier, Expire
+from cluster.state_machine.commands import Barrier
 from cluster.storage.disk_space import SpaceLevel
 
 if TYPE_CHECKING:
@@ -37,8 +34,8 @@ class HostTimers:
         self._parts = parts
         self._core = parts.core
         self._messaging = messaging
-        self._next_hash = self._next_grace = self._next_second = self._next_reconcile = 0
-        self._last_grace = 0
+        self._next_hash = self._next_second = self._next_reconcile = 0
+        self._expiry = Expiry(parts)
         self._condition: object = None
         """What the timeouts of all shards depend on, as of the last update."""
 
@@ -46,12 +43,15 @@ class HostTimers:
         """Run what is due."""
         parts, core = self._parts, self._core
         core.counters.ticks += 1
-        if parts.durability.age_ms(now) >= SLOW_DISK_MS:
-            core.slow_disk_until = now + SLOW_DISK_NS
+        if parts.durability.busy:
+            core.disk.still_writing(now)
+        elif core.disk.needs_probe(now) and self._may_probe():
+            parts.durability.require_sync()
         parts.gate.tick(now)
         if parts.gate.open:
             self.update_campaigns()
-            core.raft.tick_all(parts.stamp_waits.waiting_shards(parts.durability.unstamped, now))
+            stamping = parts.stamp_waits.waiting_shards(parts.durability.unstamped, now)
+            core.raft.tick_all(stamping + parts.quorum_waits.waiting_shards(stamping, now))
         parts.proposals.tick(now)
         parts.leadership.tick(now)
         parts.transfers.tick(now)
@@ -60,6 +60,11 @@ class HostTimers:
             parts.durability.stamp()
         if parts.gate.open:
             self._tick_parts(now)
+
+    def _may_probe(self) -> bool:
+        """A needless write would hold up this node's votes, or end it if the disk is full."""
+        core = self._core
+        return core.room is not SpaceLevel.FULL and all(x.leader for x in core.groups.values())
 
     def update_campaigns(self) -> None:
         """Set the election timeouts that may have changed.
@@ -95,8 +100,7 @@ class HostTimers:
             self._next_reconcile = now + RECONCILE_NS
             parts.reconciler.tick(now)
             parts.ledger_sender.tick(now)
-        if now >= self._next_grace:
-            self._count_grace(now)
+        self._expiry.tick(now)
         if now >= self._next_second:
             self._next_second = now + SECOND
             for alarm in parts.hashes.tick(now):
@@ -120,32 +124,10 @@ class HostTimers:
             if group.role == LEADER or (leader is not None and leader.connected):
                 core.overlay.outbox.tick(group.shard)
 
-    def _propose(self, command: Command, shard: ShardId | None = None) -> None:
+    def _propose(self, command: Command, shard: ShardId) -> None:
         self._parts.router.propose(
             command, timeout_s=PROPOSER_DEADLINE_S, done=lambda _result: None, shard=shard
         )
-
-    def _count_grace(self, now: int) -> None:
-        """Count the grace period of full records, where this node leads and shares can be given."""
-        elapsed = min(now - self._last_grace, 2 * GRACE_PERIOD_NS) if self._last_grace else 0
-        self._last_grace = now
-        self._next_grace = now + GRACE_PERIOD_NS
-        parts, core = self._parts, self._core
-        if not any(parts.machine.full.values()):
-            return
-        for group in core.groups.values():
-            if group.role != LEADER or not parts.machine.full[group.shard]:
-                continue
-            if len(parts.shares.servers(group.shard)) < core.config.threshold:
-                continue
-            for record_id, era in parts.grace.pass_time(group.shard, elapsed):
-                self._expire(Expire(record_id, era))
-
-    def _expire(self, command: Expire) -> None:
-        if self._core.level < ATTRIBUTION_LEVEL:
-            self._propose(command)
-        else:
-            self._propose(Attributed(command, int(self._core.ports.clock.unix_s() * 1000)))
 
     def _name_hash_points(self, now: int) -> None:
         """As leader, name an index of each shard at which all nodes compare state hashes."""

@@ -162,6 +162,7 @@ class Durability:
     def _durable(self) -> None:
         check(self._in_flight is not None, "disk: a batch was reported durable that was not given")
         in_flight, self._in_flight = self._in_flight or [], None
+        self._core.disk.written(self._core.now())
         marks: dict[int, ShardMark] = {}
         for group, term_vote, applied, mark, ledger in in_flight:
             group.durable = term_vote

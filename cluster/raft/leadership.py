@@ -27,12 +27,14 @@ from cluster.api import (
 )
 from cluster.limits import (
     DRAIN_NS,
+    LAGGING_DISK_MS,
     SPREAD_AGAIN_NS,
-    SPREAD_HEALTHY_NS,
     SPREAD_PERIOD_NS,
+    STEADY_NS,
     TRANSFER_NS,
 )
 from cluster.raft.elections import best_successor, nearly_matched, preferred_node
+from cluster.raft.quorum_waits import quorum_delay_ms
 from cluster.raft.share_servers import is_server
 from cluster.raft.state import LEADER
 from cluster.types import NodeId
@@ -155,7 +157,7 @@ class Leadership:
         """Start the transfers that are due."""
         if self._drain_until is not None:
             self._drain(now, self._drain_until)
-        elif self._core.reluctant:
+        elif self._core.must_not_lead or (self._core.slow_disk and self._elections_are_fast(now)):
             self._hand_over(self._led())
         else:
             if outdated := self._core.outdated():
@@ -163,6 +165,10 @@ class Leadership:
             if now >= self._next_spread:
                 self._next_spread = now + SPREAD_PERIOD_NS
                 self._spread(now)
+
+    def _elections_are_fast(self, now: int) -> bool:
+        """With a slow quorum, a transfer stops its shard for seconds and makes nothing faster."""
+        return quorum_delay_ms(self._core, now) < LAGGING_DISK_MS
 
     def _drain(self, now: int, until: int) -> None:
         led = self._led()
@@ -210,12 +216,14 @@ class Leadership:
         return [group.shard for group in groups if self._ask_preferred(group, now, patience_ns=0)]
 
     def _spread(self, now: int) -> None:
+        if not self._elections_are_fast(now):
+            return
         for group in self._core.groups.values():
-            if self._ask_preferred(group, now, patience_ns=SPREAD_HEALTHY_NS):
+            if self._ask_preferred(group, now, patience_ns=STEADY_NS):
                 return
 
     def _ask_preferred(self, group: Group, now: int, *, patience_ns: int) -> bool:
-        """Transfer the group to its preferred seat, if that was connected for `patience_ns`."""
+        """Transfer the group to its preferred seat, if that has been well for `patience_ns`."""
         core = self._core
         wanted = preferred_node(group.shard, core.config.seats)
         if group.leader == wanted:
@@ -224,7 +232,7 @@ class Leadership:
             return False
         if patience_ns and now - self._asked.get(group.shard, -SPREAD_AGAIN_NS) < SPREAD_AGAIN_NS:
             return False
-        if now - core.peers[wanted].connected_since < patience_ns or why_unfit(core, group, wanted):
+        if now - core.peers[wanted].well_since < patience_ns or why_unfit(core, group, wanted):
             return False
         if core.raft.status(group.shard).transferring_to:
             return False

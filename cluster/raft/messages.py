@@ -26,6 +26,7 @@ from cluster.limits import (
 )
 from cluster.schema import U64, ShardMark, ShardNumber
 from cluster.state_machine.commands import Id32
+from cluster.types import Access
 from quorumvault_engines._engines import MultiRaft
 
 if TYPE_CHECKING:
@@ -199,6 +200,15 @@ class LedgerOffer(Struct, frozen=True, array_like=True, tag=13, forbid_unknown_f
     sha256: Id32
 
 
+class Condition(Struct, frozen=True, array_like=True, tag=14, forbid_unknown_fields=True):
+    """From link 4 on, this accompanies each status heartbeat, and is sent when it changes."""
+
+    access: Access
+    """Whether clients get through to the sender."""
+    write_ms: U64
+    """See `DiskSpeed.write_ms`."""
+
+
 Item = (
     Hello
     | Welcome
@@ -213,6 +223,7 @@ Item = (
     | SnapshotProgress
     | LedgerRequest
     | LedgerOffer
+    | Condition
 )
 
 

@@ -12,14 +12,25 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from cluster.levels import FIRST_LEVEL
-from cluster.limits import ALARM_EVENT_NS, HEARD_NS, MAX_HELD_MESSAGES
+from cluster.limits import (
+    ALARM_EVENT_NS,
+    HEARD_NS,
+    LAGGING_DISK_MS,
+    MAX_HELD_MESSAGES,
+    MS,
+    NOTICED_DELAY_MS,
+    STALL_TICKS,
+    STEADY_NS,
+    USUAL_RTT_MS,
+)
 from cluster.raft.alarms import LEDGER_REFUSED, Alarms
+from cluster.raft.disk_speed import DiskSpeed
 from cluster.raft.messages import FrameError, Outbox, has_shard
 from cluster.raft.proposals import NO_NODE
 from cluster.schema import GroupRow, ShardMark
 from cluster.state_machine.log_entry import last_erasure
 from cluster.storage.disk_space import SpaceLevel
-from cluster.types import InvariantError, NodeId, Seat, ShardId
+from cluster.types import Access, InvariantError, NodeId, Seat, ShardId
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -28,7 +39,7 @@ if TYPE_CHECKING:
     from cluster.membership.config import ClusterConfig
     from cluster.ports import Ports
     from cluster.raft.boot import GroupState
-    from cluster.raft.messages import StatusHeartbeat
+    from cluster.raft.messages import Condition, StatusHeartbeat
     from cluster.state_machine.overlay import Overlay
     from quorumvault_engines._engines import MultiRaft
 
@@ -78,6 +89,9 @@ class Group:
         # ---- see cluster.raft.stamp_waits
         self.awaited: dict[tuple[NodeId, int], int] = {}
         """When each wait of this term ends, by peer and the term of its mark."""
+        # ---- see cluster.raft.quorum_waits
+        self.election_steps: set[tuple[int, int]] = set()
+        """The kinds and terms of the election messages that have come in this term."""
         # ---- see cluster.snapshots.compaction
         self.erase_index = last_erasure(state.entries, row.applied)
         """The log up to here may contain records that were erased since."""
@@ -134,12 +148,16 @@ class Peer:
         self.inbox: deque[bytes] = deque()
         self.inbox_bytes = 0
         self.connected = False
-        self.connected_since = 0
+        self.well_since = 0
+        """Since when its link, HSM and disk have worked without a break."""
         self.welcomed = False
         """It answered our Hello on this link."""
         self.incarnation = 0
         """The incarnation in the peer's accepted Hello; frames with another one are dropped."""
         self.last_contact: int | None = None
+        self._silent_ticks = 0
+        """Own ticks since `last_contact`, so that a pause of this process is not counted."""
+        self._stalls_until = 0
         self.rtt_ns: int | None = None
         self.spoken: dict[int, tuple[int, bool]] = {}
         """By shard: its last term in an election, and whether it has asked for pre-votes since."""
@@ -151,6 +169,32 @@ class Peer:
         self.reluctant = False
         self.serves_bits = b""
         self.ledger_bits = b""
+        self.condition: Condition | None = None
+        """Releases up to 0.4.0 send none."""
+
+    @property
+    def write_ms(self) -> int:
+        """How long its writes take; 0 if they are fast, or if it does not tell."""
+        return 0 if self.condition is None else self.condition.write_ms
+
+    def delay_ms(self, now: int) -> int:
+        """How much later than usual its answers may come."""
+        stall_ms = NOTICED_DELAY_MS if now < self._stalls_until else 0
+        return self.write_ms + max(stall_ms, (self.rtt_ns or 0) // MS - USUAL_RTT_MS)
+
+    def contact(self, now: int) -> None:
+        """A frame of its present incarnation has come."""
+        if self._silent_ticks >= STALL_TICKS:
+            self._stalls_until, self.well_since = now + STEADY_NS, now
+        self.last_contact, self._silent_ticks = now, 0
+
+    def tick(self, now: int) -> None:
+        """Note whether it is silent or unwell."""
+        self.quiet_ticks += 1
+        self._silent_ticks = self._silent_ticks + 1 if self.connected else 0
+        is_far = (self.rtt_ns or 0) >= (USUAL_RTT_MS + NOTICED_DELAY_MS) * MS
+        if is_far or self.write_ms >= LAGGING_DISK_MS or not self.hsm:
+            self.well_since = now
 
     def heard(self, now: int) -> bool:
         """Its last status heartbeat is recent enough to act on."""
@@ -187,6 +231,10 @@ class HostState:
     """An operator drained the node."""
     certificate_valid: bool = True
     overloaded: bool = False
+    overloaded_until: int = 0
+    """Until when an overload that has ended still counts."""
+    access: Access = Access.OPEN
+    """See `Host.set_access`."""
     stopped: bool = False
     """Nothing is sent or called back any more."""
     room: SpaceLevel = SpaceLevel.ENOUGH
@@ -198,7 +246,7 @@ class HostState:
     """See `Host.halt`."""
     sibling_in_doubt: bool = False
     """The state of another worker of this node is contradicted."""
-    slow_disk_until: int = 0
+    disk: DiskSpeed = field(default_factory=DiskSpeed)
     alarms: Alarms = field(default_factory=Alarms)
     received_level: int = FIRST_LEVEL
     """The highest level of the entries and snapshots that were stored since the start."""
@@ -211,7 +259,7 @@ class HostState:
     @property
     def slow_disk(self) -> bool:
         """A batch takes very long, or did a short time ago."""
-        return self.now() < self.slow_disk_until
+        return self.disk.is_slow(self.now())
 
     @property
     def unsettled(self) -> list[ShardId]:
@@ -225,10 +273,13 @@ class HostState:
     @property
     def reluctant(self) -> bool:
         """This node avoids leadership: it hands over what it leads, and campaigns last."""
+        return self.must_not_lead or self.slow_disk
+
+    @property
+    def must_not_lead(self) -> bool:
+        """This node is reluctant because it may soon be unable to lead at all."""
         short = self.room is not SpaceLevel.ENOUGH
-        return (
-            self.draining or self.drained or short or self.slow_disk or not self.certificate_valid
-        )
+        return self.draining or self.drained or short or not self.certificate_valid
 
     def outdated(self) -> list[Group]:
         """The shards whose members come from a newer cluster file than this node's.

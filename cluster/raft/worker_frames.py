@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from cluster.raft.messages import (
+    Condition,
     FrameError,
     HashReport,
     Hello,
@@ -60,14 +61,14 @@ def _part(item: Item, worker: WorkerSlot) -> Item | None:
         case HashReport():
             points = [point for point in item.points if worker.has(point.shard)]
             return HashReport(points) if points else None
-        case Hello() | Welcome() | StatusHeartbeat() | Pong():
+        case Hello() | Welcome() | StatusHeartbeat() | Condition() | Pong():
             return item  # a host ignores the marks and bits of other shards in these
         case _:
             return item if worker.has(item.shard) else None
 
 
 class FrameJoiner:
-    """Makes the workers of one peer look like one host. It keeps at most two items of each."""
+    """Makes the workers of one peer look like one host. It keeps at most three items of each."""
 
     def __init__(self, own: WorkerSlot) -> None:
         self._own = own
@@ -75,6 +76,7 @@ class FrameJoiner:
         """The peer's incarnation and number of workers: parts of two starts are never joined."""
         self._welcomes: dict[WorkerSlot, Welcome] = {}
         self._statuses: dict[WorkerSlot, StatusHeartbeat] = {}
+        self._conditions: dict[WorkerSlot, Condition] = {}
 
     def join(self, sender: WorkerSlot, payload: bytes) -> bytes:
         """Return the frame for the host; `sender` must be a counterpart of this worker."""
@@ -85,17 +87,19 @@ class FrameJoiner:
             frame = decode_frame(payload)
         except FrameError:
             return payload  # the host raises the alarm and cuts the links
-        if not any(isinstance(item, (Welcome, StatusHeartbeat)) for item in frame.items):
+        if not any(isinstance(item, (Welcome, StatusHeartbeat, Condition)) for item in frame.items):
             return payload
         if self._start != (frame.incarnation, sender.count):
             self._start = (frame.incarnation, sender.count)
-            self._welcomes, self._statuses = {}, {}
+            self._welcomes, self._statuses, self._conditions = {}, {}, {}
         items: list[Item] = []
         for item in frame.items:
             if isinstance(item, Welcome):
                 items += self._join_welcome(sender, item, len(senders))
             elif isinstance(item, StatusHeartbeat):
                 items += self._join_status(sender, item, len(senders))
+            elif isinstance(item, Condition):
+                items.append(self._join_condition(sender, item))
             else:
                 items.append(item)
         return encode_frame(HostFrame(frame.incarnation, items))
@@ -111,6 +115,12 @@ class FrameJoiner:
         parts, self._welcomes = self._welcomes, {}
         marks = [mark for by, part in parts.items() for mark in part.marks if by.has(mark.shard)]
         return [replace(last, marks=marks, voter=all(part.voter for part in parts.values()))]
+
+    def _join_condition(self, sender: WorkerSlot, last: Condition) -> Condition:
+        """The worst of what each worker said last. News of a slow write cannot wait for all."""
+        self._conditions[sender] = last
+        parts = self._conditions.values()
+        return Condition(max(part.access for part in parts), max(part.write_ms for part in parts))
 
     def _join_status(
         self, sender: WorkerSlot, last: StatusHeartbeat, needed: int

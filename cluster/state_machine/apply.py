@@ -24,6 +24,7 @@ from cluster.state_machine.commands import (
     is_move,
 )
 from cluster.state_machine.endings import Journal
+from cluster.state_machine.grace import GracePeriods
 from cluster.state_machine.log_entry import decode_entry
 from cluster.types import HostStopped, NodeId, RecordId, ShardId
 from quorumvault_engines.api import RecordState
@@ -62,8 +63,7 @@ class StateMachine:
         self.incarnation = incarnation
         self._refused = refused
         self._shards = total_shards
-        self.full: dict[int, dict[RecordId, int]] = {shard: {} for shard in overlay.shards}
-        """Per shard: the era of each record whose list is full; their grace period runs."""
+        self.grace = {shard: GracePeriods() for shard in overlay.shards}
         self.states = {shard: record.no_records() for shard in overlay.shards}
         """Per shard: the number of records in each state."""
         self.endings = {shard: Journal() for shard in overlay.shards}
@@ -151,6 +151,6 @@ class StateMachine:
 
     def _update_full(self, shard: ShardId, record_id: RecordId, after: Record) -> None:
         if after.active is not None and len(after.attempts) >= self._rules.limit:
-            self.full[shard][record_id] = after.era
+            self.grace[shard].begin(record_id, after.era)
         else:
-            self.full[shard].pop(record_id, None)
+            self.grace[shard].end(record_id)

@@ -1,53 +1,76 @@
 """Measures the grace period of full records, after which the leader of the shard locks them.
 
 A user may have typed the right password on the last guess and lost the answer. So the period runs
-only while enough share servers are up to answer again. It is monotonic time of the leader; a new
-leader starts at zero (I10: the clock decides when Expire is proposed, not what it does).
+only while the vault would take that user's proof (state-machine.md, Grace). Every node measures it,
+so that a new leader need not start again. The clock decides when Expire is proposed, not what it
+does (I10).
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections import OrderedDict
+from typing import TYPE_CHECKING, NamedTuple
 
-from cluster.limits import SECOND
+from cluster.limits import MAX_GRACE_EXTENSION_NS
+from cluster.types import Access
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterator, Mapping
 
-    from cluster.state_machine.apply import StateMachine
-    from cluster.types import RecordId, ShardId
+    from cluster.types import RecordId
 
 
-class Grace:
-    """Elapsed grace period of each full record in the shards that this node leads."""
+class _Start(NamedTuple):
+    """The era in which a list became full, and the shard's two clocks at that moment."""
 
-    def __init__(self, grace_s: float, machine: StateMachine, shards: Sequence[int]) -> None:
-        self._grace_ns = int(grace_s * SECOND)
-        self._machine = machine
-        self._elapsed: dict[int, dict[RecordId, tuple[int, int]]] = {shard: {} for shard in shards}
-        """Per shard: record -> (era, elapsed ns)."""
+    era: int
+    open_ns: int
+    unpaused_ns: int
 
-    def not_leader(self, shard: ShardId) -> None:
-        """Forget the elapsed times: the next leader starts at zero."""
-        self._elapsed[shard].clear()
 
-    def pass_time(self, shard: ShardId, elapsed_ns: int) -> list[tuple[RecordId, int]]:
-        """Add `elapsed_ns` to every full record; return (record, era) of those to expire.
+class GracePeriods:
+    """The full records of one shard, oldest first. Passing time touches none of them."""
 
-        A record is returned again after another grace period, in case its Expire was lost.
-        """
-        full = self._machine.full[shard]
-        counted = self._elapsed[shard]
-        if not full and not counted:
-            return []
-        over: list[tuple[RecordId, int]] = []
-        fresh: dict[RecordId, tuple[int, int]] = {}
-        for record_id, era in full.items():
-            known_era, elapsed = counted.get(record_id, (-1, 0))
-            elapsed = elapsed + elapsed_ns if known_era == era else 0
-            if elapsed >= self._grace_ns:
-                over.append((record_id, era))
-                elapsed = 0
-            fresh[record_id] = (era, elapsed)
-        self._elapsed[shard] = fresh
-        return over
+    def __init__(self) -> None:
+        self._open_ns = 0
+        self._unpaused_ns = 0
+        """Also includes the time in which clients were hindered."""
+        self._starts: OrderedDict[RecordId, _Start] = OrderedDict()
+
+    def __len__(self) -> int:
+        return len(self._starts)
+
+    def begin(self, record_id: RecordId, era: int) -> None:
+        """The record's list is full. A period that has begun in this era goes on."""
+        start = self._starts.get(record_id)
+        if start is None or start.era != era:
+            self._starts[record_id] = _Start(era, self._open_ns, self._unpaused_ns)
+            self._starts.move_to_end(record_id)
+
+    def end(self, record_id: RecordId) -> None:
+        """The record's list is not full."""
+        self._starts.pop(record_id, None)
+
+    def load(self, eras: Mapping[RecordId, int]) -> None:
+        """These are all full records, according to the store or a snapshot."""
+        for record_id in self._starts.keys() - eras.keys():
+            self.end(record_id)
+        for record_id, era in eras.items():
+            self.begin(record_id, era)
+
+    def pass_time(self, elapsed_ns: int, access: Access) -> None:
+        """Count a time in which clients had this access to the shard."""
+        if access is Access.OPEN:
+            self._open_ns += elapsed_ns
+        if access is not Access.CLOSED:
+            self._unpaused_ns += elapsed_ns
+
+    def over(self, grace_ns: int) -> Iterator[tuple[RecordId, int]]:
+        """Yield the records whose period is over, each with its era."""
+        for record_id, start in self._starts.items():
+            if (
+                self._open_ns - start.open_ns < grace_ns
+                and self._unpaused_ns - start.unpaused_ns < grace_ns + MAX_GRACE_EXTENSION_NS
+            ):
+                return
+            yield record_id, start.era

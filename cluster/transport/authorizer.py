@@ -19,7 +19,15 @@ from cluster.transport.certificates import (
     peer_identity,
     restore_mark,
 )
-from cluster.transport.framing import LIFE_HEADER, LINK_1, LINK_2, LINK_3, WORKER_HEADER, WireError
+from cluster.transport.framing import (
+    LIFE_HEADER,
+    LINK_1,
+    LINK_2,
+    LINK_3,
+    LINK_4,
+    WORKER_HEADER,
+    WireError,
+)
 from cluster.workers import MAX_WORKERS, WorkerSlot
 
 if TYPE_CHECKING:
@@ -65,7 +73,7 @@ class PeerAuthorizer:
         }
         """Headers of every request to a peer, and of every link and snapshot served."""
         older = (LINK_2,) if cluster.epoch else (LINK_2, LINK_1)
-        self.protocols = (LINK_3, *older) if worker.count == 1 else (LINK_3,)
+        self.protocols = (LINK_4, LINK_3, *older) if worker.count == 1 else (LINK_4, LINK_3)
         """Best first. A listener that speaks only link 1 does not check the life."""
         self._node_id = node_id
         self._worker = worker

@@ -136,6 +136,8 @@ class OutgoingLink:
         self.drops = 0
         self.failures = 0
         """Lost connections and failed attempts."""
+        self.protocol: str | None = None
+        """The link version of the last connection."""
         self.connects = 0
         self.frames = 0
         self.bytes = 0
@@ -389,6 +391,7 @@ class OutgoingLink:
         connection.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, UNSENT_BYTES)
         self._heard = asyncio.get_running_loop().time()
         self._check_life_at(self._heard + PING_EVERY_S)
+        self.protocol = websocket.protocol
         self.connects += 1
         self._connected = True
         if self.last_reason:

@@ -68,6 +68,7 @@ def alarms(
     found += [*_of_shards(shards), *_of_links(answering, links), *_of_clocks(answering, reports)]
     found += _of_readiness(answering, shards, links)
     found += _of_overload(reports)
+    found += _of_disks(reports, links)
     newest = max((report.revision for report in reports.values()), default=0)
     level = max((report.level for report in reports.values()), default=0)
     leaderless = {line.shard for line in shards if line.leader is None}
@@ -172,6 +173,14 @@ def _of_readiness(
     if ready < needed and shards and all(line.served for line in shards):
         text = f"{ready} of {links.members} nodes are ready, and clients need {needed}"
         yield Alarm("critical", text, "ClientsRefused")
+
+
+def _of_disks(reports: Mapping[int, StatusReport], links: Reachability) -> Iterator[Alarm]:
+    """A call waits for the fastest majority, so slow disks matter once that includes one."""
+    lagging = sorted(node for node, report in reports.items() if report.lagging_disk)
+    if lagging and len(reports) - len(lagging) <= links.members // 2:
+        text = f"every call waits for a slow disk: writes take {FSYNC_MS} ms or more"
+        yield Alarm("warning", f"{text} on node {ranges(lagging)}", "DiskSlow")
 
 
 def _of_links(answering: Sequence[NodeLine], links: Reachability) -> Iterator[Alarm]:

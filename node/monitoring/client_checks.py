@@ -1,6 +1,6 @@
 """The readiness checks for faults that stop clients although Raft works (pure).
 
-Each function returns the problem, or an empty string. The checks only report: the node still
+Each check returns the problem, or an empty string. The checks only report: the node still
 answers every client that arrives. `node.status.self_check` makes the measurements.
 """
 
@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from statistics import median_low
 from typing import TYPE_CHECKING, Final
+
+from cluster.types import Access
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
@@ -20,6 +22,17 @@ CLIENT_CHECKS: Final = frozenset(
 NOT_CHECKED: Final = "not checked yet"
 MAX_CLOCK_OFFSET_S: Final = 30
 """Half of the leeway of tokens; the other half is for the issuer's clock."""
+
+
+def access(failed: Collection[str], tenants: Collection[TenantLine]) -> Access:
+    """What the failed readiness checks mean for the grace period, beyond what the host sees.
+
+    A fault that may spare some clients must not pause the period for ever.
+    """
+    if "serving" in failed or (tenants and not any(each.keys for each in tenants)):
+        return Access.CLOSED
+    hindering = CLIENT_CHECKS | {"caught-up", "workers"}
+    return Access.OPEN if hindering.isdisjoint(failed) else Access.HINDERED
 
 
 def clock_offset_s(ahead_of_peers_s: Collection[float], members: int) -> float:

@@ -104,7 +104,7 @@ def checks(inputs: HealthInputs) -> tuple[HealthCheck, ...]:
         ),
         HealthCheck(
             "disk",
-            not (status.slow_disk or inputs.is_short),
+            not (status.disk_refuses or inputs.is_short),
             f"slow: a write took over {SLOW_DISK_MS} ms, the present one {in_flight:.0f} ms so far"
             if status.slow_disk
             else f"{free} bytes free{', too few' if inputs.is_short else ''}",
@@ -125,9 +125,10 @@ def _files(lost: tuple[str, ...]) -> HealthCheck:
 
 def _caught_up(inputs: HealthInputs) -> HealthCheck:
     problem = ""
+    disk_is_cause = inputs.is_short or inputs.status.slow_disk or inputs.status.lagging_disk
     if fetching := [group.shard for group in inputs.status.groups if group.catching_up]:
         problem = f"fetching a snapshot for shard {ranges(fetching)}"
-    elif inputs.stalled and not (inputs.is_short or inputs.status.slow_disk):  # `disk` says that
+    elif inputs.stalled and not disk_is_cause:
         problem = f"waiting for the log or a snapshot of shard {ranges(inputs.stalled)}"
     return HealthCheck("caught-up", not problem, problem or "ok")
 

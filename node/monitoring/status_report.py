@@ -171,6 +171,8 @@ class StatusReport(Struct, frozen=True):
     capacity: dict[str, float] = {}
     """The share of each fixed limit that is used (`node.monitoring.capacity`)."""
     admission: AdmissionLine = field(default_factory=AdmissionLine)
+    lagging_disk: bool = False
+    """Its writes have repeatedly taken 0.5 s or more within the last 30 s."""
 
 
 class Counts(Struct, frozen=True):

@@ -130,7 +130,9 @@ def _disk(before: Observation | None, status: HostStatus) -> Iterator[Transition
     was_slow = before is not None and before.status.slow_disk
     if status.slow_disk and not was_slow:
         yield Transition(
-            "slow-disk", "the disk is slow: this node takes no new requests", "warning"
+            "slow-disk",
+            "the disk is slow: this node takes new requests only if it is needed",
+            "warning",
         )
     elif was_slow and not status.slow_disk:
         yield Transition("slow-disk", "the disk is fast enough again")

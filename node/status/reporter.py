@@ -123,6 +123,7 @@ class Reporter:
             electing=dict(inputs.electing),
             workers=config.workers,
             halted=status.halted,
+            lagging_disk=status.lagging_disk,
             backup_at_s=self._last_stored.backup_at_s,
             settings=shared_settings.digests(config),
             capacity=used_shares(inputs),

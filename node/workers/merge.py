@@ -87,6 +87,8 @@ def host_status(parts: Sequence[HostStatus]) -> HostStatus:
         room=max((each.room for each in parts), key=list(SpaceLevel).index),
         halted=any(each.halted for each in parts),
         slow_disk=any(each.slow_disk for each in parts),
+        disk_refuses=any(each.disk_refuses for each in parts),
+        lagging_disk=any(each.lagging_disk for each in parts),
     )
 
 

@@ -1,11 +1,28 @@
-"""A full list is locked after its grace period, which runs only while shares can be given (I3)."""
+"""A full list is locked after its grace period, which runs only while proofs are served (I3)."""
+
+from functools import partial
 
 import pytest
 
 from chaos.sim import SECOND, Account, World
 from cluster.api import Give
+from cluster.limits import MAX_GRACE_EXTENSION_NS, OVERLOAD_HOLD_NS
 from cluster.state_machine.commands import Attributed, Expire
-from cluster.state_machine.grace import Grace
+from cluster.state_machine.grace import GracePeriods
+from cluster.storage.disk_space import SpaceLevel
+from cluster.types import Access
+
+HOUR = 3600 * SECOND
+TROUBLES = {
+    "short of space": lambda host, on: host.set_room(SpaceLevel.SHORT if on else SpaceLevel.ENOUGH),
+    "full": lambda host, on: host.set_room(SpaceLevel.FULL if on else SpaceLevel.ENOUGH),
+    "drained": lambda host, on: host.set_drained(drained=on),
+    "certificate": lambda host, on: host.set_certificate(valid=not on),
+    "hsm": lambda host, on: host.set_hsm(working=not on),
+    "in doubt": lambda host, on: host.set_sibling_doubt(doubt=on),
+    "closed": lambda host, on: host.set_access(Access.CLOSED if on else Access.OPEN),
+    "hindered": lambda host, on: host.set_access(Access.HINDERED if on else Access.OPEN),
+}
 
 
 def full(world, name="user", node=1):
@@ -41,18 +58,72 @@ def test_the_last_guess_can_be_proven_during_the_grace_period():
     assert world.applied(2, account.charge(5, era=2)).status == "done"
 
 
+def followers(world):
+    return [node for node in world.alive if node.id != world.leader()]
+
+
+def seconds_until_locked(world, account):
+    begun = world.now
+    while not world.nodes[world.leader()].host.view(account.record_id)[0].locked:
+        assert world.now - begun < 20 * SECOND, "the account is not locked"
+        world.run(0.1)
+    return (world.now - begun) / SECOND
+
+
 @pytest.mark.slow
-def test_the_grace_period_pauses_while_fewer_than_three_nodes_can_give_shares():
-    world = World(grace_s=5.0).start()
+@pytest.mark.parametrize(
+    ("trouble", "old"), [*((each, False) for each in TROUBLES), ("short of space", True)]
+)
+def test_the_grace_period_stops_while_three_nodes_are_in_trouble_but_not_for_two(trouble, old):
+    world = World(grace_s=2.0)
+    world.old_links = frozenset(world.nodes if old else ())
+    account = full(world.start())
+    troubled = followers(world)[:3]
+    for node in troubled:
+        TROUBLES[trouble](node.host, True)
+    world.run(4)
+    TROUBLES[trouble](troubled[0].host, False)
+    assert 1 < seconds_until_locked(world, account) < 3.5
+
+
+@pytest.mark.parametrize("old", [False, True])
+def test_overload_that_comes_in_waves_extends_the_grace_period(old):
+    world = World(grace_s=1.0)
+    world.old_links = frozenset(world.nodes if old else ())
+    account = full(world.start())
+    for node in [world.nodes[world.leader()]] if old else followers(world)[:3]:
+        for second in range(4):
+            wave = partial(node.host.set_overloaded, overloaded=second % 2 == 0)
+            world.at(second * SECOND, wave)
+    assert 3 < seconds_until_locked(world, account) - OVERLOAD_HOLD_NS / SECOND < 5
+
+
+def test_an_account_locks_although_the_overload_never_ends(monkeypatch):
+    monkeypatch.setattr("cluster.state_machine.grace.MAX_GRACE_EXTENSION_NS", 2 * SECOND)
+    world = World(grace_s=1.0).start()
     account = full(world)
-    away = [node for node in world.alive if node.id != world.leader()][:3]
-    for node in away:
-        node.host.set_hsm(working=False)
-    world.run(30)
-    assert not world.nodes[1].host.view(account.record_id)[0].locked
-    for node in away:
-        node.host.set_hsm(working=True)
-    world.until(lambda: locked(world, account), seconds=10)
+    for node in world.alive:
+        node.host.set_overloaded(overloaded=True)
+    assert 2.9 < seconds_until_locked(world, account) < 4
+
+
+def test_requests_of_the_account_do_not_restart_its_grace_period():
+    world = World(grace_s=2.0).start()
+    account = full(world)
+    world.run(1.5)
+    for command in (account.charge(0), account.charge(77), account.register(era=1)):
+        world.applied(1, command)
+    assert seconds_until_locked(world, account) < 1
+
+
+def test_a_node_does_not_count_the_time_in_which_it_was_cut_off():
+    world = World(grace_s=6.0).start()
+    account = full(world)
+    world.partition([1, 2], [3, 4], [5])
+    world.run(8)
+    world.heal()
+    world.until(world.led)
+    assert 5 < seconds_until_locked(world, account) < 7
 
 
 def test_a_listed_attempt_is_still_answered_during_the_grace_period():
@@ -64,15 +135,13 @@ def test_a_listed_attempt_is_still_answered_during_the_grace_period():
         assert isinstance(verdict, Give)
 
 
-def test_a_new_leader_restarts_the_grace_period_and_then_locks():
+def test_a_new_leader_continues_the_grace_period():
     world = World(grace_s=5.0).start()
     account = full(world)
     world.run(3)
     world.nodes[world.leader()].crash()
     world.until(world.led)
-    begun = world.now
-    world.until(lambda: locked(world, account), seconds=10)
-    assert world.now - begun >= 4 * SECOND
+    assert 1.5 < seconds_until_locked(world, account) < 3
 
 
 def test_exhausted_accounts_are_remembered_after_all_nodes_restart():
@@ -110,12 +179,21 @@ def test_a_follower_cannot_end_the_grace_period_with_an_attributed_expire():
 
 
 def test_grace_time_from_an_earlier_era_does_not_count_in_the_next_era():
-    class Full:
-        full = ({b"record": 1},)
+    periods = GracePeriods()
+    periods.load({b"next era": 1, b"same era": 1, b"proven": 1})
+    periods.pass_time(HOUR - 1, Access.OPEN)
+    periods.load({b"next era": 2, b"same era": 1})
+    periods.pass_time(1, Access.OPEN)
+    assert list(periods.over(HOUR)) == [(b"same era", 1)]
+    periods.pass_time(HOUR - 1, Access.OPEN)
+    assert list(periods.over(HOUR)) == [(b"same era", 1), (b"next era", 2)]
 
-    machine = Full()
-    grace = Grace(5.0, machine, shards=[0])
-    assert [grace.pass_time(0, SECOND) for _ in range(5)] == [[]] * 5
-    machine.full = ({b"record": 2},)
-    assert [grace.pass_time(0, SECOND) for _ in range(5)] == [[]] * 5
-    assert grace.pass_time(0, SECOND) == [(b"record", 2)]
+
+def test_each_record_gets_the_whole_extension_and_a_pause_uses_none_of_it():
+    periods = GracePeriods()
+    periods.begin(b"first", 1)
+    periods.pass_time(1, Access.HINDERED)
+    periods.begin(b"second", 1)
+    periods.pass_time(100 * HOUR, Access.CLOSED)
+    periods.pass_time(SECOND + MAX_GRACE_EXTENSION_NS - 1, Access.HINDERED)
+    assert list(periods.over(SECOND)) == [(b"first", 1)]

@@ -9,6 +9,7 @@ import pytest
 from cluster.transport.certificates import client_context, node_uri
 from cluster.transport.framing import LINK_1, LINK_PATH, SNAPSHOT_PATH
 from cluster.transport.http_get import get_with_certificate, https_url
+from cluster.transport.links import HostNetwork
 from tests.support.cluster.link_mesh import (
     CLUSTER_ID,
     LinkNode,
@@ -46,6 +47,8 @@ async def test_nodes_of_one_life_exchange_frames_and_snapshots(mesh, epoch):
         sender.links.send(receiver.node_id, 1, b"frame")
         await receiver.heard.wait_for(lambda node=receiver: node.heard.frames)
         assert await fetches(sender, receiver)
+        network = HostNetwork(sender.links, lambda call: call())
+        assert network.knows_conditions(receiver.node_id) == bool(epoch)
 
 
 @pytest.mark.parametrize("first_release", [False, True])

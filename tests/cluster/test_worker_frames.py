@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from cluster.raft import messages as m
 from cluster.raft.worker_frames import FrameJoiner, split_frame
 from cluster.schema import ShardMark
+from cluster.types import Access
 from cluster.workers import WorkerSlot
 
 SHARDS = 10
@@ -16,7 +17,13 @@ ONLY = WorkerSlot(0, 1, SHARDS)
 LOW, HIGH = ONLY.counterparts(2)
 WELCOME = m.Welcome(bytes(16), True, 1, [])
 STATUS = m.StatusHeartbeat(5, True, False, b"\xff\xff", b"\xff\xff", 7)
-FOR_ALL = [m.Hello(bytes(16), 1, bytes(16)), WELCOME, STATUS, m.Pong(5)]
+FOR_ALL = [
+    m.Hello(bytes(16), 1, bytes(16)),
+    WELCOME,
+    STATUS,
+    m.Pong(5),
+    m.Condition(Access.OPEN, 0),
+]
 
 
 def frame(*items, incarnation=1):
@@ -98,6 +105,15 @@ def test_parts_of_different_starts_are_not_joined(sender, nonce, incarnation):
     joined(joiner, sender, replace(WELCOME, nonce=nonce), incarnation=incarnation)
     assert joined(joiner, HIGH, WELCOME) == []
     assert joined(joiner, LOW, WELCOME) == [WELCOME]
+
+
+def test_a_condition_is_passed_on_at_once_with_the_worst_that_any_worker_reports():
+    joiner, well = FrameJoiner(ONLY), m.Condition(Access.OPEN, 0)
+    slow, closed = m.Condition(Access.OPEN, 900), m.Condition(Access.CLOSED, 0)
+    assert joined(joiner, LOW, slow) == [slow]
+    assert joined(joiner, HIGH, closed) == [m.Condition(Access.CLOSED, 900)]
+    assert joined(joiner, LOW, well) == [closed]
+    assert joined(joiner, LOW, well, incarnation=2) == [well]
 
 
 def test_a_joined_status_is_the_worst_of_its_parts_and_needs_a_part_from_every_worker():

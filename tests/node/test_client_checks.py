@@ -11,6 +11,7 @@ from cryptography.x509 import load_pem_x509_certificate
 
 from cluster.membership.cluster_file import split_address
 from cluster.transport.certificates import create_authority, node_uri
+from cluster.types import Access
 from node.config import preflight
 from node.config.node_toml import Listen
 from node.config.tls_files import certificate_problem
@@ -81,3 +82,23 @@ def test_a_listener_may_differ_from_the_cluster_file_if_that_is_declared(
     listeners = Listen(split_address(listen), ("::", 1), ("::1", 2), ("::1", 3))
     config = SimpleNamespace(listen=listeners, self_check_address=declared)
     assert [each.listener for each in preflight.mismatches(config, entry)] == ["client"] * reported
+
+
+@pytest.mark.parametrize(
+    ("failed", "keys", "expected"),
+    [
+        ([], [1], Access.OPEN),
+        (["quorum"], [1], Access.OPEN),  # The host knows which shards have no leader.
+        (["serving"], [1], Access.CLOSED),
+        (["tenant-keys"], [0, 0], Access.CLOSED),
+        (["tenant-keys"], [0, 1], Access.HINDERED),
+        (["public-certificate"], [1], Access.HINDERED),
+        (["client-listener"], [1], Access.HINDERED),
+        (["clock"], [1], Access.HINDERED),
+        (["caught-up"], [1], Access.HINDERED),
+        (["workers"], [1], Access.HINDERED),
+    ],
+)
+def test_only_a_fault_that_stops_every_client_closes_the_node(failed, keys, expected):
+    tenants = [TenantLine(f"tenant {place}", count, "") for place, count in enumerate(keys)]
+    assert client_checks.access(failed, tenants) is expected

@@ -227,6 +227,7 @@ def observed(*, groups=None, links=None, failing=(), alarms=(), counters=None, *
         draining=False, groups=(group(),) if groups is None else groups, peers=(),
         hash_agreement=True, alarms=alarms, counters=Counters(**(counters or {})),
         batch_in_flight_ms=0.0, proposals=0, room=SpaceLevel.ENOUGH, halted=False, slow_disk=False,
+        disk_refuses=False, lagging_disk=False,
         drained=False,
     )  # fmt: skip
     checks = tuple(

@@ -54,7 +54,7 @@ async def test_a_healthy_node_passes_every_check(inputs):
         ({"share_servers": 2}, {}, "share-givers"),
         ({}, {"room": SpaceLevel.SHORT}, "disk"),
         ({}, {"room": SpaceLevel.FULL}, "disk"),
-        ({}, {"slow_disk": True}, "disk"),
+        ({}, {"slow_disk": True, "disk_refuses": True}, "disk"),
         ({}, {"stepping": False, "waiting_for": "marks"}, "raft"),
         ({}, {"hash_agreement": False}, "state-hash"),
         ({}, {"groups": ()}, "quorum"),

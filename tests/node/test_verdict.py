@@ -577,3 +577,15 @@ def test_a_halted_node_is_not_mistaken_for_a_network_fault(nodes, is_back, advic
     critical = [alarm for alarm in found.alarms if alarm.severity == "critical"]
     assert sum(x.runbook == "FilesGone" and advice in x.text for x in critical) == len(nodes)
     assert found.next_step == step
+
+
+@pytest.mark.parametrize(
+    ("lagging", "down", "waits"),
+    [(2, (), False), (3, (), True), (1, (5,), False), (1, (4, 5), True)],
+)
+def test_slow_disks_degrade_the_vault_when_every_majority_has_one(lagging, down, waits):
+    told = f.five()
+    for node in range(1, lagging + 1):
+        told[node] = f.changed(told[node], lagging_disk=True)
+    dead(*down)(told)
+    assert any("waits for a slow disk" in text for text in judge(f.PLACES, told).why) == waits

@@ -131,7 +131,7 @@ async def test_a_worker_that_answers_late_in_every_round_does_not_end_the_node(m
         ("hsm", {"hsm": False}, {}),
         ("share-givers", {"share_servers": 2}, {}),
         ("raft", {}, {"stepping": False}),
-        ("disk", {}, {"slow_disk": True}),
+        ("disk", {}, {"slow_disk": True, "disk_refuses": True}),
         ("disk", {}, {"room": SpaceLevel.SHORT}),
         ("state-hash", {}, {"hash_agreement": False}),
     ],

@@ -275,6 +275,7 @@ class TableHost:
         return HostStatus(
             self.node_id, 0, 1, True, "", True, False, groups, peers, True, (), Counters(), 0.0, 0,
             room=SpaceLevel.ENOUGH, halted=False, slow_disk=False, drained=False,
+            disk_refuses=False, lagging_disk=False,
         )  # fmt: skip
 
     def drain(self, done):

@@ -1,0 +1,72 @@
+"""Judges whether clients get through to this node, and to the vault (state-machine.md, Grace).
+
+Each node speaks only for itself, so what a peer claims changes the count by one at most.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from cluster.limits import MAX_DELAY_MS, SLOW_DISK_MS
+from cluster.raft.share_servers import is_server
+from cluster.raft.state import LEADER
+from cluster.storage.disk_space import SpaceLevel
+from cluster.types import Access
+
+if TYPE_CHECKING:
+    from cluster.host.components import HostComponents
+    from cluster.raft.state import Group, HostState, Peer
+
+
+def disk_refuses(core: HostState, now: int) -> bool:
+    """A node with a slow disk sends clients away if they can do without it, or it is too slow."""
+    if not core.disk.is_slow(now):
+        return False
+    faster = sum(
+        peer.heard(now)
+        and any(peer.serves_bits)
+        and peer.write_ms < SLOW_DISK_MS
+        and not peer.reluctant
+        and _peer_access(peer, Access.OPEN) is not Access.CLOSED
+        for peer in core.peers.values()
+    )
+    return faster >= core.config.threshold or core.disk.write_ms > MAX_DELAY_MS
+
+
+def own_access(core: HostState, now: int) -> Access:
+    """How clients fare at this node, provided that it is a share server."""
+    if (
+        core.draining
+        or core.drained
+        or core.room is not SpaceLevel.ENOUGH
+        or not core.certificate_valid
+        or disk_refuses(core, now)
+    ):
+        return Access.CLOSED
+    if core.overloaded or now < core.overloaded_until:
+        return max(core.access, Access.HINDERED)
+    return core.access
+
+
+def shard_access(parts: HostComponents, group: Group, now: int) -> Access:
+    """How clients fare at the worst of the three best nodes of the shard."""
+    core = parts.core
+    leader = core.peers.get(group.leader)
+    if group.role != LEADER and (leader is None or not leader.heard(now)):
+        return Access.CLOSED
+    own = own_access(core, now)
+    servers = [peer for peer in core.peers.values() if is_server(core, peer, group.shard, now)]
+    nodes = [_peer_access(peer, own) for peer in servers]
+    if parts.shares.serves(group.shard):
+        nodes.append(own)
+    needed = core.config.threshold
+    return sorted(nodes)[needed - 1] if len(nodes) >= needed else Access.CLOSED
+
+
+def _peer_access(peer: Peer, own: Access) -> Access:
+    """Up to 0.4.0, a node refuses clients while it is reluctant, and does not report its load."""
+    if peer.condition is not None:
+        return peer.condition.access
+    if peer.reluctant:
+        return Access.CLOSED
+    return Access.HINDERED if own is Access.HINDERED else Access.OPEN

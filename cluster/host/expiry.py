@@ -1,0 +1,57 @@
+"""Lets the grace periods run and, as the leader, locks the records whose period is over (I3)."""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import TYPE_CHECKING
+
+from cluster.host.access import shard_access
+from cluster.levels import ATTRIBUTION_LEVEL
+from cluster.limits import GRACE_STEP_NS, HEARD_NS, MAX_OPEN_EXPIRES, PROPOSER_DEADLINE_S, SECOND
+from cluster.raft.state import LEADER
+from cluster.state_machine.commands import Attributed, Expire
+from cluster.types import Access
+
+if TYPE_CHECKING:
+    from cluster.host.components import HostComponents
+    from cluster.types import RecordId
+
+
+class Expiry:
+    """Ends the grace periods of one host."""
+
+    def __init__(self, parts: HostComponents) -> None:
+        self._parts = parts
+        self._core = parts.core
+        self._grace_ns = int(parts.core.config.grace_s * SECOND) + GRACE_STEP_NS
+        """One step more, because a record's first step began before its list was full."""
+        self._counted_at = parts.core.now()
+        self._proposed: set[RecordId] = set()
+
+    def tick(self, now: int) -> None:
+        """Count the time since the last step, unless this process was paused for it."""
+        elapsed_ns = now - self._counted_at
+        if elapsed_ns < GRACE_STEP_NS:
+            return
+        self._counted_at = now
+        for shard, periods in self._parts.machine.grace.items():
+            if not periods:
+                continue
+            group = self._core.groups[shard]
+            access = shard_access(self._parts, group, now)
+            periods.pass_time(elapsed_ns if elapsed_ns <= HEARD_NS else GRACE_STEP_NS, access)
+            if group.role == LEADER and access is not Access.CLOSED:
+                for record_id, era in islice(periods.over(self._grace_ns), MAX_OPEN_EXPIRES):
+                    if record_id not in self._proposed:
+                        self._propose(record_id, era)
+
+    def _propose(self, record_id: RecordId, era: int) -> None:
+        """If the command is lost, the record is still overdue in a later step."""
+        expire, core = Expire(record_id, era), self._core
+        at_ms = int(core.ports.clock.unix_s() * 1000)
+        self._proposed.add(record_id)
+        self._parts.router.propose(
+            expire if core.level < ATTRIBUTION_LEVEL else Attributed(expire, at_ms),
+            timeout_s=PROPOSER_DEADLINE_S,
+            done=lambda _result: self._proposed.discard(record_id),
+        )

@@ -1,0 +1,86 @@
+"""Gives a slow quorum time to answer, so that it is not taken for dead (raft-host.md, Slow parts).
+
+A node sends no Raft message while it writes, and a message may be long on its way. That is harmless
+while a majority is fast, and then nothing waits here: a slow leader is simply replaced. But if
+every majority has a slow member, an election would only interrupt the work, and would itself time
+out. Nobody waits for a leader that has fallen silent, so a crash is noticed as soon as ever. Safety
+never depends on any of this (I10).
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from cluster.limits import (
+    CONTACT_NS,
+    MAX_DELAY_MS,
+    NOTICED_DELAY_MS,
+    PATIENT_TICKS,
+    TICK_MS,
+)
+from cluster.raft.state import LEADER
+
+if TYPE_CHECKING:
+    from collections.abc import Container
+
+    from cluster.raft.state import Group, HostState
+
+WRITES_PER_STEP: Final = 4
+"""The candidate and then the voter each finish an earlier write, and then write their vote."""
+
+
+def quorum_delay_ms(core: HostState, now: int) -> int:
+    """The delay of the slowest node in the fastest majority; 0 if it is fast, or there is none."""
+    peers = [peer for peer in core.peers.values() if peer.heard(now) and any(peer.serves_bits)]
+    delays = sorted([core.disk.write_ms, *(peer.delay_ms(now) for peer in peers)])
+    if len(delays) < core.config.majority:
+        return 0
+    delay_ms = delays[core.config.majority - 1]
+    return min(delay_ms, MAX_DELAY_MS) if delay_ms >= NOTICED_DELAY_MS else 0
+
+
+class QuorumWaits:
+    """Finds the shards that wait for a slow quorum."""
+
+    def __init__(self, core: HostState) -> None:
+        self._core = core
+        self._waited_ms: dict[int, int] = {}
+        """For the shards with an election under way: the time since its last step."""
+
+    def election_step(self, group: Group, kind: int, term: int) -> None:
+        """A request for a vote, or an answer, came. Repeats do not count: a peer may lie."""
+        if term - group.term in (0, 1) and (kind, term) not in group.election_steps:
+            group.election_steps.add((kind, term))
+            self._waited_ms[group.shard] = 0
+
+    def election_over(self, shard: int) -> None:
+        """The shard has a leader."""
+        self._waited_ms.pop(shard, None)
+
+    def waiting_shards(self, stamping: Container[int], now: int) -> list[int]:
+        """The shards whose election timer stands still in this tick."""
+        self._waited_ms = {
+            shard: waited_ms + (0 if shard in stamping else TICK_MS)
+            for shard, waited_ms in self._waited_ms.items()
+            if waited_ms < WRITES_PER_STEP * MAX_DELAY_MS
+        }
+        if not (delay_ms := quorum_delay_ms(self._core, now)):
+            return []
+        groups = self._core.groups.values()
+        return [group.shard for group in groups if self._waits(group, delay_ms, now)]
+
+    def _waits(self, group: Group, delay_ms: int, now: int) -> bool:
+        core, ticks = self._core, self._core.counters.ticks
+        if group.role == LEADER:
+            if core.raft.status(group.shard).transferring_to:
+                # The shard takes no commands meanwhile, so wait only about as long as a vote takes.
+                return ticks % (1 + delay_ms // NOTICED_DELAY_MS) != 0
+            return ticks % PATIENT_TICKS != 0
+        waited_ms = self._waited_ms.get(group.shard)
+        if waited_ms is not None and waited_ms <= WRITES_PER_STEP * delay_ms:
+            return True
+        leader = core.peers.get(group.leader)
+        if leader is None or not (leader.connected and leader.serves(group.shard)):
+            return False
+        is_alive = now - (leader.last_contact or 0) <= CONTACT_NS
+        return is_alive and 0 < leader.write_ms <= 2 * delay_ms and ticks % PATIENT_TICKS != 0
