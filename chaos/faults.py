@@ -192,7 +192,7 @@ class HsmBack(Struct, tag="hsm-back", **_FIXED):
 
 
 class HsmSlow(Struct, tag="hsm-slow", **_FIXED):
-    """Each operation of the HSM takes this long."""
+    """The HSM needs this long for a share. In the simulator, a stamp takes as long."""
 
     node: NodeId
     ms: int

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 from msgspec import Struct
 
+from chaos.checkers.progress import Call, completed_per_second
 from chaos.driver import Death  # noqa: TC001 - msgspec reads the annotations
 from chaos.faults import Fault, Schedule, kind
 
@@ -72,6 +73,8 @@ class RunReport(Struct, frozen=True):
     """Number of lines in the members' audit trails by kind; an account event counts once."""
     workers: tuple[int, ...] = ()
     """For each seat; empty without --workers."""
+    calls: tuple[Call, ...] = ()
+    """The calls that users made during the faults, if the scenario has any."""
 
     @property
     def good(self) -> bool:
@@ -139,6 +142,7 @@ def as_text(report: RunReport) -> str:
         f"  charged     {_pairs(report.charges)}",
         f"  answers     {_pairs(report.codes)}",
         f"  audit       {_pairs(report.audit)}",
+        *_calls(report.calls),
         "",
         "  operation     done  refused  unknown",
     ]
@@ -172,6 +176,18 @@ def as_text(report: RunReport) -> str:
         more = len(report.violations) - SHOWN_VIOLATIONS
         lines += [f"    … and {more} more"] if more > 0 else []
     return "\n".join(lines) + "\n"
+
+
+def _calls(calls: Sequence[Call]) -> list[str]:
+    if not calls:
+        return []
+    waits_s = [(each.ended_ms - each.began_ms) / 1000 for each in calls]
+    failed, costly = sum(bool(each.error) for each in calls), sum(each.cost_guess for each in calls)
+    return [
+        f"  calls       {len(calls)} made, {failed} failed, {costly} cost a guess",
+        f"  completed   {completed_per_second(calls):.2f} calls a second in the second half",
+        f"  wait        median {median(waits_s):.1f} s, longest {max(waits_s):.1f} s",
+    ]
 
 
 def _pairs(counts: dict[str, int]) -> str:

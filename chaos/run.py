@@ -3,7 +3,8 @@
 The clients start on a healthy vault. Each fault is a task of its own, so a long one does not delay
 the next. Afterwards everything is healed, every member must be ready, every client must be served,
 and every record is read through every node. Then the checks judge the clients' history, the shares,
-the state hashes, the audit trails, and the ends and logs of the nodes.
+the state hashes, the audit trails, and the ends and logs of the nodes. If the plan has a demand,
+users also make calls during the faults, and the progress check judges them.
 """
 
 from __future__ import annotations
@@ -11,26 +12,28 @@ from __future__ import annotations
 import asyncio
 import json
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
 from chaos import report as pages
 from chaos import verdict
 from chaos.checkers import Final as World
-from chaos.checkers import audit
+from chaos.checkers import audit, progress
 from chaos.clients.client import OutOfPatienceError
 from chaos.clients.crowd import FINAL_FROM, Crowd
 from chaos.clients.phone import TWINS_FROM
+from chaos.clients.users import Users
 from chaos.driver import DriverError, FaultRefusedError, refuse_unless_possible
-from chaos.faults import kind
+from chaos.faults import DiskSlow, HsmSlow, LinkSlow, kind
 from chaos.outage import MS, Outages
 from chaos.plan import MAX_AWAY, taken_away
 from chaos.report import Done, RunReport
 from chaos.trails import Trails
 from chaos.witness import Testimony
+from quorumvault import VaultError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Awaitable, Callable
     from pathlib import Path
 
     from chaos.driver import Driver
@@ -59,6 +62,13 @@ class RunPlan:
     careful: bool = False
     """Never take away a third node, even if starts take longer than planned."""
     workers: tuple[int, ...] = ()
+    demand: progress.Demand = field(default_factory=progress.Demand)
+
+    @property
+    def measures_slowness(self) -> bool:
+        """Whether users meet slow parts, which the crowd at its usual pace would overload."""
+        slow = any(isinstance(each.fault, DiskSlow | HsmSlow | LinkSlow) for each in self.schedule)
+        return slow and self.demand.per_second > 0
 
 
 class Run:
@@ -85,6 +95,7 @@ class Run:
         self.testimony = Testimony({}, (), {})
         """The shares that nodes gave, after the run."""
         self.trails = Trails(driver.connection_file)
+        self.users = Users(driver.connection_file, plan.demand, plan.seconds)
         self.crowd = Crowd(
             driver.connection_file,
             count=plan.clients,
@@ -110,7 +121,10 @@ class Run:
     async def go(self) -> RunReport:
         """Do the run and return the report."""
         async with self.crowd as crowd:
+            await self._without_faults(self.users.prepare())
             await crowd.start()
+            if self._plan.measures_slowness:
+                crowd.stand_back(self._plan.seconds)
             began = time.monotonic_ns()
             self._say(f"  {self._plan.clients} clients are working; the faults begin")
             following = asyncio.create_task(self.trails.follow())
@@ -120,6 +134,7 @@ class Run:
                 following.cancel()
             ended = time.monotonic_ns()
             healed_s = await self._heal()
+            await self._without_faults(self.users.count_guesses())
             self.world = await self._final_reads()
         self.testimony = await asyncio.to_thread(verdict.testimony_of, self._driver)
         self._say("  judging the history")
@@ -131,6 +146,12 @@ class Run:
         )
         return self._report(began, ended, healed_s, outages)
 
+    async def _without_faults(self, calls: Awaitable[None]) -> None:
+        try:
+            await calls
+        except VaultError as error:
+            self._violations.append(f"liveness: a call failed without a fault: {error}")
+
     async def _play(self, began: int) -> None:
         """Apply every fault at its time, until the load ends.
 
@@ -139,6 +160,7 @@ class Run:
         """
         late = 0
         async with asyncio.TaskGroup() as group:
+            group.create_task(self.users.play())
             for planned in self._plan.schedule:
                 await _until(began + planned.at_ms * MS + late)
                 if self._plan.careful:
@@ -226,8 +248,15 @@ class Run:
         history = self.crowd.history.events
         expectations = self.crowd.expectations
         self._violations += verdict.violations(
-            history, self.testimony, self.world, expectations, self._plan.limit
+            history,
+            self.testimony,
+            self.world,
+            expectations,
+            self._plan.limit,
+            self.users.registrations,
         )
+        owed = self._plan.demand.least_per_second
+        self._violations += map(str, progress.check(self.users.calls, owed))
         trails, earlier = self.trails.by_node, self.trails.earlier
         found = audit.check(history, self.crowd.records, trails, earlier, self._plan.limit)
         self._violations += map(str, found)
@@ -261,6 +290,7 @@ class Run:
             deaths=tuple(self._driver.deaths),
             violations=tuple(self._violations),
             audit=pages.audit_counts(self.trails.by_node.values()),
+            calls=tuple(self.users.calls),
             **figures,
         )
 

@@ -1,7 +1,8 @@
 """Named schedules of faults.
 
 `seconds` is the duration of the load; every schedule ends with `Heal`. No schedule leaves the vault
-without a quorum for longer than clients wait, so every client must be served.
+without a quorum for longer than clients wait, so every client must be served. A scenario with a
+`demand` also requires that users are served while its faults last (I14).
 """
 
 from __future__ import annotations
@@ -11,7 +12,9 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 
 from chaos import faults as f
+from chaos.checkers.progress import LIGHT, Demand
 from chaos.faults import Planned, Schedule
+from chaos.slow_parts import END_MS, Case
 from cluster.types import NodeId
 
 if TYPE_CHECKING:
@@ -31,6 +34,7 @@ class Scenario(Struct, frozen=True):
     """A description in one sentence."""
     seconds: int
     schedule: Schedule
+    demand: Demand = Demand()
 
 
 def _at(*steps: tuple[float, Fault | Iterable[Fault]]) -> Schedule:
@@ -44,6 +48,11 @@ def _at(*steps: tuple[float, Fault | Iterable[Fault]]) -> Schedule:
 
 def _cuts_from(node: NodeId) -> tuple[Fault, ...]:
     return tuple(f.Cut(node, other) for other in EVERYBODY if other != node)
+
+
+def _slow(name: str, story: str, case: Case) -> Scenario:
+    """One case of the sweep of slow parts."""
+    return Scenario(name, story, END_MS // 1000, case.schedule, LIGHT)
 
 
 _ALL: Final = (
@@ -280,6 +289,39 @@ _ALL: Final = (
             (34, f.Undrain(N1)),
             (40, f.Heal()),
         ),
+    ),
+    _slow(
+        "slow-disk",
+        "Two nodes die while a third needs 1.2 s for each sync.",
+        Case("disk", 1_200, slow=1, dead=2),
+    ),
+    _slow(
+        "slow-hsm",
+        "Two nodes die while the others need half a second for each share.",
+        Case("hsm", 480, slow=3, dead=2),
+    ),
+    _slow(
+        "slow-link",
+        "Two nodes die while the links of a third have a round trip of 0.8 s.",
+        Case("link", 400, slow=1, dead=2),
+    ),
+    _slow(
+        "slow-lookup",
+        "Each name lookup takes 5 s, while all links are reset and a node restarts.",
+        Case("lookup", 5_000, slow=5),
+    ),
+    Scenario(
+        "overload",
+        "Twice as many calls arrive as the HSMs can serve, and then a node dies.",
+        90,
+        _at(
+            (0, (f.HsmSlow(node, 480) for node in EVERYBODY)),
+            (0, f.Transfer(N5, 0)),
+            (50, f.Kill(N5)),
+            (90, f.Heal()),
+        ),
+        # Five such HSMs serve 3 recoveries a second. Four serve about 2 calls beside the crowd's.
+        Demand(per_second=6, least_per_second=1, last_guesses=10),
     ),
     Scenario(
         "everything",

@@ -69,8 +69,9 @@ class Case(NamedTuple):
         for (turn, at_ms), node in product(enumerate(changes), slow):
             steps.append(f.Planned(at_ms, PARTS[self.part].fault(node, 0 if turn % 2 else self.ms)))
         steps += [f.Planned(KILL_MS, f.Kill(NodeId(5 - place))) for place in range(self.dead)]
-        if self.part == "lookup":  # Only a new link needs a lookup.
+        if self.part == "lookup":  # A new link needs a lookup, and a new process knows no address.
             steps += [f.Planned(KILL_MS, f.ResetLinks(node)) for node in slow]
+            steps.append(f.Planned(KILL_MS, f.RestartLoop(slow[0], 1, 0)))
         return (*sorted(steps, key=lambda each: each.at_ms), f.Planned(END_MS, f.Heal()))
 
 

@@ -14,7 +14,7 @@ from node.monitoring.verdict import Silent
 from quorumvault.admin.client import AdminClient
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
+    from collections.abc import Collection, Iterable, Mapping, Sequence
     from pathlib import Path
 
     from chaos.clients.expectation import Expectation
@@ -71,9 +71,13 @@ def violations(
     world: World,
     expectations: Sequence[Expectation],
     limit: int,
+    unrecorded: Collection[str] = (),
 ) -> list[str]:
-    """Violations in the clients' history and the shares."""
-    found = [str(finding) for finding in judge(history, testimony, world, limit)]
+    """Violations in the clients' history and the shares.
+
+    The history lacks the `unrecorded` registrations, so their shares are only counted (I1).
+    """
+    found = [str(each) for each in judge(history, testimony.without(unrecorded), world, limit)]
     return found + contradictions(expectations, testimony, limit)
 
 

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Collection, Iterable, Mapping
     from pathlib import Path
 
 
@@ -43,6 +43,11 @@ class Testimony:
             if len(seats) >= threshold:
                 found[attempt.registration_id, attempt.era].add(attempt.attempt_id)
         return dict(found)
+
+    def without(self, registrations: Collection[str]) -> Testimony:
+        """The same lines, except the shares of these registrations."""
+        given = {a: s for a, s in self.given.items() if a.registration_id not in registrations}
+        return Testimony(given, self.refused, self.elements)
 
     def violations(self, limit: int, threshold: int = 3) -> list[str]:
         """Each violation as a sentence."""

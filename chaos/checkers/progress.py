@@ -17,6 +17,23 @@ if TYPE_CHECKING:
 
 TIME_LIMIT_MS: Final = 30_000
 """The default time limit of a call in the SDKs."""
+COSTLY_FAILURES: Final = 0.05
+"""Under overload, this part of the failed calls may cost a guess. A node charges an attempt that
+it expects to answer, but it can be wrong, or die."""
+
+
+class Demand(Struct, frozen=True):
+    """The calls that users make during a run, and how many of them must succeed."""
+
+    per_second: float = 0.0
+    least_per_second: float | None = None
+    """Under overload, the rate that the vault must complete. If None, no call may fail."""
+    last_guesses: int = 0
+    """Further users, who have one guess left and keep trying. All of them must get their keys."""
+
+
+LIGHT: Final = Demand(per_second=0.3)
+"""So few calls that even slow parts keep up with them."""
 
 
 class Call(Struct, frozen=True):
@@ -27,19 +44,47 @@ class Call(Struct, frozen=True):
     ended_ms: int
     error: str = ""
     """Why the call failed; empty after a success."""
+    temporary: bool = False
+    """Whether the error only says that the user should try again later."""
+    charged: str = ""
+    """What the error said about the guess."""
+    cost_guess: bool = False
+    """Whether the account has fewer guesses after the run than before it."""
 
     def __str__(self) -> str:
         took_s = (self.ended_ms - self.began_ms) / 1000
         return f"{self.account} at {self.began_ms / 1000:.1f} s, after {took_s:.1f} s: {self.error}"
 
 
-def check(calls: Sequence[Call]) -> list[Violation]:
-    """Find calls that failed."""
+def check(calls: Sequence[Call], least_per_second: float | None = None) -> list[Violation]:
+    """Judge the calls of a run, which was overloaded if it has a `least_per_second`."""
     failed = [each for each in calls if each.error]
+    costly = [each for each in calls if each.cost_guess]
+    untold = [each for each in costly if each.charged == "no"]
+    found = _any("I12", untold, "cost a guess, but said `charged: no`")
+    found += _any("I14", [each for each in costly if not each.error], "succeeded, but cost a guess")
+    if least_per_second is None:
+        return found + _any("I14", failed, f"of {len(calls)} failed")
+    found += _any("I14", [each for each in failed if not each.temporary], "failed for good")
+    if len(costly) > COSTLY_FAILURES * len(failed):
+        found += _any("I14", costly, f"cost a guess, of {len(failed)} that failed")
+    if (rate := completed_per_second(calls)) < least_per_second:
+        said = f"the vault completed {rate:.2f} calls a second, and owes {least_per_second:g}"
+        found.append(Violation("progress", "I14", said))
     if not failed:
+        said = "no call failed, so the vault was not overloaded and the run proves nothing"
+        found.append(Violation("progress", "I14", said))
+    return found
+
+
+def completed_per_second(calls: Sequence[Call]) -> float:
+    """The rate of successes in the second half of the load, by when the queues have filled."""
+    end_ms = max((each.began_ms for each in calls), default=0)
+    done = sum(not each.error and end_ms / 2 < each.ended_ms <= end_ms for each in calls)
+    return done / (end_ms / 2000) if done else 0.0
+
+
+def _any(rule: str, calls: Sequence[Call], what: str) -> list[Violation]:
+    if not calls:
         return []
-    return [
-        Violation(
-            "progress", "I14", f"{len(failed)} of {len(calls)} calls failed, first {failed[0]}"
-        )
-    ]
+    return [Violation("progress", rule, f"{len(calls)} calls {what}; the first is {calls[0]}")]

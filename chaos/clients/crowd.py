@@ -30,6 +30,8 @@ PHONE_REQUEST_S: Final = 8.0
 PROBE_REQUEST_S: Final = 2.0
 PROBE_EVERY_S: Final = 0.4
 THINK_S: Final = 0.1
+QUIET_S: Final = 10.0
+"""The pause of phones and probes while they leave a slow vault to the users."""
 PROBES_FROM: Final = 1_000
 FINAL_FROM: Final = 5_000
 CANDIDATES: Final = 400
@@ -69,6 +71,7 @@ class Crowd:
         self._down: set[int] = set()
         """The nodes to which the last probe could not connect."""
         self._stopping = False
+        self._quiet_until = 0.0
 
     async def __aenter__(self) -> Self:
         """Open the connections."""
@@ -146,6 +149,13 @@ class Crowd:
                     task = asyncio.create_task(self._probe(probe, node))
                     self._probe_tasks[shard, node] = task
 
+    def stand_back(self, seconds: float) -> None:
+        """For this long, send few requests, and do not give up. All answers are still checked."""
+        self._quiet_until = self._vault.down_at = time.monotonic() + seconds
+
+    async def _pause(self, usual_s: float) -> None:
+        await asyncio.sleep(max(usual_s, min(QUIET_S, self._quiet_until - time.monotonic())))
+
     async def _probe(self, probe: Client, node: int) -> None:
         while not self._stopping and node in probe.vault.urls:
             if (await probe.send(node, "observe", "GET", "/v1/record")).sent:
@@ -153,14 +163,14 @@ class Crowd:
             else:
                 self._down.add(node)
             if len(self._down & probe.vault.urls.keys()) > MAX_AWAY:
-                self._vault.down_at = time.monotonic()
-            await asyncio.sleep(PROBE_EVERY_S)
+                self._vault.down_at = max(time.monotonic(), self._quiet_until)
+            await self._pause(PROBE_EVERY_S)
 
     async def _go_on(self, phone: Phone) -> None:
         try:
             while not self._stopping:
                 await phone.one()
-                await asyncio.sleep(THINK_S)
+                await self._pause(THINK_S)
         except OutOfPatienceError as error:
             self.ended.append(f"liveness: {phone.account} gave up: {error}")
         except RefusedError as error:

@@ -58,7 +58,7 @@ NEVER: Final[dict[type[msgspec.Struct], str]] = {
     f.DiskCopied: f"this driver does not change the contents of volumes; {PROCESS}",
     f.DiskRestored: f"this driver does not change the contents of volumes; {PROCESS}",
     f.ByteFlipped: f"this driver does not change the contents of volumes; {PROCESS}",
-    f.HsmSlow: f"SoftHSM cannot be slowed down; {SIMULATOR}",
+    f.HsmSlow: f"the image has no module that slows SoftHSM down; {PROCESS}",
     f.ClockJump: f"containers share the machine's clock; {PROCESS}",
     f.ClockDrift: f"containers share the machine's clock; {PROCESS}",
     f.ClockStrobe: f"containers share the machine's clock; {PROCESS}",

@@ -22,11 +22,12 @@ from typing import TYPE_CHECKING, Final
 from chaos import faults as f
 from chaos.driver import Death, DriverError, FaultRefusedError, refusals, tag
 from chaos.operator_faults import Operator
-from chaos.process import replacement
+from chaos.process import replacement, slow_lookup
 from chaos.process.clock import SOURCE as CLOCK_SOURCE
 from chaos.process.clock import WallClock, ahead_s
 from chaos.process.disk import NodeDisk, why_no_mount
 from chaos.process.disk_shim import DiskShim, DiskShimError, build
+from chaos.process.slow_hsm import SlowHsm
 from node.monitoring.client_checks import CLIENT_CHECKS
 from node.monitoring.verdict import Silent
 from quorumvault.admin.client import AdminClient
@@ -56,14 +57,14 @@ STOP_S: Final = 30.0
 """A drain takes at most 10 s by default (drain_s); then the store must be closed."""
 SYNC_AGAIN_S: Final = 3.0
 REPLACE_AGAIN_S: Final = 3.0
+HMACS_PER_SHARE: Final = 6
 NEEDS_MOUNT: Final = (f.DiskFull, f.DiskFreed)
 NEEDS_SHIM: Final = (f.DiskFails, f.DiskSlow)
 NEEDS_CLOCK: Final = (f.ClockJump, f.ClockDrift, f.ClockStrobe)
-NEEDS_WAN: Final = (f.Cut, f.Partition, f.Flap, f.ResetLinks, f.SlowWire)
+NEEDS_WAN: Final = (f.Cut, f.Partition, f.Flap, f.ResetLinks, f.SlowWire, f.LinkSlow, f.LookupSlow)
 NEVER: Final[dict[type[Struct], str]] = {
     f.BadWire: "TCP does not lose, duplicate or reorder data; use the simulator",
     f.TornWrite: "a process cannot write half a sector; use the simulator",
-    f.HsmSlow: "SoftHSM cannot be slowed down; use the simulator",
     f.Unplug: "a process has no network interface; use the driver 'docker'",
     f.Plug: "there is nothing to plug in",
 }
@@ -110,6 +111,8 @@ class ProcessDriver:
         self._disks: dict[int, NodeDisk] = {}
         self._clocks: dict[int, WallClock] = {}
         self._shims: dict[int, DiskShim] = {}
+        self._lookups: dict[int, slow_lookup.SlowLookup] = {}
+        self._hsms: dict[int, SlowHsm] = {}
         self._turns: dict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._excuses: dict[int, dict[int, str]] = defaultdict(dict)
         self._lost: dict[int, str] = {}
@@ -168,6 +171,9 @@ class ProcessDriver:
                 workers=self._workers,
                 say=self._say,
             )
+            if self._wants((f.LookupSlow,)):
+                self._wan.host = slow_lookup.HOST
+                self.cluster.write_configs()
             for number in self.nodes:
                 await asyncio.to_thread(self._prepare, number)
             for number in self.nodes:
@@ -182,6 +188,9 @@ class ProcessDriver:
         disk = self._disks[number] = NodeDisk(node.data_dir, node.folder / "aside")
         if self._wants(NEEDS_MOUNT):
             disk.mount()
+        if self._wants((f.HsmSlow,)):
+            hsm = self._hsms[number] = SlowHsm(self._root / f"hsm-delay-{number}")
+            node.environment |= hsm.environment
         preload: list[str] = []
         if self._wants(NEEDS_SHIM):
             node.data_dir.mkdir(mode=0o700, exist_ok=True)
@@ -194,6 +203,10 @@ class ProcessDriver:
             clock = self._clocks[number] = WallClock(library, node.folder / "wall-clock")
             node.environment |= clock.environment
             preload.append(str(library))
+        if self._wants((f.LookupSlow,)):
+            lookup = self._lookups[number] = slow_lookup.SlowLookup(node.folder / "lookup-ms")
+            node.environment |= lookup.environment
+            preload.append(str(build(self._root, slow_lookup.SOURCE)))
         if preload:
             node.environment["LD_PRELOAD"] = ":".join(preload)
 
@@ -381,9 +394,8 @@ class ProcessDriver:
                 return await self._flap(node, times, every_ms)
             case f.ResetLinks(node):
                 return f"{self._wan.reset(node)} connections reset"
-            case f.DiskSlow(node, ms):
-                self._shims[node].set("sync", delay_s=ms / 1000)
-                return f"each sync takes {ms} ms longer"
+            case f.DiskSlow() | f.HsmSlow() | f.LinkSlow() | f.LookupSlow():
+                return self._slow_down(fault)
             case f.DiskFull(node):
                 self._excuses[node][EXIT_FATAL] = tag(f.DiskFull)
                 size = await asyncio.to_thread(self._disks[node].fill)
@@ -422,6 +434,21 @@ class ProcessDriver:
             case _:
                 raise FaultRefusedError(f"driver {self.name!r} cannot do {tag(type(fault))}")
         return await self._clock_seen(node)
+
+    def _slow_down(self, fault: f.DiskSlow | f.HsmSlow | f.LinkSlow | f.LookupSlow) -> str:
+        match fault:
+            case f.DiskSlow(node, ms):
+                self._shims[node].set("sync", delay_s=ms / 1000)
+                return f"each sync takes {ms} ms longer"
+            case f.HsmSlow(node, ms):
+                self._hsms[node].set(ms / HMACS_PER_SHARE / 1000)
+                return f"each HMAC takes {ms / HMACS_PER_SHARE:.0f} ms longer"
+            case f.LinkSlow(node, ms):
+                self._wan.slow_node(node, ms)
+                return f"at least {ms} ms one way"
+            case f.LookupSlow(node, ms):
+                self._lookups[node].set(ms)
+                return f"each lookup takes {ms} ms longer"
 
     async def _clock_seen(self, node: int) -> str:
         ahead = await ahead_s(self.cluster.nodes[node].entry.ops)
@@ -602,6 +629,10 @@ class ProcessDriver:
             self.cluster.wan.usual()
         for shim in self._shims.values():
             shim.heal()
+        for lookup in self._lookups.values():
+            lookup.set(0)
+        for hsm in self._hsms.values():
+            hsm.set(0)
         for clock in self._clocks.values():
             clock.reset()
         started = []
@@ -644,5 +675,7 @@ def _impossible(wan: str) -> dict[str, str]:
         found |= {tag(kind): "there is no simulated WAN (--wan none)" for kind in NEEDS_WAN}
     if shutil.which("cc") is None and shutil.which("gcc") is None:
         reason = "it is preloaded and needs a C compiler: on Debian, apt-get install gcc libc6-dev"
-        found |= {tag(kind): reason for kind in (*NEEDS_CLOCK, *NEEDS_SHIM)}
+        found |= {
+            tag(kind): reason for kind in (*NEEDS_CLOCK, *NEEDS_SHIM, f.HsmSlow, f.LookupSlow)
+        }
     return found

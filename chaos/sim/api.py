@@ -1,8 +1,8 @@
 """The client API of every simulated node: the product's own request code over the simulated host.
 
-Each process gets the parts that `node.assembly` creates, without HTTP, tokens and limits. A request
-is a call into `node.api`; shares travel as frames of `node.evaluation`. Every answer and
-every share is compared with the agreed log.
+Each process gets the parts that `node.assembly` creates, without HTTP, tokens and rate limits. A
+request waits for its admission, and then calls `node.api`. Shares travel as frames of
+`node.evaluation`. Every answer and every share is compared with the agreed log.
 """
 
 from __future__ import annotations
@@ -27,13 +27,16 @@ from cluster.state_machine.commands import Barrier, encode_command
 from cluster.state_machine.record import Rules
 from cluster.state_machine.restore import guesses_after_restore
 from cluster.types import AttemptId, Era, NodeId, RegistrationId
+from node.admission.queue import CallQueue
 from node.api import records
 from node.api.context import CallContext
 from node.api.fields import decode_body
+from node.api.priority import continues_a_call
 from node.api.replica import Replica
 from node.api.tokens import Caller
 from node.evaluation.combine import Hedge
 from node.evaluation.exchange import Exchange
+from node.evaluation.recent_shares import RecentShares
 from node.evaluation.share_service import Scheme, ShareService
 from node.evaluation.witness import WitnessFile
 from node.monitoring.metrics import Metrics
@@ -43,6 +46,7 @@ from quorumvault_engines.encoding import b64u_encode
 from quorumvault_engines.identifiers import shard_of
 
 B = TypeVar("B", bound=Struct)
+MOST_REQUESTS = 1024
 
 if TYPE_CHECKING:
     import asyncio
@@ -175,9 +179,11 @@ class NodeApi:
         witness = SimWitnessFile(api.shares, node.id, seat)
         device = SimDevice(worker, self.loop, seat, seats, config.threshold)
         scheme = Scheme(CLUSTER, seat, seats, config.threshold)
+        self._queue = CallQueue(MOST_REQUESTS)
+        self._recent = RecentShares(on_new=self._queue.reconsider)
         self.exchange = Exchange(
             node.id,
-            ShareService(scheme, host, device, witness, api.metrics),
+            ShareService(scheme, host, device, witness, api.metrics, recent=self._recent),
             self._send,
             api.metrics,
             self._route,
@@ -197,6 +203,16 @@ class NodeApi:
             log=api.log,
         )
         self.requests: dict[SimRequest, None] = {}
+
+    async def in_turn(self, record_id: bytes, body: object, call: Call) -> Struct:
+        """Let a request wait for its admission, as `node.api.server` does."""
+
+        def continues() -> bool:
+            record, _ = self.context.replica.view(record_id)
+            return continues_a_call(record_id, record, body, self._recent)
+
+        async with self._queue.turn(caller_of(record_id).tenant, record_id, continues):
+            return await call(self.context)
 
     def _route(self, peer: NodeId, record_id: bytes) -> int | None:
         """See `PeerLinks.route`."""
@@ -234,10 +250,10 @@ class SimRequest:
         self._task: asyncio.Task[Struct] | None = None
         at.requests[self] = None
 
-    def begin(self, call: Call) -> None:
+    def begin(self, record_id: bytes, body: object, call: Call) -> None:
         """The request arrives at the node."""
         if self in self._at.requests:
-            self._task = self._at.loop.create_task(call(self._at.context))
+            self._task = self._at.loop.create_task(self._at.in_turn(record_id, body, call))
             self._task.add_done_callback(self._finished)
 
     def abandon(self) -> bool:
@@ -342,6 +358,7 @@ class SimApi:
         self,
         at: NodeId,
         record_id: bytes,
+        body: object,
         call: Call,
         done: Callable[[Reply], None],
         held_ns: int = 0,
@@ -355,7 +372,8 @@ class SimApi:
             self.world.at(self.latency_ns(), lambda: done(Reply(at, 0, {}, sent=False)))
             return None
         request = SimRequest(self, node, done)
-        self.world.machines[at].soon(self.latency_ns() + held_ns, partial(request.begin, call))
+        begin = partial(request.begin, record_id, body, call)
+        self.world.machines[at].soon(self.latency_ns() + held_ns, begin)
         return request
 
     def check_witnesses(self, record_id: RecordId) -> None:

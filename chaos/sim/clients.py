@@ -263,7 +263,8 @@ class SimClient:
         if ask.op == "attempt":
             clients.api.reference.sent(b64u_decode(ask.facts["attempt_id"]))
         call = partial(ask.call, clients.world.machines[node].clock.monotonic_ns())
-        request = clients.api.ask(node, ask.account.record_id, call, answer, held_ms * MS)
+        body = next((each for each in ask.arguments if isinstance(each, Struct)), None)
+        request = clients.api.ask(node, ask.account.record_id, body, call, answer, held_ms * MS)
         try:
             async with asyncio.timeout(job.patience_ms / 1000):
                 reply = await answered

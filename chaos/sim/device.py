@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 
     from chaos.sim.event_loop import SimLoop
     from chaos.sim.worker import SimWorker
+    from hsm.requests import Operation
     from hsm.sealing import SealedContents
 
 
@@ -53,7 +54,7 @@ class SimDevice:
         """Whether the HSM works, according to the last health check."""
         return self._worker.hsm.healthy
 
-    async def _served(self) -> None:
+    async def _served(self, name: Operation, hmacs: int = 1) -> None:
         """Wait for one operation; a caller that is cancelled meanwhile costs the HSM no time."""
         served: asyncio.Future[bool] = self._loop.create_future()
 
@@ -61,13 +62,16 @@ class SimDevice:
             if not served.done():
                 served.set_result(there)
 
-        self._worker.hsm.use(done, wanted=lambda: not served.done())
+        def ms() -> float:
+            return self._worker.node.share_ms * hmacs / len(self._subsets)
+
+        self._worker.hsm.use(name, done, ms, wanted=lambda: not served.done())
         if not await served:
             raise HsmAway("simulated")
 
     async def subset_prfs(self, registration_id: bytes) -> list[tuple[bytes, bytes]]:
         """See HsmPort."""
-        await self._served()
+        await self._served("subset_prfs", len(self._subsets))
         message = subset_message(registration_id)
         return [(subset, prf(key, message)) for subset, key in self._subsets.items()]
 
@@ -75,12 +79,12 @@ class SimDevice:
         self, record_id: bytes, registration_id: bytes, contents: SealedContents
     ) -> bytes:
         """See HsmPort."""
-        await self._served()
+        await self._served("seal")
         return sealing.seal(SEAL, SEAL_EPOCH, record_id, registration_id, contents)
 
     async def unseal(
         self, record_id: bytes, registration_id: bytes, sealed: bytes
     ) -> SealedContents:
         """See HsmPort."""
-        await self._served()
+        await self._served("unseal")
         return sealing.unseal(SEAL, record_id, registration_id, sealed)

@@ -95,7 +95,7 @@ class SimNode(SimWorker):
         self.stamp_ms: float = STAMP_MS
         self.background_ms: float = BACKGROUND_MS
         self.share_ms: float = SHARE_MS
-        """The duration of one operation with a key."""
+        """The duration of one share."""
         self.slowness = world.slowness_by_seat.get(config.seats[node_id], Slowness())
         self.disk_fails = False
         self.clock = SimClock(world)

@@ -15,7 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from chaos import faults as f
-from chaos.checkers.progress import TIME_LIMIT_MS
+from chaos.checkers.progress import LIGHT, TIME_LIMIT_MS, Demand
 from chaos.faults import KINDS
 from chaos.plan import DECK, Draws, Episode, Steps, kinds_of
 from chaos.sim.worker import Slowness
@@ -28,8 +28,6 @@ LANES: Final = 6
 FIRST_FREE_SEED: Final = 42
 """Lower seeds draw neither workers nor copies: the bug bank names them, so they stay as they are.
 """
-CALL_EVERY_MS: Final = 3_000
-"""Calls come so rarely that even slow devices keep up with them."""
 
 Work = Literal[
     "enrol",
@@ -132,6 +130,8 @@ class Plan(Struct, frozen=True, forbid_unknown_fields=True):
     """Whether clients send some attempts to a second node too, where they may arrive late."""
     calls: tuple[Job, ...] = ()
     """Jobs that retry as a real client does, and must succeed within its time limit (I14)."""
+    least_per_second: float | None = None
+    """If the calls overload the vault, only this many of them must succeed."""
 
 
 def to_json(plan: Plan) -> bytes:
@@ -169,22 +169,32 @@ def draw(seed: int, settings: Settings) -> Plan:
     return replace(plan, finalize_ms=int(rng.choice([0, rng.random()]) * settings.seconds * 700))
 
 
-def with_calls(seed: int, faults: f.Schedule) -> Plan:
-    """A plan in which users register and log in throughout these faults, each with one call."""
+def with_calls(seed: int, faults: f.Schedule, demand: Demand = LIGHT) -> Plan:
+    """A plan in which users make one call each during these faults. Every fourth one registers."""
     rng = random.Random(seed)  # noqa: S311
     nodes = [NodeId(node) for node in range(1, NODES + 1)]
-    start_ms = 2_000  # Those who will log in register first.
-    faults = tuple(replace(each, at_ms=start_ms + each.at_ms) for each in faults)
-    times = range(start_ms, faults[-1].at_ms, CALL_EVERY_MS)
+    users = int(demand.per_second * faults[-1].at_ms / 1000)
+    gap_ms = 20  # Those who will log in register first, at this interval.
+    start_ms = users * gap_ms + 2_000
+    jobs: list[Job] = []
     calls: list[Job] = []
-    for user, at_ms in enumerate(times):
-        works: dict[Work, int] = {"enrol": 0, "login": at_ms} if user % 4 else {"enrol": at_ms}
+    for user in range(users):
         order = tuple(rng.sample(nodes, NODES))
-        for work, at in works.items():
-            calls.append(Job(at, len(calls), user, work, len(calls), order, TIME_LIMIT_MS))
-    settings = Settings(seconds=faults[-1].at_ms / 1000, shards=3, accounts=len(times), limit=10)
+        job = Job(user * gap_ms, user, user, "enrol", user, order, TIME_LIMIT_MS)
+        if user % 4:
+            jobs.append(job)
+            job = replace(job, work="login", number=users + user)
+        calls.append(replace(job, at_ms=start_ms + int(1000 * user / demand.per_second)))
     return Plan(
-        seed, settings, faults, (), (5, 20), curious=False, finalize_ms=0, calls=tuple(calls)
+        seed=seed,
+        settings=Settings(seconds=faults[-1].at_ms / 1000, shards=3, accounts=users, limit=10),
+        faults=tuple(replace(each, at_ms=start_ms + each.at_ms) for each in faults),
+        jobs=tuple(jobs),
+        delay_ms=(5, 20),
+        curious=False,
+        finalize_ms=0,
+        calls=tuple(calls),
+        least_per_second=demand.least_per_second,
     )
 
 

@@ -291,7 +291,8 @@ class _Life:
         self._injector.heal()
         self._turn(self._quiet, HEALING_S, "the healed vault does not settle")
         self._read_out()
-        for finding in progress.check(self._users.calls):
+        self._users.count_guesses()
+        for finding in progress.check(self._users.calls, self._plan.least_per_second):
             self._break(f"{finding.check}: {finding}")
 
     def _start_nodes(self) -> None:

@@ -1,7 +1,8 @@
 """The users of a simulated run, whose calls the progress check judges (I14).
 
 Their requests are those of the other simulated clients, but they wait as a real client does: they
-ask a further node when one fails or is silent, and only the time limit of the call stops them.
+ask a further node when one fails or is silent, until the time limit of the call. A user who is
+turned away by an overloaded node sends no further copy of a new attempt.
 """
 
 from __future__ import annotations
@@ -10,6 +11,8 @@ import asyncio
 from collections import deque
 from itertools import count
 from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
 
 from chaos.checkers.progress import Call
 from chaos.sim.clients import LOST, SimClient
@@ -42,6 +45,14 @@ class Users:
         user = self.clients.by_number[number] = _User(self, number, job)
         user.add(job, lambda _, job: user.call(job))
 
+    def count_guesses(self) -> None:
+        """Find out from the final reads which calls have cost a guess."""
+        whole = (None, self.clients.world.limit)
+        used = {
+            each.account for each in self.clients.reads() if each.guesses_remaining not in whole
+        }
+        self.calls = [replace(each, cost_guess=each.account in used) for each in self.calls]
+
 
 class _User(SimClient):
     """A device that makes one call."""
@@ -53,6 +64,7 @@ class _User(SimClient):
         """The nodes without an open request, the best first."""
         self._patience_s = PATIENCE_S
         self._error = ""
+        self._temporary = True
 
     async def call(self, job: Job) -> None:
         """Make the call, and record how it ended."""
@@ -63,14 +75,16 @@ class _User(SimClient):
         except TimeoutError:
             self._error = f"out of time in {self._error}"
         ended_ms = job.at_ms + (self._clients.world.now - began) // MS
-        self._users.calls.append(Call(self._account(job).name, job.at_ms, ended_ms, self._error))
+        call = Call(self._account(job).name, job.at_ms, ended_ms, self._error, self._temporary)
+        self._users.calls.append(call)
 
     async def _until_answered(self, job: Job, ask: Ask) -> Reply:
         asked: dict[asyncio.Task[Reply], NodeId] = {}
         self._error = f"{ask.op} ({LOST.code})"
+        reply, turned_away, charged = LOST, False, False
         try:
-            while True:
-                if self._seats:
+            while asked or not turned_away:
+                if self._seats and not turned_away:
                     seat = self._seats.popleft()
                     sender = SimClient(self._clients, next(self._users.numbers))
                     asked[self._clients.loop.create_task(sender.request(job, ask, seat))] = seat
@@ -86,10 +100,15 @@ class _User(SimClient):
                     self._error = "" if reply.ok else f"{ask.op} ({reply.code})"
                 if not reply.retryable:
                     self._seats.appendleft(seat)
-                    return reply
+                    self._temporary = reply.ok
+                    break
+                charged |= reply.charged != "no"
+                turned_away |= ask.op == "attempt" and "overloaded" in reply.body
+                turned_away &= not charged
                 self._seats.append(seat)
                 await asyncio.sleep(RETRY_S)
         finally:
             for task, seat in asked.items():
                 task.cancel()
                 self._seats.append(seat)
+        return reply

@@ -5,17 +5,19 @@ It implements the interfaces of `cluster.ports` by scheduling events in virtual 
 
 from __future__ import annotations
 
+import bisect
 import random
-from collections import defaultdict, deque
+from collections import defaultdict
 from functools import partial
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple, Protocol, TypeAlias, TypeVar
 
 from chaos.sim.disk import SimFiles, SimSpace, SimStore
-from chaos.sim.units import MS
+from chaos.sim.units import MS, SECOND
 from cluster.limits import TICK_MS
 from cluster.ports import Batch, Ports
 from cluster.raft.worker_frames import FrameJoiner
 from cluster.types import HostStopped, NodeId
+from hsm.request_queue import HEAD_START_S
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -26,6 +28,7 @@ if TYPE_CHECKING:
     from cluster.ports import Network
     from cluster.raft.boot import BootState
     from cluster.workers import WorkerSlot
+    from hsm.requests import Operation
 
 T = TypeVar("T")
 
@@ -93,8 +96,15 @@ HEALTH_NS: Final = 300 * MS
 """After this time the health check notices that the HSM came or went."""
 
 
+class _Operation(NamedTuple):
+    rank: float
+    done: Callable[[bool], None]
+    ms: Callable[[], float]
+    wanted: Callable[[], bool]
+
+
 class SimHsm:
-    """The HSM as one process uses it: one operation at a time, in the order of the requests.
+    """The HSM as one process uses it: one operation at a time, in the order of the real queue.
 
     An operation that ends while the HSM is away has failed. A request whose caller has given up
     before its turn costs no time.
@@ -102,7 +112,7 @@ class SimHsm:
 
     def __init__(self, worker: SimWorker) -> None:
         self._worker, self._node = worker, worker.node
-        self._waiting: deque[tuple[Callable[[bool], None], bool, Callable[[], bool]]] = deque()
+        self._waiting: list[_Operation] = []
         self._busy = False
         self._to_look = False
         self.healthy = True
@@ -120,11 +130,22 @@ class SimHsm:
             done(there)
             worker.moment("stamped", data)
 
-        self._ask(finish, stamp=True, wanted=lambda: True)
+        def ms() -> float:
+            return self._node.stamp_ms + self._node.slowness.stamp_ms
 
-    def use(self, done: Callable[[bool], None], wanted: Callable[[], bool]) -> None:
-        """Do one operation with a key, if it is still `wanted` when its turn comes."""
-        self._ask(done, stamp=False, wanted=wanted)
+        self.use("write_stamp", finish, ms, wanted=lambda: True)
+
+    def use(
+        self,
+        name: Operation,
+        done: Callable[[bool], None],
+        ms: Callable[[], float],
+        wanted: Callable[[], bool],
+    ) -> None:
+        """Do one operation, if it is still `wanted` when its turn comes."""
+        rank = self._node.clock.monotonic_ns() / SECOND - HEAD_START_S[name]
+        bisect.insort(self._waiting, _Operation(rank, done, ms, wanted), key=lambda each: each.rank)
+        self._next()
 
     def check_soon(self) -> None:
         """Schedule a health check."""
@@ -142,22 +163,12 @@ class SimHsm:
         if not self.healthy:
             self.check_soon()
 
-    def _ask(
-        self, done: Callable[[bool], None], *, stamp: bool, wanted: Callable[[], bool]
-    ) -> None:
-        self._waiting.append((done, stamp, wanted))
-        if not self._busy:
-            self._next()
-
     def _next(self) -> None:
-        while self._waiting:
-            done, stamp, wanted = self._waiting.popleft()
+        while self._waiting and not self._busy:
+            _, done, ms, wanted = self._waiting.pop(0)
             if wanted():
                 self._busy = True
-                node = self._node
-                ms = node.stamp_ms + node.slowness.stamp_ms if stamp else node.share_ms
-                node.soon(int(ms * MS), partial(self._done, done))
-                return
+                self._node.soon(int(ms() * MS), partial(self._done, done))
 
     def _done(self, done: Callable[[bool], None]) -> None:
         self._busy = False

@@ -206,6 +206,9 @@ class Wan:
         if profile not in _RTT_MS:
             raise ValueError(f"unknown WAN profile {profile!r}: use one of {', '.join(_RTT_MS)}")
         self.profile = profile
+        self.host = "127.0.0.1"
+        """The address or name under which nodes reach the proxies."""
+        self._slow_nodes_ms: dict[int, float] = {}
         self.proxies: dict[tuple[int, int], Proxy] = {}
         self._cuts: set[tuple[int, int]] = set()
         self._changed = asyncio.Event()
@@ -224,7 +227,7 @@ class Wan:
 
     def address(self, source: int, target: int) -> str:
         """The address at which `source` reaches `target`, as host:port."""
-        return f"127.0.0.1:{self.proxies[source, target].port}"
+        return f"{self.host}:{self.proxies[source, target].port}"
 
     def succeed(self, old: int, new: int) -> None:
         """Give the peer address of `old` to `new`."""
@@ -268,8 +271,17 @@ class Wan:
         for number, proxy in enumerate(self.proxies.values()):
             proxy.delay_s = (low_ms + (high_ms - low_ms) * (number * 7 % (last + 1)) / last) / 1000
 
+    def slow_node(self, node: int, ms: float) -> None:
+        """Give each link of a node at least this one-way delay."""
+        self._slow_nodes_ms[node] = ms
+        for pair, proxy in self.proxies.items():
+            if node in pair:
+                least_ms = max(self._slow_nodes_ms.get(each, 0) for each in pair)
+                proxy.delay_s = max(proxy.usual_s, least_ms / 1000)
+
     def usual(self) -> None:
         """Restore the delays of the profile."""
+        self._slow_nodes_ms.clear()
         for proxy in self.proxies.values():
             proxy.delay_s = proxy.usual_s
 

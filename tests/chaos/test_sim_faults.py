@@ -58,6 +58,7 @@ class Bench:
         self.api.ask(
             node.id,
             self.account.record_id,
+            body,
             lambda context: Attempt(context, caller, body, sent_ns).answer(),
             replies.append,
         )

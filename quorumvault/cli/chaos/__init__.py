@@ -185,7 +185,7 @@ def _read_plan(path: Path) -> Plan:
     if other := {kind(each.fault) for each in plan.faults} & set(map(tag, NOT_SIMULATED)):
         raise Failure(
             f"--schedule {path}: the simulator does not support {', '.join(sorted(other))}; "
-            "`chaos run --driver docker` does",
+            "the drivers of `chaos run` do",
             Exit.USAGE,
         )
     return plan

@@ -231,16 +231,15 @@ def _plan(
 
     number = random.getrandbits(31) if seed is None else seed
     if scenario is None:
-        name, seconds = "random", float(duration)
         schedule = random_schedule(number, duration * 1000, kinds)
-    elif scenario in SCENARIOS:
-        found = SCENARIOS[scenario]
-        name, seconds, schedule = found.name, float(found.seconds), found.schedule
-    else:
+        return RunPlan(
+            "random", number, schedule, duration, wan, clients, shards, limit=10, careful=True
+        )
+    if scenario not in SCENARIOS:
         raise Failure(f"no scenario {scenario!r}: there are {', '.join(SCENARIOS)}", Exit.NOT_FOUND)
-    return RunPlan(
-        name, number, schedule, seconds, wan, clients, shards, limit=10, careful=scenario is None
-    )
+    found = SCENARIOS[scenario]
+    plan = RunPlan(scenario, number, found.schedule, found.seconds, wan, clients, shards, limit=10)
+    return replace(plan, demand=found.demand)
 
 
 async def _run(
