@@ -15,6 +15,10 @@ from typing import Final, Literal, NamedTuple
 
 Resource = Literal["hsm", "cpu", "log"]
 """`log` stands for what a commit needs: the disks of three nodes, and the links between them."""
+TOO_LONG_S: Final = 7.0
+MARGIN_S: Final = 3.0
+"""The spare calls fade out as a wait comes within MARGIN_S of TOO_LONG_S. A call that waits longer
+at each of its steps does not end within a client's default time limit."""
 
 
 class _Target(NamedTuple):
@@ -23,6 +27,11 @@ class _Target(NamedTuple):
     spare: int
     """Calls that are added to the estimate. A part may be slow even without load, and must still
     get work. The addition also makes nodes that share a resource converge on equal parts of it."""
+
+    def estimate(self, running: float, waited_s: float) -> float:
+        """How many calls fit, if one of `running` calls has waited this long."""
+        margin = min(1.0, max(0.0, TOO_LONG_S - waited_s) / MARGIN_S)
+        return max(1.0, self.spare * margin + running * self.wait_s / max(waited_s, 1e-6))
 
 
 TARGETS: Final[dict[Resource, _Target]] = {
@@ -64,8 +73,7 @@ class CallLimit:
         # the commit. Only the time beyond that is put down to the HSMs.
         waits_s = {"hsm": took_s - 2 * log_s, "log": log_s, "cpu": self._lag_s}
         estimates = {
-            name: target.spare + running * target.wait_s / max(waits_s[name], 1e-6)
-            for name, target in TARGETS.items()
+            name: target.estimate(running, waits_s[name]) for name, target in TARGETS.items()
         }
         lowest = min(estimates, key=estimates.__getitem__)
         # A late event loop lengthens the other waits too.

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import OrderedDict
+from collections import Counter, OrderedDict
 from typing import TYPE_CHECKING, Generic, TypeVar
 
 if TYPE_CHECKING:
@@ -21,10 +21,10 @@ class Lines(Generic[T]):
     def __init__(self, *, newest_first: bool) -> None:
         self._newest_first = newest_first
         self._tenants: OrderedDict[str, OrderedDict[bytes, dict[T, None]]] = OrderedDict()
-        self._count = 0
+        self._counts: Counter[str] = Counter()
 
     def __len__(self) -> int:
-        return self._count
+        return self._counts.total()
 
     def __contains__(self, tenant: object) -> bool:
         return tenant in self._tenants
@@ -36,17 +36,17 @@ class Lines(Generic[T]):
             line[account] = {}
             line.move_to_end(account, last=not self._newest_first)
         line[account][request] = None
-        self._count += 1
+        self._counts[tenant] += 1
 
     def remove(self, tenant: str, account: bytes, request: T) -> None:
         """Take out a request that waits."""
         line = self._tenants[tenant]
         del line[account][request]
-        self._count -= 1
+        self._counts[tenant] -= 1
         if not line[account]:
             del line[account]
         if not line:
-            del self._tenants[tenant]
+            del self._tenants[tenant], self._counts[tenant]
 
     def first_of(self, account: bytes) -> T | None:
         """The account's request that has waited longest."""
@@ -65,8 +65,8 @@ class Lines(Generic[T]):
         return next(iter(line[account]))
 
     def last(self) -> T | None:
-        """The request at the end of the longest line."""
+        """The request at the end of the line with the most requests."""
         if not self._tenants:
             return None
-        line = max(self._tenants.values(), key=len)
+        line = self._tenants[self._counts.most_common(1)[0][0]]
         return next(reversed(line[next(reversed(line))]))

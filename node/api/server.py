@@ -333,7 +333,8 @@ class Api:
                 return body
             return await self._rest_of_body(request)
         except TimeoutError:
-            raise malformed("body", f"did not arrive within {BODY_TIMEOUT_S:.0f} s") from None
+            detail = f"body: did not arrive within {BODY_TIMEOUT_S:.0f} s; send the request again"
+            raise Problem(Code.BUSY, detail, retry_after_s=0) from None  # a 400 would end the call
         except web.PayloadAccessError:
             raise malformed("body", "is not readable") from None
 

@@ -53,7 +53,8 @@ HEDGE_FACTOR: Final = 3.0
 a peer hangs."""
 SMOOTHING: Final = 0.1
 PATIENCE_S: Final = 1.0
-"""How long a thorough collection waits for a fourth and fifth share once it has enough."""
+"""How long a thorough collection waits for a fourth and fifth share once it has enough. It waits
+longer if peers usually take longer."""
 
 
 class Hedge:
@@ -234,8 +235,10 @@ class ShareCollection:
             self._finish()
         elif enough and not self._thorough:
             self._finish()
-        elif enough and len(self._taken) == self._threshold:
-            self._timers.append(self._loop.call_later(PATIENCE_S, self._finish))
+        elif enough and not (self._era is None and self._own in self._open):
+            # A start cannot be answered without this node's own share, however slow that is.
+            patience_s = max(PATIENCE_S, self._hedge.after_s)
+            self._timers.append(self._loop.call_later(patience_s, self._finish))
 
     def _finish(self) -> None:
         if self._result.done():

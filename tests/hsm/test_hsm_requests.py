@@ -234,3 +234,11 @@ async def test_a_finished_answer_does_not_wait_for_a_slow_request(ground, monkey
     await first
     answered.set()
     assert await second
+
+
+async def test_stamps_go_first_even_into_a_full_queue_and_shares_last(ground, monkeypatch):
+    made, order = ground.started(), []
+    monkeypatch.setattr(request_queue, "MAX_WAITING", 3)
+    sent = ("subset_prfs", "seal", "unseal", "write_stamp")
+    await asyncio.gather(*(made._ask(each, lambda *_, x=each: order.append(x)) for each in sent))
+    assert order == ["write_stamp", "seal", "unseal", "subset_prfs"]

@@ -605,3 +605,34 @@ async def test_guesses_and_proofs_are_counted_by_tenant(edge, phone):
         for charged in ("yes", "no", "unknown")
     ] == [1, 2, 0]
     assert value("quorumvault_tenant_proofs_total", {"tenant": "demo"}) == 1
+
+
+async def test_a_body_that_stalls_may_be_sent_again(edge, monkeypatch):
+    async def stalled():
+        yield b"{"
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr("node.api.server.BODY_TIMEOUT_S", 0.01)
+    body = await edge.problem("POST", "/v1/attempts", raw=stalled())
+    assert (body["code"], body["retryable"], body["charged"]) == ("busy", True, "no")
+
+
+async def test_an_overloaded_node_says_so_and_still_finishes_what_it_has_charged(
+    edge, world, monkeypatch
+):
+    phone, queue = Phone(world), world.nodes[1].assembly.queue
+    await phone.register()
+    _, ke1 = phone.guess()
+    await phone.attempt(ke1)
+    monkeypatch.setattr("node.admission.queue.WAIT_S", 0.01)
+    queue.limit.calls, entries = 1, len(world.log.entries)
+    async with queue.turn("demo", b"other", lambda: False):
+        for name in ("alice", "bob", "carol"):
+            assert "overloaded" not in (await edge.ask("GET", "/v1/vault"))[1]
+            token = world.token(time.time(), sub=name)
+            body = await edge.problem("POST", "/v1/attempts", good_values(AttemptBody), token=token)
+            assert (body["code"], body["charged"], body["overloaded"]) == ("busy", "no", True)
+        assert len(world.log.entries) == entries
+        assert (await edge.ask("GET", "/v1/vault"))[1]["overloaded"] is True
+        assert (await edge.ask("GET", "/v1/era"))[0] == 200
+        assert (await edge.ask("POST", "/v1/attempts", {"ke1": b64u_encode(ke1)}))[1]["replayed"]

@@ -21,6 +21,8 @@ import trustme
 from aiohttp import web
 
 from node import listeners
+from node.admission.handshakes import SAVED_CREDITS, HandshakePacer
+from node.admission.report import Refusals
 from node.listeners import Listener, accept_with_first_byte, track_request
 from node.startup import start
 from tests.support.node.api_client import until_closed
@@ -99,7 +101,7 @@ def highest_file() -> int:
 
 
 @asynccontextmanager
-async def ground(most: int) -> AsyncIterator[Ground]:
+async def ground(most: int, pacer=None) -> AsyncIterator[Ground]:
     authority = trustme.CA()
     server_tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     authority.issue_cert("vault").configure_cert(server_tls)
@@ -111,7 +113,7 @@ async def ground(most: int) -> AsyncIterator[Ground]:
     server = web.Server(partial(track_request, handler=here.handle))
     runner = web.ServerRunner(server, shutdown_timeout=0.1)
     await runner.setup()
-    here.listener = Listener("client", bound, server_tls, runner.server, most)
+    here.listener = Listener("client", bound, server_tls, runner.server, most, pacer=pacer)
     try:
         yield here
     finally:
@@ -340,3 +342,38 @@ def test_only_the_client_port_holds_silent_connections_back() -> None:
         with start._listener(name, "127.0.0.1", 0) as bound:
             held_s = bound.getsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT)
             assert bool(held_s) == (name == "client")
+
+
+def arrives_with_a_byte(here):
+    """Connect before the listener can accept, as the kernel arranges it for a real node."""
+    connection = socket.create_connection(("127.0.0.1", here.port))
+    connection.send(b"\x16")
+    return connection
+
+
+async def test_only_clients_that_speak_and_stay_use_the_credits_for_handshakes():
+    pacer = HandshakePacer(Refusals())
+    async with ground(100, pacer) as here:
+        for _ in range(SAVED_CREDITS):
+            await here.plain()
+            arrives_with_a_byte(here).close()
+        with ExitStack() as closing:
+            for _ in range(SAVED_CREDITS + 1):
+                closing.enter_context(arrives_with_a_byte(here))
+            await until(lambda: here.open == 2 * SAVED_CREDITS + 1)
+            assert pacer.waiting == 1
+            pacer.tick(0)
+            assert pacer.waiting == 0
+
+
+async def test_a_crowd_before_tls_stays_within_the_limit_and_displaces_no_client():
+    refusals = Refusals()
+    async with ground(64, HandshakePacer(refusals)) as here:
+        reader, writer = await here.tls()
+        with ExitStack() as closing:
+            for _ in range(163):
+                closing.enter_context(arrives_with_a_byte(here))
+            await until(lambda: refusals.counts["cpu"] == 100)
+            assert here.open == 64
+            writer.write(GET % b"")
+            assert await answered(reader) == b"served"

@@ -1,0 +1,208 @@
+"""Who gets a turn when more calls arrive than a worker can serve (I14), in virtual time."""
+
+import asyncio
+import random
+from collections import Counter
+
+import pytest
+
+from node.admission.limit import FIRST_LIMIT
+from node.admission.queue import CONTINUING_PLACES, WAIT_S, CallQueue, waited_for_log
+from node.admission.report import LATELY_S, Refusals
+from node.evaluation.combine import COLLECT_S
+from node.problems import Charged, Code, Problem
+from tests.support.virtual_time import in_virtual_time, now, pass_time
+
+
+class Callers:
+    """Requests of one second at a queue with one place. "a1" is account 1 of tenant a."""
+
+    def __init__(self, most=1024):
+        self.queue = CallQueue(most)
+        self.queue.refusals = Refusals(now)
+        self.queue.limit.calls, self.queue.limit.learn = 1, lambda *_: None
+        self.begun, self.order, self.refused, self.tasks = set(), [], [], []
+
+    async def _request(self, name, seconds):
+        try:
+            async with self.queue.turn(name[0], name.encode(), lambda: name in self.begun):
+                self.order.append(name)
+                await pass_time(seconds)
+        except Problem as problem:
+            self.refused.append(name)
+            return problem
+
+    async def send(self, names, seconds=1):
+        self.tasks += [asyncio.create_task(self._request(x, seconds)) for x in names.split()]
+        await pass_time(0.001)
+
+    async def served(self):
+        await self.queue.until_idle()
+        return " ".join(self.order)
+
+
+@pytest.mark.parametrize(
+    ("sent", "begun", "served"),
+    [
+        pytest.param("a0 a1 a2 a3", "", "a0 a3 a2 a1", id="the newest call goes first"),
+        pytest.param("a0 a1 b1 a2 a3 b2", "", "a0 a3 b2 a2 b1 a1", id="tenants take turns"),
+        pytest.param("a0 a1 a2 a2 a2", "", "a0 a2 a1 a2 a2", id="an account has one place"),
+        pytest.param("a0 a1 a2 a1", "", "a0 a2 a1 a1", id="asking again does not move it up"),
+        pytest.param("a0 a1 a2", "a1", "a0 a1 a2", id="a call that has begun goes first"),
+        pytest.param("a0 a1 a1 a1 a1 a2", "a1 a2", "a0 a1 a2 a1 a1 a1", id="one of an account"),
+    ],
+)
+@in_virtual_time
+async def test_the_order_of_turns(sent, begun, served):
+    callers = Callers()
+    callers.begun.update(begun.split())
+    await callers.send(sent)
+    assert await callers.served() == served
+
+
+@in_virtual_time
+async def test_a_flood_of_repeats_delays_only_the_new_calls_of_its_own_tenant():
+    callers, flood = Callers(), [f"a{n}" for n in range(5 * CONTINUING_PLACES)]
+    callers.begun.update([*flood, "b-proof"])
+    await callers.send(" ".join(flood) + " a-new b-new b-proof")
+    await callers.served()
+    assert callers.order.index("b-new") == CONTINUING_PLACES
+    assert callers.order.index("b-proof") <= CONTINUING_PLACES + 2
+    assert callers.order[-1] == "a-new"
+
+
+@in_virtual_time
+async def test_a_waiting_request_goes_first_once_its_call_has_begun_at_another_node():
+    callers = Callers()
+    await callers.send("a0 a1 a2")
+    callers.begun.add("a1")
+    callers.queue.reconsider(b"a1")
+    assert await callers.served() == "a0 a1 a2"
+
+
+@in_virtual_time
+async def test_a_request_without_a_turn_is_refused_uncharged_after_its_wait():
+    callers = Callers()
+    await callers.send("a0 a1", seconds=60)
+    problem = await callers.tasks[1]
+    assert (problem.code, problem.charged, problem.overloaded) == (Code.BUSY, Charged.NO, True)
+    assert (now(), callers.order) == (pytest.approx(WAIT_S), ["a0"])
+
+
+@pytest.mark.parametrize(("sent", "is_overloaded"), [("a1 " * 50, False), ("a1 a2 a3", True)])
+@in_virtual_time
+async def test_only_refusals_of_several_accounts_are_reported_as_overload(sent, is_overloaded):
+    callers = Callers()
+    await callers.send(f"a0 {sent}", seconds=60)
+    await pass_time(WAIT_S)
+    report = callers.queue.report()
+    assert (report.short is not None) == is_overloaded
+    assert sum(report.turned_away.values()) == len(sent.split())
+    await pass_time(LATELY_S)
+    assert callers.queue.report().short is None
+
+
+@pytest.mark.parametrize("flood", ["a1 " * 100, " ".join(f"a{n}" for n in range(100))])
+@in_virtual_time
+async def test_a_full_queue_does_not_grow_and_keeps_no_other_tenant_out(flood):
+    callers = Callers(most=8)
+    await callers.send(f"c0 b1 {flood} b2")
+    assert callers.queue.running + callers.queue.waiting == 8
+    await callers.served()
+    assert {"b1", "b2"} <= set(callers.order)
+    assert len(callers.refused) == 95
+
+
+@pytest.mark.parametrize("seed", range(20))
+@in_virtual_time
+async def test_no_place_is_lost_whenever_clients_leave(seed):
+    callers, choice = Callers(most=12), random.Random(seed).choice
+    names = [f"{tenant}{n}" for tenant in "ab" for n in range(6)]
+    for _ in range(150):
+        callers.begun ^= {choice(names)}
+        request = callers._request(choice(names), choice([0, 1, 12]))
+        callers.tasks.append(asyncio.create_task(request))
+        await pass_time(choice([0, 0, 1]))
+        choice(callers.tasks[-20:]).cancel()
+    await asyncio.wait(callers.tasks)
+    assert not [task for task in callers.tasks if not task.cancelled() and task.exception()]
+    await callers.served()
+    queue = callers.queue
+    assert (queue._with_priority, queue._running_new, queue._running_continuing) == (set(), 0, 0)
+
+
+async def offer(queues, work, rate, seconds):
+    """Returns the durations of the admitted calls that ended in the second half."""
+    durations, tasks, until = [], [], now() + seconds
+
+    async def call(number):
+        async with queues[number % len(queues)].turn("t", b"%d" % number, lambda: False):
+            began = now()
+            await work()
+        if until - seconds / 2 < now() <= until:
+            durations.append(now() - began)
+
+    while now() < until:
+        tasks.append(asyncio.create_task(call(len(tasks))))
+        await pass_time(1 / rate)
+    results = Counter(map(type, await asyncio.gather(*tasks, return_exceptions=True)))
+    return durations, results[Problem]
+
+
+def shared_resource(name, capacity):
+    lock = asyncio.Lock()
+
+    async def work():
+        began = now()
+        async with lock:
+            await pass_time(1 / capacity)
+        if name == "log":
+            waited_for_log(now() - began)
+
+    return work
+
+
+@pytest.mark.parametrize("load", [0.8, 2, 5])
+@pytest.mark.parametrize("nodes", [1, 5])
+@pytest.mark.parametrize(
+    ("name", "capacity"), [("hsm", 1), ("hsm", 6), ("log", 2), ("log", 6)], ids=str
+)
+@in_virtual_time
+async def test_the_limit_keeps_any_resource_busy_and_its_wait_short(name, capacity, nodes, load):
+    queues = [CallQueue(1024) for _ in range(nodes)]
+    durations, refused = await offer(queues, shared_resource(name, capacity), load * capacity, 120)
+    assert len(durations) / 60 >= 0.95 * min(load, 1) * capacity
+    assert max(durations) < COLLECT_S
+    assert bool(refused) == (load > 1)
+    assert {queue.limit.short for queue in queues} == {name}
+
+
+@pytest.mark.parametrize("commit_s", [0.01, 0.5, 2])
+@in_virtual_time
+async def test_commits_that_are_slow_whatever_the_load_turn_no_call_away(commit_s):
+    async def work():
+        await pass_time(commit_s)
+        waited_for_log(commit_s)
+        await pass_time(commit_s / 2)  # a peer's disk
+
+    queue = CallQueue(1024)
+    await offer([queue], work, 10, 60)
+    assert (await offer([queue], work, 10, 20))[1] == 0
+
+
+def test_a_late_event_loop_lowers_the_limit_and_is_named():
+    limit = CallQueue(1024).limit
+    limit.calls = 100
+    for _ in range(2000):
+        limit.tick(0.5)
+        limit.learn(limit.calls, 1, 0.5)
+    assert (limit.short, limit.calls < 2 * FIRST_LIMIT) == ("cpu", True)
+
+
+def test_requests_that_end_at_once_do_not_raise_the_limit():
+    limit = CallQueue(1024).limit
+    for _ in range(100):
+        limit.learn(2, 3, 0)
+        for _ in range(30):
+            limit.learn(2, 0.001, 0)
+    assert round(limit.calls) == 2

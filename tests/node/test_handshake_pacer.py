@@ -1,0 +1,55 @@
+"""Handshakes get a bounded part of a busy worker's time, and all they need of a calm one's."""
+
+from unittest.mock import Mock
+
+import pytest
+
+from node.admission.handshakes import HOLD_S, SAVED_CREDITS, HandshakePacer
+from node.admission.report import Refusals
+
+TICK_S, LATE_S = 0.05, 0.3
+
+
+class Worker:
+    def __init__(self):
+        self.now, self.begun = 0.0, []
+        self.refusals = Refusals(lambda: self.now)
+        self.pacer = HandshakePacer(self.refusals, lambda: self.now)
+        self.pacer.begin = lambda connection: self.begun.append(connection) is None
+
+    def tick(self, late_s, arrivals=0, recoveries=0):
+        self.now += TICK_S + late_s
+        self.pacer.tick(late_s)
+        connection = Mock(["close"])
+        for _ in range(arrivals):
+            self.pacer.arrive(connection)
+        for began_a_call in [True, False] * recoveries:
+            self.pacer.finished(began_a_call)
+        return connection
+
+
+def test_nobody_waits_at_a_worker_whose_ticks_are_punctual():
+    worker = Worker()
+    for arrivals in [0] * 100 + [100] * 20:
+        worker.tick(0.001, arrivals)
+        assert worker.pacer.waiting == 0
+
+
+@pytest.mark.parametrize(("arrivals", "handshakes"), [(2, 2), (5, 5), (40, 2)])
+def test_the_handshakes_of_a_busy_worker_for_each_recovery(arrivals, handshakes):
+    worker = Worker()
+    for _ in range(300):
+        worker.tick(LATE_S, arrivals, recoveries=1)
+    assert len(worker.begun) / 300 == pytest.approx(handshakes, abs=0.4)
+    assert worker.refusals.short() == ("cpu" if arrivals > handshakes else None)
+    assert worker.pacer.waiting <= arrivals * HOLD_S / LATE_S
+
+
+def test_a_worker_that_is_always_late_begins_the_newest_connection_and_closes_the_old():
+    worker = Worker()
+    older = worker.tick(LATE_S, SAVED_CREDITS + 5)
+    newer = worker.tick(LATE_S, 1)
+    while worker.pacer.waiting:
+        worker.tick(LATE_S)
+    assert worker.begun[SAVED_CREDITS] is newer
+    assert older.close.call_count == worker.refusals.counts["cpu"] > 0
