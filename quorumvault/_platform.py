@@ -32,6 +32,9 @@ FINDS_HOLES: Final = sys.platform == "linux"
 KNOWS_FREE_SPACE: Final = sys.platform != "darwin" or sys.version_info >= (3, 13)
 """Whether `statvfs` is right. On macOS, an older Python's counts overflow on disks above 4 TiB."""
 
+may_hold_posix_locks = True
+"""False in the process of our own command, which can therefore close any file that it has read."""
+
 libc: Final = ctypes.CDLL("msvcrt" if sys.platform == "win32" else None, use_errno=True)
 
 

@@ -12,6 +12,7 @@ The next call finds and reuses the uploaded chunks.
 
 from __future__ import annotations
 
+import contextlib
 import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
@@ -20,6 +21,7 @@ from quorumvault._constants import VERSION
 from quorumvault.backup.archiver.history import History
 from quorumvault.backup.archiver.run import Run
 from quorumvault.backup.archiver.scope import Scope
+from quorumvault.backup.archiver.spool import Spool
 from quorumvault.backup.catalog import IMPLAUSIBLE_GENERATION, Catalog
 from quorumvault.backup.damage_record import recording_damage
 from quorumvault.backup.file_list import FileLists
@@ -95,7 +97,8 @@ def make_backup(
     series = Series(device.folder)
     if keep_days is not None:
         series.state.keep_days = keep_days
-    with recording_damage(device.folder) as damage:
+    spool = Spool(device.folder, storage.folder)
+    with recording_damage(device.folder) as damage, contextlib.closing(spool):
         storage.refusals.begin(damage.refused)
         catalog = Catalog(
             storage,
@@ -113,7 +116,7 @@ def make_backup(
         own: dict[Path, Kind] = {device.folder: "profile"}
         if storage.folder is not None:
             own[storage.folder] = "storage"
-        scope = Scope(options, history, own=own, stop=controls.stop)
+        scope = Scope(options, history, own=own, spool=spool, stop=controls.stop)
         template = _new_manifest(history, scope, device)
         return Run(
             scope, history, template, controls, key_is_locked=device.key_is_locked

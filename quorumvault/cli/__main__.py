@@ -7,6 +7,7 @@ import threading
 from collections.abc import Callable
 from typing import TextIO
 
+from quorumvault import _platform
 from quorumvault.cli import main
 from quorumvault.cli.exits import Exit
 
@@ -19,6 +20,7 @@ def run(program: Callable[[], None] | None = None) -> None:
     interpreter is torn down. So the process then exits before that, after the other exit handlers.
     """
     code: int = Exit.UNEXPECTED
+    _platform.may_hold_posix_locks = False
 
     @atexit.register
     def skip_teardown() -> None:

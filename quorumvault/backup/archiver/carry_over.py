@@ -12,7 +12,7 @@ from collections import Counter
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from quorumvault.backup.archiver.databases import may_be_database
+from quorumvault.backup.archiver.databases import is_log_index, may_be_database
 from quorumvault.backup.format.entries import INT64, File, Folder, database_of, is_within, logs_of
 
 if TYPE_CHECKING:
@@ -176,7 +176,7 @@ class Comparison:
         if database is not None and self._walk.is_file(database):
             return None  # an old log would damage the database as it is now
         if cause is None or not has_parent:
-            if not self._is_log_index(path):
+            if not is_log_index(self._walk, path):
                 counts.earlier += 1
                 counts.deleted += 1
             return None
@@ -185,11 +185,6 @@ class Comparison:
             self._logs = {log: why for log, why in self._logs.items() if log > path}
             self._logs |= dict.fromkeys(logs_of(path), cause)
         return entry
-
-    def _is_log_index(self, path: Path) -> bool:
-        """Whether this is a database's `-shm` file, which SQLite deletes on close."""
-        database = path[-1].removesuffix(b"-shm")
-        return database != path[-1] and self._walk.is_file((*path[:-1], database))
 
     def _keep(self, old: Entry, cause: Path) -> Entry | None:
         entry = self._copy(old) if isinstance(old, File) else old

@@ -18,8 +18,15 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from quorumvault.backup.archiver.databases import is_database, may_be_database
+from quorumvault.backup.archiver.databases import (
+    is_database,
+    is_log_index,
+    may_be_database,
+    may_be_half_written,
+    resembles_database,
+)
 from quorumvault.backup.archiver.entry_builder import EntryBuilder
+from quorumvault.backup.archiver.open_files import OPEN_FILES
 from quorumvault.backup.archiver.schedule import is_bulk
 from quorumvault.backup.archiver.source_file import (
     ChangedError,
@@ -37,11 +44,13 @@ from quorumvault.backup.format.entries import CONTENT_BYTES, File
 from quorumvault.backup.threads import check_stop
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from quorumvault.backup.archiver.chunk_index import ChunkIndex
     from quorumvault.backup.archiver.databases import Databases
     from quorumvault.backup.archiver.schedule import Schedule
+    from quorumvault.backup.archiver.snapshots import Snapshots
+    from quorumvault.backup.archiver.spool import Spooled
     from quorumvault.backup.archiver.upload import Uploads
     from quorumvault.backup.archiver.walk import Found, Walk
     from quorumvault.backup.format.entries import Chunk, Entry
@@ -81,11 +90,13 @@ class Chunker:
         index: ChunkIndex,
         uploads: Uploads,
         databases: Databases,
+        snapshots: Snapshots,
         schedule: Schedule,
         controls: Controls,
     ) -> None:
         self._walk = walk
-        self._found = _with_unchanged(walk, known)
+        self._found = snapshots.substitute(walk, _unchanged_in(known))
+        self._snapshots = snapshots
         self._ahead: deque[tuple[Found, File | None]] = deque()
         self._index = index
         self._uploads = uploads
@@ -142,7 +153,7 @@ class Chunker:
     # ------------------------------------------------------------ unchanged files
 
     def _reuse(self, found: Found, file: File) -> None:
-        if found.database is not None:
+        if found.database is not None and found.copy is None:
             self._databases.add(found, found.status, is_sqlite=False)
         self._builder.add(file)
         self._advance(file.size)
@@ -191,7 +202,12 @@ class Chunker:
     # ------------------------------------------------------------ reading
 
     def _read_until_unchanged(self, found: Found) -> None:
-        is_sqlite = False
+        if found.copy is not None:
+            self._read_copy(found, *found.copy)
+            return
+        if self._snapshots.copies and self._snapshots.replaces(found):
+            return  # the walk was ahead when its database was copied
+        is_sqlite = can_copy = False
         for attempt in range(TRIES):
             if attempt:
                 self._stop.wait(RETRY_AFTER_S)
@@ -199,40 +215,87 @@ class Chunker:
             descriptor = self._walk.open(found)
             if descriptor is None:
                 return
+            may_grow = attempt == 1 and found.database is None and not is_sqlite
             try:
-                self._read(found, descriptor, may_grow=attempt == 1 and found.database is None)
+                self._read(found, descriptor, may_grow=may_grow)
             except ChangedError:
                 with contextlib.suppress(OSError):
                     is_sqlite = is_database(descriptor)
+                    can_copy = self._can_copy(found, descriptor)
             except OSError as error:
                 self._walk.problems.unreadable(found.path, error, found.database)
                 return
             else:
                 return
             finally:
-                with contextlib.suppress(OSError):  # nothing was written, so nothing is lost
-                    os.close(descriptor)
+                OPEN_FILES.release(descriptor)
+            if can_copy and self._switch_to_copy(found):
+                return
         self._walk.problems.changing(found.path, TRIES, found.database, is_sqlite=is_sqlite)
+
+    def _can_copy(self, found: Found, descriptor: int) -> bool:
+        """Whether the file belongs to a database of which no copy has been tried yet."""
+        return (found.database or found.path) not in self._snapshots.tried and (
+            found.database is not None or resembles_database(descriptor)
+        )
+
+    def _switch_to_copy(self, found: Found) -> bool:
+        """Copy a database that has turned out to be in use; false if that fails."""
+        database = found.database or found.path
+        copy = self._snapshots.take(self._walk, database)
+        if copy is None:
+            return False
+        if found.path == database:
+            self._read_until_unchanged(copy[0])
+        if found.path != database or len(copy) > 1:
+            self._databases.inconsistent.append(database)  # the next pass lists the whole copy
+        return True
+
+    def _read_copy(self, found: Found, file: File, content: Spooled) -> None:
+        try:
+            if 0 < file.size <= SMALL_BYTES:
+                space = self._space_in_pack(file.size)
+                content.fill(space, 0)
+                self._add_packed(found, file, space)
+            else:
+                self._read_large(file.size, content.fill, sparse=None)
+                self._builder.end_large(file)
+        except OSError as error:
+            self._walk.problems.unreadable(found.path, error, found.database)
 
     def _read(self, found: Found, descriptor: int, *, may_grow: bool) -> None:
         before = settled_status(descriptor, self._stop)
         file = describe_file(found.path, descriptor, before)
+        if before.st_ctime_ns != found.status.st_ctime_ns and self._can_copy(found, descriptor):
+            raise ChangedError  # the next change may come within the same tick of the clock
         grows = may_grow and file.size > found.size
         start = digest(descriptor, file.size, self._stop) if grows else None
-        if not 0 < file.size <= SMALL_BYTES:
-            self._read_large(found, descriptor, before, start)
+        if 0 < file.size <= SMALL_BYTES:
+            space = self._space_in_pack(file.size)
+            fill(descriptor, space, 0)
             self._finish(found, descriptor, before, start)
-            self._builder.end_large(file)
+            self._add_packed(found, file, space)
             return
-        if self._pack_bytes + file.size > CONTENT_BYTES:
+
+        def read(buffer: memoryview, offset: int) -> None:
+            fill(descriptor, buffer, offset)
+            self._check_worth_uploading(found, descriptor, file.size, start)
+
+        has_holes = before.st_blocks * 512 < file.size
+        self._read_large(file.size, read, sparse=descriptor if has_holes else None)
+        self._finish(found, descriptor, before, start)
+        self._builder.end_large(file)
+
+    def _space_in_pack(self, size: int) -> memoryview:
+        if self._pack_bytes + size > CONTENT_BYTES:
             self._end_pack()
         if self._pack is None:
             self._pack = self._uploads.get_buffer()
         if not self._pack_bytes:
             self._pack_entries, self._pack_is_bulk = 0, self._schedule.postpones_bulk
-        content = memoryview(self._pack)[self._pack_bytes : self._pack_bytes + file.size]
-        fill(descriptor, content, 0)
-        self._finish(found, descriptor, before, start)
+        return memoryview(self._pack)[self._pack_bytes : self._pack_bytes + size]
+
+    def _add_packed(self, found: Found, file: File, content: memoryview) -> None:
         offset, self._pack_bytes = self._pack_bytes, self._pack_bytes + file.size
         self._pack_is_bulk = self._pack_is_bulk and is_bulk(found)
         self._advance(file.size)
@@ -243,20 +306,19 @@ class Chunker:
             self._builder.add_packed(file, offset)
 
     def _read_large(
-        self, found: Found, descriptor: int, status: os.stat_result, hashed: bytes | None
+        self, size: int, read: Callable[[memoryview, int], None], *, sparse: int | None
     ) -> None:
+        """Upload the chunks of a file; `sparse` is its descriptor if it may have holes."""
         self._builder.begin_large()
-        sparse = status.st_blocks * 512 < status.st_size
-        for start in range(0, status.st_size, CONTENT_BYTES):
+        for start in range(0, size, CONTENT_BYTES):
             if start:
                 self._schedule.within_file()
             check_stop(self._stop)
-            length = min(CONTENT_BYTES, status.st_size - start)
-            if ranges := data_ranges(descriptor, start, length) if sparse else [(0, length)]:
+            length = min(CONTENT_BYTES, size - start)
+            if ranges := [(0, length)] if sparse is None else data_ranges(sparse, start, length):
                 buffer = self._uploads.get_buffer()
                 try:
-                    fill(descriptor, memoryview(buffer)[:length], start)
-                    self._check_worth_uploading(found, descriptor, status.st_size, hashed)
+                    read(memoryview(buffer)[:length], start)
                 except BaseException:
                     self._uploads.release_buffer(buffer)
                     raise
@@ -270,12 +332,16 @@ class Chunker:
 
         The upload is of use if the file only grows, so that its start still has the digest
         `hashed`. It is also of use if the file changes rarely: the next attempt then has little to
-        upload, and may be quick enough.
+        upload, and may be quick enough. A database is copied instead.
         """
         if found is self._promising or fingerprint(os.fstat(descriptor)) == fingerprint(
             found.status
         ):
             return
+        if is_log_index(self._walk, found.path):
+            return
+        if self._can_copy(found, descriptor):
+            raise ChangedError
         if hashed is None or hashed != digest(descriptor, size, self._stop):
             check_at_rest(descriptor, self._stop)
         self._promising = found
@@ -285,12 +351,16 @@ class Chunker:
     ) -> None:
         """Check that the file did not change, or else that it still has the digest `start`."""
         is_sqlite = may_be_database(before.st_size) and is_database(descriptor)
+        if is_sqlite and may_be_half_written(self._walk, found.path, descriptor):
+            raise ChangedError
         if is_sqlite or found.database is not None:
             # SQLite keeps a log as long as a transaction runs: look for it before the last check.
             self._databases.add(found, before, is_sqlite=is_sqlite)
         try:
             check_unchanged(descriptor, before)
         except ChangedError:
+            if is_log_index(self._walk, found.path):
+                return
             if start is None or start != digest(descriptor, before.st_size, self._stop):
                 raise
             self._walk.problems.growing.add(found.path)
@@ -315,10 +385,12 @@ class Chunker:
         return draw * PACK_SPREAD_BYTES < (content.nbytes + FILE_WEIGHT_BYTES) << 64
 
 
-def _with_unchanged(walk: Walk, known: Iterator[Entry]) -> Iterator[tuple[Found, File | None]]:
-    """Pair each item of the walk with its earlier entry, if it is an unchanged file."""
+def _unchanged_in(known: Iterator[Entry]) -> Callable[[Found], File | None]:
+    """A function that finds the earlier entry of an unchanged file, in the order of the walk."""
     old = next(known, None)
-    for found in walk:
+
+    def unchanged(found: Found) -> File | None:
+        nonlocal old
         while old is not None and old.path < found.path:
             old = next(known, None)
         if (
@@ -327,6 +399,7 @@ def _with_unchanged(walk: Walk, known: Iterator[Entry]) -> Iterator[tuple[Found,
             and (found.database is None or found.database == found.path)  # a log is always read
             and is_unchanged(old, found.status)
         ):
-            yield found, old
-        else:
-            yield found, None
+            return old
+        return None
+
+    return unchanged

@@ -1,4 +1,4 @@
-"""Checks that the copies of a database and its log are consistent.
+"""Checks that a database and its log, if they are read in place, fit together.
 
 SQLite keeps recent changes to an open database in a second file: `messages.db-wal`, or an undo log
 in `messages.db-journal`. If SQLite moves data from one to the other between our two reads, the
@@ -12,6 +12,7 @@ import os
 from typing import TYPE_CHECKING, Final
 
 from quorumvault.backup.archiver.source_file import fingerprint
+from quorumvault.backup.archiver.sqlite_locks import holder
 from quorumvault.backup.format.entries import logs_of
 
 if TYPE_CHECKING:
@@ -19,16 +20,39 @@ if TYPE_CHECKING:
     from quorumvault.backup.format.entries import Path
 
 SQLITE_MAGIC: Final = b"SQLite format 3\0"
+LOG_INDEX: Final = b"-shm"
+MIN_PAGE_BYTES: Final = 512
+MIN_DISTINCT_BYTES: Final = 180
+"""The smallest page has 221 different bytes if it is encrypted, give or take 5."""
 
 
 def may_be_database(size: int) -> bool:
     """Whether the size is a whole number of pages, as it is even for an encrypted database."""
-    return not size % 512
+    return not size % MIN_PAGE_BYTES
 
 
 def is_database(descriptor: int) -> bool:
-    """Whether the file is a SQLite database."""
-    return os.pread(descriptor, len(SQLITE_MAGIC), 0) == SQLITE_MAGIC
+    """Whether the file begins as a SQLite database does, or SQLite has locked it."""
+    return os.pread(descriptor, len(SQLITE_MAGIC), 0) == SQLITE_MAGIC or bool(holder(descriptor))
+
+
+def resembles_database(descriptor: int) -> bool:
+    """Whether the file is a SQLite database, or could be an encrypted one."""
+    return may_be_database(os.fstat(descriptor).st_size) and (
+        is_database(descriptor)
+        or len(set(os.pread(descriptor, MIN_PAGE_BYTES, 0))) >= MIN_DISTINCT_BYTES
+    )
+
+
+def may_be_half_written(walk: Walk, path: Path, descriptor: int) -> bool:
+    """Whether SQLite may have written part of a transaction, which no log could undo."""
+    return holder(descriptor) == "writer" and not any(map(walk.is_file, logs_of(path)))
+
+
+def is_log_index(walk: Walk, path: Path) -> bool:
+    """Whether this is a database's `-shm` file, which SQLite rebuilds, and deletes on close."""
+    database = path[-1].removesuffix(LOG_INDEX)
+    return database != path[-1] and walk.is_file((*path[:-1], database))
 
 
 class Databases:

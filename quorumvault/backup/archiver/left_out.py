@@ -62,4 +62,4 @@ def is_profile(names: Collection[bytes]) -> bool:
 
 def holds_digits(descriptor: int) -> bool:
     """Whether the file has the digits of some key, exactly as they are shown."""
-    return _DIGITS.fullmatch(os.read(descriptor, DIGITS_FILE_BYTES + 1)) is not None
+    return _DIGITS.fullmatch(os.pread(descriptor, DIGITS_FILE_BYTES + 1, 0)) is not None

@@ -108,6 +108,7 @@ class Passes:
                 index=index,
                 uploads=uploads,
                 databases=databases,
+                snapshots=self._scope.snapshots,
                 schedule=self._schedule,
                 controls=self._controls,
             )
@@ -120,6 +121,7 @@ class Passes:
             if add_moved:
                 entries = comparison.add_moved(entries, self._entries(known), index.resolve)
             pages, totals = self._write_pages(entries, uploads)
+            self._scope.snapshots.wanted.update(databases.inconsistent)
             return PassResult(
                 pages, totals, comparison, walk.folders_changed(), databases.inconsistent
             )

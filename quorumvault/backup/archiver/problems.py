@@ -36,7 +36,8 @@ class Problems:
     """The problems of one backup.
 
     A problem fails a device's first backup unless `skip` is set, because the user is present and
-    can decide. Later backups continue, so that one file never stops the backup of all others.
+    can decide. Later backups continue, so that one file never stops the backup of all others. Nor
+    does a database in use stop a first backup, because an app cannot close it for the user.
 
     Args:
         sources: the full path of each top entry, by its name.
@@ -49,6 +50,7 @@ class Problems:
         databases: problems by database. Later passes skip both the database and its logs, because
             neither is usable alone.
         growing: files that grew while they were read; the backup has their beginning.
+        not_copied: why there is no local copy of a database; empty if it changed despite the locks.
 
     """
 
@@ -59,6 +61,7 @@ class Problems:
         self.found: dict[Path, Problem] = {}
         self.databases: dict[Path, Problem] = {}
         self.growing: set[Path] = set()
+        self.not_copied: dict[Path, str] = {}
 
     def text(self, path: Path) -> str:
         """The full path on this device, for messages."""
@@ -127,13 +130,15 @@ class Problems:
     def changing(self, path: Path, tries: int, database: Path | None, *, is_sqlite: bool) -> None:
         """Report a file that changed during every attempt to read it."""
         text = self.text(path)
-        changed = f"changed each of the {tries} times it was read"
+        when = f"each of the {tries} times it was read"
+        when += self._why_not_copied(database or path)
         if is_sqlite:
-            why = f"{text} is a SQLite database in use: it {changed}"
+            database = database or path
+            why = f"{text} is a SQLite database in use: it was locked or changed {when}"
             advice = "back up a snapshot of it instead"
             remedy = Remedy("snapshot-database", "", {"path": text})
         else:
-            why = f"{text} {changed}"
+            why = f"{text} changed {when}"
             advice = "close the program that writes to it, or exclude it"
             remedy = exclude_remedy(text)
         self._add(path, SourceChanged, Problem("changing", why, advice, remedy), database)
@@ -143,11 +148,22 @@ class Problems:
         text = self.text(database)
         why = (
             f"{text} is a database in use: during each attempt it was changed before its log was"
-            f" read"
+            f" read{self._why_not_copied(database)}"
         )
         advice = "back up a snapshot of it instead (SQLite: VACUUM INTO), or exclude it"
         problem = Problem("changing", why, advice, exclude_remedy(text))
         self._add(database, SourceChanged, problem, database)
+
+    def check_something_saved(self, files: int) -> None:
+        """Fail a first backup that has no file, because its only files were databases in use."""
+        if self._first and not files:
+            for problem in self.databases.values():
+                kind = SourceChanged if problem.reason == "changing" else SourceUnreadable
+                raise kind(Message(f"{problem.why}; {problem.advice}", problem.remedy))
+
+    def _why_not_copied(self, database: Path) -> str:
+        why = self.not_copied.get(database)
+        return f", and {why}" if why else ""
 
     def _add(
         self, path: Path, kind: type[SourceError], problem: Problem, database: Path | None = None
@@ -162,7 +178,8 @@ class Problems:
                 " both",
                 exclude_remedy(text, self.text(path)),
             )
-        if self._first and (database is not None or not self._skip):
+        is_in_use = kind is SourceChanged and (database is not None or path in self.not_copied)
+        if self._first and not (self._skip or is_in_use):
             raise kind(Message(f"{problem.why}; {problem.advice}", problem.remedy))
         if database is None:
             self.found[path] = problem

@@ -154,6 +154,7 @@ class Run:
                     else:
                         new_other += found.size
         self._schedule.postpones_bulk = new_other > 0 and new_bulk > schedule.BULK_BYTES
+        scope.snapshots.spool.upload_bytes = new_bulk + new_other
         last = self._history.last
         had_files = self._history.has_backups if last is None else last.manifest.totals.files
         named = [
@@ -203,6 +204,7 @@ class Run:
             elif not consistent or (result.folders_changed and not is_last):
                 attempt += 1  # the sources changed while they were read
             else:
+                self._scope.problems.check_something_saved(result.totals.files)
                 return backup, report
 
     def _make_pass(self, *, add_moved: bool) -> tuple[PassResult, StoredBackup, Report]:

@@ -11,6 +11,7 @@ from quorumvault._constants import VERSION
 from quorumvault.backup.archiver.exclusions import Exclusions
 from quorumvault.backup.archiver.left_out import Kind, LeftOut
 from quorumvault.backup.archiver.problems import Problems
+from quorumvault.backup.archiver.snapshots import Snapshots
 from quorumvault.backup.archiver.sources import check_moved, is_inside, locate, resolve_sources
 from quorumvault.backup.archiver.walk import Walk
 from quorumvault.backup.format.entries import Folder, database_of
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
     from quorumvault.backup.archiver.history import History
     from quorumvault.backup.archiver.problems import Problem
     from quorumvault.backup.archiver.sources import Source
+    from quorumvault.backup.archiver.spool import Spool
     from quorumvault.backup.format.entries import Path
     from quorumvault.backup.options import CreateOptions
 
@@ -49,11 +51,13 @@ class Scope:
         history: History,
         *,
         own: Mapping[pathlib.Path, Kind],
+        spool: Spool,
         stop: threading.Event,
     ) -> None:
         self.options = options
         paths, drop = [*map(pathlib.Path, options.paths)], [*map(pathlib.Path, options.drop)]
         self.exclude = Exclusions(options.exclude, paths)
+        self.snapshots = Snapshots(spool, stop)
         self._stop = stop
         self._mount_points: set[Path] = set()
         carried = dict(history.series.state.carried)

@@ -19,6 +19,7 @@ from msgspec import Struct
 from quorumvault import _platform
 from quorumvault.backup.archiver.left_out import DIGITS_FILE_BYTES, holds_digits, is_profile
 from quorumvault.backup.archiver.mounts import listed_mount_points
+from quorumvault.backup.archiver.open_files import OPEN_FILES
 from quorumvault.backup.archiver.source_file import fingerprint, read_attributes, settled_status
 from quorumvault.backup.archiver.sources import local_text, places_in
 from quorumvault.backup.errors import SourceRefused, UnfinishedRestore
@@ -40,14 +41,14 @@ if TYPE_CHECKING:
     from quorumvault.backup.archiver.left_out import Kind, LeftOut
     from quorumvault.backup.archiver.problems import Problems
     from quorumvault.backup.archiver.sources import Source
-    from quorumvault.backup.format.entries import Path
+    from quorumvault.backup.archiver.spool import Spooled
+    from quorumvault.backup.format.entries import File, Path
     from quorumvault.backup.patterns import Patterns
 
 _SHORT_DEPTH: Final = 32  # with names of at most 1,024 bytes, such a path passes `check_path`
 _STAGING: Final = PREFIX.encode()
 
 _FOLDER: Final = os.O_RDONLY | _platform.O_DIRECTORY | _platform.O_NOFOLLOW
-_FILE: Final = os.O_RDONLY | _platform.O_NOFOLLOW | _platform.O_NONBLOCK | _platform.O_NOCTTY
 _PARENT: Final = getattr(os, "O_PATH", os.O_RDONLY) | _platform.O_DIRECTORY
 
 
@@ -59,6 +60,7 @@ class Found(Struct, gc=False):
         size: the size of a regular file; otherwise 0.
         entry: None for a regular file, which has to be read first.
         database: if this is a database with a log, or that log: the path of the database.
+        copy: if the file is read from a local copy: its entry without parts, and its content.
 
     """
 
@@ -67,6 +69,7 @@ class Found(Struct, gc=False):
     size: int = 0
     entry: Folder | Symlink | None = None
     database: Path | None = None
+    copy: tuple[File, Spooled] | None = None
 
 
 @dataclass(slots=True)
@@ -119,6 +122,7 @@ class Walk:
 
     def __exit__(self, *_: object) -> None:
         self._replace_descriptor(-1)
+        OPEN_FILES.close_unused()
 
     def __iter__(self) -> Iterator[Found]:
         """Walk all sources. A `Walk` can be iterated only once.
@@ -149,12 +153,28 @@ class Walk:
                 self._levels.pop()
 
     def open(self, found: Found) -> int | None:
-        """Open a file for reading; None if it is gone, or is a problem."""
+        """Open a file until `OPEN_FILES.release`; None if it is gone, or is a problem."""
         try:
-            return os.open(found.path[-1], _FILE, dir_fd=self._parent(found.path))
+            return OPEN_FILES.open(found.path[-1], self._parent(found.path), found.status)
         except OSError as error:
             self._failed(found.path, error, found.database)
             return None
+
+    @contextlib.contextmanager
+    def opened(self, path: Path, *, beside: Path) -> Iterator[int | None]:
+        """Open a file in the folder of a walked one; None if there is none. Raises OSError."""
+        folder, descriptor = self._parent(beside), None
+        try:
+            status = os.lstat(path[-1], dir_fd=folder)
+            if stat.S_ISREG(status.st_mode):
+                descriptor = OPEN_FILES.open(path[-1], folder, status)
+        except FileNotFoundError:
+            pass
+        try:
+            yield descriptor
+        finally:
+            if descriptor is not None:
+                OPEN_FILES.release(descriptor)
 
     def status(self, path: Path) -> os.stat_result | None:
         """The status that a path has now; None if it is gone or unreadable."""
@@ -253,11 +273,11 @@ class Walk:
                 raise SourceRefused(f"{why} and can't be in it; name other files")
             return None
         if stat.S_ISREG(status.st_mode):
-            descriptor = os.open(path[-1], _FILE, dir_fd=self._parent(path))
+            descriptor = OPEN_FILES.open(path[-1], self._parent(path), status)
             try:
                 return "digits" if holds_digits(descriptor) else None
             finally:
-                os.close(descriptor)
+                OPEN_FILES.release(descriptor)
         if stat.S_ISFIFO(status.st_mode):
             return "pipe"
         return "socket" if stat.S_ISSOCK(status.st_mode) else own
@@ -285,7 +305,10 @@ class Walk:
         databases = {}
         for log in [(*folder, name) for name in names if name.endswith(DATABASE_LOGS)]:
             database = database_of(log)
-            if database is not None and self._may_be_file(database) and self._may_be_file(log):
+            if database is None or not self._may_be_file(database):
+                continue
+            # A log that was listed and is gone may be back when the walk reaches it.
+            if self._may_be_file(log) or (folder and self.status(log) is None):
                 databases[log[-1]] = databases[database[-1]] = database
         self._levels.append(_Level(folder, device, iter(names), databases))
 

@@ -8,7 +8,7 @@ from concurrent.futures import wait
 
 import pytest
 
-from quorumvault.backup.archiver import chunker, source_file
+from quorumvault.backup.archiver import chunker, source_file, spool
 from quorumvault.backup.archiver.upload import Uploads
 from quorumvault.backup.format.entries import CONTENT_BYTES
 from quorumvault.backup.storage import Storage
@@ -25,13 +25,13 @@ def home(ground, monkeypatch):
 
 
 def write_during_reads(home, monkeypatch, *, grow):
-    """Change the file after each read of a chunk."""
+    """Change the file after each read of a chunk, or of a piece for a copy."""
 
     def changing(read):
         def call(descriptor, *arguments):
             result = read(descriptor, *arguments)
             size = result if isinstance(result, int) else len(result)
-            if size == CONTENT_BYTES and os.fstat(descriptor).st_size >= 4 * CONTENT_BYTES:
+            if size >= spool.PIECE_BYTES and os.fstat(descriptor).st_size >= 4 * CONTENT_BYTES:
                 with (home.data / "disk.img").open("r+b") as file:
                     file.write(os.urandom(8))
                     file.truncate(os.fstat(descriptor).st_size + grow)

@@ -351,7 +351,8 @@ def test_a_file_that_keeps_changing_is_reported_and_keeps_its_previous_version(
     assert read_backup(storage).files == before
 
 
-def test_a_database_in_use_is_reported_with_advice(storage, tmp_path, meddle):
+def test_a_database_in_use_is_reported_with_advice(storage, tmp_path, meddle, monkeypatch):
+    monkeypatch.setattr("quorumvault.backup.archiver.spool.SPARE_BYTES", 2**60)
     place = tmp_path / "messages.db"
     database = sqlite3.connect(place, isolation_level=None)
     database.execute("PRAGMA synchronous = OFF")

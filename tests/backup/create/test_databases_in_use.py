@@ -1,4 +1,4 @@
-"""SQLite databases that are written to during a backup."""
+"""SQLite databases that are written to during a backup, on a disk without room for a copy."""
 
 from __future__ import annotations
 
@@ -18,6 +18,11 @@ from quorumvault.backup.storage import Storage
 from quorumvault.cli.backup.advice import with_advice
 from tests.support.backup.calls import restore
 from tests.support.backup.stored_backup import KEYS, back_up, read_backup
+
+
+@pytest.fixture(autouse=True)
+def _no_room(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("quorumvault.backup.archiver.spool.SPARE_BYTES", 2**60)
 
 
 @pytest.fixture
@@ -108,7 +113,7 @@ def test_a_database_is_read_again_if_its_log_was_checkpointed_meanwhile(
 
 
 @pytest.mark.parametrize("skip", [False, True])
-def test_a_database_that_keeps_changing_keeps_its_old_version_or_fails_a_first_backup(
+def test_a_database_that_keeps_changing_keeps_its_old_version(
     ground: Path,
     phone: Path,
     database: sqlite3.Connection,
@@ -118,10 +123,9 @@ def test_a_database_that_keeps_changing_keeps_its_old_version_or_fails_a_first_b
     with Storage(str(ground / "storage")) as storage:
         back_up(storage, KEYS, [phone])
         between(monkeypatch, lambda: checkpoint(database), times=99)
-        with pytest.raises(SourceChanged, match=r"messages\.db is a database in use"):
-            back_up(storage, KEYS, [phone], skip_unreadable=skip, profile=ground / "new")
         (kept,) = back_up(storage, KEYS, [phone], skip_unreadable=skip).kept
         assert (kept.reason, kept.files) == ("changing", 2)
+        assert "messages.db is a database in use" in kept.message
         assert restored(storage, ground / "target") == ("ok", 100)
     database.close()
 
@@ -181,7 +185,11 @@ def test_a_database_is_never_stored_without_its_constantly_changing_log(
     with Storage(str(ground / "storage")) as storage:
         says = r"messages\.db-wal changed each.*the log of the database .*messages\.db, .*VACUUM"
         with pytest.raises(SourceChanged, match=says) as told:
-            back_up(storage, KEYS, [phone], skip_unreadable=skip)
+            back_up(storage, KEYS, [phone / "messages.db"], skip_unreadable=skip)
+        assert back_up(storage, KEYS, [phone], skip_unreadable=skip).partial
+        files = read_backup(storage).files
+        assert "phone/messages.db-media" in files
+        assert files.keys().isdisjoint({"phone/messages.db", "phone/messages.db-wal"})
     assert f"exclude both: --exclude '{phone}/messages.db' --exclude" in with_advice(told.value)
     database.close()
 

@@ -1,0 +1,149 @@
+"""Copies a SQLite database and its logs into the spool, as a power cut could have left them.
+
+A copy is valid if the database has not changed from before it was read until after its logs were.
+A write-ahead log may get new commits meanwhile, but must not begin again: its checksums let SQLite
+find the last whole commit. No page is interpreted, so an encrypted database needs no key.
+
+The first attempt takes no lock, so that a quiet app notices nothing. The others take a reader's
+locks, which make the database rest.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import os
+import time
+from typing import TYPE_CHECKING, Final
+
+from quorumvault.backup.archiver.databases import LOG_INDEX, may_be_half_written
+from quorumvault.backup.archiver.source_file import (
+    ChangedError,
+    check_unchanged,
+    describe_file,
+    settled_status,
+)
+from quorumvault.backup.archiver.sqlite_locks import NO_CHECKPOINT, SHARED, read_lock
+from quorumvault.backup.archiver.walk import Found
+from quorumvault.backup.format.entries import logs_of
+from quorumvault.backup.threads import check_stop
+
+if TYPE_CHECKING:
+    import threading
+    from collections.abc import Iterator
+
+    from quorumvault.backup.archiver.spool import Spool
+    from quorumvault.backup.archiver.walk import Walk
+    from quorumvault.backup.format.entries import Path
+
+LOCKED_TRIES: Final = 4
+"""Even under the locks, a log can appear, begin again and be truncated, once each."""
+MAX_BLOCKED_S: Final = 4.0
+"""The longest that commits are held up. Python's `sqlite3` gives up on a lock after 5 s."""
+
+_WAL_HEADER_BYTES: Final = 32  # with the salts, which change when the log begins again
+_WAL_MAGICS: Final = (b"\x37\x7f\x06\x82", b"\x37\x7f\x06\x83")
+
+
+class BusyError(Exception):
+    """The database could not be made to rest; the message says why."""
+
+
+class DatabaseCopy:
+    """Copies the database at `path`, which is open as `descriptor`."""
+
+    def __init__(
+        self, walk: Walk, path: Path, descriptor: int, spool: Spool, stop: threading.Event
+    ) -> None:
+        self._walk = walk
+        self._path = path
+        self._journal, self._wal = logs_of(path)
+        self._descriptor = descriptor
+        self._spool = spool
+        self._stop = stop
+        self._locked = False
+        self._deadline = math.inf
+        self._before = os.fstat(descriptor)
+
+    def take(self) -> list[Found]:
+        """The database and then its logs; raises BusyError, SpoolError, OSError or Cancelled."""
+        with contextlib.suppress(ChangedError):
+            return self._attempt(needs_exact_times=True)
+        with read_lock(self._descriptor, SHARED, self._stop) as self._locked:
+            deadline = time.monotonic() + MAX_BLOCKED_S
+            for _ in range(LOCKED_TRIES):
+                blocks_commits = self._locked and not self._walk.is_file(self._wal)
+                self._deadline = deadline if blocks_commits else math.inf
+                with contextlib.suppress(ChangedError), self._without_checkpoints():
+                    return self._attempt(needs_exact_times=False)
+        raise BusyError(
+            "" if self._locked else "its program keeps it locked, or its disk has no locks"
+        )
+
+    @contextlib.contextmanager
+    def _without_checkpoints(self) -> Iterator[None]:
+        path = (*self._path[:-1], self._path[-1] + LOG_INDEX)
+        with self._walk.opened(path, beside=self._path) as index:
+            if index is None:
+                yield
+            else:
+                with read_lock(index, NO_CHECKPOINT, self._stop):
+                    yield
+
+    def _attempt(self, *, needs_exact_times: bool) -> list[Found]:
+        self._before = os.fstat(self._descriptor)
+        settled_status(self._descriptor, self._stop)
+        if may_be_half_written(self._walk, self._path, self._descriptor):
+            raise ChangedError
+        file = describe_file(self._path, self._descriptor, self._before)
+        if needs_exact_times and not file.ctime_ns:
+            raise ChangedError
+        with self._spool.all_or_nothing():
+            database = self._copy(self._path, self._descriptor, self._before)
+            logs = [self._copy_journal(), self._copy_wal()]
+            self._check()
+            current = self._walk.status(self._path)
+            if current is None or not os.path.samestat(current, self._before):
+                raise ChangedError  # the logs may be those of another database
+            return [database, *filter(None, logs)]
+
+    def _copy_journal(self) -> Found | None:
+        with self._walk.opened(self._journal, beside=self._path) as descriptor:
+            if descriptor is None:
+                return None
+            status = os.fstat(descriptor)
+            try:
+                copy = self._copy(self._journal, descriptor, status)
+                check_unchanged(descriptor, status)
+            except ChangedError:
+                if not self._locked:
+                    raise
+                return None  # its transaction cannot have written to the database yet
+            return copy
+
+    def _copy_wal(self) -> Found | None:
+        with self._walk.opened(self._wal, beside=self._path) as descriptor:
+            if descriptor is None:
+                return None
+            header = os.pread(descriptor, _WAL_HEADER_BYTES, 0)
+            status = os.fstat(descriptor)
+            copy = self._copy(self._wal, descriptor, status)
+            if not header.startswith(_WAL_MAGICS):
+                check_unchanged(descriptor, status)
+            elif header != os.pread(descriptor, _WAL_HEADER_BYTES, 0):
+                raise ChangedError
+            return copy
+
+    def _copy(self, path: Path, descriptor: int, status: os.stat_result) -> Found:
+        file = describe_file(path, descriptor, status)
+        content = self._spool.add(descriptor, file.size, self._check)
+        return Found(path, status, file.size, database=self._path, copy=(file, content))
+
+    def _check(self) -> None:
+        check_stop(self._stop)
+        check_unchanged(self._descriptor, self._before)
+        if time.monotonic() > self._deadline:
+            raise BusyError(
+                f"a copy would stop its commits for over {MAX_BLOCKED_S:g} s, because it is not in"
+                " WAL mode"
+            )

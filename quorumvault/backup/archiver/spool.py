@@ -1,0 +1,140 @@
+"""Holds copies of files on the local disk until the backup ends.
+
+The spool is one file without a name, so the system frees it even after a crash. Each copy is
+encrypted under a key that exists only in memory, so the freed blocks reveal nothing.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import shutil
+import tempfile
+from dataclasses import dataclass
+from typing import IO, TYPE_CHECKING, Final
+
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
+from quorumvault.backup.archiver.source_file import fill
+from quorumvault.backup.format.entries import CONTENT_BYTES
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+    from pathlib import Path
+
+PIECE_BYTES: Final = CONTENT_BYTES // 4
+"""The unit of encryption. A chunk is a whole number of pieces."""
+SPARE_BYTES: Final = 64 << 20
+"""A copy leaves at least this much of the disk free, so that the app can go on writing."""
+_TAG_BYTES: Final = 16
+_NONCE_BYTES: Final = 12
+
+
+class SpoolError(Exception):
+    """The disk does not take a copy; the message says why."""
+
+
+@dataclass(frozen=True, slots=True)
+class Spooled:
+    """The content of one file in the spool."""
+
+    descriptor: int
+    offset: int
+    cipher: AESGCM
+
+    def fill(self, buffer: memoryview, start: int) -> None:
+        """Fill the buffer with the whole chunk that begins at `start`; raises OSError."""
+        for done in range(0, buffer.nbytes, PIECE_BYTES):
+            piece, number = buffer[done : done + PIECE_BYTES], (start + done) // PIECE_BYTES
+            offset = self.offset + number * (PIECE_BYTES + _TAG_BYTES)
+            sealed = os.pread(self.descriptor, piece.nbytes + _TAG_BYTES, offset)
+            try:
+                self.cipher.decrypt_into(number.to_bytes(_NONCE_BYTES), sealed, None, piece)
+            except (InvalidTag, ValueError) as error:
+                raise OSError(errno.EIO, "its temporary copy in the profile is damaged") from error
+
+
+class Spool:
+    """The spool of one backup, in `folder`; `storage` is the storage, if that is a folder.
+
+    Attributes:
+        upload_bytes: how much the backup may add to the storage.
+
+    """
+
+    def __init__(self, folder: Path, storage: Path | None) -> None:
+        self._folder = folder
+        self._storage = storage
+        self._file: IO[bytes] | None = None
+        self._size = 0
+        self.upload_bytes = 0
+
+    def close(self) -> None:
+        """Free all copies."""
+        if self._file is not None:
+            with contextlib.suppress(OSError):  # its content is no longer needed
+                self._file.close()
+
+    def _check_room(self, size: int) -> None:
+        """Raise SpoolError if a copy would take room that the app or the storage needs."""
+        with self._own_errors():
+            needed = size + SPARE_BYTES
+            if self._storage and _disk_of(self._storage) == _disk_of(self._folder):
+                needed += self.upload_bytes
+            if shutil.disk_usage(self._folder).free < needed:
+                raise SpoolError(
+                    f"a copy of it needs {-(-needed >> 20)} MiB free in {self._folder}"
+                )
+
+    @contextlib.contextmanager
+    def all_or_nothing(self) -> Iterator[None]:
+        """Free the copies that the block has added, if it fails."""
+        size = self._size
+        try:
+            yield
+        except BaseException:
+            self._size = size
+            if self._file is not None:
+                with contextlib.suppress(OSError):  # closing frees them too
+                    self._file.truncate(size)
+            raise
+
+    def add(self, descriptor: int, size: int, check: Callable[[], None]) -> Spooled:
+        """Copy the first `size` bytes of a file, and call `check` after each piece.
+
+        Raises:
+            SpoolError: the copy cannot be written.
+            ChangedError, OSError: the file is shorter, or cannot be read.
+
+        """
+        self._check_room(size)
+        if self._file is None:
+            with self._own_errors():
+                self._file = tempfile.TemporaryFile(buffering=0, dir=self._folder)  # noqa: SIM115 - see close
+        copy = Spooled(self._file.fileno(), self._size, AESGCM(AESGCM.generate_key(256)))
+        plain = memoryview(bytearray(min(size, PIECE_BYTES)))
+        buffer = memoryview(bytearray(plain.nbytes + _TAG_BYTES))
+        for number, start in enumerate(range(0, size, PIECE_BYTES)):
+            piece, sealed = plain[: size - start], buffer[: size - start + _TAG_BYTES]
+            fill(descriptor, piece, start)
+            check()
+            copy.cipher.encrypt_into(number.to_bytes(_NONCE_BYTES), piece, None, sealed)
+            with self._own_errors():
+                while sealed:
+                    written = os.pwrite(copy.descriptor, sealed, self._size)
+                    sealed, self._size = sealed[written:], self._size + written
+        return copy
+
+    @contextlib.contextmanager
+    def _own_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            raise SpoolError(f"a copy of it in {self._folder} failed: {error.strerror}") from error
+
+
+def _disk_of(folder: Path) -> int:
+    """The device on which a folder is, or will be created."""
+    return next(each for each in (folder, *folder.parents) if each.exists()).stat().st_dev

@@ -1,0 +1,84 @@
+"""Takes the locks that a reader of a SQLite database takes, without SQLite and without a key.
+
+They belong to the open file and not to the process. So they also hold against the connections of
+the calling process, and leave its own locks alone. The offsets are part of SQLite's file format.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import struct
+import sys
+import time
+from typing import TYPE_CHECKING, Final, Literal
+
+from quorumvault.backup.threads import check_stop
+
+if sys.platform != "win32":
+    import fcntl
+
+if TYPE_CHECKING:
+    import threading
+    from collections.abc import Iterator
+
+PENDING_BYTE: Final = 0x4000_0000
+"""SQLite locks no byte of a database before this one."""
+SHARED: Final = range(PENDING_BYTE + 2, PENDING_BYTE + 512)
+"""In the database. It stops commits, or in WAL mode only the deletion of the log."""
+NO_CHECKPOINT: Final = range(123, 124)
+"""In the `-shm` file: the first read mark, which a checkpoint needs to write to the database."""
+WAIT_S: Final = 10.0
+"""How long a backup waits for a commit or a checkpoint to end."""
+POLL_S: Final = 0.0005
+"""A busy writer leaves only short gaps between its commits."""
+
+# F_OFD_GETLK and F_OFD_SETLK, which not every build of Python has, and `struct flock`.
+if sys.platform == "darwin":
+    _GET, _SET = 92, 90
+    _LAYOUT, _FIELDS = "qqihh", ("start", "length", "pid", "kind", "whence")
+else:
+    _GET, _SET = 36, 37
+    _LAYOUT, _FIELDS = "hhqqi0q", ("kind", "whence", "start", "length", "pid")
+
+
+def holder(descriptor: int) -> Literal["reader", "writer"] | None:
+    """Who else has SQLite's lock on this file; None also if the file system has no locks."""
+    try:
+        lock = _call(descriptor, _GET, fcntl.F_WRLCK, SHARED)
+    except OSError:
+        return None
+    if lock["kind"] == fcntl.F_UNLCK or lock["start"] < PENDING_BYTE:
+        return None
+    return "writer" if lock["kind"] == fcntl.F_WRLCK else "reader"
+
+
+@contextlib.contextmanager
+def read_lock(descriptor: int, span: range, stop: threading.Event) -> Iterator[bool]:
+    """Hold a read lock if it is granted within `WAIT_S`; yields whether it was."""
+    try:
+        yield _acquire(descriptor, span, stop)
+    finally:
+        with contextlib.suppress(OSError):  # the file system has no locks
+            _call(descriptor, _SET, fcntl.F_UNLCK, span)
+
+
+def _acquire(descriptor: int, span: range, stop: threading.Event) -> bool:
+    deadline = time.monotonic() + WAIT_S
+    while True:
+        try:
+            _call(descriptor, _SET, fcntl.F_RDLCK, span)
+        except OSError as error:
+            is_taken = isinstance(error, BlockingIOError | PermissionError)
+            if not is_taken or time.monotonic() >= deadline:
+                return False
+        else:
+            return True
+        stop.wait(POLL_S)
+        check_stop(stop)
+
+
+def _call(descriptor: int, command: int, kind: int, span: range) -> dict[str, int]:
+    lock = {"kind": kind, "whence": os.SEEK_SET, "start": span.start, "length": len(span), "pid": 0}
+    answer = fcntl.fcntl(descriptor, command, struct.pack(_LAYOUT, *map(lock.get, _FIELDS)))
+    return dict(zip(_FIELDS, struct.unpack(_LAYOUT, answer), strict=True))
