@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING
 
 from cluster.limits import MAX_DELAY_MS, SLOW_DISK_MS
 from cluster.raft.share_servers import is_server
-from cluster.raft.state import LEADER
 from cluster.storage.disk_space import SpaceLevel
 from cluster.types import Access
 
@@ -51,8 +50,7 @@ def own_access(core: HostState, now: int) -> Access:
 def shard_access(parts: HostComponents, group: Group, now: int) -> Access:
     """How clients fare at the worst of the three best nodes of the shard."""
     core = parts.core
-    leader = core.peers.get(group.leader)
-    if group.role != LEADER and (leader is None or not leader.heard(now)):
+    if not core.hears_leader(group, now):
         return Access.CLOSED
     own = own_access(core, now)
     servers = [peer for peer in core.peers.values() if is_server(core, peer, group.shard, now)]

@@ -93,6 +93,8 @@ class InboundRaft:
             and (header.log_term, header.at) >= (group.last_term, group.last_index)
         ):
             self._waits.election_step(group, header.kind, header.term)
+        if header.kind == PRE_VOTE_REQUEST:
+            self._waits.rival(group, header)
 
     def _check_entry(self, shard: int, data: bytes) -> None:
         """Refuse an entry that this version could not apply.

@@ -144,7 +144,7 @@ class ReadyHandler:
             parts.router.not_leader(group.shard)
         if group.leader != NO_NODE and (group.leader, group.term) != before:
             group.leader_changes += 1
-            parts.quorum_waits.election_over(group.shard)
+            parts.quorum_waits.election_over(group)
             parts.proposals.leader_changed(group.shard, group.leader, group.term)
             parts.proposals.wake(group.shard)
             self._core.ports.wake()

@@ -18,11 +18,12 @@ from cluster.limits import (
     PATIENT_TICKS,
     TICK_MS,
 )
-from cluster.raft.state import LEADER
+from cluster.raft.state import LEADER, PRE_CANDIDATE
 
 if TYPE_CHECKING:
     from collections.abc import Container
 
+    from cluster.raft.messages import RaftHeader
     from cluster.raft.state import Group, HostState
 
 WRITES_PER_STEP: Final = 4
@@ -46,6 +47,8 @@ class QuorumWaits:
         self._core = core
         self._waited_ms: dict[int, int] = {}
         """For the shards with an election under way: the time since its last step."""
+        self._gave_way_in: dict[int, int] = {}
+        """By shard: the last term in which this node gave way to a rival."""
 
     def election_step(self, group: Group, kind: int, term: int) -> None:
         """A request for a vote, or an answer, came. Repeats do not count: a peer may lie."""
@@ -53,17 +56,38 @@ class QuorumWaits:
             group.election_steps.add((kind, term))
             self._waited_ms[group.shard] = 0
 
-    def election_over(self, shard: int) -> None:
+    def rival(self, group: Group, request: RaftHeader) -> None:
+        """A peer asks for pre-votes. If this node does too, the one that ranks lower gives way.
+
+        With a slow quorum, requests take longer than the gap between two timeouts. They cross, and
+        both nodes would vote for themselves. This node gives way only once in a term, because the
+        rival may be unable to win.
+        """
+        core, shard = self._core, group.shard
+        own = (group.last_term, group.last_index, -core.config.node_id)
+        if (request.log_term, request.at, -request.sender) < own:
+            return
+        status = core.raft.status(shard)
+        crossed = status.role == PRE_CANDIDATE and request.term == status.term + 1
+        is_first = self._gave_way_in.get(shard) != status.term
+        if crossed and is_first and quorum_delay_ms(core, core.now()):
+            self._gave_way_in[shard], self._waited_ms[shard] = status.term, 0
+            core.raft.set_reluctant(shard, True)  # This ends the round of pre-votes.
+            core.raft.set_reluctant(shard, False)
+
+    def election_over(self, group: Group) -> None:
         """The shard has a leader."""
-        self._waited_ms.pop(shard, None)
+        self._waited_ms.pop(group.shard, None)
+        group.election_steps.clear()
 
     def waiting_shards(self, stamping: Container[int], now: int) -> list[int]:
         """The shards whose election timer stands still in this tick."""
-        self._waited_ms = {
-            shard: waited_ms + (0 if shard in stamping else TICK_MS)
-            for shard, waited_ms in self._waited_ms.items()
-            if waited_ms < WRITES_PER_STEP * MAX_DELAY_MS
-        }
+        for shard in [shard for shard in self._waited_ms if shard not in stamping]:
+            self._waited_ms[shard] += TICK_MS
+            if self._waited_ms[shard] > WRITES_PER_STEP * MAX_DELAY_MS:
+                group = self._core.groups[shard]
+                if self._core.hears_leader(group, now):  # It was a false alarm.
+                    self.election_over(group)
         if not (delay_ms := quorum_delay_ms(self._core, now)):
             return []
         groups = self._core.groups.values()

@@ -290,6 +290,11 @@ class HostState:
         revision = self.config.revision
         return [group for group in self.groups.values() if group.revision > revision]
 
+    def hears_leader(self, group: Group, now: int) -> bool:
+        """This node leads the shard, or hears the node that does."""
+        leader = self.peers.get(group.leader)
+        return group.role == LEADER or (leader is not None and leader.heard(now))
+
     def check_shard(self, shard: int) -> None:
         """Raise FrameError unless this worker has the shard that a peer named."""
         if shard not in self.groups:

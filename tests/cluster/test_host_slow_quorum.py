@@ -83,6 +83,29 @@ def test_a_slow_quorum_replaces_a_dead_leader(disks_ms, one_way_ms):
     assert term(world) == elected
 
 
+@pytest.mark.parametrize("also_dead", [1, 2, 3, 4])
+def test_requests_that_cross_on_slow_links_do_not_split_the_votes(also_dead):
+    world, nodes = vault((4,) * 5)
+    for one_way_ms in (200, 400, 600, 800):
+        world.delay_ms = (one_way_ms, one_way_ms)
+        world.run(2)
+    before = term(world)
+    nodes[0].crash()
+    nodes[also_dead].crash()
+    assert seconds_until(world, world.led) < 8
+    assert term(world) == before + 1
+
+
+def test_a_peer_that_campaigns_for_ever_does_not_keep_a_slow_quorum_from_electing():
+    world, nodes = vault((800,) * 5)
+    write(world, nodes[0])
+    world.run(2)
+    deaf = nodes[1]
+    world.stalled |= {(sender, deaf.id) for sender in world.nodes}
+    nodes[0].crash()
+    assert seconds_until(world, world.led) < 15
+
+
 def test_a_dead_leader_is_noticed_as_soon_after_slow_writes_as_after_fast_ones():
     def failover_s(disk_ms):
         world, nodes = vault((disk_ms,) * 5)
