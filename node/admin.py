@@ -34,7 +34,8 @@ from node.monitoring.events import BadQuery, parse_query
 from node.operator_actions import Stopping, describe
 from node.problems import PROBLEM_CONTENT_TYPE, PROBLEM_TYPE_PREFIX
 from node.refusals import BackupRefused
-from node.vault_backup.calls import BY_PATH, MAX_BODY_BYTES, FetchEnded, FetchShard, Stored
+from node.vault_backup.calls import BODY_LIMITS as BACKUP_BODY_LIMITS
+from node.vault_backup.calls import BY_PATH, COMPARE_S, Compare, FetchEnded, FetchShard, Stored
 
 if TYPE_CHECKING:
     from node.audit.recorder import Recorder
@@ -49,7 +50,7 @@ BODY_S: Final = 10.0
 """Time limit for the whole body; a cluster file has some 3 KiB."""
 MAX_CALL_BYTES: Final = 1024
 """Size limit for the body of any other call; real ones have some 30 bytes."""
-BODY_LIMITS: Final = {"/v1/cluster": MAX_FILE_BYTES} | dict.fromkeys(BY_PATH, MAX_BODY_BYTES)
+BODY_LIMITS: Final = {"/v1/cluster": MAX_FILE_BYTES} | BACKUP_BODY_LIMITS
 TRANSFER_PROBLEMS: Final = {
     NotLeader: (409, "not-leader"),
     NotVoter: (400, "malformed"),
@@ -62,7 +63,13 @@ CALLS: Final = (
     "POST /v1/leader/balance, GET /v1/cluster, PUT /v1/cluster, GET /v1/config, POST /v1/reload, "
     "GET /v1/audit, POST /v1/audit/checkpoint"
 ) + "".join(f", POST {path}" for path in BY_PATH)
-_NOT_ACTS: Final = (FetchShard.PATH, FetchEnded.PATH, Stored.PATH, acts.CHECKPOINT_PATH)
+_NOT_ACTS: Final = (
+    FetchShard.PATH,
+    FetchEnded.PATH,
+    Compare.PATH,
+    Stored.PATH,
+    acts.CHECKPOINT_PATH,
+)
 """POST requests that the audit trail leaves out. Of a backup, it records only start and end."""
 
 
@@ -255,15 +262,15 @@ def _transferred(wish: TransferBody, result: TransferResult) -> web.Response:
 
 async def _body(request: web.BaseRequest, limit: int) -> bytes | web.Response:
     """The body, or the problem when it is too long or too slow."""
-    read = bytearray()
+    read, limit_s = bytearray(), COMPARE_S if request.path == Compare.PATH else BODY_S
     try:
-        async with asyncio.timeout(BODY_S):
+        async with asyncio.timeout(limit_s):
             while chunk := await request.content.readany():
                 read += chunk
                 if len(read) > limit:
                     return _problem(413, "too-large", f"this call takes at most {limit} bytes")
     except TimeoutError:
-        return _problem(400, "malformed", f"the body did not arrive within {BODY_S:.0f} s")
+        return _problem(400, "malformed", f"the body did not arrive within {limit_s:.0f} s")
     return bytes(read)
 
 

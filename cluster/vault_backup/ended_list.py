@@ -67,9 +67,18 @@ class EndedSummary(Summary, frozen=True, kw_only=True, tag="ended"):
         if not reaches(self.through, self.since):
             raise ValueError("the list ends before it begins")
 
+    @property
+    def is_current(self) -> bool:
+        """Whether a quorum confirmed that the list covers all changes before it was asked for."""
+        return self.complete_at == self.time
+
+    def follows(self, earlier: EndedSummary) -> bool:
+        """Whether the node has kept its journal since it made an earlier list."""
+        return self.journal == earlier.journal and reaches(self.through, earlier.through)
+
     def includes(self, earlier: EndedSummary) -> bool:
         """Whether this list contains everything in an earlier list from the same node."""
-        return (self.journal, self.since) == (earlier.journal, earlier.since) and not self.partial
+        return self.follows(earlier) and self.since == earlier.since and not self.partial
 
 
 EndedList: TypeAlias = Document[EndedSummary]

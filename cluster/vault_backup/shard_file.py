@@ -14,7 +14,7 @@ from cluster.schema import RECORD_KEY_PREFIX_BYTES, slot_range
 from cluster.snapshots.snapshot_file import ID_BYTES, LENGTH_BYTES, group_row
 from cluster.vault_backup.document import BackupDamagedError, Number
 from quorumvault_engines.encoding import enc, u32
-from quorumvault_engines.stream import Opener, Sealer, sealed_length
+from quorumvault_engines.stream import SEGMENT_BYTES, Opener, Sealer, sealed_length
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterable, Iterator
@@ -24,6 +24,8 @@ if TYPE_CHECKING:
 
 MAX_FILE_BYTES: Final = sealed_length(MAX_SNAPSHOT_BYTES)
 RECORDS_PER_STEP: Final = 256
+HEAD_BYTES: Final = SEGMENT_BYTES + 1
+"""The shortest beginning of a longer file that can be decrypted. It has some 1,500 records."""
 
 Hex32 = Annotated[str, Meta(pattern=r"\A[0-9a-f]{64}\Z")]
 
@@ -104,17 +106,39 @@ def open_shard(
         raise _damaged(backup_id, file, "is damaged") from error
     pairs: list[tuple[bytes, bytes]] = []
     state, at = state_hash.EMPTY_HASH, 0
-    while at < len(plain):
-        start = at + ID_BYTES + LENGTH_BYTES
-        end = start + int.from_bytes(plain[at + ID_BYTES : start], "big")
-        record_id, value = bytes(plain[at : at + ID_BYTES]), bytes(plain[start:end])
-        if end > len(plain) or (pairs and record_id <= pairs[-1][0]):
-            raise _damaged(backup_id, file, "has a record that is cut or out of order")
+    for record_id, value in _whole_pairs(plain):
+        if pairs and record_id <= pairs[-1][0]:
+            break
         pairs.append((record_id, value))
-        state, at = state_hash.add(state, record_id, value), end
+        state = state_hash.add(state, record_id, value)
+        at += ID_BYTES + LENGTH_BYTES + len(value)
+    if at < len(plain):
+        raise _damaged(backup_id, file, "has a record that is cut or out of order")
     if (len(pairs), state_hash.encode_hash(state).hex()) != (file.records, file.state_hash):
         raise _damaged(backup_id, file, "does not have the records that backup.json counts")
     return pairs
+
+
+def open_head(
+    key: bytes, backup_id: str, file: ShardFile, head: bytes
+) -> list[tuple[bytes, bytes]]:
+    """The pairs in the first HEAD_BYTES of a sealed file; raises BackupDamagedError."""
+    opener = Opener(key, _associated(backup_id, file.shard))
+    try:
+        return list(_whole_pairs(opener.feed(head) or opener.finish()))
+    except ValueError as error:
+        raise _damaged(backup_id, file, "is damaged") from error
+
+
+def _whole_pairs(plain: bytes | bytearray) -> Iterator[tuple[bytes, bytes]]:
+    at = 0
+    while True:
+        start = at + ID_BYTES + LENGTH_BYTES
+        end = start + int.from_bytes(plain[at + ID_BYTES : start], "big")
+        if end > len(plain):
+            return
+        yield bytes(plain[at : at + ID_BYTES]), bytes(plain[start:end])
+        at = end
 
 
 def _associated(backup_id: str, shard: int) -> bytes:

@@ -9,11 +9,15 @@ from typing import Annotated, ClassVar, Final, TypeAlias, get_args
 from msgspec import Meta, Struct
 
 from cluster.membership.cluster_file import MAX_SHARDS
+from cluster.vault_backup.comparison import Relation
 from cluster.vault_backup.document import DocumentId, Number, UnixTime
 from cluster.vault_backup.ended_list import Indices
+from cluster.vault_backup.shard_file import HEAD_BYTES, ShardFile
 
 MAX_BODY_BYTES: Final = 8192
 """Large enough for one log index per shard."""
+COMPARE_S: Final = 120.0
+"""The time limit for a comparison, in which its 1.4 MB cross a link of 100 kbit/s."""
 
 
 class Begin(Struct, frozen=True, forbid_unknown_fields=True):
@@ -55,6 +59,23 @@ class FetchEnded(Struct, frozen=True, forbid_unknown_fields=True):
     since: Indices
 
 
+class Compare(Struct, frozen=True, forbid_unknown_fields=True):
+    """Asks whether the node's state continues one shard of a backup; the answer is `Compared`."""
+
+    PATH: ClassVar[str] = "/v1/backup/compare"
+    id: DocumentId
+    epoch: Number
+    file: ShardFile
+    head: Annotated[bytes, Meta(max_length=HEAD_BYTES)]
+    """The beginning of the sealed file. If it is empty, only the totals in `file` are compared."""
+
+
+class Compared(Struct, frozen=True):
+    """The result of a comparison. It names no record (I11)."""
+
+    relation: Relation
+
+
 class Stored(Struct, frozen=True, forbid_unknown_fields=True):
     """Tells a node what the storage holds, for the node's metrics.
 
@@ -69,5 +90,8 @@ class Stored(Struct, frozen=True, forbid_unknown_fields=True):
     """Whether complete lists of ended registrations from two nodes were stored just now."""
 
 
-Call: TypeAlias = Begin | FetchShard | Finish | FetchEnded | Stored
+Call: TypeAlias = Begin | FetchShard | Finish | FetchEnded | Compare | Stored
 BY_PATH: Final[dict[str, type[Call]]] = {each.PATH: each for each in get_args(Call)}
+BODY_LIMITS: Final = dict.fromkeys(BY_PATH, MAX_BODY_BYTES) | {
+    Compare.PATH: MAX_BODY_BYTES + HEAD_BYTES * 4 // 3  # in base64
+}

@@ -22,6 +22,7 @@ from cluster.snapshots.snapshot_file import group_row
 from cluster.state_machine.commands import Barrier
 from cluster.storage.disk_space import FULL_SHARE, Space, SpaceLevel, disk_level
 from cluster.storage.format import StoreError
+from cluster.vault_backup.comparison import Relation, compare_shard
 from cluster.vault_backup.document import BackupDamagedError
 from cluster.vault_backup.shard_file import ShardFile, seal_shard
 from node.refusals import BackupRefused
@@ -29,11 +30,13 @@ from node.refusals import BackupRefused
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
     from pathlib import Path
+    from uuid import UUID
 
     from cluster.host.host import Host
     from cluster.ports import Store
     from cluster.types import ShardId
     from node.api.replica import Replica
+    from node.vault_backup.calls import Compare
     from node.vault_backup.ending_dates import EndingDates
 
 T = TypeVar("T")
@@ -111,6 +114,11 @@ class ShardReader:
         """Delete the sealed shard."""
         with suppress(RuntimeError):  # the node is stopping
             self._thread.submit(self._open.close)
+
+    async def compare(self, cluster_id: UUID, call: Compare) -> Relation:
+        """Compare a shard with its file in a backup of this epoch."""
+        compare = partial(compare_shard, key=self.key(), cluster_id=cluster_id, backup_id=call.id)
+        return await self._on_thread(partial(compare, self.store, call.file, call.head))
 
     async def date_endings(self) -> None:
         """Bring journals and files up to date. Call it before `endings`, to get fewer repeats."""

@@ -44,6 +44,8 @@ class BackupRoutes:
                     answer = await self.source.finish(call, operator)
                 case calls.FetchEnded():
                     answer = await self.source.ended(call)
+                case calls.Compare():
+                    answer = msgspec.json.encode(await self.source.compare(call))
                 case calls.Stored():
                     await self.last_stored.update(call)
                     answer = b"{}"

@@ -11,13 +11,14 @@ from cluster.host.host import Host
 from cluster.limits import MIB
 from cluster.state_machine.endings import ENTRY
 from cluster.types import ShardId
+from cluster.vault_backup.comparison import Relation
 from cluster.vault_backup.document import node_of
 from cluster.vault_backup.ended_list import EndedSummary
 from cluster.vault_backup.manifest import reaches, write_manifest
 from cluster.workers import worker_of
 from node.api.replica import PROPOSE_S
 from node.refusals import BackupRefused
-from node.vault_backup.calls import Begun
+from node.vault_backup.calls import Begun, Compared
 from node.vault_backup.reader import Endings, ShardReader
 from node.workers.merge import host_status
 
@@ -29,7 +30,7 @@ if TYPE_CHECKING:
     from cluster.vault_backup.shard_file import ShardFile
     from node.config.cluster_updates import RunningClusterFile
     from node.monitoring.events import EventLog
-    from node.vault_backup.calls import Begin, FetchEnded, FetchShard, Finish
+    from node.vault_backup.calls import Begin, Compare, FetchEnded, FetchShard, Finish
     from node.workers.group import WorkerGroup
 
 
@@ -153,6 +154,18 @@ class BackupSource:
             journal=f"{status.incarnation}-{sum(each.loaded_at for each in shards)}",
         )
         return await asyncio.to_thread(self.author().write, summary, entries)
+
+    async def compare(self, call: Compare) -> Compared:
+        """Say whether this node's state continues a stored backup."""
+        cluster = self.cluster_file.current
+        if call.epoch != cluster.epoch:  # A restore replaces all earlier states on purpose.
+            return Compared(Relation.CONTINUES if call.epoch < cluster.epoch else Relation.BEHIND)
+        if call.file.shard >= cluster.shards:
+            return Compared(Relation.CONTRADICTS)
+        owner = worker_of(ShardId(call.file.shard), self.workers.count, cluster.shards)
+        return Compared(
+            await self.workers.call(owner, ShardReader.compare, cluster.cluster_id, call)
+        )
 
     async def _status_for(self, document_id: str) -> HostStatus:
         status = host_status(await self.workers.each(Host.status))

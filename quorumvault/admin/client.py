@@ -61,6 +61,10 @@ class CertificateExpiredError(UnreachableError):
     """The node's certificate has expired, so nothing was sent to it."""
 
 
+class UnknownCallError(NotFoundError):
+    """The node runs a release that does not have the call."""
+
+
 class NodeDiskError(DegradedError):
     """The node refused the call because its disk is full, slow or failing."""
 
@@ -317,7 +321,7 @@ class AdminClient:
         elif refused.code == "not-found":
             status = self.statuses()[node]
             version = "unknown" if isinstance(status, Silent) else status.version
-            message = (
+            return UnknownCallError(
                 f"{name} runs version {version}, which does not know {call}: upgrade the node first"
             )
         else:

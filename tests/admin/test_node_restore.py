@@ -237,8 +237,9 @@ def test_storage_that_changes_a_pinned_file_loads_nothing(prepared):
 
 def test_a_backup_that_omits_an_account_is_refused_and_its_node_can_be_excluded(lost):
     lost.backup()
-    lost.backup(2, 1, 20, [BOB])
-    lost.prepare()
+    forged = lost.backup(2, 1, 20, [BOB])
+    lost.refuses(8, "node 2 or 1 is faulty", *lost.restore)
+    lost.prepare("--backup", forged)
     lost.enrol()
     lost.refuses(8, "node 2 or 1 is faulty", *lost.load, "--check")
     lost.refuses(8, "--without", *lost.load)

@@ -315,8 +315,11 @@ def test_locking_revived_keys_again_is_announced_by_every_later_run(vault):
 
 
 def test_a_cutoff_names_all_the_backups_that_are_needed_before_it(vault):
-    survivors = [vault.backup(node, 2.5, index) for node, index in ((4, (16, 17)), (5, (17, 16)))]
-    vault.backup(3, 6, 40)
+    accounts = list(map(h, REGISTERED))
+    survivors = [
+        vault.backup(node, 2.5, index, accounts) for node, index in ((4, (16, 17)), (5, (17, 16)))
+    ]
+    vault.backup(3, 6, 40, accounts)
     line = str(vault.refuses(8, "is not older", *vault.restore, *until(4)).exception)
     assert re.findall(r"--backup (\S+)", line) == survivors
 

@@ -6,6 +6,7 @@ import asyncio
 import errno
 import json
 import os
+import shutil
 import threading
 import time
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -20,6 +21,7 @@ import structlog
 
 from chaos.sim import Account, World
 from cluster.host.host import Host
+from cluster.state_machine.commands import Barrier
 from cluster.storage.disk_space import Space
 from cluster.vault_backup.document import Author, new_id
 from cluster.vault_backup.ended_list import open_ended, unpack
@@ -32,15 +34,19 @@ from node.vault_backup.source import BackupSource
 from node.workers.group import WorkerGroup
 from quorumvault.admin.https import StreamLimits
 from quorumvault.admin.vault_backup import fetch, retention
+from quorumvault.admin.vault_backup.histories import OtherHistoryError
+from quorumvault.admin.vault_backup.job import BackupJob
 from quorumvault.admin.vault_backup.repository import Repository
+from quorumvault.backup.errors import StorageDenied
 from quorumvault.backup.storage import Storage
 from quorumvault.cli.exits import Exit
 from tests.support.admin.admin_servers import CLUSTER, NO_HTTP, AdminServers, problem
-from tests.support.admin.vault_backup_kit import KEY, ROOMY, Writer, refusal_of, result_of
+from tests.support.admin.vault_backup_kit import KEY, ROOMY, Writer, refusal_of, result_of, run
 
 pytestmark = pytest.mark.slow
 
 SHARD = f"POST {calls.FetchShard.PATH}"
+COMPARE = f"POST {calls.Compare.PATH}"
 HEAD = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
 
 
@@ -60,7 +66,13 @@ class Vault:
         self._readers = []
         self._loop = asyncio.new_event_loop()
         for node in self.world.nodes:
-            for kind in (calls.Begin, calls.FetchShard, calls.Finish, calls.FetchEnded):
+            for kind in (
+                calls.Begin,
+                calls.FetchShard,
+                calls.Finish,
+                calls.FetchEnded,
+                calls.Compare,
+            ):
                 self.servers.set(f"POST {kind.PATH}", partial(self._answer, node, kind), node)
 
     def close(self):
@@ -96,6 +108,18 @@ class Vault:
         account = Account(name, shard).enrol(self.world, 2)
         self.world.applied(2, account.delete(1))
         return account
+
+    def reinstall(self, *accounts, barriers=0):
+        """All nodes begin again with empty disks. Barriers raise the log indices."""
+        self.world = World(shards=2, limit=3, grace_s=1).start()
+        for name in accounts:
+            Account(name).enrol(self.world, 2)
+        for shard in (0, 1) * barriers:
+            self.world.outcome(2, Barrier(), shard=shard)
+
+    def downgrade(self):
+        """The nodes lose the call that release 0.4.0 does not have."""
+        self.servers.set(COMPARE, problem(404, "not-found", "no such call"))
 
     def restart(self, node):
         self.world.run(1)
@@ -147,6 +171,8 @@ async def _serve(source, call):
             return msgspec.json.encode(await source.begin(call, "ada"))
         case calls.Finish():
             return await source.finish(call, "ada")
+        case calls.Compare():
+            return msgspec.json.encode(await source.compare(call))
         case calls.FetchEnded():
             return await source.ended(call)
     pieces = asyncio.Queue()
@@ -409,3 +435,116 @@ def test_long_lists_are_split_and_not_fetched_again(vault, monkeypatch):
     assert vault.repository.ended_list(vault.repository.ended_ids()[0]).summary.complete_at == 0
     vault.ended()
     assert list(map(list, vault.ended())) == [[first.record_id], [second.record_id], []]
+
+
+# ---------------------------------------------------------------- a locked bucket
+
+
+def lock(monkeypatch, is_locked):
+    delete = Storage.delete
+
+    def refuse(storage, names):
+        if any(map(is_locked, names)):
+            raise StorageDenied("the object is under retention")
+        delete(storage, names)
+
+    monkeypatch.setattr(Storage, "delete", refuse)
+
+
+def test_a_storage_that_refuses_deletes_gets_everything_and_is_cleaned_later(vault, monkeypatch):
+    repository, unlocked = vault.repository, set()
+    repository.storage.put(repository.shard_name(new_id(0, 1), 0), b"of a killed command")
+    lock(monkeypatch, lambda name: not any(each in name for each in unlocked))
+    first = vault.run(result_of)["id"]
+    first_lists = set(repository.ended_ids())
+    for rounds, options in enumerate((["--ended-only"], ["--keep", 1], ["--keep", 1]), start=2):
+        done = vault.run(run, *options)
+        assert (done.exit_code, done.stderr.count("the storage refuses to remove")) == (0, 1)
+        assert len(repository.ended_ids()) == 5 * rounds
+    unlocked |= {first, *first_lists}
+    assert vault.run(result_of, "--keep", 1)["removed"] == [first]
+    assert first_lists.isdisjoint(repository.ended_ids())
+
+
+# ---------------------------------------------------------------- two histories
+
+
+@pytest.mark.sample(2)
+@pytest.mark.parametrize(
+    ("accounts", "barriers", "compares"),
+    [
+        pytest.param(["bob"], 20, True, id="ahead with as many records"),
+        pytest.param([], 0, True, id="behind"),
+        pytest.param([], 20, True, id="ahead with fewer records"),
+        pytest.param(["bob", "eve"], 20, True, id="ahead with more records"),
+        pytest.param([], 0, False, id="behind, with older nodes"),
+        pytest.param([], 20, False, id="ahead with fewer records, with older nodes"),
+    ],
+)
+def test_a_reinstalled_vault_changes_nothing_in_the_storage(vault, accounts, barriers, compares):
+    vault.reinstall("alice", barriers=8)
+    if not compares:
+        vault.downgrade()
+    real, before = vault.run(result_of)["id"], files(vault)
+    vault.reinstall(*accounts, barriers=barriers)
+    # A list has no count of records, so only a node can tell one that is ahead.
+    lists = [["--ended-only"]] if compares or not barriers else []
+    for options in (*lists, ["--keep", 1]):
+        code, line = vault.run(refusal_of, *options)
+        assert (code, f"does not continue backup {real}" in line) == (Exit.CONFLICT, True), line
+    assert files(vault) == before
+
+
+def test_a_backup_of_another_history_neither_stops_the_vault_nor_is_removed(vault, tmp_path):
+    """An earlier release has mixed the two histories, or one node has forged its backup."""
+    folder = vault.repository.storage.folder
+    vault.reinstall("alice")
+    real = vault.run(result_of, "--node", 5)["id"]
+    folder.rename(tmp_path / "real")
+    vault.reinstall("bob", barriers=10)
+    first = vault.run(result_of)["id"]
+    shutil.copytree(tmp_path / "real", folder, dirs_exist_ok=True)
+    vault.servers.set(COMPARE, (200, {"relation": "continues"}), 1)
+    vault.run(result_of, "--keep", 2)
+    result = vault.run(result_of, "--keep", 2)
+    assert result["removed"] == [first]
+    assert "another history" in result["spared"][real]
+
+
+@pytest.mark.sample(1)
+@pytest.mark.parametrize(
+    ("answer", "nodes", "removed"),
+    [
+        pytest.param((200, {"relation": "contradicts"}), [1], 1, id="one node lies"),
+        pytest.param((200, b"nonsense"), [1, 2, 4, 5], 0, id="only one node answers"),
+        pytest.param(problem(404, "not-found", "no such call"), [], 1, id="older nodes"),
+    ],
+)
+def test_two_nodes_must_agree_to_the_removal_of_a_backup(vault, answer, nodes, removed):
+    for name in ("alice", "bob"):
+        vault.run(result_of)
+        Account(name).enrol(vault.world, 2)
+    vault.servers.set(COMPARE, answer, *nodes)
+    assert len(vault.run(result_of, "--keep", 2)["removed"]) == removed
+
+
+def test_a_running_service_compares_again_only_when_a_node_has_begun_anew(vault):
+    vault.reinstall("alice")
+    vault.run(result_of)
+    storage = partial(Storage, str(vault.repository.storage.folder))
+    job = BackupJob(connection=vault.command[-1], open_storage=storage, warn=pytest.fail)
+    vault.run(lambda *_: job.store_lists())
+    vault.servers.set(COMPARE, (200, {"relation": "contradicts"}))
+    assert len(vault.run(lambda *_: job.store_lists())[0].stored) == 5
+    vault.reinstall()
+    with pytest.raises(OtherHistoryError):
+        vault.run(lambda *_: job.store_lists())
+
+
+def test_the_list_of_an_empty_node_without_a_quorum_replaces_no_list(vault):
+    gone = vault.deleted("gone")
+    vault.ended()
+    vault.reinstall()
+    for node in (3, 4, 5):
+        vault.world.nodes[node].crash()
+    assert vault.ended() == [{gone.record_id: (2, False)}, {}]

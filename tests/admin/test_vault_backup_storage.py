@@ -20,7 +20,15 @@ from quorumvault.admin.vault_backup.retention import GRACE_S, prune, remove_left
 from quorumvault.backup.storage import Storage
 from quorumvault.cli.exits import Exit
 from quorumvault_engines.identifiers import shard_of
-from tests.support.admin.vault_backup_kit import KEY, NOON, Writer, refusal_of, result_of, run
+from tests.support.admin.vault_backup_kit import (
+    KEY,
+    NOON,
+    Writer,
+    refusal_of,
+    result_of,
+    run,
+    unknown,
+)
 from tests.support.cluster.record_kit import h
 
 ALICE = h("alice")
@@ -234,7 +242,7 @@ def test_an_empty_storage_a_file_and_an_impossible_age_are_refused(tmp_path):
 )
 def test_keep_removes_only_backups_that_newer_ones_supersede(writer, repository, made, keep, stay):
     manifests = series(writer, repository, *made)
-    assert len(prune(repository, keep).spared) == len(stay) - keep
+    assert len(prune(repository, keep, unknown).spared) == len(stay) - keep
     assert left(repository, manifests) == stay
 
 
@@ -242,16 +250,29 @@ def test_keep_never_removes_what_a_restore_has_pinned(writer, repository):
     manifests = series(writer, repository, (1, 10), (2, 20), (3, 30), (4, 40))
     ended = writer.ended(repository, through=15)
     repository.pin(manifests[:1], [ended])
-    prune(repository, 2)
+    prune(repository, 2, unknown)
     assert left(repository, manifests) == [0, 2, 3]
     assert repository.ended_ids() == []
     assert repository.ended_list(ended.summary.id, pinned=True) == ended
 
 
+def test_a_restored_vault_does_not_supersede_the_history_that_was_not_restored(writer, repository):
+    real = writer.backup(repository, 1, NOON, 10, {ALICE: b"key"})
+    empty = [writer.backup(repository, node, NOON + node, 20) for node in (2, 3)]
+    repository.pin(empty[1:], [])
+    for node in (4, 5):
+        newer = writer.backup(repository, node, NOON + node, 2**40).summary
+        data = writer.author(node).write(replace(newer, epoch=1), b"")
+        repository.storage.put(repository.manifest_name(newer.id), data)
+    pruned = prune(repository, 2, unknown)
+    assert pruned.removed == [empty[0].summary.id]
+    assert "another history" in pruned.spared[real.summary.id]
+
+
 def test_a_damaged_backup_does_not_count_towards_keep(writer, repository):
     manifests = series(writer, repository, (1, 10), (2, 20), (3, 30), (4, 40))
     repository.storage.delete([repository.shard_name(manifests[n].summary.id, 0) for n in (0, 3)])
-    prune(repository, 2)
+    prune(repository, 2, unknown)
     assert left(repository, manifests) == [1, 2, 3]
 
 
@@ -260,7 +281,7 @@ def test_a_list_stays_while_any_backup_needs_it(writer, repository):
     writer.ended(repository, at=NOON - 2, through=20)
     writer.ended(repository, at=NOON - 3600, through=2**62)
     needed = writer.ended(repository, at=NOON - 1, through=(20, 21))
-    prune(repository, 2)
+    prune(repository, 2, unknown)
     assert repository.ended_ids() == [needed.summary.id]
 
 
@@ -270,7 +291,7 @@ def test_other_vaults_and_later_formats_are_left_alone(writer, stranger, reposit
     ours = series(writer, repository, (1, 10), (2, 20), (3, 30))
     repository.storage.put(repository.manifest_name(ours[0].summary.id), b'{"format": 2}')
     stranger.backup(repository, at=NOON - 1)  # copied into the wrong folder
-    assert prune(repository, 2).removed == []
+    assert prune(repository, 2, unknown).removed == []
     assert left(other, theirs) == [0]
 
 

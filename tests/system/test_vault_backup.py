@@ -10,10 +10,12 @@ import urllib.request
 from contextlib import closing
 from uuid import UUID
 
+import msgspec
 import pytest
 
 from cluster.vault_backup.document import new_id, node_of
-from node.vault_backup.calls import BY_PATH
+from cluster.vault_backup.shard_file import HEAD_BYTES
+from node.vault_backup.calls import BY_PATH, Compare, Compared
 from quorumvault.admin.client import AdminClient
 from quorumvault.admin.vault_backup.repository import Repository
 from quorumvault.backup.storage import Storage
@@ -80,6 +82,18 @@ def test_a_node_refuses_malformed_calls_and_calls_out_of_order(shared_vault):
         assert client.call(1, "POST", path, b'{"id": "../x"}').code == "malformed"
     body = b'{"id": "%s", "shard": 0}' % new_id(0, 1).encode()
     assert client.call(1, "POST", "/v1/backup/shard", body).code == "conflict"
+
+
+def test_a_node_takes_the_longest_head_of_a_shard_file(shared_vault, repository):
+    register_and_delete(shared_vault)
+    back_up(shared_vault, repository)
+    backup = repository.backups()[0].manifest.summary
+    body = msgspec.json.encode(
+        Compare(backup.id, backup.epoch, backup.shards[0], bytes(HEAD_BYTES))
+    )
+    client = AdminClient.from_connection(shared_vault.connection_file)
+    answer = client.ask(backup.node, "POST", Compare.PATH, Compared, body)
+    assert answer.relation in {"continues", "unknown"}
 
 
 def test_the_service_waits_for_its_storage_and_ends_cleanly(shared_vault, repository, tmp_path):

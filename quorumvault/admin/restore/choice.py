@@ -24,6 +24,7 @@ from quorumvault.admin.errors import (
 from quorumvault.admin.restore.inherited import OptionChecks
 from quorumvault.admin.restore.lists import Revival, choose_lists
 from quorumvault.admin.restore.restore_set import RestoreSet, latest_life
+from quorumvault.admin.restore.rivals import find_rivals, without_rival_lists
 from quorumvault.admin.restore.trust import contradicted, outdated
 from quorumvault.admin.vault_backup.repository import BackupState, vaults_in
 from quorumvault.backup.progress import SILENT
@@ -82,8 +83,14 @@ def choose(
             raise _damaged(problem, whole)
     for each in whole:
         _check_not_outdated(repository, cluster, each)
+    rivals = find_rivals(sources, whole, wanted)
+    # Older rivals stay in the comparison below, because a forged backup has them too.
+    oldest = min(each.summary.id for each in sources)
+    whole = [each for each in whole if each.summary.id not in rivals or each.summary.id < oldest]
     checks = OptionChecks(history, trust, revival, whole)
     doubts = checks.check_backups(best, named=bool(wanted))
+    if rivals:
+        doubts.append(f"backup {rivals[0]} is from another history than --backup, or one is forged")
 
     # To detect forgery, the chosen backups are later compared with other backups. Only those from
     # the same life that are not ahead of the chosen ones are suitable for that.
@@ -96,7 +103,7 @@ def choose(
     usable.sort(key=lambda each: each not in sources)
 
     backups = _verified(repository, usable, best, warnings, progress)
-    lists = choose_lists(history, trust, backups, revival)
+    lists = without_rival_lists(choose_lists(history, trust, backups, revival), sources, rivals)
     checks.check_lists(backups, lists)
     warnings = [f"{each}; it is not used" for each in warnings]
     warnings += [*lists.warnings, *_size_warnings(backups), *doubts]

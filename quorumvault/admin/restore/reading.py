@@ -48,7 +48,8 @@ def shard_reader(
                 raise ConflictError(
                     f"backup {new.id} contradicts backup {old.id} ({why}), so node {new.node} or "
                     f"{old.node} is faulty or compromised; nothing was loaded: leave that node out "
-                    "with 'quorumvault cluster restore --without NODE'"
+                    "with 'quorumvault cluster restore --without NODE', or, if the nodes were "
+                    "installed again between the two backups, name one with --backup"
                 )
         progress.advance(sizes[shard])
         return pairs

@@ -10,6 +10,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import cached_property
 from statistics import median_low
 from typing import TYPE_CHECKING, Final
 
@@ -17,6 +18,7 @@ import msgspec
 from cryptography import x509
 from msgspec.structs import replace
 
+from cluster.vault_backup.comparison import Relation
 from cluster.vault_backup.document import BackupDamagedError, new_id, node_of, time_of
 from cluster.vault_backup.ended_list import (
     AGREEING_SEATS,
@@ -24,7 +26,7 @@ from cluster.vault_backup.ended_list import (
     MAX_LIST_BYTES,
     read_ended,
 )
-from cluster.vault_backup.manifest import MAX_MANIFEST_BYTES, read_manifest
+from cluster.vault_backup.manifest import MAX_MANIFEST_BYTES, reaches, read_manifest
 from cluster.vault_backup.shard_file import MAX_FILE_BYTES
 from node.monitoring.untrusted import Unintelligible, decode
 from node.vault_backup import calls
@@ -37,12 +39,23 @@ from quorumvault.admin.errors import (
     UnreachableError,
 )
 from quorumvault.admin.https import StreamLimits
-from quorumvault.admin.vault_backup.retention import GRACE_S, has_stalled, remove_leftovers
+from quorumvault.admin.vault_backup.histories import (
+    HistoryCheck,
+    OtherHistoryError,
+    continues,
+    contradict,
+)
+from quorumvault.admin.vault_backup.retention import (
+    GRACE_S,
+    has_stalled,
+    removal_failed,
+    remove_leftovers,
+)
 from quorumvault.backup.errors import StorageError
 
 if TYPE_CHECKING:
     import threading
-    from collections.abc import Iterator, Mapping, Sequence
+    from collections.abc import Container, Iterator, Mapping, Sequence
 
     from cluster.vault_backup.document import Document, S
     from cluster.vault_backup.ended_list import EndedList, EndedSummary
@@ -58,6 +71,7 @@ MAX_NODE_LIST_BYTES: Final = 4 * MAX_LIST_BYTES
 """The size limit for all stored lists of one node, so that no node can fill the storage. In a large
 vault, it is four times the size of a backup, in which an ended account takes about as much room."""
 NEXT_STEPS: Final[Mapping[type[AdminError], str]] = {
+    OtherHistoryError: "",
     NoQuorumError: "; if the majority is lost for good, back up each survivor with --node N",
     DegradedError: "",
     DeniedError: "",
@@ -72,7 +86,7 @@ class _TemporaryFileError(DegradedError):
 
 @dataclass(slots=True)
 class EndedRound:
-    """The lists that were stored, and why other nodes gave none."""
+    """The lists that were stored, and why other nodes gave none or outdated lists stay."""
 
     stored: list[EndedSummary] = field(default_factory=list)
     failures: list[AdminError] = field(default_factory=list)
@@ -80,7 +94,7 @@ class EndedRound:
     @property
     def complete(self) -> bool:
         """Whether the stored lists let a restore apply every ending from before this round."""
-        return sum(each.complete_at == each.time for each in self.stored) >= AGREEING_SEATS
+        return sum(each.is_current for each in self.stored) >= AGREEING_SEATS
 
     @property
     def epoch(self) -> int:
@@ -111,6 +125,13 @@ class BackupFetcher:
     stop: threading.Event
     only: int | None = None
     """If set, only this node is asked, and its backup needs no quorum."""
+    last_round: set[str] = field(default_factory=set)
+    """The ids of the lists that the previous round stored. Their history is not checked again."""
+
+    @cached_property
+    def history(self) -> HistoryCheck:
+        """Compares the nodes with the stored backups."""
+        return HistoryCheck(self.client, self.repository, self._nodes)
 
     @property
     def _nodes(self) -> list[int]:
@@ -140,12 +161,21 @@ class BackupFetcher:
     def _backup_of(self, node: int, pace_s: float, progress: Progress) -> BackupSummary:
         repository, backup_id = self.repository, new_id(time.time(), node)
         begin = calls.Begin(backup_id, barrier=self.only is None)
+        history = self.history
+        history.references()
         begun = decode(b"".join(self._call(node, begin, CALL)), calls.Begun)
+        unfit = {Relation.CONTRADICTS, Relation.BEHIND} if begin.barrier else {Relation.CONTRADICTS}
+        history.require(node, lambda each: history.relation(node, each) not in unfit)
         try:
             progress.phase("upload", None)
             self._copy_shards(backup_id, begun, pace_s, progress)
             manifest = read_manifest(b"".join(self._call(node, calls.Finish(backup_id), CALL)))
             self._check(manifest, backup_id)
+            new = manifest.summary
+            history.require(
+                node,
+                lambda each: continues(new, each) if new.barrier else not contradict(new, each),
+            )
             cluster = self.client.call(node, "GET", "/v1/cluster", timeout_s=CALL.read_s)
             if isinstance(cluster, bytes):  # the copy is optional: a restore works without it
                 repository.storage.put(repository.cluster_file_name(backup_id), cluster)
@@ -210,8 +240,12 @@ class BackupFetcher:
                     )
                 )
         first = self._kept_indices() if None in last.values() else ()
+        known = self.last_round.copy()
+        self.last_round.clear()
         with ThreadPoolExecutor(len(self._nodes)) as pool:
-            asked = {pool.submit(self._list_of, node, last[node], first): node for node in last}
+            asked = {
+                pool.submit(self._next_list, node, last[node], first, known): node for node in last
+            }
             for answer in as_completed(asked):
                 node = asked[answer]
                 try:
@@ -221,8 +255,9 @@ class BackupFetcher:
                 except (AdminError, BackupDamagedError) as error:
                     done.failures.append(self._failure(node, error))
                 else:
-                    self._store_list(ended, last[node])
+                    self._store_list(ended)
                     done.stored.append(ended.summary)
+        done.failures += self._remove_replaced(done.stored, last)
         done.stored.sort(key=lambda each: each.node)
         done.failures.sort(key=str)
         return done
@@ -246,6 +281,28 @@ class BackupFetcher:
                     return self.repository.ended_list(list_id).summary
         return None
 
+    def _next_list(
+        self, node: int, last: EndedSummary | None, since: tuple[int, ...], known: Container[str]
+    ) -> EndedList:
+        """Fetch a list, and refuse it if it is from another history than the stored backups."""
+        if last is not None and last.id in known:
+            ended = self._list_of(node, last, since)
+            if ended.summary.follows(last):
+                return ended
+        self.history.references()
+        ended = self._list_of(node, last, since)
+
+        def fits(backup: BackupSummary) -> bool:
+            if ended.summary.is_current and not reaches(ended.summary.through, backup.indices):
+                return False
+            try:
+                return self.history.relation(node, backup, LIST.read_s) is not Relation.CONTRADICTS
+            except (UnreachableError, StorageError):
+                return True  # A slow link must not keep locks out of the storage (I3).
+
+        self.history.require(node, fits)
+        return ended
+
     def _list_of(self, node: int, last: EndedSummary | None, since: tuple[int, ...]) -> EndedList:
         """Fetch the list that follows `last`, or one from `since` if the node has none."""
         if last is not None:
@@ -256,12 +313,27 @@ class BackupFetcher:
         self._check(ended, call.id)
         return ended
 
-    def _store_list(self, ended: EndedList, last: EndedSummary | None) -> None:
-        storage, new = self.repository.storage, ended.summary
-        storage.put(self.repository.ended_name(new.id), ended.data)
+    def _store_list(self, ended: EndedList) -> None:
+        storage, summary = self.repository.storage, ended.summary
+        storage.put(self.repository.ended_name(summary.id), ended.data)
         storage.sync()
-        if last is not None and last.id != new.id and new.includes(last):
-            storage.delete([self.repository.ended_name(last.id)])
+        if summary.is_current:  # Without a quorum, an empty node looks like one that is behind.
+            self.last_round.add(summary.id)
+
+    def _remove_replaced(
+        self, stored: Sequence[EndedSummary], last: Mapping[int, EndedSummary | None]
+    ) -> list[AdminError]:
+        """Remove the lists that the new ones include. If that fails, return a warning."""
+        names = [
+            self.repository.ended_name(old.id)
+            for new in stored
+            if (old := last[new.node]) and old.id != new.id and new.includes(old)
+        ]
+        try:
+            self.repository.storage.delete(names)
+        except StorageError as error:
+            return [removal_failed(error)]
+        return []
 
     # ---- shared by backups and lists
 

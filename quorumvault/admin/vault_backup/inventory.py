@@ -2,20 +2,24 @@
 
 from __future__ import annotations
 
+from itertools import pairwise
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from cluster.vault_backup.document import BackupDamagedError
+from cluster.vault_backup.document import BackupDamagedError, time_of
 from quorumvault.admin.errors import DegradedError, NotFoundError
+from quorumvault.admin.vault_backup.histories import continues, contradict
 from quorumvault.admin.vault_backup.repository import (
     BackupState,
     Repository,
     VaultBackup,
     vaults_in,
 )
+from quorumvault.admin.vault_backup.retention import has_stalled
 
 if TYPE_CHECKING:
     from uuid import UUID
 
+    from cluster.vault_backup.manifest import BackupSummary
     from quorumvault.backup.progress import Progress
     from quorumvault.backup.storage import Storage
 
@@ -29,6 +33,22 @@ def find_backups(storage: Storage, vault: UUID | None) -> Inventory:
     """List the backups of one vault, or of all vaults; reads no shard file."""
     vaults = (each for each in vaults_in(storage) if vault in {None, each})
     return {each: each.backups() for each in (Repository(storage, name) for name in vaults)}
+
+
+def are_rivals(one: BackupSummary, other: BackupSummary) -> bool:
+    """Whether the summaries and times of two backups show that they are not from one history."""
+    older, newer = sorted((one, other), key=lambda each: each.id)
+    # No file says when a backup ended, but it cannot have run for longer than it takes to stall.
+    is_later = newer.barrier and has_stalled(older.id, older.size, time_of(newer.id))
+    if is_later and newer.epoch == older.epoch:
+        return not continues(newer, older)
+    return contradict(newer, older)
+
+
+def history_breaks(backups: list[VaultBackup]) -> dict[str, str]:
+    """The id of each whole backup that does not continue the one before it, and that one's id."""
+    whole = (each.manifest.summary for each in backups if each.manifest)
+    return {newer.id: older.id for newer, older in pairwise(whole) if are_rivals(newer, older)}
 
 
 def verify_backups(found: Inventory, progress: Progress) -> None:

@@ -65,13 +65,14 @@ class BackupJob:
     keep: int | None = None
     pace_s: float = PACE_S
     stop: threading.Event = field(default_factory=threading.Event)
+    _last_round: set[str] = field(default_factory=set, init=False)
 
     def run(self, progress: Progress = SILENT) -> BackupResult:
         """Store a backup, remove old ones, and store each node's list of ended registrations."""
         with self.fetcher() as fetcher:
             summary, failures = self.store_backup(fetcher, progress)
             progress.phase("clean", None)
-            pruned = prune(fetcher.repository, self.keep)
+            pruned = self.prune(fetcher)
             ended = fetcher.ended()
             fetcher.report(summary.epoch, ended=ended.complete)
         return BackupResult(summary, failures, pruned, ended)
@@ -91,12 +92,16 @@ class BackupJob:
         try:
             return fetcher.backup(self.pace_s, progress)
         except StorageFull:
-            removed = len(prune(fetcher.repository, self.keep).removed)
+            removed = len(self.prune(fetcher).removed)
             if not removed:
                 raise
         noun = "backup" if removed == 1 else "backups"
         self.warn(f"the storage was full; removed {removed:,} {noun} beyond --keep")
         return fetcher.backup(self.pace_s, progress)
+
+    def prune(self, fetcher: BackupFetcher) -> Pruned:
+        """Remove the backups and lists that are no longer needed."""
+        return prune(fetcher.repository, self.keep, fetcher.history.verdict)
 
     def connect(self) -> tuple[AdminClient, UUID]:
         """Read the connection file and its certificates; return a client and the cluster id."""
@@ -115,4 +120,5 @@ class BackupJob:
         """Connect to the nodes and to the storage for one run."""
         client, cluster_id = self.connect()
         with self.open_storage() as storage:
-            yield BackupFetcher(client, Repository(storage, cluster_id), self.stop, self.node)
+            repository = Repository(storage, cluster_id)
+            yield BackupFetcher(client, repository, self.stop, self.node, self._last_round)

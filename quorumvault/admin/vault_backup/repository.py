@@ -29,7 +29,7 @@ from cluster.vault_backup.document import (
 )
 from cluster.vault_backup.ended_list import MAX_LIST_BYTES, EndedList, outline, read_ended
 from cluster.vault_backup.manifest import MAX_MANIFEST_BYTES, Manifest, reaches, read_manifest
-from cluster.vault_backup.shard_file import checked, open_shard
+from cluster.vault_backup.shard_file import HEAD_BYTES, checked, open_shard
 from quorumvault.backup.errors import Damaged, NotThere
 from quorumvault.backup.progress import SILENT, Progress
 from quorumvault_engines.stream import SEGMENT_BYTES
@@ -159,6 +159,14 @@ class Repository:
         """The (record id, value) pairs of a shard, ascending; raises BackupDamagedError."""
         summary = manifest.summary
         return open_shard(key, summary.id, summary.shards[shard], self._pieces(summary.id, shard))
+
+    def shard_head(self, backup_id: str, shard: int) -> bytes:
+        """The first HEAD_BYTES of a shard's sealed file; fewer if it is short, damaged or gone."""
+        name, head = self.shard_name(backup_id, shard), b""
+        with suppress(NotThere, Damaged), self.storage.open(name) as file:
+            while len(head) < HEAD_BYTES and (piece := file.read(HEAD_BYTES - len(head))):
+                head += piece
+        return head
 
     def _pieces(self, backup_id: str, shard: int) -> Iterator[bytes]:
         try:

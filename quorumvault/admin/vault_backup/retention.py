@@ -2,30 +2,47 @@
 
 A faulty or compromised node must not be able to displace good backups. So backups are ordered by
 their ids, which no node chooses. A node can still lie about its log indices, so a backup is removed
-only when newer backups from two nodes have reached at least the same log index in every shard.
+only when newer backups from two nodes have reached at least the same log index in every shard, and
+the vault continues its history.
+
+A storage may refuse to delete young files. That never stops a backup, so it is only a warning.
 """
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from cluster.transport.certificates import CLOCK_SKEW
+from cluster.vault_backup.comparison import Relation
 from cluster.vault_backup.document import BackupDamagedError, BackupFormatError, node_of, time_of
 from cluster.vault_backup.ended_list import AGREEING_SEATS
 from cluster.vault_backup.manifest import reaches
+from quorumvault.admin.errors import AdminError, DegradedError
+from quorumvault.admin.vault_backup.histories import GUIDE, continues, contradict
 from quorumvault.admin.vault_backup.repository import BackupState
+from quorumvault.backup.errors import StorageDenied, StorageError
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Collection, Iterable, Sequence
 
     from cluster.vault_backup.manifest import BackupSummary
     from quorumvault.admin.vault_backup.repository import Repository, VaultBackup
+
+T = TypeVar("T")
 
 GRACE_S: Final = 4 * 3600
 SLOWEST_BYTES_PER_S: Final = 64 * 1024
 """A backup that is GRACE_S behind this rate has stalled. With a rate of 0, a faulty node could hold
 up all backups by sending a byte now and then."""
+MAX_FAILURES: Final = 3
+"""Files are removed oldest first. After this many failures, the younger ones are not tried."""
+OTHER_HISTORY: Final = f"it is from another history of the vault, or forged ({GUIDE})"
+OBJECTIONS: Final = {
+    Relation.CONTRADICTS: OTHER_HISTORY,
+    Relation.BEHIND: "too few nodes confirm that the vault continues it",
+}
 
 
 @dataclass(slots=True)
@@ -34,6 +51,17 @@ class Pruned:
 
     removed: list[str] = field(default_factory=list)
     spared: dict[str, str] = field(default_factory=dict)
+    failures: list[AdminError] = field(default_factory=list)
+
+
+def removal_failed(error: StorageError) -> AdminError:
+    """The warning about a file that stays. A refusal names no file, so that it is logged once."""
+    if isinstance(error, StorageDenied):
+        return DegradedError(
+            "the storage refuses to remove outdated files, so they stay until a later run: this is"
+            " expected if the bucket is locked; otherwise allow the credentials to delete"
+        )
+    return DegradedError(f"outdated files stay until a later run: {error}")
 
 
 def has_stalled(backup_id: str, stored_bytes: int, now: float) -> bool:
@@ -51,58 +79,106 @@ def remove_leftovers(repository: Repository, backups: Sequence[VaultBackup], now
         stored = backup.stored_bytes if backup.id > newest else 0
         abandoned = backup.state is BackupState.UNFINISHED and has_stalled(backup.id, stored, now)
         if abandoned and not repository.is_pinned(backup.id):
-            repository.remove_backup(backup.id)
+            with suppress(StorageError):  # The next run tries again.
+                repository.remove_backup(backup.id)
 
 
-def prune(repository: Repository, keep: int | None) -> Pruned:
-    """Keep the newest `keep` whole backups (None: all), and the lists that any of them needs."""
+def prune(
+    repository: Repository, keep: int | None, verdict: Callable[[BackupSummary], Relation]
+) -> Pruned:
+    """Keep the newest `keep` whole backups (None: all), and the lists that any of them needs.
+
+    `verdict` says how the running vault relates to a backup.
+    """
+    pruned = Pruned()
     if keep is None:
-        return Pruned()
+        return pruned
     backups = [
         each
         for each in repository.backups()
         if each.state in {BackupState.WHOLE, BackupState.DAMAGED}
     ]
-    needed = min(AGREEING_SEATS, len({node_of(each.id) for each in backups}))
-    kept: list[BackupSummary] = []
-    pruned = Pruned()
-    for backup in backups:
-        if len(kept) >= keep:
-            if repository.is_pinned(backup.id):
-                pruned.spared[backup.id] = "a restore has pinned it"
-            elif len(_nodes_that_reach(backup, kept)) < needed:
-                nodes = "two nodes" if needed > 1 else "its node"
-                pruned.spared[backup.id] = (
-                    f"newer backups of {nodes} have not caught up with it in every shard"
-                )
-            else:
-                repository.remove_backup(backup.id)
-                pruned.removed.append(backup.id)
-                continue
-        if backup.manifest is not None:
-            kept.append(backup.manifest.summary)
+    pinned = {each.id for each in backups if repository.is_pinned(each.id)}
+    outdated, pruned.spared = _outdated(backups, keep, pinned)
+
+    def remove(backup: VaultBackup) -> None:
+        if backup.manifest and (objection := OBJECTIONS.get(verdict(backup.manifest.summary))):
+            pruned.spared[backup.id] = objection
+        else:
+            repository.remove_backup(backup.id)
+            pruned.removed.insert(0, backup.id)
+
+    pruned.failures += _remove_each(outdated, remove)
+    kept = _summaries(each for each in backups if each.id not in pruned.removed)
     # Lists are not kept for a backup that stays only because it is pinned. Otherwise no later list
     # could ever be removed. The restore that pinned the backup has copied the lists that it needs.
-    needing = kept[:keep] + [each for each in kept[keep:] if not repository.is_pinned(each.id)]
-    if needing:
-        _prune_lists(repository, needing)
+    if needing := kept[:keep] + [each for each in kept[keep:] if each.id not in pinned]:
+        pruned.failures += _prune_lists(repository, needing)
     repository.storage.sync()
     return pruned
 
 
-def _nodes_that_reach(backup: VaultBackup, newer: Sequence[BackupSummary]) -> set[int]:
-    return {
-        each.node
-        for each in newer
-        if backup.manifest is None or reaches(each.indices, backup.manifest.summary.indices)
-    }
+def _outdated(
+    backups: Sequence[VaultBackup], keep: int, pinned: Collection[str]
+) -> tuple[list[VaultBackup], dict[str, str]]:
+    """Return the backups that newer ones supersede, and why the others beyond `keep` must stay."""
+    needed = min(AGREEING_SEATS, len({node_of(each.id) for each in backups}))
+    restored = _summaries(each for each in backups if each.id in pinned)
+    kept: list[BackupSummary] = []
+    outdated, spared = [], {}
+    for backup in backups:
+        if len(kept) >= keep:
+            if backup.id in pinned:
+                spared[backup.id] = "a restore has pinned it"
+            elif objection := _objection(backup, kept, restored, needed):
+                spared[backup.id] = objection
+            else:
+                outdated.append(backup)
+                continue
+        kept += _summaries([backup])
+    return outdated, spared
 
 
-def _prune_lists(repository: Repository, backups: Sequence[BackupSummary]) -> None:
-    oldest = min(each.id for each in backups)
-    for list_id in repository.ended_ids():
-        if list_id < oldest and not _is_needed(repository, list_id, backups):
+def _objection(
+    backup: VaultBackup,
+    newer: Sequence[BackupSummary],
+    restored: Sequence[BackupSummary],
+    needed: int,
+) -> str:
+    own = backup.manifest.summary if backup.manifest else None
+    superseded = len({each.node for each in newer if not own or continues(each, own)}) >= needed
+    # A restored vault supersedes only the history from which it was restored.
+    if own and any(contradict(own, each) for each in (restored if superseded else newer)):
+        return OTHER_HISTORY
+    nodes = "two nodes" if needed > 1 else "its node"
+    return (
+        "" if superseded else f"newer backups of {nodes} have not caught up with it in every shard"
+    )
+
+
+def _summaries(backups: Iterable[VaultBackup]) -> list[BackupSummary]:
+    return [each.manifest.summary for each in backups if each.manifest]
+
+
+def _remove_each(newest_first: Sequence[T], remove: Callable[[T], None]) -> list[AdminError]:
+    failures: list[AdminError] = []
+    for each in reversed(newest_first):
+        try:
+            remove(each)
+        except StorageError as error:
+            failures.append(removal_failed(error))
+            if len(failures) == MAX_FAILURES:
+                break
+    return failures
+
+
+def _prune_lists(repository: Repository, backups: Sequence[BackupSummary]) -> list[AdminError]:
+    def remove(list_id: str) -> None:
+        if not _is_needed(repository, list_id, backups):
             repository.storage.delete([repository.ended_name(list_id)])
+
+    oldest = min(each.id for each in backups)
+    return _remove_each([each for each in repository.ended_ids() if each < oldest], remove)
 
 
 def _is_needed(repository: Repository, list_id: str, backups: Sequence[BackupSummary]) -> bool:

@@ -11,7 +11,6 @@ import time
 from typing import TYPE_CHECKING, Final, Protocol
 
 from quorumvault.admin.errors import AdminError, CancelledError
-from quorumvault.admin.vault_backup.retention import prune
 from quorumvault.backup.errors import BackupError
 from quorumvault_engines.inputs import InputError
 
@@ -114,8 +113,9 @@ class BackupService:
             if age_s is None:
                 self._log.storage_had_no_backup()
             fetcher.report(summary.epoch, ended=False)
-            self._log.backup_stored(summary, prune(fetcher.repository, self._job.keep))
-        return every_s, failures
+            pruned = self._job.prune(fetcher)
+            self._log.backup_stored(summary, pruned)
+        return every_s, failures + pruned.failures
 
     def _lists_turn(self, every_s: float) -> tuple[float, Sequence[Exception]]:
         """Store the lists, and wake the other task if the storage has no backup of this life."""

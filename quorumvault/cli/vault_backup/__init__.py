@@ -81,7 +81,7 @@ def backup(
 
     Each backup comes from the next node in turn. If that node fails, the command tries another. A
     failed run does not damage older backups. The exit code is 4 if the nodes or the storage are
-    busy or full.
+    busy or full, and 8 if the vault does not continue the stored backups.
     """
     if service and (node is not None or ended_only):
         raise Failure("--node and --ended-only are for one run: leave out --service", Exit.USAGE)

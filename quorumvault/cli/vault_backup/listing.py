@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Final
 import typer
 
 from cluster.vault_backup.document import node_of, time_of
-from quorumvault.admin.vault_backup.inventory import age
+from quorumvault.admin.vault_backup.histories import GUIDE
+from quorumvault.admin.vault_backup.inventory import age, history_breaks
 from quorumvault.cli.options import Format
 from quorumvault.cli.output import one_line, print_json, table
 from quorumvault_engines.text import size
@@ -66,6 +67,7 @@ def _vault_facts(
             }
             for each in backups
         ],
+        "history_breaks": history_breaks(backups),
         "ended": [_id_facts(each) for each in _newest_lists(repository)],
     }
 
@@ -78,6 +80,10 @@ def _lines(repository: Repository, backups: list[VaultBackup], now: float) -> li
         f"Vault {repository.cluster_id}",
         *table(HEAD, [_row(repository, each, now) for each in backups]),
         *(one_line(f"Note: {each.problem}.") for each in backups if each.problem),
+        *(
+            f"Note: backup {newer} does not continue backup {older} ({GUIDE})."
+            for newer, older in history_breaks(backups).items()
+        ),
         f"Age of the lists of ended registrations: {', '.join(lists) or 'there are none'}.",
     ]
 

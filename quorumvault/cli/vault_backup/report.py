@@ -45,7 +45,7 @@ class BackupReport:
 
     def run_ended(self, result: BackupResult) -> None:
         """Print the result of a run that stored a backup and the lists."""
-        self.warn(*result.failures, *result.ended.failures)
+        self.warn(*result.failures, *result.pruned.failures, *result.ended.failures)
         lines, facts = _backup_result(result.summary, result.pruned)
         more_lines, more_facts = _ended_result(result.ended)
         self._show(lines + more_lines, facts | more_facts)

@@ -4,7 +4,7 @@ import pytest
 
 from quorumvault.admin.vault_backup.repository import Repository, vaults_in
 from quorumvault.admin.vault_backup.retention import prune
-from tests.support.admin.vault_backup_kit import KEY, NOON, Writer
+from tests.support.admin.vault_backup_kit import KEY, NOON, Writer, unknown
 
 
 @pytest.mark.slow
@@ -14,7 +14,7 @@ def test_a_vaults_backup_is_listed_read_and_removed(storage, tmp_path):
     assert repository.backups() == repository.ended_ids() == []
     writer.backup(repository)
     newer = writer.backup(repository, at=NOON + 1, records={bytes(32): b"value"})
-    prune(repository, 1)
+    prune(repository, 1, unknown)
     assert vaults_in(storage) == [repository.cluster_id]
     assert [each.manifest for each in repository.backups()] == [newer]
     assert repository.read_shard(KEY, newer, 0) == [(bytes(32), b"value")]

@@ -16,6 +16,7 @@ from cluster.schema import encode_row, founding_group, group_key, record_prefix
 from cluster.state_machine.endings import ENTRY
 from cluster.storage.disk_space import Space
 from cluster.storage.store import LmdbStore
+from cluster.vault_backup.comparison import Relation
 from cluster.vault_backup.document import Author, new_id
 from cluster.vault_backup.ended_list import EndedSummary, read_ended
 from cluster.vault_backup.manifest import read_manifest, write_manifest
@@ -46,6 +47,11 @@ def refusal_of(*words):
     assert isinstance(done.exception, Failure), (done.exception, done.output)
     assert "\n" not in str(done.exception)
     return done.exception.exit_code, str(done.exception)
+
+
+def unknown(_backup):
+    """The verdict of nodes that cannot compare records."""
+    return Relation.UNKNOWN
 
 
 class Writer:
