@@ -58,7 +58,9 @@ async def replace(
 
 async def write_cluster_file(cluster: ProcessCluster, number: int, *options: str) -> int:
     """Run `quorumvault member replace`; returns the new node's id."""
-    said = await _member(cluster, "replace", str(number), "--no-wait", "-o", "json", *options)
+    said = await _member(
+        cluster, "replace", str(number), "--yes", "--no-wait", "-o", "json", *options
+    )
     return int(json.loads(said)["new"])
 
 

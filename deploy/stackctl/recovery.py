@@ -36,7 +36,11 @@ def replace(stack: Stack, options: Sequence[str]) -> None:
         preflight.no_replacement(stack)
     preflight.check_host(stack)
     if not (state.replacing or dry_run):
-        say(f"This DESTROYS the token and disk of seat {seat}. A new node copies from the others.")
+        condition = "is RUNNING" if seat in stack.running_seats() else "is down"
+        say(
+            f"This DESTROYS the token and disk of seat {seat} of the vault '{stack.project}', "
+            f"whose node {condition}. A new node copies from the others."
+        )
         preflight.confirm("replace", f"make replace SEAT={seat}")
     gone = seat not in stack.running_seats() and not dry_run
     preflight.prepare(stack, build=False, new_tokens=(seat,) if gone else ())

@@ -43,6 +43,7 @@ def raise_level(directory: Path, *, dry_run: bool, report: Callable[[str], None]
         ready = [node for node in behind if node not in away]
         if not dry_run:
             if after != before:
+                report(f"Finalizing vault {before.name} ({before.cluster_id}).")
                 record_command(directory, "cluster finalize", level=after.level)
                 with translating({ClusterFileError: InvalidInputError}):
                     save(directory / "cluster.json", after)

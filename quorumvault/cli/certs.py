@@ -219,9 +219,9 @@ def authority(
     from quorumvault.admin.certs.rotation import STATES, rotate
     from quorumvault.cli.terminal import can_ask, confirm_or_cancel
 
-    def confirm(step: Step) -> None:
+    def confirm(step: Step, vault: str) -> None:
         if not yes and can_ask():
-            confirm_or_cancel(_QUESTIONS[step])
+            confirm_or_cancel(f"Vault {vault}: {_QUESTIONS[step]}")
 
     flags: dict[Step, bool] = {"next": publish, "switch": switch, "finish": finish}
     if sum(flags.values()) > 1:

@@ -214,6 +214,11 @@ def provision(
         print_message(
             f"warning: elections allow for {MAX_STAMP_MS} ms: check the device and its network"
         )
+    if not cluster.epoch and node in cluster.founders():
+        print_message(
+            f"Node {node} ({entry.dc}) will found vault {cluster.name} without any accounts. "
+            "If it has run before, do not start it: see docs/operate/disaster-recovery.md."
+        )
     step = "start the node"
     if loads:
         step = "load the backup with 'quorumvault-local restore --from URL'"
@@ -337,18 +342,43 @@ def destroy(
     token_label: Annotated[str, LABEL],
     pin_file: Annotated[Path, PIN_FILE],
     init_args: Annotated[str, INIT_ARGS] = "",
+    cluster_file: Annotated[
+        Path | None, typer.Option(help="The cluster.json of the node whose keys you mean.")
+    ] = None,
+    node: Annotated[int | None, typer.Option(min=1, help="That node's id.")] = None,
     yes: Yes = False,
 ) -> None:
-    """Destroy all vault keys on an HSM token, before another node takes over the seat."""
+    """Destroy all vault keys on an HSM token, before another node takes over the seat.
+
+    It first says whose keys they are. With --yes, the exit code is 8 if they belong neither to
+    --node nor to a former node of its vault.
+    """
+    from cluster.membership.cluster_file import ClusterFileError, load
     from hsm import provisioning
     from quorumvault.admin.seats import HSM_ERRORS
+    from quorumvault.admin.token_holder import read_holder
     from quorumvault.cli.terminal import confirm_or_cancel
 
-    if not yes:
-        confirm_or_cancel(
-            f"Destroy all vault keys on token {token_label!r}? The node that uses it can never "
-            "start again."
-        )
+    if (cluster_file is None) != (node is None):
+        raise Failure("give both --cluster-file and --node, or neither", Exit.USAGE)
+    with failing({ClusterFileError: Exit.USAGE}):
+        cluster = load(cluster_file) if cluster_file else None
+    settings = token_settings(module, token_label, pin_file, init_args)
     with translating(HSM_ERRORS):
-        count = provisioning.destroy(token_settings(module, token_label, pin_file, init_args))
+        holder = read_holder(settings)
+    whose = holder.describe(cluster) if holder else "no node that can be identified"
+    found = f"token {token_label!r} belongs to {whose}"
+    if holder and cluster and node and holder.is_stranger(cluster, node):
+        found += f", NOT to node {node} of {cluster_file}"
+        if yes:
+            raise Failure(
+                f"{found}, so nothing was changed: check the token's label, or leave out --yes "
+                "and answer the question",
+                Exit.CONFLICT,
+            )
+    print_message(found)
+    if not yes:
+        confirm_or_cancel("Destroy all vault keys on it? Its node can never start again.")
+    with translating(HSM_ERRORS):
+        count = provisioning.destroy(settings)
     print_message(f"{count} objects destroyed on token {token_label!r}")

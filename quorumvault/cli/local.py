@@ -272,12 +272,17 @@ def restore(context: typer.Context) -> None:
 @app.command(context_settings=_PASSING)
 def destroy(context: typer.Context) -> None:
     """Delete the vault's keys from the token of a stopped node. --yes skips the question."""
+    from cluster.membership.cluster_file import ClusterFileError, load
     from quorumvault.admin import local_node
 
     config = _config()
     if local_node.is_running(config):
         raise Failure("the node is running: stop it first", Exit.USAGE)
-    _delegate("destroy", *_token_options(config), *context.args)
+    options = _token_options(config)
+    with suppress(ClusterFileError):  # The file may have been lost with the node's disk.
+        load(config.cluster_file)
+        options += [f"--cluster-file={config.cluster_file}", f"--node={config.node_id}"]
+    _delegate("destroy", *options, *context.args)
 
 
 def _dispatch() -> None:

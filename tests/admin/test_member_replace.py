@@ -1,4 +1,4 @@
-"""`member replace` issues the new node's key once, however often the command is repeated."""
+"""`member replace` retires no working node by mistake, and issues the new node's key once."""
 
 from __future__ import annotations
 
@@ -8,7 +8,9 @@ import pytest
 from typer.testing import CliRunner
 
 from quorumvault.admin.client import AdminClient
-from quorumvault.cli import app
+from quorumvault.admin.directory import load
+from quorumvault.cli import app, terminal
+from quorumvault.cli.exits import Exit
 from tests.support.admin.directory_commands import file_contents, read_tls_files, run
 from tests.support.node.five_reports import changed, five, group
 
@@ -68,3 +70,31 @@ def test_a_connection_file_that_is_written_anew_gets_a_warning(directory, missin
     if missing:
         (directory / "operator/connection.json").unlink()
     assert ("has no signing_keys" in replace(directory)) == missing
+
+
+@pytest.mark.parametrize(
+    ("down", "typed", "options", "refusal"),
+    [
+        pytest.param(4, "", [], None, id="a lost node needs no question"),
+        pytest.param(4, None, [], None, id="a script replaces a lost node"),
+        pytest.param(None, None, [], None, id="a script replaces a node of a healthy vault"),
+        pytest.param(5, None, [], Exit.CONFLICT, id="a script names the wrong node"),
+        pytest.param(5, None, ["--yes"], None, id="a script insists"),
+        pytest.param(None, "\n", [], Exit.CANCELLED, id="Return alone means no"),
+        pytest.param(5, "n\n", [], Exit.CANCELLED, id="the operator notices the slip"),
+        pytest.param(5, "y\n", [], None, id="the operator insists"),
+    ],
+)
+def test_a_node_that_answers_is_retired_only_on_purpose(
+    directory, monkeypatch, down, typed, options, refusal
+):
+    AdminClient.statuses(None).pop(down, None)
+    monkeypatch.setattr(terminal, "can_ask", lambda: typed is not None)
+    before = load(directory)
+    arguments = ["member", "replace", "4", "--cluster", str(directory), "--no-wait", *options]
+    result = CliRunner().invoke(app, arguments, typed)
+    said = " ".join(f"{result.stderr} {result.exception}".split())
+    assert f"node 4 ({before.node(4).dc}, seat 4) of vault {before.name}" in said
+    assert ("node 5 is down" in said) == (down == 5 and not options)
+    assert result.exception.exit_code == (refusal or Exit.DEGRADED)
+    assert (load(directory) != before) == (directory / "nodes/6").exists() == (refusal is None)

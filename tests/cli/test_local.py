@@ -76,6 +76,7 @@ def test_a_token_is_provisioned_gets_a_new_pin_and_is_destroyed(blank):
 
     code, said = local(blank, "destroy", "--yes")
     assert (code, "objects destroyed on token 'seat-1'" in said) == (0, True), said
+    assert "belongs to node 1 (" in said
     code, said = local(blank, "doctor")
     assert (code, "quorumvault-local provision" in said) == (2, True), said
 

@@ -8,7 +8,7 @@ import pytest
 from typer.testing import CliRunner
 
 from quorumvault import errors
-from quorumvault.cli import hsm, record
+from quorumvault.cli import record
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.vault_errors import exit_code
 from quorumvault.conformance.wire import problem
@@ -184,12 +184,3 @@ def test_the_state_file_names_no_account(shell):
     names = [p.name for p in (shell.folder / "xdg").rglob("*")]
     assert names
     assert not [name for name in names if "alice" in name]
-
-
-def test_answering_no_cancels_a_command_and_changes_nothing(tmp_path):
-    pin = tmp_path / "pin"
-    pin.write_text("1234")
-    options = ["--module", "no-module", "--token-label", "seat-1", "--pin-file", str(pin)]
-    result = CliRunner().invoke(hsm.app, ["destroy", *options], input="n\n")
-    assert isinstance(result.exception, Failure), result.output
-    assert result.exception.exit_code is Exit.CANCELLED

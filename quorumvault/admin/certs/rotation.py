@@ -71,12 +71,12 @@ def rotate(
     key_file: Path | None,
     *,
     offline: bool,
-    confirm: Callable[[Step], None],
+    confirm: Callable[[Step, str], None],
 ) -> RotationState:
     """Take the step if one is given, and return the state after it.
 
     The steps "switch" and "finish" can lock clients out. So the nodes are checked first, unless
-    `offline` is set, and then `confirm` is called, which may raise to cancel the step.
+    `offline` is set, and then `confirm` gets the step and the vault's name, and may raise.
     """
     with exclusive(directory):
         cluster = load(directory / "cluster.json")
@@ -90,7 +90,7 @@ def rotate(
             if step != "next":
                 if not offline:
                     _check_nodes(rotation, step)
-                confirm(step)
+                confirm(step, cluster.name)
             record_command(directory, f"certs authority --{step}")
             {"next": rotation.publish, "switch": rotation.switch, "finish": rotation.finish}[step]()
             rotation = Rotation(directory, cluster, key_file)  # read the changed ca.pem

@@ -211,6 +211,30 @@ class Change:
         return next((entry for entry in self.before.nodes if entry.id == self.old), None)
 
 
+@dataclass(frozen=True)
+class Retirement:
+    """The facts by which an operator sees whether the right node is about to be retired."""
+
+    name: str
+    answers: bool
+    works: bool
+    """Whether the node counts towards the quorum now."""
+    others_down: list[int]
+
+
+def retirement(change: Change, statuses: Mapping[int, StatusReport]) -> Retirement:
+    """Describe the old node of a change that has not begun."""
+    cluster, alive = change.before, up(statuses)
+    old = cluster.node(change.old)
+    return Retirement(
+        name=f"node {old.id} ({old.dc}, seat {old.seat}) of vault {cluster.name}",
+        answers=old.id in statuses,
+        works=old.id in alive
+        and any(old.id in each.voters for each in shards_of(statuses).values()),
+        others_down=[each.id for each in cluster.nodes if each.id not in {*alive, old.id}],
+    )
+
+
 def change_of(
     cluster: ClusterFile,
     old: int,

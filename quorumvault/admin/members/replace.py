@@ -70,12 +70,14 @@ def replace(
     keep_client_id: bool,
     authority_key: Path | None,
     dry_run: bool,
+    approve: Callable[[plan.Retirement], None],
     report: Callable[[str], None],
     warn: Callable[[str], None],
 ) -> Replacement:
     """Begin to replace node `old`, or repeat an interrupted replacement.
 
     `plan.change_of` describes the arguments for the new node. A dry run makes only the checks.
+    `approve` is called before the first write, and may raise to cancel the replacement.
     """
     with nullcontext() if dry_run else exclusive(directory):
         cluster = load(directory)
@@ -87,6 +89,10 @@ def replace(
         # The folder is complete before the cluster file names the new node. If it is gone later,
         # it was handed to the node's site, and a second key must not be issued.
         if not change.begun:
+            retirement = plan.retirement(change, statuses)
+            approve(retirement)
+            if retirement.answers:  # A node may have failed while the operator was asked.
+                statuses = _checked_statuses(directory, change)
             _write(directory, change, authority_key, warn)
         away = _distribute(directory, change.after, statuses, change.old_entry, report)
     return Replacement(change, statuses, folder, away)

@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import sys
+from functools import partial
 from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.member import output as show
-from quorumvault.cli.options import AuthorityKey, ClusterDirectory, Format, NodeId, Output
+from quorumvault.cli.options import AuthorityKey, ClusterDirectory, Format, NodeId, Output, Yes
 from quorumvault.cli.output import print_json, print_message, print_warning
 from quorumvault_engines.inputs.values import join_address, parse_address
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+
+    from quorumvault.admin.members.plan import Retirement
 
 app = typer.Typer(no_args_is_help=True)
 
@@ -72,12 +75,16 @@ def replace(
             help="Seconds to wait. By default, give up after an hour without progress.",
         ),
     ] = None,
+    yes: Yes = False,
     output: Output = Format.TABLE,
 ) -> None:
     """Replace a permanently lost node. The new node takes the same seat under a new id.
 
+    This cannot be undone, so at a terminal the command asks if the node still answers. Without a
+    terminal, it needs --yes to retire a working node while another one is down.
+
     The exit code is 4 if a node did not receive the new cluster file. It is 5 if the change would
-    leave no quorum, and 8 if another replacement is in progress.
+    leave no quorum, and 8 if another replacement is in progress or --yes is needed.
     """
     from quorumvault.admin.members.replace import replace as replace_node
 
@@ -89,6 +96,7 @@ def replace(
         keep_client_id=keep_client_id,
         authority_key=authority_key,
         dry_run=dry_run,
+        approve=partial(_approve, yes=yes),
         report=print_message,
         warn=print_warning,
     )
@@ -106,6 +114,24 @@ def replace(
             "folder": str(done.folder), "away": sorted(map(str, done.away)),
         })  # fmt: skip
     show.check_distributed(done.away)
+
+
+def _approve(old: Retirement, *, yes: bool) -> None:
+    from quorumvault.cli.terminal import can_ask, confirm_or_cancel
+
+    if old.answers and not yes:
+        facts = f"{old.name} still answers"
+        if old.others_down:
+            facts += f", while node {', '.join(map(str, old.others_down))} is down"
+        if can_ask():
+            print_warning(facts)
+            confirm_or_cancel("Retire it for good?")
+        elif old.works and old.others_down:
+            raise Failure(
+                f"{facts}, so nothing was changed: name the node that is lost, or give --yes",
+                Exit.CONFLICT,
+            )
+    print_message(f"Retiring {old.name}.")
 
 
 @app.command("update")

@@ -94,13 +94,9 @@ def status(options: RecordOptions) -> None:
 @with_options
 def delete(options: RecordOptions, yes: Yes = False) -> None:
     """Delete the account's key permanently."""
-    if not yes:
-        if not sys.stdin.isatty():
-            raise typer.BadParameter("without a terminal, deleting needs --yes")
-        from quorumvault.cli.terminal import confirm_or_cancel
-
-        confirm_or_cancel("Delete the account's key permanently?")
+    if not yes and not sys.stdin.isatty():
+        raise typer.BadParameter("without a terminal, deleting needs --yes")
 
     from quorumvault.cli.record import work
 
-    work.delete(options)
+    work.delete(options, yes=yes)

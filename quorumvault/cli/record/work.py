@@ -86,7 +86,7 @@ def register(
             return
         key = None if key_file is None else _backup_key(key_file)
         password = _read_password(password_file, "--password-file")
-        replacing = replace or _confirm_replacement(vault)
+        replacing = replace or _confirm_replacement(vault, options)
         password = password or _ask_password("Password", confirm=True)
         if abandon and vault.abandon_registration():
             say("The interrupted registration is discarded.")
@@ -125,9 +125,17 @@ def status(options: RecordOptions) -> None:
         _print_status(vault.status(), options.output)
 
 
-def delete(options: RecordOptions) -> None:
-    """Delete the key; the user has confirmed it."""
+def _account(options: RecordOptions) -> str:
+    """Name the account and its vault, either of which may come from the environment."""
+    account = f"account {options.account!r}" if options.account else "the token's account"
+    return f"{account} at {options.endpoint[0] if options.endpoint else options.connection_file}"
+
+
+def delete(options: RecordOptions, *, yes: bool) -> None:
+    """Delete the key. Without `yes`, ask first."""
     with _open_vault(options) as vault:
+        if not yes:
+            confirm_or_cancel(f"Delete the key of {_account(options)} permanently?")
         vault.delete()
         if options.output is TextFormat.JSON:
             print_json({"state": "none"})
@@ -135,16 +143,14 @@ def delete(options: RecordOptions) -> None:
             say("Deleted.")
 
 
-def _confirm_replacement(vault: Vault) -> bool:
+def _confirm_replacement(vault: Vault, options: RecordOptions) -> bool:
     """Whether there is a registration to replace; a repeated command must not destroy a key."""
     seen = vault.status()
     if seen.state in {"none", "locked"}:  # an exhausted key can still be saved by its last guess
         return seen.registration_id is not None
     if not sys.stdin.isatty():
         raise Failure(_HAS_KEY, Exit.CONFLICT)
-    confirm_or_cancel(
-        "The account has a key already. Registering destroys it permanently. Continue?"
-    )
+    confirm_or_cancel(f"Registering permanently destroys the key of {_account(options)}. Continue?")
     return True
 
 
