@@ -25,6 +25,7 @@ from quorumvault.conformance.listeners import Listeners
 from quorumvault.conformance.vault import HonestVault
 from quorumvault.conformance.wire import Call, Reply, parse
 from quorumvault_engines.stream import FIRST_PLAIN_BYTES, SEGMENT_BYTES
+from tests.support.releases import folder_name, since
 from tests.support.sdk import released_states
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1800)]  # the first test of Swift compiles it
@@ -51,7 +52,12 @@ KILLS = (
 )
 """Where a registration is killed, and where a recovery: before or after a node gets a request."""
 
-QUICK_RELEASED_STATES = (("python", "core-proof"), ("node", "python-attempt"))
+QUICK_RELEASED_STATES = (
+    ("python", "0.3.0-core-proof"),
+    ("node", "0.3.0-python-attempt"),
+    ("python", "0.4.0-core-three-attempts"),
+    ("node", "0.4.0-python-three-attempts"),
+)
 
 SIZES = (0, FIRST_PLAIN_BYTES, 2 * SEGMENT_BYTES + 1)
 
@@ -210,11 +216,11 @@ def simulated(tmp_path_factory):
         for case in itertools.product(LANGUAGES, released_states.names())
     ],
 )
-def test_a_guess_that_release_0_3_0_began_is_continued(request, simulated, language, state):
+def test_a_guess_that_a_release_began_is_continued(request, simulated, language, state):
     trial = released_states.continued(state, simulated, request.getfixturevalue(language))
     assert len(trial.vault.record.attempts) == trial.vault.limit  # so no second guess can work
     trial.task("recover", "ok")
-    assert len({attempt for attempt, _, _ in trial.vault.evaluated}) == state.endswith("attempt")
+    assert len({attempt for attempt, _, _ in trial.vault.evaluated}) == ("attempt" in state)
 
 
 @pytest.mark.parametrize(("first", "second", "size"), cases(SIZES, SIZES))
@@ -246,8 +252,9 @@ def test_a_passkey_blob_of_one_package_opens_in_another(user, tmp_path, first, s
 
 @pytest.mark.release
 @pytest.mark.parametrize("language", WITH_PASSKEYS)
-def test_a_passkey_blob_of_release_0_3_0_opens(user, tmp_path, language):
-    recorded = json.loads((ROOT / "clients/tests/released_0_3/passkey.json").read_text())
+@pytest.mark.parametrize("release", since("0.3.0"))
+def test_a_passkey_blob_of_a_release_opens(user, tmp_path, language, release):
+    recorded = json.loads((ROOT / f"clients/tests/{folder_name(release)}/passkey.json").read_text())
     (tmp_path / "blob").write_bytes(bytes.fromhex(recorded["blob"]))
     secret = int(recorded["salt"], 16) ^ int(recorded["prfOutput"], 16)
     result = user.do(language, "use-passkey", blob=str(tmp_path / "blob"), secret=f"{secret:064x}")

@@ -13,11 +13,11 @@ import pytest
 from clients.tests.languages import JAVA, KOTLIN_BUILD
 from clients.tests.support import ROOT, tools
 from tests.support.docs.pages import blocks
+from tests.support.releases import COMMITS, since
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-RELEASE_0_3 = "225aa137"
 APP_TEST = """
 import quorumvault.*
 
@@ -110,9 +110,10 @@ def test_an_app_can_construct_every_exception():
     assert {f"VaultException${each}" for each in declared} <= dict(constructors).keys()
 
 
-def test_an_app_that_was_compiled_against_release_0_3_still_links(tmp_path):
+@pytest.mark.parametrize("release", since("0.3.0"))
+def test_an_app_that_was_compiled_against_a_release_still_links(tmp_path, release):
     sources = "clients/kotlin/src/main/kotlin"
-    archive, unpack = ["git", "archive", RELEASE_0_3, sources], ["tar", "-x", "-C", tmp_path]
+    archive, unpack = ["git", "archive", COMMITS[release], sources], ["tar", "-x", "-C", tmp_path]
     subprocess.run(unpack, input=subprocess.check_output(archive, cwd=ROOT), check=True)
     released = tmp_path / "released.jar"
     options = ["-Xjdk-release=8", "-module-name", "quorumvault", "-cp", libraries("kotlin")]

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from clients.tests.support import ROOT, tools
+from quorumvault._constants import VERSION
 
 CLIENTS = ROOT / "clients"
 EXPORTS = {"quorumvault_invoke", "quorumvault_reply_free"}
@@ -169,7 +170,7 @@ import PackageDescription
 let sdk = Target.Dependency.product(name: "Quorumvault", package: "quorumvault-swift")
 let package = Package(
     name: "App",
-    dependencies: [.package(url: "{repository.as_uri()}", from: "0.5.0")],
+    dependencies: [.package(url: "{repository.as_uri()}", from: "{VERSION}")],
     targets: [.executableTarget(name: "App", dependencies: [sdk])]
 )
 """)

@@ -280,7 +280,7 @@ def test_a_last_guess_that_release_0_3_0_encrypted_is_continued(tmp_path, step):
     """The `EncryptedStore` of that release wrote these files from the core's released states."""
     encrypted = Path(__file__).with_name("released_0_3") / f"kotlin-{step}.state"
     with running(replace(KOTLIN, state_key=STATE_KEY), tmp_path) as phone:
-        trial = released_states.continued(f"core-{step}", phone.listeners, None)
+        trial = released_states.continued(f"0.3.0-core-{step}", phone.listeners, None)
         phone.vault, trial.vault.tokens = trial.vault, (TOKEN,)
         phone.state_file.write_bytes(encrypted.read_bytes())
         assert phone.guesses_left == 0

@@ -4,7 +4,7 @@
 # The scripts of 0.2.0 also build all earlier commits. They need Python 3.11 and cargo on this machine.
 set -eu
 root=$(cd "$(dirname "$0")/../.." && pwd)
-release_0_2=1d5489c
+release_0_2=$(sed -n 's/^0\.2\.0 //p' "$root/deploy/release/commits.txt")
 
 fail() {
     printf '%s\n' "$2" >&2
@@ -21,8 +21,8 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 trap 'exit 130' INT TERM
 git clone --quiet --shared --no-checkout "$root" "$work"
-if git -C "$root" merge-base --is-ancestor "$commit" $release_0_2; then
-    git -C "$work" checkout --quiet $release_0_2
+if git -C "$root" merge-base --is-ancestor "$commit" "$release_0_2"; then
+    git -C "$work" checkout --quiet "$release_0_2"
     # They share this clone's tools and compiled dependencies.
     for shared in .venv target; do [ ! -d "$root/$shared" ] || ln -s "$root/$shared" "$work/"; done
     "$work/deploy/image/former.sh" "$commit" "$2"

@@ -13,10 +13,10 @@ from chaos.bench.builds import Build
 from quorumvault.backup import Damaged
 from tests.support.backup.damage_kit import Home, files_in, harm
 from tests.support.backup.mishaps import mounted
+from tests.support.releases import COMMITS, since
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(300)]
 
-RELEASES = {"0.2.0": "1d5489c", "0.3.0": "225aa137"}
 DAY_S = 86_400
 COMMAND = """
 import runpy, sys, time
@@ -28,14 +28,14 @@ runpy.run_module("quorumvault.cli", run_name="__main__")
 """
 
 
-@pytest.fixture(scope="module", params=RELEASES)
+@pytest.fixture(scope="module", params=since("0.2.0"))
 def release(request):
     return request.param
 
 
 @pytest.fixture(scope="module")
 def released(release, tmp_path_factory):
-    return Build.of(RELEASES[release], tmp_path_factory.mktemp("released") / "source")
+    return Build.of(COMMITS[release], tmp_path_factory.mktemp("released") / "source")
 
 
 class Both(Home):
@@ -118,7 +118,9 @@ def test_a_device_that_the_old_release_forgets_disappears_with_its_data(both, re
     assert tablet.status().damaged_objects == 0
 
 
-def test_an_updated_device_keeps_an_unplugged_disk_and_lets_an_emptied_folder_go(both, shell):
+def test_an_updated_device_keeps_an_unplugged_disk_and_lets_an_emptied_folder_go(
+    both, shell, release
+):
     (outbox := both.papers / "outbox").mkdir()
     for number in range(10):
         (outbox / str(number)).write_bytes(b"sent")
@@ -127,8 +129,11 @@ def test_an_updated_device_keeps_an_unplugged_disk_and_lets_an_emptied_folder_go
         both.old("create")
         shutil.rmtree(outbox)
         outbox.mkdir()
-        with pytest.raises(subprocess.CalledProcessError, match="status 9"):
+        if release in since("0.4.0"):
             both.old("create")
+        else:  # These releases kept the files of an emptied folder.
+            with pytest.raises(subprocess.CalledProcessError, match="status 9"):
+                both.old("create")
     shell.monkeypatch.setenv("XDG_STATE_HOME", str(both.root / "laptop"))
     code, made = shell.fails("create")
     assert (code, [each["path"] for each in made["kept"]]) == (9, [str(stick)])

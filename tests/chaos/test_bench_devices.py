@@ -10,6 +10,7 @@ import pytest
 
 from chaos.bench.builds import CHECKOUT
 from chaos.bench.relay import Counts, counting_relays
+from tests.support.releases import COMMITS
 from tests.support.waiting import until
 
 
@@ -34,7 +35,8 @@ async def test_a_connection_on_which_nothing_is_sent_is_no_handshake(tmp_path):
 @pytest.mark.release
 @pytest.mark.timeout(600)
 def test_each_build_is_measured_with_its_own_sdk(tmp_path):
-    options = ["--other=225aa137", "--runs=1", "--seconds=3", "--clients=4", "--accounts=300"]
+    options = ["--runs=1", "--seconds=3", "--clients=4", "--accounts=300"]
+    options.append(f"--other={COMMITS['0.3.0']}")
     argv = [sys.executable, "-m", "chaos.bench", "overload", *options, f"--folder={tmp_path}"]
     ended = subprocess.run(argv, cwd=CHECKOUT, capture_output=True, text=True, check=False)
     assert ended.stderr == ""  # the exit code also tells whether the machine was quiet

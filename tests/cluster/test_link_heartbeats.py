@@ -17,6 +17,7 @@ from cluster.membership.cluster_file import save
 from cluster.transport.outgoing import DEAD_AFTER_S, MAX_ROUND_TRIP_S, PING_AFTER_S
 from tests.support.cluster.runtime_vault import Vault, VaultNode
 from tests.support.cluster.wire import Wire
+from tests.support.releases import COMMITS
 from tests.support.waiting import until
 
 if TYPE_CHECKING:
@@ -128,7 +129,8 @@ async def test_a_peer_keeps_its_links_until_it_is_paused(release: str, tmp_path:
     """Release 0.3.0 always pings, and closes a link on which it gets no pongs."""
     build, module = Build(source=CHECKOUT), Vault.__module__
     if release == "0.3.0":
-        build, module = Build.of("225aa137", tmp_path / "source"), "tests.cluster.test_runtime"
+        build = Build.of(COMMITS[release], tmp_path / "source")
+        module = "tests.cluster.test_runtime"
     vault = Vault(tmp_path, nodes=3)
     save(tmp_path / "cluster.json", vault.mesh.cluster)
     vault.mesh.tls(2)

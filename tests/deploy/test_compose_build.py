@@ -20,6 +20,7 @@ from tests.support.deploy.compose_stack import (
     vault,
 )
 from tests.support.machine import claim
+from tests.support.releases import COMMITS, since
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(3000)]
@@ -62,14 +63,15 @@ def test_compose_builds_from_source_and_only_down_v_deletes(monitoring_ports, st
     assert stack.left() == {"containers": "", "volumes": "", "networks": ""}
 
 
-def test_a_stack_of_0_3_is_upgraded_goes_back_and_gets_its_signing_keys(stack):
+@pytest.mark.parametrize("release", since("0.3.0"))
+def test_a_released_stack_is_upgraded_goes_back_and_has_signing_keys(stack, release):
     def images() -> list[str]:
         return docker("inspect", "--format", "{{.Config.Image}}", *stack.containers).split()
 
-    released = f"{stack.image}-225aa137"
+    released = f"{stack.image}-{COMMITS[release]}"
     stack.build_image()
-    stack.must(ROOT / "deploy/image/former.sh", "225aa137", released)
-    stack.check_out("225aa137")
+    stack.must(ROOT / "deploy/image/former.sh", COMMITS[release], released)
+    stack.check_out(COMMITS[release])
     stack.must("up", QUORUMVAULT_IMAGE=released, PREBUILT=released, MONITORING="no")
     with vault(stack) as everywhere:
         everywhere.register(KEEPERS_PASSWORD, KEEPERS_KEY)
@@ -81,11 +83,13 @@ def test_a_stack_of_0_3_is_upgraded_goes_back_and_gets_its_signing_keys(stack):
     kept(stack)
     stack.must("roll", SEATS="1", IMAGE=released)
     assert images() == [released, *[stack.image] * 4]
-    assert "node-1 runs a release that cannot sign" in stack.refused("signing-keys")
+    if release == "0.3.0":
+        assert "node-1 runs a release that cannot sign" in stack.refused("signing-keys")
     assert stack.connection == connection
     kept(stack)
 
     stack.must("roll", SEATS="1")
-    stack.must("signing-keys")
+    if release == "0.3.0":
+        stack.must("signing-keys")
     assert len(stack.connection["signing_keys"]) == 5
     assert_signing_keys(stack)

@@ -25,6 +25,7 @@ from tests.support.deploy.compose_stack import (
     vault,
 )
 from tests.support.deploy.customers import crowd
+from tests.support.releases import COMMITS
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(3000)]
 
@@ -82,7 +83,7 @@ async def test_during_an_upgrade_from_0_1_no_call_fails_and_no_guess_counts_twic
         assert "knows only level 1" in stack.refused("roll", IMAGE=image)
         assert processes(stack) == before
 
-    image = await asyncio.to_thread(up_as_released, stack, "1f5a4ab")
+    image = await asyncio.to_thread(up_as_released, stack, COMMITS["0.1.0"])
     stack.check_out()
     async with crowd(stack.connection_file, tmp_path) as customers:
         await asyncio.to_thread(upgrade)
@@ -96,7 +97,7 @@ def test_a_stack_of_0_2_keeps_its_keys_its_lock_and_its_replaced_seat(stack):
             status = client.status()
             return status.guesses_remaining
 
-    image = up_as_released(stack, "1d5489c")
+    image = up_as_released(stack, COMMITS["0.2.0"])
     with vault(stack, account="guessed") as client:
         client.register(KEEPERS_PASSWORD, KEEPERS_KEY)
         for _ in range(10):

@@ -22,6 +22,7 @@ from quorumvault.admin.create import create_cluster
 from quorumvault.local.cluster import softhsm_module
 from tests.support import ROOT
 from tests.support.cluster.link_mesh import free_ports
+from tests.support.releases import COMMITS, since
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -201,14 +202,15 @@ def test_a_pod_in_maintenance_is_not_ready_by_the_page_but_ends_helms_wait_by_de
     assert is_probed(f"maintenance=false,probeInMaintenance={default}")
 
 
-def test_the_defaults_of_release_0_3_give_the_same_node(site, tmp_path):
+@pytest.mark.parametrize("release", since("0.3.0"))
+def test_the_defaults_of_a_release_give_the_same_node(site, tmp_path, release):
     """`helm upgrade --reuse-values` takes them instead of the present defaults."""
     chart = shutil.copytree(CHART, tmp_path / "chart")
-    show = ["git", "-C", ROOT, "show", "225aa137:deploy/helm/quorumvault/values.yaml"]
+    show = ["git", "-C", ROOT, "show", f"{COMMITS[release]}:deploy/helm/quorumvault/values.yaml"]
     (chart / "values.yaml").write_bytes(subprocess.check_output(show))
     reused, fresh = site.render("workers=1", chart=chart), site.render("workers=1")
-    for pod in pods(fresh).values():
-        assert pod["spec"].pop("priorityClassName") == ""
+    for pod in (*pods(fresh).values(), *pods(reused).values()):
+        assert pod["spec"].pop("priorityClassName", "") == ""
     assert reused == fresh
 
 

@@ -14,6 +14,7 @@ from tests.support.backup.real_servers import INSTALLED
 from tests.support.deploy.compose_stack import SEATS
 from tests.support.deploy.kubernetes import ADDRESS, IMAGE, eventually, own_cluster
 from tests.support.deploy.kubernetes_sites import HOSTS, PAGE, SERVICES, Sites, at_once
+from tests.support.releases import COMMITS
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(2400)]
 
@@ -92,7 +93,8 @@ def install(sites: Sites, seat: int) -> None:
 
 def install_0_3(sites: Sites, seat: int) -> None:
     """Install by the manual of that release, and then take the present chart."""
-    sites.at(seat, f"mkdir old && git -C {ROOT} archive 225aa137 deploy/helm | tar -xC old")
+    commit = COMMITS["0.3.0"]
+    sites.at(seat, f"mkdir old && git -C {ROOT} archive {commit} deploy/helm | tar -xC old")
     sites.at(seat, "sed -i /^probeInMaintenance:/d site.yaml")
     with ThreadPoolExecutor() as cloud:
         served = cloud.submit(sites.serve_requests, seat)

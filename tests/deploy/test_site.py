@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import shutil
+import subprocess
 
 import pytest
 
@@ -22,7 +23,8 @@ from tests.support.deploy.sites import (
     own_sites,
 )
 from tests.support.docs.pages import blocks
-from tests.support.system.released_vault import _renew, _unpack
+from tests.support.releases import folder_name, since
+from tests.support.system.released_vault import HERE, _renew, _unpack
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(2400)]
@@ -270,7 +272,7 @@ def test_a_wrong_pin_is_tried_once_however_often_the_container_is_made_anew(site
 def test_a_site_opens_the_data_directory_and_the_token_of_0_3(sites):
     old, ports = sites.files, PortBlock.reserve()
     with ports.guard:  # the node looks for its peers there
-        _unpack(old, ports.base, level=5)
+        _unpack(old, ports.base, "0.3.0")
         _renew(old / "cluster")
         sites.at(1, "mkdir $FILES/config && cp $FILES/tenant/public.pem $FILES/config/my-app.pem")
         sites.at(1, "cp $FILES/config/{my-app,probe}.pem")
@@ -289,3 +291,18 @@ def test_a_site_opens_the_data_directory_and_the_token_of_0_3(sites):
         wait_until(lambda: answers(f"http://{NET}.1:9090/livez"), "the node runs", READY_S)
         assert sum(map(float, sites.local(1, "metrics records").split()[1::2])) > 0
         sites.at(1, "docker compose down")
+
+
+@pytest.mark.parametrize("release", since("0.4.0"))
+def test_the_folders_of_released_sites_serve_their_key_with_this_image(sites, release):
+    """They keep their Compose file and settings. Only the certificates are renewed."""
+    unpack = ["tar", "-xpf", HERE / folder_name(release) / "sites.tar.xz", "-C", sites.root]
+    subprocess.run(unpack, check=True)
+    key = (sites.files / "key").read_text()
+    shutil.move(sites.files / "offline", sites.files / "vault")
+    _renew(sites.files / "vault")
+    for seat in SEATS:
+        sites.at(seat, "cp $FILES/vault/{ca.pem,nodes/$ID/{cert,key}.pem} seat/node")
+        sites.at(seat, START)
+    sites.wait_until_healthy()
+    assert record(sites, "recover") == key

@@ -17,6 +17,7 @@ import pytest
 from quorumvault import Endpoint, RecordStatus, Registered
 from quorumvault_engines.api import Receipt
 from tests.support import ROOT
+from tests.support.releases import COMMITS
 
 PICKLES = json.loads((ROOT / "tests/support/sdk/released_pickles.json").read_text())
 STATUS = RecordStatus("active", b"id", None, 1, 9, 10, Receipt(UUID(int=7), 1, 2, 3, 4), True)
@@ -27,7 +28,7 @@ VALUES = [
 ]
 
 
-@pytest.mark.parametrize("release", PICKLES)
+@pytest.mark.parametrize("release", COMMITS)
 def test_the_values_of_a_release_are_loaded_with_all_of_the_current_fields(release):
     assert pickle.loads(base64.b64decode(PICKLES[release])) == VALUES  # noqa: S301
 

@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import copy
 import json
+import shutil
 import signal
+import tempfile
 from functools import partial
 from pathlib import Path
 
@@ -19,9 +21,10 @@ from hsm.package import open_package
 from hsm.prf import check_value
 from quorumvault import Locked, NotRegistered, Tampered, Vault, VaultError, WrongPassword
 from quorumvault.cli.exits import Exit, Failure
-from quorumvault.local.cluster import ClusterError, ProcessCluster
+from quorumvault.local.cluster import ClusterError, ProcessCluster, ProcessNode
 from quorumvault.local.cluster import run as run_program
 from tests.support.life.operations import vault_of_release
+from tests.support.releases import COMMITS, LATEST, since
 from tests.support.system.released_vault import (
     PROGRAM,
     ReleasedVault,
@@ -34,7 +37,7 @@ from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.system
 
-FACTS = facts_of(level=1)
+FACTS = facts_of("0.1.0")
 PASSWORD = FACTS["password"]
 KEPT_FOR_STAGE_2 = {"three-wrong", "nine-wrong", "registering-2", "recovering-2"}
 """A login would reset their counts, or end their interrupted calls."""
@@ -169,18 +172,29 @@ async def check_vault_backups(vault: ReleasedVault) -> None:
     assert states == {"active": 4, "locked": 2, "none": 1, "exhausted": 0}
 
 
+def check_backups_continue(root: Path) -> None:
+    """The nodes recognize the released backup as their own, and store another one beside it."""
+    with tempfile.TemporaryDirectory() as folder:
+        shutil.copytree(root / "vault-backups", folder, dirs_exist_ok=True)
+        options = "--connection", root / "connection.json", "--pace", 0, "-o", "json"
+        stored = json.loads(command("cluster", "backup", folder, *options))
+        assert stored["ended_nodes"] == [1, 2, 3, 4, 6]
+
+
+def use_build(node: ProcessNode, build: Build) -> None:
+    node.environment |= build.environment() | {"SOFTHSM2_CONF": node.environment["SOFTHSM2_CONF"]}
+
+
 async def run_build(vault: ProcessCluster, build: Build, numbers: list[int]) -> None:
     await vault.kill(*vault.nodes)
     for node in vault.nodes.values():
-        node.environment |= build.environment() | {
-            "SOFTHSM2_CONF": node.environment["SOFTHSM2_CONF"]
-        }
+        use_build(node, build)
     await vault.start(numbers)
 
 
 async def test_worker_stores_audit_trails_and_backups_of_the_second_release_open(tmp_path: Path):
-    facts = facts_of(level=4)
-    async with released_vault(tmp_path / "vault", level=4) as vault:
+    facts = facts_of("0.2.0")
+    async with released_vault(tmp_path / "vault", "0.2.0") as vault:
         await vault.start()
         assert [len(node.pids) for node in vault.nodes.values()] == [2, 1, 2, 1, 1]
         await asyncio.to_thread(check_accounts, vault.root, facts["accounts"], stage=2)
@@ -194,23 +208,52 @@ async def test_worker_stores_audit_trails_and_backups_of_the_second_release_open
     await check_vault_backups(vault)
 
 
-async def test_worker_stores_audit_trails_and_backups_of_the_third_release_open(tmp_path: Path):
-    facts = facts_of(level=5)
-    async with released_vault(tmp_path / "vault", level=5) as vault:
+@pytest.mark.parametrize(
+    "release",
+    [
+        pytest.param(each, marks=() if each == LATEST else pytest.mark.release)
+        for each in since("0.3.0")
+    ],
+)
+async def test_worker_stores_audit_trails_and_backups_of_a_later_release_open(tmp_path, release):
+    facts = facts_of(release)
+    async with released_vault(tmp_path / "vault", release) as vault:
         assert vault.nodes[2].stored() == (5, 7)
         await vault.start()
         assert [len(node.pids) for node in vault.nodes.values()] == [2, 1, 2, 1, 1]
         await asyncio.to_thread(check_accounts, vault.root, facts["accounts"], stage=2)
         await asyncio.to_thread(check_devices, vault.root, facts["devices"])
         await asyncio.to_thread(check_trails, vault.root)
+        await asyncio.to_thread(check_backups_continue, vault.root)
+        keys = json.loads((vault.root / "connection.json").read_text()).get("signing_keys")
+        assert bool(keys) == (release in since("0.4.0"))
+        await asyncio.to_thread(register, vault.root, "newcomer")
     await check_vault_backups(vault)
+
+
+@pytest.mark.release
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("release", since("0.4.0"))
+async def test_a_release_serves_beside_this_one_and_takes_its_data_back(tmp_path, release):
+    accounts = facts_of(release)["accounts"]
+    old, new = Build.of(COMMITS[release], tmp_path / "source"), Build(source=CHECKOUT)
+    async with released_vault(tmp_path / "vault", release) as vault:
+        for stage, upgraded in enumerate(([1, 3], list(vault.nodes), []), start=2):
+            await vault.kill(*vault.nodes)
+            for number, node in vault.nodes.items():
+                use_build(node, new if number in upgraded else old)
+            await vault.start()
+            await asyncio.to_thread(check_accounts, vault.root, accounts, stage)
+            await asyncio.to_thread(register, vault.root, f"newcomer-{stage}")
+            await asyncio.to_thread(check_backups_continue, vault.root)
 
 
 @pytest.mark.release
 @pytest.mark.timeout(600)
 async def test_the_second_release_takes_its_data_back_until_the_vault_is_finalized(tmp_path: Path):
-    accounts, former = facts_of(level=4)["accounts"], Build.of("1d5489c", tmp_path / "source")
-    async with released_vault(tmp_path / "vault", level=4) as vault:
+    accounts = facts_of("0.2.0")["accounts"]
+    former = Build.of(COMMITS["0.2.0"], tmp_path / "source")
+    async with released_vault(tmp_path / "vault", "0.2.0") as vault:
         for stage, build in enumerate((Build(source=CHECKOUT), former), start=2):
             await run_build(vault, build, list(vault.nodes))
             await asyncio.to_thread(check_accounts, vault.root, accounts, stage)
@@ -277,8 +320,9 @@ async def check_keys_survived(vault: ProcessCluster, keys: list[str], account: s
 @pytest.mark.release
 @pytest.mark.timeout(900)
 async def test_the_third_release_takes_its_data_back_and_then_gets_signing_keys(tmp_path: Path):
-    accounts, former = facts_of(level=5)["accounts"], Build.of("225aa137", tmp_path / "source")
-    async with vault_of_release(tmp_path / "vault", level=5) as operator:
+    accounts = facts_of("0.3.0")["accounts"]
+    former = Build.of(COMMITS["0.3.0"], tmp_path / "source")
+    async with vault_of_release(tmp_path / "vault", "0.3.0") as operator:
         vault, root, storage = operator.cluster, operator.cluster.root, tmp_path / "backups"
         for stage, build in enumerate((Build(source=CHECKOUT), former), start=2):
             await run_build(vault, build, list(vault.nodes))
@@ -312,11 +356,11 @@ async def test_the_third_release_takes_its_data_back_and_then_gets_signing_keys(
         await check_keys_survived(vault, keys, "restored")
 
 
-@pytest.mark.parametrize("level", [1, 4, 5])
+@pytest.mark.parametrize("release", COMMITS)
 async def test_released_mnemonics_open_their_packages_and_the_cluster_file_is_unchanged(
-    tmp_path, level
+    tmp_path, release
 ):
-    async with released_vault(tmp_path / "vault", level) as vault:
+    async with released_vault(tmp_path / "vault", release) as vault:
         directory = vault.root / "cluster"
     cluster = load(directory / "cluster.json")
     assert encode(cluster) == (directory / "cluster.json").read_bytes()

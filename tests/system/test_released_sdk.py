@@ -14,25 +14,31 @@ from pathlib import Path
 import pytest
 
 from chaos.bench.builds import CHECKOUT, Build
+from tests.support.releases import COMMITS, since
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(300)]
 
-RELEASES = {"0.2.0": "1d5489c", "0.3.0": "225aa137"}
 CALL = CHECKOUT / "tests/support/system/sdk_call.py"
 
 
-@pytest.fixture(scope="module", params=RELEASES)
-def builds(request, tmp_path_factory):
-    released = Build.of(RELEASES[request.param], tmp_path_factory.mktemp("released") / "source")
+@pytest.fixture(scope="module", params=since("0.2.0"))
+def release(request):
+    return request.param
+
+
+@pytest.fixture(scope="module")
+def builds(release, tmp_path_factory):
+    released = Build.of(COMMITS[release], tmp_path_factory.mktemp("released") / "source")
     return {"old": released, "new": Build(source=CHECKOUT)}
 
 
 @pytest.fixture(scope="module", params=["old", "new"], ids="{} nodes".format)
-def connection_file(request, builds, tmp_path_factory):
+def connection_file(request, release, builds, tmp_path_factory):
     root = tmp_path_factory.mktemp("nodes") / "vault"
     with builds[request.param].demo(root, "--wan", "none", "--shards", "2") as file:
         # So old SDKs meet a file with keys, and new SDKs meet old nodes without keys.
-        assert ("signing_keys" in json.loads(file.read_text())) == (request.param == "new")
+        has_keys = request.param == "new" or release in since("0.4.0")
+        assert ("signing_keys" in json.loads(file.read_text())) == has_keys
         yield file
 
 

@@ -6,13 +6,10 @@ import { test } from "node:test";
 import "../dist/node.js"; // It tells the package how to load the core.
 import { recoverWithPasskey } from "../dist/passkey.js";
 
-const released = JSON.parse(
-  readFileSync(new URL("../../tests/released_0_3/passkey.json", import.meta.url), "utf8"),
-);
 const hex = (bytes) => Buffer.from(bytes).toString("hex");
 const bytes = (text) => Uint8Array.from(Buffer.from(text, "hex"));
 
-async function get({ publicKey }) {
+async function answer(released, { publicKey }) {
   const ids = publicKey.allowCredentials.map(({ id }) => hex(id));
   assert.deepEqual(ids, [released.credentialId]);
   assert.equal(hex(publicKey.extensions.prf.eval.first), released.salt);
@@ -22,8 +19,13 @@ async function get({ publicKey }) {
   return { getClientExtensionResults: () => ({ prf }) };
 }
 
-test("a passkey blob of release 0.3.0 opens", async () => {
-  globalThis.PublicKeyCredential = class {};
-  Object.defineProperty(globalThis, "navigator", { value: { credentials: { get } } });
-  assert.equal(hex(await recoverWithPasskey(bytes(released.blob))), released.key);
-});
+for (const folder of ["released_0_3", "released_0_4"]) {
+  test(`the passkey blob in ${folder} opens`, async () => {
+    const file = new URL(`../../tests/${folder}/passkey.json`, import.meta.url);
+    const released = JSON.parse(readFileSync(file, "utf8"));
+    const credentials = { get: (request) => answer(released, request) };
+    globalThis.PublicKeyCredential = class {};
+    Object.defineProperty(globalThis, "navigator", { value: { credentials }, configurable: true });
+    assert.equal(hex(await recoverWithPasskey(bytes(released.blob))), released.key);
+  });
+}

@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import subprocess
 import sys
-import tomllib
 from pathlib import Path
 
 import pytest
 
-from quorumvault._constants import VERSION
 from tests.support import ROOT
 
 NOT_FOR_A_FOLDER = {
@@ -63,7 +61,3 @@ def test_a_backup_to_a_folder_imports_neither_the_sdk_nor_a_provider_nor_other_c
         modules = modules_of(tmp_path, "backup", words[0], *paths)
         assert sorted(modules & NOT_FOR_A_FOLDER) == [], words
         assert commands_of(modules) == {"backup", "completion"}
-
-
-def test_the_version_is_that_of_the_package():
-    assert tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"] == VERSION

@@ -26,12 +26,11 @@ from tests.support.life.operations import (
     vault_of_release,
 )
 from tests.support.life.plan import ACCOUNTS, SEATS, Deed, Plan, Step
+from tests.support.releases import COMMITS
 from tests.support.system.released_vault import facts_of
 
-RELEASES = {"0.1.0": 1, "0.2.0": 4}
-"""The level of each release's data."""
 NAMES = ("untouched", "three-wrong", "proven", "locked", "deleted", "newcomer")
-"""The accounts of a plan. The data of both releases has the first five."""
+"""The accounts of a plan. The data of every release has the first five."""
 assert len(NAMES) == ACCOUNTS
 
 
@@ -55,8 +54,8 @@ async def play(plan: Plan, root: Path) -> None:
     say(f"no rule was broken; {kills['command']} commands and {kills['start']} starts were killed")
 
 
-def released_records(level: int) -> dict[str, Record]:
-    facts, records = facts_of(level), {}
+def released_records(release: str) -> dict[str, Record]:
+    facts, records = facts_of(release), {}
     for name in NAMES[:-1]:
         fact = facts["accounts"][name]
         with_key = active(Secret(facts["password"], bytes.fromhex(fact["key"])), fact["guesses"])
@@ -98,9 +97,9 @@ class Drill:
 
     async def begin(self, start: str) -> None:
         records, root = dict.fromkeys(NAMES, UNUSED), self.root / "first"
-        if start in RELEASES:
-            operator = await self._open(vault_of_release(root, RELEASES[start]))
-            records |= released_records(RELEASES[start])
+        if start in COMMITS:
+            operator = await self._open(vault_of_release(root, start))
+            records |= released_records(start)
         else:
             operator = await self._open(
                 empty_vault(root, 4) if start == "level 4" else empty_vault(root)
@@ -109,7 +108,7 @@ class Drill:
         self.judge = Judge(records)
         self.app = await self._client(operator.app_connection)
         await self._look(NAMES)
-        await self._do(Deed("register", n) for n in range(ACCOUNTS - 1) if start not in RELEASES)
+        await self._do(Deed("register", n) for n in range(ACCOUNTS - 1) if start not in COMMITS)
         await operator.store()
         self._note_backup(0)
 

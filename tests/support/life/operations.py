@@ -358,8 +358,8 @@ async def empty_vault(root: Path, level: int = HIGHEST_LEVEL) -> AsyncIterator[O
 
 
 @asynccontextmanager
-async def vault_of_release(root: Path, level: int) -> AsyncIterator[Operator]:
-    async with released_vault(root, level) as released:
+async def vault_of_release(root: Path, release: str) -> AsyncIterator[Operator]:
+    async with released_vault(root, release) as released:
         cluster = ProcessCluster(root, released.name, "none")
         cluster.nodes = released.nodes
         cluster.cluster_file = load(root / "cluster" / "cluster.json")

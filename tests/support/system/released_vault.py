@@ -1,7 +1,6 @@
 """The vaults that released programs made, unpacked so that they run here and today.
 
-`level_1/` is from commit 1f5a4ab (0.1.0), `level_4/` from 1d5489c (0.2.0), and `level_5/` from
-225aa137 (0.3.0). Only paths, ports and the dates of certificates change.
+Each folder `released_*` has one. Only paths, ports and the dates of certificates change.
 """
 
 from __future__ import annotations
@@ -34,13 +33,14 @@ from quorumvault.local.cluster import (
     softhsm_module,
 )
 from quorumvault.local.python_process import QUORUMVAULT
+from tests.support.releases import folder_name
 
 HERE = Path(__file__).parent
 PROGRAM = QUORUMVAULT
 
 
-def facts_of(level: int) -> dict:
-    return json.loads((HERE / f"level_{level}" / "facts.json").read_text())
+def facts_of(release: str) -> dict:
+    return json.loads((HERE / folder_name(release) / "facts.json").read_text())
 
 
 def killed_at(step: str) -> Sequence[str]:
@@ -74,8 +74,8 @@ class Node(ProcessNode):
                 return load(self.cluster_file).level, txn.get(b"format")[-1]
 
 
-def _unpack(root: Path, base_port: int, level: int = 1) -> None:
-    with tarfile.open(HERE / f"level_{level}" / "vault.tar.xz") as archive:
+def _unpack(root: Path, base_port: int, release: str = "0.1.0") -> None:
+    with tarfile.open(HERE / folder_name(release) / "vault.tar.xz") as archive:
         archive.extraction_filter = lambda member, _: member  # keeps the modes in every Python
         archive.extractall(root)  # noqa: S202 - our own archive
     for path in root.rglob("*"):
@@ -83,7 +83,7 @@ def _unpack(root: Path, base_port: int, level: int = 1) -> None:
             path.suffix in {".json", ".toml", ".conf"}
             and root / "vault-backups" not in path.parents
         ):
-            text = path.read_text().replace(facts_of(level)["root"], str(root))
+            text = path.read_text().replace(facts_of(release)["root"], str(root))
             text = text.replace("/usr/lib/softhsm/libsofthsm2.so", str(softhsm_module()))
             port = r"(?<=127\.0\.0\.1:)\d+"
             path.write_text(re.sub(port, lambda m: str(base_port + int(m[0]) % PORT_BLOCK), text))
@@ -109,11 +109,11 @@ class ReleasedVault(ProcessCluster):
 
 
 @contextlib.asynccontextmanager
-async def released_vault(root: Path, level: int = 1) -> AsyncIterator[ReleasedVault]:
+async def released_vault(root: Path, release: str = "0.1.0") -> AsyncIterator[ReleasedVault]:
     """Nodes 1, 2, 3, 4 and 6, not started."""
     ports = PortBlock.reserve()
     with ports.guard:
-        _unpack(root, ports.base, level)
+        _unpack(root, ports.base, release)
         _renew(root / "cluster")
         vault = ReleasedVault(root, "demo", "none")
         for entry in load(root / "cluster" / "cluster.json").nodes:

@@ -1,6 +1,6 @@
-"""States that release 0.3.0 saved during an account's last guess, each with its vault.
+"""States that earlier releases saved during an account's last guess, each with its vault.
 
-Never make `states.json` again to get a test to pass: phones with such states exist.
+Never make these files again to get a test to pass: phones with such states exist.
 """
 
 from __future__ import annotations
@@ -10,8 +10,19 @@ from pathlib import Path
 
 from cluster.state_machine.record import decode_record
 from quorumvault.conformance.trial import Scenario, Trial
+from tests.support.releases import since
 
-FILE = Path(__file__).with_name("states.json")
+
+def file_of(release: str) -> Path:
+    return Path(__file__).with_name(f"{release}.json")
+
+
+def _states() -> dict[str, dict]:
+    return {
+        f"{release}-{name}": saved
+        for release in since("0.3.0")
+        for name, saved in json.loads(file_of(release).read_text()).items()
+    }
 
 
 def new_trial(listeners, client) -> Trial:
@@ -23,12 +34,12 @@ def state_file(trial: Trial) -> Path:
 
 
 def names() -> list[str]:
-    return list(json.loads(FILE.read_text()))
+    return list(_states())
 
 
 def continued(name: str, listeners, client) -> Trial:
     """A trial whose device has this state, and whose vault is as the state's writer left it."""
-    saved, trial = json.loads(FILE.read_text())[name], new_trial(listeners, client)
+    saved, trial = _states()[name], new_trial(listeners, client)
     vault, trial.key = trial.vault, bytes.fromhex(saved["backup_key"])
     vault.oprf = {bytes.fromhex(seats): bytes.fromhex(key) for seats, key in saved["oprf"].items()}
     vault.record_id, vault.index = bytes.fromhex(saved["record_id"]), saved["index"]

@@ -1,6 +1,6 @@
 """Made `vault.tar.xz` and `facts.json`, once, with the program of commit 1d5489c (release 0.2.0).
 
-    CHECKOUT_OF_1d5489c/.venv/bin/python -I tests/support/system/level_4/make.py
+    CHECKOUT_OF_1d5489c/.venv/bin/python -I tests/support/system/released_0_2/make.py
 
 It imports that commit's modules and runs with no other. Never make the data again to get a test to
 pass: vaults with these bytes exist. All its keys and passwords are for tests only.

@@ -1,10 +1,10 @@
-"""Made the files beside it, once, with the program and the clients of commit 225aa137 (0.3.0).
+"""Writes encrypted files and a passkey blob into a new folder, with the clients of a release.
 
-    make -C CHECKOUT_OF_225aa137/clients WASM_PROFILE=quick build-typescript build-jni
-    CHECKOUT_OF_225aa137/.venv/bin/python -I clients/tests/released_0_3/make.py
+    make -C RELEASE_CHECKOUT/clients WASM_PROFILE=quick build-typescript build-jni
+    RELEASE_CHECKOUT/.venv/bin/python -I clients/tests/make_released_files.py FOLDER
 
-It imports that commit's modules and runs with no other. Never make the data again to get a test to
-pass: users have files and blobs with these bytes. All its keys are for tests only.
+It imports that release's modules. Never make the data again to get a test to pass: users have files
+and blobs with these bytes. All its keys are for tests only.
 """
 
 import functools
@@ -13,21 +13,20 @@ import io
 import json
 import lzma
 import os
+import sys
 import tempfile
 import threading
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from unittest import mock
 
-from clients.tests.core_library import invoke
-
 from clients.tests.support import ROOT
 from clients.tests.test_typescript_browser import Authenticator
 from quorumvault.file_encryption import encrypt_file
 from quorumvault_engines import stream
 from tests.support.browser import chromium
+from tests.support.sdk.core_library import invoke
 
-HERE = Path(__file__).resolve().parent
 KEY = os.urandom(32)
 ADD_PASSKEY = """async (bytes) => {
     const sdk = await import("/dist/browser.js");
@@ -63,7 +62,7 @@ def by_core(content, label):
 
 
 def keep(name, content, label, sealed):
-    (HERE / f"{name}.xz").write_bytes(lzma.compress(sealed))
+    Path(f"{name}.xz").write_bytes(lzma.compress(sealed))
     return {"associated_data": label, "sha256": hashlib.sha256(content).hexdigest()}
 
 
@@ -78,7 +77,7 @@ def three_segments():
 
 
 def files():
-    cases = {"empty": (b"", ""), "short": (b"third release\n", "Zoë's chats")}
+    cases = {"empty": (b"", ""), "short": (b"a short file\n", "Zoë's chats")}
     return {"python-long": three_segments()} | {
         f"{writer}-{case}": keep(f"{writer}-{case}", content, label, encrypt(content, label))
         for writer, encrypt in (("python", by_python), ("core", by_core))
@@ -105,5 +104,7 @@ def passkey():
 
 
 if __name__ == "__main__":
+    Path(sys.argv[1]).mkdir()
+    os.chdir(sys.argv[1])
     for name, facts in (("files", {"key": KEY.hex(), "files": files()}), ("passkey", passkey())):
-        (HERE / f"{name}.json").write_text(json.dumps(facts, indent=2) + "\n")
+        Path(f"{name}.json").write_text(json.dumps(facts, indent=2) + "\n")

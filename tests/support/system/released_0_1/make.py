@@ -1,6 +1,6 @@
 """Made `vault.tar.xz` and `facts.json`, once, with the program of commit 1f5a4ab.
 
-    CHECKOUT_OF_1f5a4ab/.venv/bin/python -I tests/support/system/level_1/make.py
+    CHECKOUT_OF_1f5a4ab/.venv/bin/python -I tests/support/system/released_0_1/make.py
 
 It imports that commit's modules and runs with no other. Never make the data again to get a test to
 pass: vaults with these bytes exist. All its keys and passwords are for tests only.

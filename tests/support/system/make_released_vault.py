@@ -1,9 +1,9 @@
-"""Made `vault.tar.xz` and `facts.json`, once, with the program of commit 225aa137 (release 0.3.0).
+"""Writes `vault.tar.xz` and `facts.json` into a new folder, with the program of a release.
 
-    CHECKOUT_OF_225aa137/.venv/bin/python -I tests/support/system/level_5/make.py
+    RELEASE_CHECKOUT/.venv/bin/python -I tests/support/system/make_released_vault.py FOLDER
 
-It imports that commit's modules and runs with no other. Never make the data again to get a test to
-pass: vaults with these bytes exist. All its keys and passwords are for tests only.
+It imports that release's modules. Never make the data again to get a test to pass: vaults with
+these bytes exist. All its keys and passwords are for tests only.
 """
 
 from __future__ import annotations
@@ -20,17 +20,16 @@ import time
 from pathlib import Path
 
 from chaos.process import replacement
-from chaos.process.cluster import ProcessCluster
 from quorumvault import Vault, WrongPassword
+from quorumvault.local.cluster import ProcessCluster
 
-HERE = Path(__file__).resolve().parent
-ROOT = Path("/tmp/quorumvault-level-5")
+ROOT = Path("/tmp/quorumvault-released")
 CONNECTION = ("--connection", ROOT / "connection.json")
 PASSWORD = "quiet Zugspitze borrows seven umbrellas"
 WORKERS = (2, 1, 2, 1, 1)
 WRONG_GUESSES = {"three-wrong": 3, "locked": 10, "proven": 4, "locked-later": 10}
 DEVICES = {
-    "phone": {"note.txt": "third release\n", "photos/Grüße.jpg": "no picture\n" * 20},
+    "phone": {"note.txt": "from the phone\n", "photos/Grüße.jpg": "no picture\n" * 20},
     "laptop": {"letter.txt": "from the laptop\n", "photos/Grüße.jpg": "no picture\n" * 20},
 }
 
@@ -100,7 +99,7 @@ def needed(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
     return None if member.name.endswith((".log", "/lock.mdb", "/node-5")) else member
 
 
-async def main() -> None:
+async def main(folder: Path) -> None:
     os.chdir(ROOT)  # so that `python -m` finds no other checkout
     cluster = await ProcessCluster.create(ROOT, wan="none", shards=2, grace_s=1, workers=WORKERS)
     try:
@@ -115,12 +114,13 @@ async def main() -> None:
     (ROOT / "trail.jsonl").write_text(trail)
     (ROOT / "words.json").write_text(json.dumps(cluster.words, indent=2))
     facts = {"root": str(ROOT), "password": PASSWORD, "accounts": accounts, "devices": DEVICES}
-    (HERE / "facts.json").write_text(json.dumps(facts, indent=2) + "\n")
-    with tarfile.open(HERE / "vault.tar.xz", "w:xz") as archive:
+    (folder / "facts.json").write_text(json.dumps(facts, indent=2) + "\n")
+    with tarfile.open(folder / "vault.tar.xz", "w:xz") as archive:
         archive.add(ROOT, ".", filter=needed)
     shutil.rmtree(ROOT)
 
 
 if __name__ == "__main__":
     ROOT.mkdir()
-    asyncio.run(main())
+    Path(sys.argv[1]).mkdir()
+    asyncio.run(main(Path(sys.argv[1]).resolve()))
