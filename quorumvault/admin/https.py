@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import email.utils
+import io
 import math
 import os
 import socket
@@ -273,7 +274,8 @@ async def _send(
     try:
         if not url.lower().startswith(("http://", "https://")):
             raise aiohttp.InvalidURL(url)
-        async with session.request(method, url, data=data, allow_redirects=False) as response:
+        body = io.BytesIO(data) if data else data  # aiohttp sends only a stream in pieces
+        async with session.request(method, url, data=body, allow_redirects=False) as response:
             yield response
     except TimeoutError as error:
         seconds = limits.read_s if isinstance(error, aiohttp.ServerTimeoutError) else limits.total_s

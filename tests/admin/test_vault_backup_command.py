@@ -469,7 +469,7 @@ def test_a_storage_that_refuses_deletes_gets_everything_and_is_cleaned_later(vau
 # ---------------------------------------------------------------- two histories
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(
     ("accounts", "barriers", "compares"),
     [
@@ -511,7 +511,7 @@ def test_a_backup_of_another_history_neither_stops_the_vault_nor_is_removed(vaul
     assert "another history" in result["spared"][real]
 
 
-@pytest.mark.sample(1)
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("answer", "nodes", "removed"),
     [
@@ -528,6 +528,7 @@ def test_two_nodes_must_agree_to_the_removal_of_a_backup(vault, answer, nodes, r
     assert len(vault.run(result_of, "--keep", 2)["removed"]) == removed
 
 
+@pytest.mark.release
 def test_a_running_service_compares_again_only_when_a_node_has_begun_anew(vault):
     vault.reinstall("alice")
     vault.run(result_of)
