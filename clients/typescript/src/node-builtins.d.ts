@@ -13,6 +13,21 @@ declare module "node:child_process" {
   ): NodeEmitter;
 }
 
+declare module "node:dns" {
+  export interface LookupAddress {
+    address: string;
+    family: number;
+  }
+  const dns: {
+    lookup(
+      host: string,
+      options: { all: true },
+      done: (error: Error | null, found: LookupAddress[]) => void,
+    ): void;
+  };
+  export default dns;
+}
+
 declare module "node:fs/promises" {
   export interface FileHandle {
     readonly fd: number;
@@ -45,6 +60,7 @@ declare module "node:http" {
     headers: { "retry-after"?: string };
   }
   export interface ClientRequest extends NodeEmitter {
+    reusedSocket: boolean;
     end(body?: string): void;
     destroy(): void;
   }
@@ -63,8 +79,24 @@ declare module "node:https" {
   }
   export function request(
     url: string,
-    options: Trust & { agent: Agent; method: string; headers: Record<string, string> },
+    options: Trust & {
+      agent: Agent;
+      method: string;
+      headers: Record<string, string>;
+      socket: import("node:net").Socket | undefined;
+    },
   ): import("node:http").ClientRequest;
+}
+
+declare module "node:net" {
+  export interface Socket extends NodeEmitter {
+    destroy(): void;
+  }
+  const net: {
+    connect(options: { host: string; port: number; noDelay: boolean }): Socket;
+    isIP(text: string): number;
+  };
+  export default net;
 }
 
 declare module "node:os" {
@@ -87,7 +119,6 @@ declare module "node:tls" {
   export interface TLSSocket extends NodeEmitter {
     authorized: boolean;
     authorizationError: unknown;
-    prependOnceListener(event: "connect", listener: () => void): this;
     getPeerCertificate(): { raw: Uint8Array };
   }
 }

@@ -1,11 +1,13 @@
 /** Node's requests under the vault's own authority. Nothing is written to a peer before it is judged. */
 
-import type { IncomingMessage } from "node:http";
+import type { ClientRequest, IncomingMessage } from "node:http";
 import { Agent, request as httpsRequest, type Trust } from "node:https";
+import type { Socket } from "node:net";
 import type { TLSSocket } from "node:tls";
 import { type NoAnswerCause, type Send, type SendResult, toBase64Url } from "./messages.js";
 import type { Pinning } from "./platform.js";
 import type { Races } from "./races.js";
+import { connectTcp } from "./tcp.js";
 
 /** A node closes an idle connection after 75 s. */
 const IDLE_MS = 60_000;
@@ -15,12 +17,6 @@ const IDLE_MS = 60_000;
  * alive. It resumes no TLS session, because a resumed one shows no certificate.
  */
 const agent = new Agent({ keepAlive: true, timeout: IDLE_MS, maxCachedSessions: 0 });
-
-function hasIdleConnection(url: URL, trust: Trust): boolean {
-  const host = url.hostname.replace(/^\[|\]$/g, "");
-  const name = agent.getName({ host, port: url.port || "443", ...trust });
-  return Boolean(agent.freeSockets[name]?.length);
-}
 
 export function sendPinned(
   send: Send,
@@ -33,14 +29,11 @@ export function sendPinned(
     minVersion: "TLSv1.3",
     rejectUnauthorized: true, // Otherwise NODE_TLS_REJECT_UNAUTHORIZED could switch it off.
   };
+  const url = new URL(send.url);
+  const [host, port] = [url.hostname.replace(/^\[|\]$/g, ""), url.port || "443"];
   return new Promise((resolve) => {
-    // This comes first, because the agent closes an open connection whose request is destroyed.
-    const isConnected = hasIdleConnection(new URL(send.url), trust);
-    if (isConnected && !races.takePlace(send.race)) {
-      return resolve({ type: "no-answer", cause: "outrun" });
-    }
-    const { method, headers } = send;
-    const request = httpsRequest(send.url, { agent, method, headers, ...trust });
+    const connecting = new AbortController();
+    let request: ClientRequest | undefined;
     let socket: TLSSocket | undefined;
     let certificate: string | null = null; // It is set when the request leaves.
 
@@ -58,11 +51,8 @@ export function sendPinned(
 
     function fail(cause: NoAnswerCause, detail?: string): void {
       finish({ type: "no-answer", cause, detail });
-      request.destroy();
-    }
-
-    function takePlace(): void {
-      if (!isConnected && !races.takePlace(send.race)) fail("outrun");
+      connecting.abort();
+      request?.destroy();
     }
 
     function judgeAndSend(peer: TLSSocket): void {
@@ -75,7 +65,7 @@ export function sendPinned(
         fail("certificate", (error as Error).message);
         return;
       }
-      request.end(send.body ?? undefined); // Node writes the headers only now.
+      request?.end(send.body ?? undefined); // Node writes the headers only now.
     }
 
     function receive(response: IncomingMessage): void {
@@ -95,18 +85,31 @@ export function sendPinned(
       });
     }
 
-    request.on("socket", (assigned: TLSSocket) => {
-      socket = assigned;
-      if (assigned.authorized) return judgeAndSend(assigned);
-      // Node's own listener begins TLS, unless the socket has been destroyed by then.
-      assigned.prependOnceListener("connect", takePlace);
-      assigned.once("secureConnect", () => judgeAndSend(assigned));
-    });
-    request.on("response", receive);
-    request.on("error", (error: Error & { code?: string }) => {
+    function onError(error: Error & { code?: string }): void {
       if (certificate) fail("lost", error.code);
       else if (socket?.authorizationError) fail("certificate", error.message);
       else fail("not-connected", error.code);
-    });
+    }
+
+    /** Goes on with a new TCP connection, or else with an idle one of the agent. */
+    function begin(tcp?: Socket): void {
+      if (connecting.signal.aborted || !races.takePlace(send.race)) {
+        tcp?.destroy();
+        fail("outrun");
+        return;
+      }
+      const { method, headers } = send;
+      request = httpsRequest(send.url, { agent, method, headers, socket: tcp, ...trust });
+      if (request.reusedSocket) tcp?.destroy(); // One has become idle meanwhile.
+      request.on("socket", (assigned: TLSSocket) => {
+        socket = assigned;
+        if (assigned.authorized) judgeAndSend(assigned);
+        else assigned.once("secureConnect", () => judgeAndSend(assigned));
+      });
+      request.on("response", receive).on("error", onError);
+    }
+
+    if (agent.freeSockets[agent.getName({ host, port, ...trust })]?.length) begin();
+    else connectTcp(host, Number(port), connecting.signal).then(begin).catch(onError);
   });
 }

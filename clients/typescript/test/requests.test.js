@@ -159,11 +159,31 @@ test("a handshake that takes too long counts as not sent", async (t) => {
   assert.equal(result.cause, "connect-timeout");
 });
 
-test("a name lookup that hangs counts as not sent", async (t) => {
+test("a name lookup that hangs counts as not sent, and takes only one thread", async (t) => {
   const lookup = t.mock.method(dns, "lookup", () => {});
-  const result = await pinned("localhost:9", certificate(t).cert, { connect_timeout_ms: 10 });
-  assert.deepEqual([result.cause, lookup.mock.callCount()], ["connect-timeout", 1]);
+  const { cert } = certificate(t);
+  for (let round = 0; round < 2; round++) {
+    const result = await pinned("localhost:9", cert, { connect_timeout_ms: 10 });
+    assert.deepEqual([result.cause, lookup.mock.callCount()], ["connect-timeout", 1]);
+  }
+  lookup.mock.calls[0].arguments[2](new Error("the resolver has given up"));
 });
+
+for (const winner of [0, 1]) {
+  test(`of two slow addresses, number ${winner + 1} may still connect`, async (t) => {
+    const identity = certificate(t, { host: "DNS:localhost" });
+    const port = (await answeringPeer(t, identity)).address.split(":")[1];
+    const one = { address: "127.0.0.1", family: 4 };
+    t.mock.method(dns, "lookup", (_name, _options, found) => found(null, [one, one]));
+    const sockets = [];
+    t.mock.method(net, "connect", (options) => {
+      if (sockets.push(new net.Socket()) === 2) sockets[winner].connect(options);
+      return sockets.at(-1);
+    });
+    assert.equal((await pinned(`localhost:${port}`, identity.cert)).status, 200);
+    assert.ok(sockets[1 - winner].destroyed);
+  });
+}
 
 test("a connection is kept, and each request on it or on the next one is judged", async (t) => {
   const identity = certificate(t);

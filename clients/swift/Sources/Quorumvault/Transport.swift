@@ -149,6 +149,8 @@ final class Link: NSObject, URLSessionDataDelegate, @unchecked Sendable {
     private func begin(_ request: Request, _ url: URL, _ continuation: CheckedContinuation<Message, Never>) {
         guard !hasFailed else { return continuation.resume(returning: ["type": "no-answer", "cause": "network"]) }
         var http = URLRequest(url: url)
+        // URLSession would give up after 60 s. The timers below must come first.
+        http.timeoutInterval = request.timeoutMs / 1000 + 60
         http.httpMethod = request.method
         http.httpBody = request.body.map { Data($0.utf8) }
         http.allHTTPHeaderFields = request.headers

@@ -99,7 +99,7 @@ internal class Transport : Closeable {
         val limit = request.milliseconds("connect_timeout_ms")
         return withTimeoutOrNull(limit) {
             detached(ownThreads) {
-                val socket = link.connect(limit)
+                val socket = link.connect()
                 if (!takePlace(request)) throw Outrun()
                 link.begin(socket, request["peer"])
             }
@@ -129,8 +129,7 @@ private fun noAnswer(cause: String, detail: String? = null) =
 private class Link(private val origin: URL, private val trust: Trust) : Closeable {
     private val host = origin.host.removeSurrounding("[", "]")
     private val port = if (origin.port == -1) origin.defaultPort else origin.port
-    private var tcp: Socket? = null
-    private var isClosed = false
+    private val dialer = Dialer()
     private var certificate: String? = null
     private lateinit var http: Http
 
@@ -140,7 +139,7 @@ private class Link(private val origin: URL, private val trust: Trust) : Closeabl
         url.protocol == origin.protocol && url.authority == origin.authority && trust === this.trust
 
     /** Opens the TCP connection, and sends the node nothing. */
-    fun connect(timeoutMs: Long): Socket = connectThroughProxy(timeoutMs) ?: connect(host, port, timeoutMs)
+    fun connect(): Socket = connectThroughProxy() ?: connect(host, port)
 
     fun begin(socket: Socket, peer: Json) {
         http = Http(if (origin.protocol == "http" && !trust.isPinned) socket else handshake(socket, peer))
@@ -168,44 +167,19 @@ private class Link(private val origin: URL, private val trust: Trust) : Closeabl
     }
 
     /** Closes the TCP socket, because closing the TLS socket could wait for the peer. */
-    @Synchronized
-    override fun close() {
-        isClosed = true
-        runCatching { tcp?.close() }
-    }
+    override fun close() = dialer.close()
 
-    @Synchronized
-    private fun newSocket(): Socket {
-        tcp?.close()
-        if (isClosed) throw ConnectException("the request was cancelled")
-        return Socket().also { tcp = it }
-    }
-
-    /** Tries each address of the name for an equal part of the time. */
-    private fun connect(name: String, port: Int, timeoutMs: Long): Socket {
-        val addresses = InetAddress.getAllByName(name)
-        lateinit var failure: IOException
-        for (address in addresses) {
-            try {
-                return newSocket().apply {
-                    tcpNoDelay = true
-                    connect(InetSocketAddress(address, port), (timeoutMs / addresses.size + 1).toInt())
-                }
-            } catch (error: IOException) {
-                failure = error
-            }
-        }
-        throw failure
-    }
+    private fun connect(name: String, port: Int): Socket =
+        dialer.connect(InetAddress.getAllByName(name).map { InetSocketAddress(it, port) })
 
     /** Opens a tunnel through the system's HTTP proxy, if there is one. The proxy sees only TLS. */
-    private fun connectThroughProxy(timeoutMs: Long): Socket? {
+    private fun connectThroughProxy(): Socket? {
         val destination = runCatching { URI("https://${origin.authority}") }.getOrNull()
         if (origin.protocol != "https" || destination?.host == null) return null
         val proxy = ProxySelector.getDefault()?.select(destination)?.firstOrNull()
         if (proxy?.type() != Proxy.Type.HTTP) return null
         val address = proxy.address() as InetSocketAddress
-        val socket = connect(address.hostString, address.port, timeoutMs)
+        val socket = connect(address.hostString, address.port)
         val target = "${origin.host}:$port"
         val head = Http(socket).apply { write("CONNECT", target, mapOf("Host" to target), null) }.readHead()
         if (head.status != 200) throw ConnectException("the proxy refused with status ${head.status}")

@@ -16,6 +16,7 @@ import quorumvault.AddedPasskey.Durability
 import quorumvault.BackupKey
 import quorumvault.Charged
 import quorumvault.Connection
+import quorumvault.Dialer
 import quorumvault.EncryptedStore
 import quorumvault.FileStore
 import quorumvault.Json
@@ -29,12 +30,16 @@ import quorumvault.Vault
 import quorumvault.VaultException
 import quorumvault.VaultException.Storage.Reason
 import quorumvault.certificatesIn
+import quorumvault.detached
 import quorumvault.exceptionFor
 import quorumvault.json
+import quorumvault.ownThreads
 import java.io.ByteArrayOutputStream
 import java.io.File
 import java.net.InetAddress
+import java.net.InetSocketAddress
 import java.net.ServerSocket
+import java.nio.channels.SocketChannel
 import java.nio.file.Files
 import java.nio.file.attribute.PosixFilePermissions
 import java.security.InvalidKeyException
@@ -371,6 +376,18 @@ private fun calls() {
         for (kind in listOf("device", "tampered")) {
             val error = json("kind" to kind, "other_account" to true, "message" to "", "charged" to "no")
             check(isTamperedOrInternal(exceptionFor(error) as VaultException))
+        }
+    }
+    test("an address that refuses or hangs does not keep the next one from connecting") {
+        fun addressOf(server: ServerSocket) = server.localSocketAddress as InetSocketAddress
+        ServerSocket(0, 1, InetAddress.getLoopbackAddress()).use { full ->
+            val queued = List(4) { SocketChannel.open().apply { configureBlocking(false) } }
+            queued.forEach { it.connect(addressOf(full)) }
+            listen().use { open ->
+                val addresses = listOf(listen().use(::addressOf), addressOf(full), addressOf(open))
+                Dialer().use { same(open.localPort, detached(ownThreads) { it.connect(addresses) }.port) }
+            }
+            queued.forEach { it.close() }
         }
     }
     test("a silent vault is unavailable, and no guess is counted") { folder ->
