@@ -47,6 +47,7 @@ class _Knowledge:
     order: list[int] = field(default_factory=list)
     standings: dict[int, Standing] = field(default_factory=dict)
     infos: dict[int, Answer] = field(default_factory=dict)
+    quickest_s: float = 0.0
 
 
 @dataclass(slots=True)
@@ -218,6 +219,8 @@ class _Access:
             known.infos.clear()
             raise
         finally:
+            if quickest_s := session.pace.quickest_s:
+                known.quickest_s = min(known.quickest_s or quickest_s, quickest_s)
             known.order = list(session.order)
             known.standings = dict(enumerate(each.standing for each in session.endpoints))
         answers = filter(None, (each.info_answer for each in session.endpoints))
@@ -225,6 +228,7 @@ class _Access:
 
     def _learn_from(self, known: _Knowledge) -> None:
         session = self.session
+        session.pace.expect(known.quickest_s)
         session.order = list(known.order or session.order)
         for each in session.endpoints:
             if each.info_answer is not None and each.info_answer.now < known.since:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import functools
+import math
 import os
 import random
 import time
@@ -17,6 +18,7 @@ from quorumvault._protocol.effect import (
     Answer,
     AtPrevious,
     Begin,
+    Clock,
     Compute,
     Effect,
     Flow,
@@ -80,13 +82,17 @@ class _Sending:
     task: asyncio.Task[Reply]
     began: float
 
+    @property
+    def reply(self) -> Reply | None:
+        return self.task.result() if self.task.done() else None
+
     def cancel(self) -> None:
         self.task.cancel()
 
 
 async def _wait(effect: Wait) -> Reply | None:
     tasks = [cast("_Sending", each).task for each in effect.requests]
-    timeout = None if effect.until is None else max(0.0, effect.until - time.monotonic())
+    timeout = None if effect.until == math.inf else max(0.0, effect.until - time.monotonic())
     done, _ = await asyncio.wait(tasks, timeout=timeout, return_when=asyncio.FIRST_COMPLETED)
     return min((each.result() for each in done), key=lambda reply: reply.now, default=None)
 
@@ -146,10 +152,16 @@ class FlowRunner:
                 return None
             case AtPrevious() | Within():
                 return await self._perform_inner(effect)
-            case Sleep():
-                return await self._pause(effect.seconds)
+            case Sleep() | Clock():
+                return await self._perform_on_clock(effect)
             case _:
                 assert_never(effect)
+
+    async def _perform_on_clock(self, effect: Sleep | Clock) -> object:
+        if isinstance(effect, Sleep):
+            return await self._pause(effect.seconds)
+        now = time.monotonic()
+        return now, self._deadline - now
 
     async def _perform_inner(self, outer: AtPrevious | Within) -> object:
         if isinstance(outer, Within):
@@ -214,6 +226,5 @@ class FlowRunner:
         if headers is None:
             detail = "no time was left to get the token"
             return NoAnswer(send.endpoint, detail, time.monotonic(), timeout=True)
-        left, request = deadline - time.monotonic(), send.request
-        timeout_s = min(left * request.deadline_part, request.timeout_s)
-        return await self._transport.send(send.endpoint, request, timeout_s, headers, send.race)
+        left_s = min(deadline - time.monotonic(), send.request.limit_s)
+        return await self._transport.send(send.endpoint, send.request, left_s, headers, send.race)

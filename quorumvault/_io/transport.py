@@ -26,6 +26,7 @@ from typing import TYPE_CHECKING, Final
 
 import aiohttp
 
+from quorumvault._io.resolver import Resolver
 from quorumvault._protocol.effect import (
     Answer,
     NoAnswer,
@@ -50,9 +51,6 @@ if TYPE_CHECKING:
     from aiohttp.connector import Connection
 
     from quorumvault._protocol.session import Endpoint
-
-CONNECT_TIMEOUT_S: Final = 4.0
-"""TCP and TLS over 300 ms of round trip take 0.9 s."""
 
 CLOSE_TIMEOUT_S: Final = 1.0
 """How long to wait for the sockets of closed connections."""
@@ -164,6 +162,16 @@ def tls_context(authority_pem: str, identity: PinnedNode) -> ssl.SSLContext:
     return context
 
 
+_has_left: Final[ContextVar[bool]] = ContextVar("has_left")
+"""Whether the request that is being sent has got a connection. A timeout does not tell (I12)."""
+
+
+class _Request(aiohttp.ClientRequest):
+    async def send(self, conn: Connection) -> aiohttp.ClientResponse:
+        _has_left.set(True)
+        return await super().send(conn)
+
+
 class _Response(aiohttp.ClientResponse):
     """Knows who sent it: connections to a node and to its replacement may be open together."""
 
@@ -251,6 +259,7 @@ class Transport:
         started = time.monotonic()
         self._follow_authorities()
         _race.set(race)
+        _has_left.set(False)
         reply = await self._send(endpoint, request, timeout_s, headers)
         if isinstance(reply, NoAnswer) and reply.outrun:
             return reply
@@ -285,9 +294,7 @@ class Transport:
                 ssl=self._contexts[endpoint],
                 proxy=self._proxies[endpoint],
                 allow_redirects=False,
-                timeout=aiohttp.ClientTimeout(
-                    total=timeout_s, sock_connect=CONNECT_TIMEOUT_S, ceil_threshold=math.inf
-                ),
+                timeout=aiohttp.ClientTimeout(total=timeout_s, ceil_threshold=math.inf),
             ) as response:
                 return self._answer(endpoint, response, await _read(response))
         except aiohttp.ClientConnectorCertificateError as error:
@@ -297,17 +304,15 @@ class Transport:
             return no_answer(f"the proxy of HTTPS_PROXY refused with status {error.status}")
         except aiohttp.ClientProxyConnectionError as error:
             return no_answer(f"cannot connect to the proxy of HTTPS_PROXY ({_cause(error)})")
-        except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError) as error:
-            late, outrun = (
-                isinstance(error, TimeoutError),
-                isinstance(error.__cause__, _OutrunError),
-            )
-            cause = "" if late else f" ({_cause(error)})"
-            return no_answer(f"cannot connect{cause}", timeout=late, outrun=outrun)
+        except aiohttp.ClientConnectorError as error:
+            outrun = isinstance(error.__cause__, _OutrunError)
+            return no_answer(f"cannot connect ({_cause(error)})", outrun=outrun)
         except TimeoutError:
-            return no_answer(f"no answer in {timeout_s:.1f} s", sent=True, timeout=True)
+            sent = _has_left.get()
+            detail = "no answer in time" if sent else "cannot connect in time"
+            return no_answer(detail, sent=sent, timeout=True)
         except (aiohttp.ClientError, OSError, ValueError) as error:
-            return no_answer(f"connection lost ({type(error).__name__})", sent=True)
+            return no_answer(f"connection lost ({type(error).__name__})", sent=_has_left.get())
 
     def _answer(self, endpoint: int, response: aiohttp.ClientResponse, body: bytes | None) -> Reply:
         holder = response.holder if isinstance(response, _Response) else None
@@ -344,11 +349,14 @@ class Transport:
         if self._session is None:
             self._session = aiohttp.ClientSession(
                 connector=aiohttp.TCPConnector(
+                    resolver=Resolver(),
+                    use_dns_cache=False,
                     limit=0,
                     limit_per_host=NODE_CONNECTIONS,
                     socket_factory=partial(_socket, self._sockets),
                 ),
                 cookie_jar=aiohttp.DummyCookieJar(),
+                request_class=_Request,
                 response_class=_Response,
             )
             self._loop = loop

@@ -18,7 +18,7 @@ from quorumvault_engines.api import RecordAnswer
 REPEATS: Final = 3
 """Honest nodes disagree, too, if the record changes between their answers."""
 CONFIRM_S: Final = 3.0
-"""A call that has its result waits no longer for the confirmation of a restore."""
+"""On an ordinary link, a call that has its result waits no longer to confirm a restore."""
 
 
 def agreed_record(session: Session, seats: int = MAJORITY) -> Flow[RecordAnswer]:
@@ -47,7 +47,8 @@ def confirm_restore(session: Session) -> Flow[None]:
         return
     seats = min(MAJORITY, len(session.endpoints))
     try:
-        yield from within(session.now + CONFIRM_S, agreed_record(session, seats))
+        deadline = session.now + session.pace.scaled(CONFIRM_S)
+        yield from within(deadline, agreed_record(session, seats))
     except VaultError as error:  # the next call asks again
         log.debug("a restore of the vault is not confirmed: %s", error)
     session.restore_claimed = False

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from quorumvault._protocol import device, record, sealing
-from quorumvault._protocol.effect import Flow, Request
+from quorumvault._protocol.effect import Flow, Request, Stage
 from quorumvault._protocol.era_check import Attempted, EraCheck, OvertakenError, seat_is_certain
 from quorumvault._protocol.failover import ask, ready
 from quorumvault._protocol.state import OpenAttempt, Opened, key_digest
@@ -170,7 +170,7 @@ def _guess(
         body = AttemptBody(attempt.ke1, verify=verify)
         attempted = yield from ask(
             session,
-            Request("POST", "/v1/attempts", encode(body), charges=True),
+            Request("POST", "/v1/attempts", encode(body), charges=True, stage=Stage.BEGINS),
             AttemptAnswer,
             check,
             avoid=avoid,
@@ -255,7 +255,7 @@ def _send_proof(
             raise Tampered(f"{who} released another registration's key")
 
     path = f"/v1/attempts/{b64u_encode(opened.attempt_id)}/proof"
-    request = Request("POST", path, bytes(opened.proof_body))
+    request = Request("POST", path, bytes(opened.proof_body), stage=Stage.FINISHES)
     return (
         yield from ask(
             session, request, ProofAnswer, check, avoid=avoid, confirmed_by=OVERTAKEN_SEATS

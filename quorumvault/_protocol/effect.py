@@ -7,17 +7,26 @@ effects; `quorumvault._io.runner` performs them and sends the results back. So `
 
 from __future__ import annotations
 
+import enum
+import math
 from collections.abc import Callable, Generator
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 if TYPE_CHECKING:
     from uuid import UUID
 
     from quorumvault._protocol.state import State
 
-CALL_TIMEOUT_S: Final = 12.0
-"""A node waits up to 8 s for key shares; a slow link may add some."""
+
+class Stage(enum.Enum):
+    """What a request means to an overloaded vault (`crowding.py`)."""
+
+    BEGINS = enum.auto()
+    """An attempt, or the start of a registration."""
+    FINISHES = enum.auto()
+    """A proof, or the PUT or activation of a registration."""
+    OTHER = enum.auto()
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,8 +37,7 @@ class Request:
         token: send the account's token.
         charges: the node may count a guess.
         races: it is cheap enough to send to all nodes while the nearest ones are not known.
-        timeout_s: for this request.
-        deadline_part: the largest part of the call's remaining time that the request may take.
+        limit_s: only a request that the call can do without ends before the deadline.
 
     """
 
@@ -39,8 +47,8 @@ class Request:
     token: bool = True
     charges: bool = False
     races: bool = False
-    timeout_s: float = CALL_TIMEOUT_S
-    deadline_part: float = 1.0
+    stage: Stage = Stage.OTHER
+    limit_s: float = math.inf
 
 
 @dataclass(slots=True, eq=False)
@@ -71,6 +79,10 @@ class Sending(Protocol):
     def began(self) -> float:
         """The time at which it was started."""
 
+    @property
+    def reply(self) -> Reply | None:
+        """How it has ended, if it has."""
+
     def cancel(self) -> None:
         """Close its connection, unless it has ended."""
 
@@ -80,7 +92,7 @@ class Wait:
     """Wait for the first of these requests to end; result: its Reply, or None at `until`."""
 
     requests: tuple[Sending, ...]
-    until: float | None
+    until: float
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,6 +132,11 @@ class Sleep:
 
 
 @dataclass(frozen=True, slots=True)
+class Clock:
+    """Read the clock; result: the present time, and the seconds until the deadline."""
+
+
+@dataclass(frozen=True, slots=True)
 class AtPrevious:
     """Perform an effect with the connections and the token of the previous vault."""
 
@@ -134,7 +151,7 @@ class Within:
     deadline: float
 
 
-Effect = Send | Wait | Begin | Join | Compute | Save | Sleep | AtPrevious | Within
+Effect = Send | Wait | Begin | Join | Compute | Save | Sleep | Clock | AtPrevious | Within
 
 
 @dataclass(frozen=True, slots=True)
@@ -158,7 +175,7 @@ class NoAnswer:
     Attributes:
         sent: the request may have reached the node.
         timeout: time was up; otherwise the connection was refused or lost.
-        wrong_node: the certificate is not that of the expected node; trying again cannot help.
+        wrong_node: the certificate is not that of the expected node.
         outrun: it lost a race, and sent nothing.
 
     """

@@ -13,21 +13,21 @@ future. It asks a node of another data center, the *witness*, which era it has a
 no commit, and runs while the attempt is under way. If the eras are equal, the client signs. A
 witness that differs may simply be behind, so the record is then read through the log.
 
-If no witness answers within a part of the deadline, the client signs anyway, because a user who
-reaches a single data center must still get the key. But once a witness has differed, the attempt is
-never signed without one. Otherwise the liar would only have to silence the witness, and wait for
-the next call.
+A witness gets as long as a healthy node can need on this link, but time is always left for the
+proof. If none answers, the client signs anyway, because a user who reaches a single data center
+must still get the key. But once a witness has differed, the attempt is never signed without one.
+Otherwise the liar would only have to silence the witness, and wait for the next call.
 """
 
 from __future__ import annotations
 
-from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from quorumvault._protocol import failover
-from quorumvault._protocol.effect import Answer, Flow, NoAnswer, Request
+from quorumvault._protocol import crowding
+from quorumvault._protocol.effect import Answer, Flow, NoAnswer, Reply, Request
+from quorumvault._protocol.failover import FIRST_WAIT_S, GET_INFO, GET_RECORD, sleep
 from quorumvault._protocol.round import Round, ask_all
 from quorumvault._protocol.session import Checked, Refusal, Session
 from quorumvault.errors import RollbackDetected, Superseded, Tampered
@@ -36,18 +36,15 @@ from quorumvault_engines.api import AttemptAnswer, EraAnswer, RecordAnswer
 if TYPE_CHECKING:
     from collections.abc import Collection
 
-TIMEOUT_S: Final = 2.0
-"""TLS and a linearizable read over 300 ms of round trip take 1.5 s."""
-
-DEADLINE_PART: Final = 0.2
+PROOF_PART: Final = 1 / 3
+PROOF_TRIPS: Final = 1.5
+"""The proof keeps that part of the remaining time, and at least so many round trips."""
+LEAST_PART: Final = 0.2
+"""The check gets this part of the remaining time in any case."""
 ROUNDS: Final = 4
-"""Rounds of requests for the record. Together they take at most 8 s and 60 % of the deadline."""
+"""Rounds of requests for the record."""
 
-GET_ERA: Final = Request(
-    "GET", "/v1/era", races=True, timeout_s=TIMEOUT_S, deadline_part=DEADLINE_PART
-)
-GET_RECORD: Final = replace(failover.GET_RECORD, timeout_s=TIMEOUT_S, deadline_part=DEADLINE_PART)
-GET_INFO: Final = replace(failover.GET_INFO, timeout_s=TIMEOUT_S, deadline_part=DEADLINE_PART)
+GET_ERA: Final = Request("GET", "/v1/era", races=True)
 
 Attempted = Checked[AttemptAnswer]
 Witness = Checked[Any]
@@ -64,6 +61,9 @@ class EraCheck:
         self._session = session
         self._question = Round(session, GET_ERA)
         self._ask_first: int | None = None
+        self._asks_all = False
+        self._end = 0.0
+        """When the wait for witnesses must be over."""
 
     @property
     def _disputed(self) -> bool:
@@ -73,10 +73,10 @@ class EraCheck:
     def ask_ahead(self, endpoint: int) -> Flow[None]:
         """Ask the nearest data center other than that of this endpoint, and do not wait.
 
-        Nothing is sent if such a data center has been asked already.
+        Nothing is sent if such a data center has been asked already, or the call may be refused.
         """
         own = self._session.endpoints[endpoint]
-        if self._may_ask_for_era(endpoint):
+        if self._may_ask_for_era(endpoint) and not self._session.crowding.is_waiting:
             yield from self._question.send(_others(self._session, endpoint, own.node, own.seat), 1)
 
     def _may_ask_for_era(self, endpoint: int) -> bool:
@@ -99,6 +99,12 @@ class EraCheck:
 
         """
         session = self._session
+        left_s = yield from session.time_left()
+        proof_s = max(left_s * PROOF_PART, PROOF_TRIPS * session.pace.round_trip_s)
+        if session.crowding.is_crowded:
+            proof_s = max(proof_s, crowding.PROOF_S, 2 * session.pace.slowest_s)
+        # A node that answers at the last moment must not be able to switch the check off.
+        self._end = session.now + max(left_s - proof_s, left_s * LEAST_PART)
         try:
             witness = (yield from self._applied(attempted)) or (yield from self._read(attempted))
         except (Tampered, RollbackDetected):
@@ -115,6 +121,13 @@ class EraCheck:
             raise _difference(session, attempted, witness)
         return witness
 
+    def _wait_until(self, since: float | None = None, *, asks_all: bool) -> Flow[float]:
+        """The end of the wait for a request. A single witness leaves half the time to others."""
+        session = self._session
+        yield from session.time_left()
+        latest = self._end if asks_all else (session.now + self._end) / 2
+        return min((since or session.now) + session.pace.read_s, latest)
+
     def _applied(self, attempted: Attempted) -> Flow[Witness | None]:
         """An independent witness that has applied the attempt's era, unless one has differed.
 
@@ -126,23 +139,49 @@ class EraCheck:
         """
         session = self._session
         others = _others(session, attempted.endpoint, attempted.node, attempted.seat)
-        wanted = 1
-        with self._question as question:
+        next_reply = self._insist if session.crowding.is_crowded else self._await_reply
+        with self._question:
             while self._may_ask_for_era(attempted.endpoint) and (
-                reply := (yield from question.next(others, wanted))
+                reply := (yield from next_reply(others))
             ):
                 if isinstance(reply, NoAnswer):
                     session.record_reply(reply, GET_ERA)
-                    if reply.timeout:
-                        wanted = len(others)
-                elif reply.status == 404:  # the node is of an earlier release
-                    wanted = len(others)
+                    continue
+                others.remove(reply.endpoint)
+                if reply.status == 404:  # the node is of an earlier release
+                    self._asks_all = True
                     if self._ask_first is None:
                         self._ask_first = reply.endpoint
                 elif reply.status != 200:  # not recorded, because it may still read the record
                     session.ask_last(reply.endpoint)
                 elif witness := (yield from self._compare(attempted, reply)):
                     return witness
+        return None
+
+    def _await_reply(self, others: list[int]) -> Flow[Reply | None]:
+        """The next reply of the nearest witness, or of any once that one is late."""
+        question = self._question
+        if not self._asks_all:
+            until = yield from self._wait_until(question.waiting_since(others), asks_all=False)
+            if reply := (yield from question.next(others, until=until)):
+                return reply
+            self._asks_all = True
+        until = yield from self._wait_until(asks_all=True)
+        return (yield from question.next(others, len(others), until=until))
+
+    def _insist(self, others: list[int]) -> Flow[Reply | None]:
+        """Overloaded nodes drop connections, so try them in turn for as long as there is time."""
+        session, question = self._session, self._question
+        step_s = session.pace.connection_s
+        while in_order := [each for each in session.order if each in others]:
+            until = min(session.now + step_s, self._end)
+            if reply := (yield from question.next(in_order, until=until)):
+                return reply
+            yield from question.again()
+            pause_s = min(step_s, (self._end - session.now) / 2)
+            is_open = question.waiting_since(others) is not None
+            if pause_s < FIRST_WAIT_S or not (is_open or (yield from sleep(session, pause_s))):
+                break
         return None
 
     def _compare(self, attempted: Attempted, answer: Answer) -> Flow[Witness | None]:
@@ -177,7 +216,8 @@ class EraCheck:
         claim: Witness | None = None
         for _ in range(ROUNDS):
             request, chosen = self._next(attempted, asked)
-            replies = yield from ask_all(session, request, chosen)
+            until = yield from self._wait_until(asks_all=request is GET_RECORD and len(chosen) > 1)
+            replies = yield from ask_all(session, request, chosen, until - session.now)
             for reply in replies:
                 answer = session.record_reply(reply, request)
                 if answer is None or isinstance(answer, Refusal):

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 from quorumvault._protocol.effect import Flow, Reply, Request, Sleep
 from quorumvault._protocol.refusal import ABOUT_THE_TOKEN
 from quorumvault._protocol.round import Round
-from quorumvault._protocol.session import Checked, Refusal, Session, Standing
+from quorumvault._protocol.session import GIVE_UP_AFTER, Checked, Refusal, Session, Standing
 from quorumvault.errors import Refused, Tampered, VaultError
 from quorumvault_engines.api import Code
 
@@ -23,14 +23,11 @@ if TYPE_CHECKING:
     from quorumvault._protocol.effect import Answer
     from quorumvault_engines.api import Receipt
 
-INFO_TIMEOUT_S: Final = 5.0
 FIRST_WAIT_S: Final = 0.2
 LONGEST_WAIT_S: Final = 3.0
 MAJORITY: Final = 3
-OFFLINE_AFTER: Final = 4
-"""A call ends when this many connections in a row to every endpoint have failed: in about 2 s."""
 
-GET_INFO: Final = Request("GET", "/v1/vault", token=False, races=True, timeout_s=INFO_TIMEOUT_S)
+GET_INFO: Final = Request("GET", "/v1/vault", token=False, races=True)
 GET_RECORD: Final = Request("GET", "/v1/record")
 
 ABOUT_THE_REQUEST: Final[frozenset[str]] = frozenset(
@@ -59,20 +56,27 @@ def _waits() -> Iterator[float]:
         wait = min(wait * 2, LONGEST_WAIT_S)
 
 
-def _pause(session: Session, seconds: float) -> Flow[None]:
-    """Wait before the next round of requests.
+def _pause(session: Session, requests: Round, seconds: float) -> Flow[None]:
+    """Wait, and begin the next round. Near the deadline the pause is shorter, to allow a last try.
 
     Raises:
-        Unavailable: the deadline is before the end of the pause, or there is no network.
+        Unavailable: the deadline is before the end of the pause, there is no network, or an
+            overloaded vault has turned the call away.
 
     """
     failed = (each.failed_connections for each in session.endpoints if not each.distrusted)
     untouched = session.node is None and session.charged == "no"
-    if untouched and min(failed, default=0) >= OFFLINE_AFTER:
+    if untouched and session.may_be_offline and min(failed, default=0) >= GIVE_UP_AFTER:
         raise session.unavailable("cannot be reached")
+    seconds = max(FIRST_WAIT_S, min(seconds, (yield from session.time_left()) / 2))
     retry_at = min((e.retry_at for e in session.endpoints if not e.distrusted), default=0.0)
-    if not (yield from sleep(session, max(seconds, retry_at - session.now))):
+    seconds = max(seconds, retry_at - session.now)
+    has_waited = yield from requests.listen(session.now + seconds)
+    if not has_waited and (yield from requests.may_send()):
+        has_waited = yield from sleep(session, seconds)
+    if not has_waited:
         raise session.unavailable()
+    yield from requests.again()
 
 
 def sleep(session: Session, seconds: float) -> Flow[bool]:
@@ -106,30 +110,32 @@ def discover(session: Session, seats: int) -> Flow[None]:
             f"this call needs endpoints in {seats} data centers, the list has"
             f" {len(session.endpoints)}: add endpoints of other data centers"
         )
-    for wait in _waits():
-        before = len(known_seats(session))
-        if before >= seats:
-            return
-        if not _unknown(session):
-            raise _nobody_left(session, seats)
-        yield from _ask_who_they_are(session, _unknown(session), seats)
-        if len(known_seats(session)) == before:
-            yield from _pause(session, wait)
-
-
-def _ask_who_they_are(session: Session, endpoints: list[int], seats: int) -> Flow[None]:
-    """Send `GET /v1/vault` to each of these at most once, until `seats` data centers are known."""
     with Round(session, GET_INFO) as requests:
-        while (missing := seats - len(known_seats(session))) > 0:
-            reply = yield from requests.next(endpoints, 1 if session.pinned else missing)
-            if reply is None:
+        for wait in _waits():
+            yield from _ask_who_they_are(session, requests, _unknown(session), seats)
+            if len(known_seats(session)) >= seats:
                 return
-            answer = session.record_reply(reply, GET_INFO)
-            if isinstance(answer, Refusal):
-                session.endpoints[reply.endpoint].distrusted = True
-            elif answer is not None:
-                session.learn(answer)
-                session.place(reply.endpoint, Standing.ANSWERED)
+            if not _unknown(session):
+                raise _nobody_left(session, seats)
+            yield from _pause(session, requests, wait)
+
+
+def _ask_who_they_are(
+    session: Session, requests: Round, endpoints: list[int], seats: int
+) -> Flow[None]:
+    """One round of `GET /v1/vault` to these, until `seats` data centers are known."""
+    while (missing := seats - len(known_seats(session))) > 0:
+        reply = yield from requests.next(endpoints, 1 if session.pinned else missing)
+        if reply is None:
+            return
+        answer = session.record_reply(reply, GET_INFO)
+        if isinstance(answer, Refusal):
+            session.endpoints[reply.endpoint].distrusted = True
+        elif answer is not None:
+            session.learn(answer)
+            info = session.endpoints[reply.endpoint].info
+            session.crowding.is_crowded |= bool(info and info.overloaded)
+            session.place(reply.endpoint, Standing.ANSWERED)
 
 
 def _nobody_left(session: Session, seats: int) -> VaultError:
@@ -184,10 +190,10 @@ def ask(
     """
     refusals: list[Checked[Refusal]] = []
     session.refused_by = 0
-    for wait in _waits():
-        candidates = sorted(ready(session, avoid), key=lambda i: i not in prefer)
-        with Round(session, request) as requests:
-            while reply := (yield from requests.next(candidates)):
+    with Round(session, request) as requests:
+        for wait in _waits():
+            candidates = sorted(ready(session, avoid), key=lambda i: i not in prefer)
+            while reply := (yield from requests.next(candidates, is_last=bool(refusals))):
                 result = session.record_reply(reply, request)
                 if result is None:
                     continue
@@ -196,9 +202,10 @@ def ask(
                 _add_refusal(session, refusals, result)
                 if result.code in ABOUT_THE_REQUEST or session.refused_by >= confirmed_by:
                     raise result.error
-        if final := [each.value for each in refusals if not _may_be_its_clock(session, each)]:
-            raise min(final, key=lambda each: _loss(each.code)).error
-        yield from _pause(session, wait)
+            final = [each.value for each in refusals if not _may_be_its_clock(session, each)]
+            if final and (yield from requests.may_send()):  # otherwise not all nodes were asked
+                raise min(final, key=lambda each: _loss(each.code)).error
+            yield from _pause(session, requests, wait)
     raise AssertionError("_waits() never ends")  # pragma: no cover
 
 
@@ -297,18 +304,21 @@ class SeatPoll(Generic[T]):
     def ask(self, seats: int, *, rounds: int | None = None) -> Flow[list[Checked[T]]]:
         """Ask until `seats` data centers have answered in all; returns all answers so far."""
         session, answers = self._session, self._answers
-        for number, wait in enumerate(_waits(), start=1):
-            yield from discover(session, 1 if rounds else min(seats, MAJORITY))
-            with self._ahead or Round(session, self._request) as requests:
-                self._ahead = None
-                while (missing := seats - len(answers)) > 0 and (
-                    reply := (yield from requests.next(one_per_seat(session, answers), missing))
-                ):
+        with self._ahead or Round(session, self._request) as requests:
+            self._ahead = None
+            for number, wait in enumerate(_waits(), start=1):
+                yield from discover(session, 1 if rounds else min(seats, MAJORITY))
+                is_last = number == rounds
+                while (missing := seats - len(answers)) > 0:
+                    candidates = one_per_seat(session, answers)
+                    reply = yield from requests.next(candidates, missing, is_last=is_last)
+                    if reply is None:
+                        break
                     yield from self._take(reply, requests.receipts[reply.endpoint])
-            if len(answers) >= seats or number == rounds:
-                _check_tables(session, list(answers.values()))
-                return list(answers.values())
-            yield from _pause(session, wait)
+                if len(answers) >= seats or is_last:
+                    _check_tables(session, list(answers.values()))
+                    return list(answers.values())
+                yield from _pause(session, requests, wait)
         raise AssertionError("_waits() never ends")  # pragma: no cover
 
     def _take(self, reply: Reply, receipt: Receipt | None) -> Flow[None]:
@@ -328,7 +338,9 @@ def _is_identified(session: Session, answer: Answer) -> Flow[bool]:
     if session.pinned and answer.seat in {None, each.seat}:
         return True
     if each.info is None:
-        yield from _ask_who_they_are(session, [answer.endpoint], len(session.endpoints) + 1)
+        with Round(session, GET_INFO) as requests:
+            never = len(session.endpoints) + 1
+            yield from _ask_who_they_are(session, requests, [answer.endpoint], never)
     return each.info is not None
 
 

@@ -148,8 +148,9 @@ class Mover:
             guess: the password, if this call has opened it.
 
         """
+        deadline = self.new.now + self.new.pace.scaled(CLEAN_UP_S)
         yield from or_warn(
-            within(self.new.now + CLEAN_UP_S, self._clean_up(active, key, guess)),
+            within(deadline, self._clean_up(active, key, guess)),
             "The previous vault may still keep a key of this account; the next login tries again",
         )
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, Literal
 
 from msgspec import UNSET
@@ -11,6 +11,7 @@ from msgspec import UNSET
 from quorumvault._protocol.agreement import confirm_restore
 from quorumvault._protocol.effect import Answer, Flow, Request
 from quorumvault._protocol.failover import GET_RECORD, ask, discover, ready
+from quorumvault._protocol.pace import READ_S
 from quorumvault._protocol.round import Round, ask_all
 from quorumvault._protocol.state import Restore
 from quorumvault.errors import Conflict, Refused, Unavailable, VaultError, extend
@@ -22,7 +23,6 @@ if TYPE_CHECKING:
 
 ERAS_PER_EPOCH: Final = 2**40
 """A restore adds a multiple of this to every era, also to that of an account without a record."""
-QUICK_READ: Final = replace(GET_RECORD, timeout_s=2.0, deadline_part=0.1)
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,6 +112,11 @@ def check_state(session: Session) -> Flow[None]:
     pinned, receipt = session.state.pins.record_id, session.state.receipt
     if not (pinned or (receipt and not session.has_read_record)):
         return
+    if session.crowding.is_waiting:
+        # The read must queue, so it is not quick. A saved attempt must not wait behind it.
+        if not session.state.attempts:
+            yield from ask(session, GET_RECORD, RecordAnswer)
+        return
     for endpoint in ready(session)[:2]:
         if (answer := (yield from _read_quickly(session, endpoint))) is not None:
             session.check(answer, RecordAnswer, None, receipt)
@@ -142,8 +147,10 @@ def is_of_other_account(session: Session) -> Flow[bool]:
 
 def _read_quickly(session: Session, endpoint: int) -> Flow[Answer | None]:
     """The record at one node, which gets little time. A refusal counts as no answer."""
-    (reply,) = yield from ask_all(session, QUICK_READ, [endpoint])
-    answer = session.record_reply(reply, QUICK_READ)
+    left_s = yield from session.time_left()
+    wait_s = min(session.pace.scaled(min(READ_S, left_s / 10)), left_s / 3)
+    (reply,) = yield from ask_all(session, GET_RECORD, [endpoint], wait_s)
+    answer = session.record_reply(reply, GET_RECORD)
     return answer if isinstance(answer, Answer) else None
 
 

@@ -87,6 +87,7 @@ def _check_attempt(
     """Take over what is known of a saved attempt, or refuse a new one that could be lost."""
     if (saved := attempt.saved_for(session, password)) is not None:
         session.charged = saved.charged
+        session.crowding.owes_attempt = True
         if saved.disputed:  # the nearest node or its witness has lied, and would end every call
             session.begin_order_at(random.randrange(len(session.order)))  # noqa: S311 - no secret
     elif guess.hasty and not session.durable:

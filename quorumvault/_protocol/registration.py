@@ -31,7 +31,7 @@ from msgspec import UNSET
 
 from quorumvault._protocol import device, sealing, start
 from quorumvault._protocol.agreement import confirm_restore
-from quorumvault._protocol.effect import Flow, Request
+from quorumvault._protocol.effect import Flow, Request, Stage
 from quorumvault._protocol.failover import (
     GET_RECORD,
     ask,
@@ -206,7 +206,7 @@ def seal(
     seed = random_key()
     client_state, request = opaque_registration_start(password)
     start_body = RegistrationStartBody(Element(request), ProofKey(ed25519_public_key(seed)))
-    post = Request("POST", "/v1/registrations", encode(start_body), races=True)
+    post = Request("POST", "/v1/registrations", encode(start_body), races=True, stage=Stage.BEGINS)
     ahead = yield from _send_start(session, post)
     read = None if consent.replace else (yield from _read_ahead(session, ahead))
     starts = yield from start.start(session, start_body, post, ahead)
@@ -269,7 +269,8 @@ def _read_ahead(session: Session, starts: Round) -> Flow[Round]:
     """Ask for the record on the first connection that is free again, and do not wait for it."""
     free = yield from starts.first_to_answer(one_per_seat(session), THRESHOLD_SEATS)
     read = Round(session, GET_RECORD)
-    yield from read.send(ready(session) if free is None else [free], 1)
+    if not session.crowding.is_waiting:
+        yield from read.send(ready(session) if free is None else [free], 1)
     return read
 
 
@@ -340,7 +341,7 @@ def store(session: Session, new: OpenRegistration) -> Flow[None]:
 
 
 def _put(new: OpenRegistration) -> Request:
-    return Request("PUT", _path(new), bytes(new.put_body))
+    return Request("PUT", _path(new), bytes(new.put_body), stage=Stage.FINISHES)
 
 
 def _path(new: OpenRegistration) -> str:
@@ -367,7 +368,9 @@ def _store_and_activate(session: Session, new: OpenRegistration) -> Flow[list[st
             reason="unreachable",
             charged="no",
         )
-    activate = Request("POST", f"{_path(new)}/activation", bytes(new.activation_body))
+    activate = Request(
+        "POST", f"{_path(new)}/activation", bytes(new.activation_body), stage=Stage.FINISHES
+    )
     activated = yield from _send_to_three(session, new, activate, ActivationAnswer)
     return (yield from _confirm(session, new, activated, active=True))
 

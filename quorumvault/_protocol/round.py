@@ -3,16 +3,14 @@
 A flow says which nodes would do, and how many answers it needs. A round asks that many, the
 nearest first, and asks each node at most once. When a node fails, the next one takes its place.
 
-**A silent node.** A node may need 8 s for an answer, so a request cannot simply be given up early.
-But a node that has stopped would then cost the user the whole timeout. So after a shorter time, the
-session's *patience*, the round sends the same bytes to one more node and keeps the first request
-open. The first answers count. Every request of the protocol may be repeated at any node, and the
+**A silent node.** A slow node or link cannot be told from a dead one, so a request stays open until
+the deadline (I14). After the *patience* (`pace.py`), the round sends the same bytes to one more
+node. The first answers count. Every request of the protocol may be repeated at any node, and the
 vault counts an attempt once however many copies of it arrive (I5).
 
-An overloaded vault looks like a silent node, and further copies would make it slower still. So the
-patience doubles with each extra copy, for the rest of the call, and it is never less than twice the
-time of the slowest answer. Even if no node ever answers in time, a call sends three extra copies at
-most: after that, the patience is as long as the timeout.
+When nobody is left to ask, the round ends, so that a silent node does not delay the next try at the
+nodes that have failed. The flow can begin it `again`, and the open requests still count then. A
+node that has been silent for longer than a healthy one can be is asked on a further connection.
 
 **The nearest nodes.** A new device does not know which nodes are near. Asking all five would cost
 the vault five TLS handshakes, which is most of what a call costs. So the requests *race*: all of
@@ -22,7 +20,9 @@ the order in which they connected tells the session whom to ask next.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Self
+import math
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Final, Self
 
 from quorumvault._protocol.effect import (
     Answer,
@@ -33,6 +33,7 @@ from quorumvault._protocol.effect import (
     Request,
     Send,
     Sending,
+    Stage,
     Wait,
 )
 from quorumvault._protocol.session import Standing
@@ -44,6 +45,18 @@ if TYPE_CHECKING:
     from quorumvault._protocol.session import Session
     from quorumvault_engines.api import Receipt
 
+QUICK_FAILURE_S: Final = 3.0
+"""A connection that fails later may have reached an overloaded node, which closes it after 5 s."""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class _Copy:
+    """An open request, with the newest receipt that was known when it left."""
+
+    endpoint: int
+    sending: Sending
+    receipt: Receipt | None
+
 
 class Round:
     """One request on its way to several nodes. Leaving its `with` block cancels what is open.
@@ -52,14 +65,15 @@ class Round:
     first, and `wanted` is the number of answers that it still needs.
 
     Attributes:
-        receipts: for each endpoint that was asked, the newest receipt when its request left.
+        receipts: for each endpoint that has replied, the newest receipt when its request left.
 
     """
 
     def __init__(self, session: Session, request: Request) -> None:
         self._session, self._request = session, request
         self.receipts: dict[int, Receipt | None] = {}
-        self._open: dict[int, Sending] = {}
+        self._asked: set[int] = set()
+        self._open: list[_Copy] = []
         self._overdue: set[int] = set()
         """The endpoints that have used up the patience."""
         self._extra = 0
@@ -72,20 +86,43 @@ class Round:
         return self
 
     def __exit__(self, *_: object) -> None:
+        for copy in list(self._open):
+            self._cancel(copy)
+            if copy.endpoint in self._overdue:
+                self._session.ask_last(copy.endpoint)
+
+    def _cancel(self, copy: _Copy) -> None:
+        self._open.remove(copy)
+        copy.sending.cancel()
+        if self._request.charges:  # the node may count it whatever the others have said (I12)
+            self._session.charged = combined(self._session.charged, "unknown")
+
+    def _open_at(self, endpoints: Sequence[int]) -> list[_Copy]:
+        """The oldest comes first."""
+        return [each for each in self._open if each.endpoint in endpoints]
+
+    def waiting_since(self, candidates: Sequence[int]) -> float | None:
+        """When the oldest open request to one of these left."""
+        return next((each.sending.began for each in self._open_at(candidates)), None)
+
+    def may_send(self) -> Flow[bool]:
+        """False if an overloaded vault must get no further copy."""
         session = self._session
-        for endpoint, sending in self._open.items():
-            sending.cancel()
-            if self._request.charges:  # the node may count it whatever the others have said (I12)
-                session.charged = combined(session.charged, "unknown")
-            if endpoint in self._overdue:
-                session.ask_last(endpoint)
-        self._open.clear()
+        return session.crowding.allows(self._request, (yield from session.time_left()))
 
     def send(self, candidates: Sequence[int], wanted: int) -> Flow[None]:
         """Send the request until enough copies are open, and do not wait for a reply."""
-        session = self._session
-        while fresh := [each for each in candidates if each not in self.receipts]:
-            open_count = sum(each in self._open for each in candidates)
+        session, crowding = self._session, self._session.crowding
+        if self._request.stage is Stage.FINISHES:
+            session.admit()
+        if not (yield from self.may_send()):
+            return
+        if self._request.stage is Stage.BEGINS and crowding.is_waiting:
+            wanted = 1
+        # Without pins there is no race, and all untried nodes get the request.
+        races = self._request.races and (session.pinned or not crowding.is_crowded)
+        while fresh := [each for each in candidates if each not in self._asked]:
+            open_count = len(self._open_at(candidates))
             missing = wanted + self._extra - max(0, open_count - self._losers)
             standing = session.endpoints[fresh[0]].standing
             # The losers of a race will be free soon, and are better than a node that has failed.
@@ -93,72 +130,129 @@ class Round:
             if missing <= 0 or (can_wait and not self._extra):
                 return
             chosen, race = fresh[:1], None
-            if self._request.races and standing >= Standing.UNTRIED:
+            if races and standing >= Standing.UNTRIED:
                 chosen = [each for each in fresh if session.endpoints[each].standing is standing]
                 if session.pinned and len(chosen) > missing:
                     race = Race(missing)
                     self._losers += len(chosen) - missing
             for endpoint in chosen:
-                self.receipts[endpoint] = session.state.receipt
-                self._open[endpoint] = yield Send(self._request, endpoint, race)
+                yield from self._send_to(endpoint, race)
 
-    def next(self, candidates: Sequence[int], wanted: int = 1) -> Flow[Reply | None]:
-        """The next reply, which the caller must record; None when all candidates have replied."""
+    def _send_to(self, endpoint: int, race: Race | None) -> Flow[None]:
+        for copy in self._open_at([endpoint])[1:]:  # the oldest and the newest stay open
+            self._cancel(copy)
+        self._asked.add(endpoint)
+        sending = yield Send(self._request, endpoint, race)
+        self._open.append(_Copy(endpoint, sending, self._session.state.receipt))
+
+    def next(
+        self,
+        candidates: Sequence[int],
+        wanted: int = 1,
+        *,
+        is_last: bool = False,
+        until: float | None = None,
+    ) -> Flow[Reply | None]:
+        """The next reply, which the caller must record; None at the end of the round.
+
+        The round ends when all candidates have replied or used up the patience. If it `is_last`,
+        they get all the time that a healthy node can need. With `until`, they get exactly that.
+        """
         if self._held:
             return self._held.pop(0)
-        return (yield from self._receive(candidates, wanted))
+        pace, crowding = self._session.pace, self._session.crowding
+        while True:
+            yield from self.send(candidates, wanted)
+            if not (awaited := self._open_at(candidates)):
+                return None
+            newest = awaited[-1].sending.began
+            copy_at = newest + crowding.patience_s(self._request, pace)
+            has_spare = any(each not in self._asked for each in candidates)
+            goes_on = (
+                has_spare and (until is None or copy_at < until) and (yield from self.may_send())
+            )
+            end = until or (newest + pace.silence_s if is_last else copy_at)
+            reply = yield from _first_reply(awaited, copy_at if goes_on else end)
+            if reply is None:
+                self._overdue = {each.endpoint for each in self._open}
+                if not goes_on:
+                    return None
+                self._extra += 1
+                if not crowding.is_crowded:
+                    pace.note_extra_copy()
+            elif self._take(reply):
+                return reply
 
     def first_to_answer(self, candidates: Sequence[int], wanted: int) -> Flow[int | None]:
         """Wait for a response, and return its endpoint. `next` still returns all replies."""
-        while reply := (yield from self._receive(candidates, wanted)):
-            self._held.append(reply)
-            if isinstance(reply, Answer):
-                return reply.endpoint
-        return None
+        held, endpoint = [], None
+        while endpoint is None and (reply := (yield from self.next(candidates, wanted))):
+            held.append(reply)
+            endpoint = reply.endpoint if isinstance(reply, Answer) else None
+        self._held = held
+        return endpoint
 
-    def _receive(self, candidates: Sequence[int], wanted: int) -> Flow[Reply | None]:
+    def listen(self, until: float) -> Flow[bool]:
+        """Wait between two rounds, unless a reply for `next` comes; false if nothing is open."""
+        if not self._open:
+            return False
+        reply = yield from _first_reply(self._open, until)
+        if reply is not None and self._take(reply):
+            self._held.append(reply)
+        return True
+
+    def again(self) -> Flow[None]:
+        """Begin the next round, which leaves out only the nodes whose answer is still expected."""
         session = self._session
-        while True:
-            yield from self.send(candidates, wanted)
-            awaited = {each: self._open[each] for each in candidates if each in self._open}
-            if not awaited:
-                return None
-            until = None
-            if any(each not in self.receipts for each in candidates):
-                until = max(each.began for each in awaited.values()) + session.patience_s
-            reply: Reply | None = yield Wait(tuple(awaited.values()), until)
-            if reply is None:
-                self._overdue = set(self._open)
-                self._extra += 1
-                session.patience_s *= 2
-            elif self._take(reply):
-                return reply
+        yield from session.time_left()
+        since = session.now - session.pace.silence_s
+        self._asked = {each.endpoint for each in self._open if each.sending.began > since}
+        self._asked.update(each.endpoint for each in self._held)
+        self._extra = min(self._extra, len(self._open))
+        self._losers = min(self._losers, len(self._open))
 
     def _take(self, reply: Reply) -> bool:
         """Learn from the end of a request; false if it has only lost a race."""
         session, endpoint = self._session, reply.endpoint
-        began, standing = self._open.pop(endpoint).began, session.endpoints[endpoint].standing
+        copy = next(each for each in self._open if each.sending.reply is reply)
+        self._open.remove(copy)
+        self._overdue.discard(endpoint)
+        self._asked.add(endpoint)
+        self.receipts[endpoint] = copy.receipt
+        took_s, standing = reply.now - copy.sending.began, session.endpoints[endpoint].standing
         if isinstance(reply, Answer):
-            session.patience_s = max(session.patience_s, 2 * (reply.now - began))
+            session.pace.note_answer(took_s)
             if reply.status == 200 and standing is not Standing.FAILED:
                 session.place(endpoint, Standing.ANSWERED)
+            if reply.status == 200 and self._request.stage is Stage.BEGINS:
+                session.admit()
             return True
+        session.may_be_offline &= took_s < QUICK_FAILURE_S
         if not reply.sent:
             self._losers = max(0, self._losers - 1)
-        if reply.timeout:
-            self._extra = max(0, self._extra - 1)
         if reply.outrun:
-            del self.receipts[endpoint]
+            session.pace.expect(took_s)
+            self._asked.remove(endpoint)
             if standing is Standing.UNTRIED:
                 session.place(endpoint, Standing.CONNECTED)
         return not reply.outrun
 
 
-def ask_all(session: Session, request: Request, endpoints: Sequence[int]) -> Flow[list[Reply]]:
-    """Ask these endpoints at once; returns their replies up to the first one with status 200."""
+def _first_reply(copies: Sequence[_Copy], until: float) -> Flow[Reply | None]:
+    reply: Reply | None = yield Wait(tuple(each.sending for each in copies), until)
+    return reply
+
+
+def ask_all(
+    session: Session, request: Request, endpoints: Sequence[int], limit_s: float
+) -> Flow[list[Reply]]:
+    """Ask these endpoints at once; returns their replies up to the first one with status 200.
+
+    This is for a step that the call can do without, so it has a time limit of its own.
+    """
     replies: list[Reply] = []
-    with Round(session, request) as requests:
-        while reply := (yield from requests.next(endpoints, len(endpoints))):
+    with Round(session, replace(request, limit_s=limit_s)) as requests:
+        while reply := (yield from requests.next(endpoints, len(endpoints), until=math.inf)):
             replies.append(reply)
             if not isinstance(reply, NoAnswer) and reply.status == 200:
                 break

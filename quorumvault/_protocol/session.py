@@ -16,7 +16,9 @@ from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 import msgspec
 
 from quorumvault._protocol import open_attempts
-from quorumvault._protocol.effect import Answer, Flow, NoAnswer, Reply, Request, Save
+from quorumvault._protocol.crowding import Crowding
+from quorumvault._protocol.effect import Answer, Clock, Flow, NoAnswer, Reply, Request, Save
+from quorumvault._protocol.pace import Pace
 from quorumvault._protocol.refusal import ABOUT_THE_TOKEN, REASON_ORDER, REASONS, error_of, excerpt
 from quorumvault._protocol.wire import decode_answer, decode_problem
 from quorumvault.errors import (
@@ -41,9 +43,9 @@ if TYPE_CHECKING:
 
 log: Final = logging.getLogger("quorumvault")
 
-PATIENCE_S: Final = 1.5
-"""A call's first wait for a silent node, before it also asks another one. That is enough for a new
-connection and a commit over 300 ms of round trip."""
+GIVE_UP_AFTER: Final = 4
+"""Failed connections in a row, which take about 2 s. Then a refused certificate of an endpoint that
+has never answered is final. If no endpoint has answered in the call, there is no network."""
 
 T = TypeVar("T")
 
@@ -138,7 +140,8 @@ class Session:
     Attributes:
         pinned: the app has named the cluster, and the node and seat of every endpoint. The TLS
             handshake then proves who answers, so only one node has to describe the vault.
-        patience_s: how long this call waits for a silent node before it also asks another one.
+        pace: how long this call waits for a node.
+        may_be_offline: every request of this call has failed quickly.
         durable: the state outlives the process.
         has_read_record: in any call of this client, the record has passed the state's checks.
         nfd_guess: clients of version 0.1.0 may have registered in this vault.
@@ -189,11 +192,19 @@ class Session:
         self.charged: Charged = "no"
         self._reason: UnavailableReason = "timeout"
         self.refused_by = 0
-        self.patience_s = PATIENCE_S
+        self.pace = Pace()
+        self.crowding = Crowding(len(self.endpoints))
+        self.may_be_offline = True
         self.restore_claimed = self.other_account_claimed = False
         self.node: int | None = None
         for each in self.endpoints:
             each.distrusted, each.last_error, each.failed_connections = False, "", 0
+
+    def time_left(self) -> Flow[float]:
+        """The seconds until the deadline; also brings `now` up to date."""
+        now, left_s = yield Clock()
+        self.now = max(self.now, now)
+        return max(0.0, float(left_s))
 
     def name_of(self, endpoint: int) -> str:
         """The node's name in messages."""
@@ -334,30 +345,61 @@ class Session:
             each.failed_connections = (
                 0 if reply.sent or reply.timeout else each.failed_connections + 1
             )
-            each.distrusted |= reply.wrong_node
+            # A hotel's sign-in page, for example, shows its own certificate only for a while.
+            each.distrusted |= (
+                reply.wrong_node
+                and each.answered_as is None
+                and each.failed_connections >= GIVE_UP_AFTER
+            )
             if request.charges and reply.sent:
                 self.charged = combined(self.charged, "unknown")
+                self.admit()
             self._unavailable("timeout" if reply.timeout else "unreachable", reply.endpoint)
             return None
         self.node, each.answered_as, each.failed_connections = reply.node, reply.node, 0
+        each.wrong_node = False
         if reply.status == 200:
             if request.charges:
                 self.charged = "yes"
             each.last_error = ""
             return reply
-        problem = decode_problem(reply.body)
+        return self._record_problem(reply, request)
+
+    def _record_problem(self, reply: Answer, request: Request) -> Refusal | None:
+        each, problem = self.endpoints[reply.endpoint], decode_problem(reply.body)
         if request.charges:
             self.charged = combined(self.charged, problem.charged)
+            self.crowding.owes_attempt = False
+            if problem.charged != "no":
+                self.admit()
         code = excerpt(problem.code) or f"HTTP {reply.status}"
         each.last_error = f"{code}: {excerpt(problem.detail)}"
         if reply.status == 429 or reply.status >= 500:
             each.retry_at = reply.now + (reply.retry_after or 0.0)
             self._unavailable(REASONS.get(problem.code, "unreachable"), reply.endpoint)
+            if problem.overloaded:
+                self._record_overload(reply)
             return None
         if problem.code in ABOUT_THE_TOKEN:  # perhaps its clock is wrong
             self.ask_last(reply.endpoint)
         error = error_of(problem, reply, self.name_of(reply.endpoint), self.charged)
         return Refusal(problem.code, error, reply)
+
+    def _record_overload(self, answer: Answer) -> None:
+        each = self.endpoints[answer.endpoint]
+        self.crowding.is_crowded = True
+        self.place(answer.endpoint, Standing.ANSWERED)  # a new connection would cost the vault more
+        if self.crowding.is_admitted:
+            each.retry_at = answer.now
+        else:
+            self.crowding.refused[answer.endpoint] = answer.seat or each.seat or answer.node
+
+    def admit(self) -> None:
+        """The call's requests have priority from now on, also at nodes that have refused it."""
+        self.crowding.is_admitted = True
+        for endpoint in self.crowding.refused:
+            self.endpoints[endpoint].retry_at = self.now
+        self.crowding.refused.clear()
 
     def _unavailable(self, reason: UnavailableReason, endpoint: int) -> None:
         self._reason = max(self._reason, reason, key=REASON_ORDER.index)
@@ -460,6 +502,10 @@ class Session:
             f"{first}{f' and {len(others)} more' if others else ''}: {error}"
             for error, (first, *others) in names.items()
         )
+        if self.crowding.is_crowded:
+            self._reason = max(self._reason, "busy", key=REASON_ORDER.index)
+            if self._reason == "busy":
+                what = what or "is overloaded"
         what = what or _WHAT_HAPPENED.get(self._reason, "could not answer in time")
         # Only the nodes know whether an issuer needs time or a repair, and their errors say so.
         advice = "" if self._reason == "issuer-unavailable" else ". Try again"

@@ -129,8 +129,9 @@ def abandon_in_previous(session: Session) -> Flow[bool]:
 def delete_leftover(session: Session, only: bytes | None) -> Flow[None]:
     """After a finished move, an old app or a restore may have put a key in the previous vault."""
     if session.previous is not None:
+        deadline = session.now + session.pace.scaled(CLEAN_UP_S)
         yield from or_warn(
-            within(session.now + CLEAN_UP_S, _erase_again(Mover(session, session.previous), only)),
+            within(deadline, _erase_again(Mover(session, session.previous), only)),
             "The previous vault was not checked for a key of this account",
         )
 

@@ -25,6 +25,7 @@ class ProblemAnswer(Struct, frozen=True):
     code: str = ""
     detail: str = ""
     charged: Charged = "unknown"
+    overloaded: bool = False
 
 
 def decode_answer(kind: type[T], text: bytes, who: str) -> T:

@@ -20,10 +20,10 @@ from node.api import fields, tokens
 from node.config import tenants
 from node.config.node_toml import Limits
 from quorumvault._constants import DEFAULT_TIMEOUT_S
-from quorumvault._io import runner, transport
+from quorumvault._io import runner
 from quorumvault._protocol import attempt as _attempt
+from quorumvault._protocol import crowding, failover, pace, recovery, retries, sealing, wire
 from quorumvault._protocol import effect as _effects
-from quorumvault._protocol import era_check, failover, recovery, retries, sealing, wire
 from quorumvault._protocol import session as _session
 from quorumvault._protocol import state as _state
 from quorumvault._protocol.password import MAX_PASSWORD_BYTES
@@ -114,7 +114,7 @@ def test_every_response_on_the_page_matches_the_node_and_is_accepted_by_the_sdk(
     answer = CALLS[name].answer
     fields = {each.encode_name for each in msgspec.structs.fields(ours)}
     # The vault of the page was never restored, and has one OPRF key in place of seats.
-    assert answer.keys() == fields - {"restored", "share"}
+    assert answer.keys() == fields - {"overloaded", "restored", "share"}
     assert json.loads(api.encode(api.decode(ours, json.dumps(answer).encode()))) == answer
 
 
@@ -237,6 +237,8 @@ def test_the_sdk_resumed_with_the_pages_attempt_sends_the_pages_proof_and_gets_t
             return SimpleNamespace(began=0.0, reply=answer(effect.request))
         if isinstance(effect, _effects.Wait):
             return effect.requests[0].reply
+        if isinstance(effect, _effects.Clock):
+            return 0.0, DEFAULT_TIMEOUT_S
         return effect.run() if isinstance(effect, _effects.Compute) else None
 
     def driven(flow):
@@ -307,10 +309,6 @@ def test_every_part_of_a_message_is_where_the_page_says():
 
 def test_timeouts_and_limits_on_the_page_match_the_sdk_and_the_node():
     assert dict(table("| what | value |")) == {
-        "to connect (TCP and TLS)": f"{transport.CONNECT_TIMEOUT_S:g} s",
-        "answer to `GET /v1/vault`": f"{failover.INFO_TIMEOUT_S:g} s",
-        "answer to any other call": f"{_effects.CALL_TIMEOUT_S:g} s",
-        "answer of the second data center on the era": f"{era_check.TIMEOUT_S:g} s",
         "whole operation, with all retries": f"{DEFAULT_TIMEOUT_S:g} s",
         "first wait between rounds over all nodes": f"{failover.FIRST_WAIT_S:g} s",
         "longest wait; each is twice the one before": f"{failover.LONGEST_WAIT_S:g} s",
@@ -323,6 +321,11 @@ def test_timeouts_and_limits_on_the_page_match_the_sdk_and_the_node():
 
 def test_other_figures_in_the_text_of_the_page_match_the_code():
     for figure in (
+        f"{pace.PATIENCE_S:g} s, doubled with each extra copy up to {pace.MAX_DOUBLED_S:g} s",
+        f"{pace.SILENCE_S:g} s, and at least {pace.NEW_CONNECTION_TRIPS} `R`",
+        f"{pace.READ_S:g} s scaled",
+        f"{crowding.QUEUE_S:g} s, and at most {crowding.QUEUE_PART * 100:g} %",
+        f"only with {crowding.FINISH_S:g} s left",
         f"`guesses_remaining` is at least {retries.LAST_GUESSES},",
         f"after {', '.join(f'{each:g}' for each in retries.GRACE_WAITS_S)} s;",
         f"up to {retries.MAX_BACKOFF_S:g} s, and repeat at most {retries.MAX_RETRIES} times",

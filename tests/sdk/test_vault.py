@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import socket
+import threading
 from dataclasses import replace
 from functools import partial
 
@@ -12,7 +14,9 @@ import pytest
 import quorumvault
 from cluster.transport.certificates import create_authority, operator_uri
 from quorumvault import AsyncVault, Endpoint, Vault, errors
-from quorumvault._io.transport import PinnedNode
+from quorumvault._io.resolver import Resolver
+from quorumvault._io.transport import PinnedNode, Transport
+from quorumvault._protocol.effect import Request
 from quorumvault.conformance.vault import CLUSTER
 from quorumvault.conformance.wire import problem
 from tests.support.sdk.served_vault import skip_pauses
@@ -63,7 +67,7 @@ def test_the_blocking_client_registers_and_recovers(served):
 @pytest.mark.slow
 def test_only_the_winners_of_a_race_get_a_handshake(served, monkeypatch):
     # A busy machine must not be taken for a silent node.
-    monkeypatch.setattr("quorumvault._protocol.session.PATIENCE_S", 60)
+    monkeypatch.setattr("quorumvault._protocol.pace.PATIENCE_S", 60)
     handshakes, check = [], PinnedNode.check
     monkeypatch.setattr(PinnedNode, "check", lambda *both: handshakes.append(1) or check(*both))
 
@@ -79,7 +83,7 @@ def test_only_the_winners_of_a_race_get_a_handshake(served, monkeypatch):
 
 
 def test_the_connection_to_a_silent_node_is_closed_without_its_help(unstarted, monkeypatch):
-    monkeypatch.setattr("quorumvault._protocol.session.PATIENCE_S", 0.05)
+    monkeypatch.setattr("quorumvault._protocol.pace.PATIENCE_S", 0.05)
     handle, paused = unstarted.handle, []
 
     async def pause_the_first(node, request):
@@ -105,7 +109,7 @@ def test_the_connection_to_a_silent_node_is_closed_without_its_help(unstarted, m
 def test_a_node_that_has_failed_returns_when_the_knowledge_of_the_nodes_expires(
     served, monkeypatch, same_account
 ):
-    monkeypatch.setattr("quorumvault._protocol.session.PATIENCE_S", 60)
+    monkeypatch.setattr("quorumvault._protocol.pace.PATIENCE_S", 60)
     with pinned_vault(served) as vault:
 
         def node_asked():
@@ -130,7 +134,7 @@ def test_a_node_that_has_failed_returns_when_the_knowledge_of_the_nodes_expires(
 
 
 def test_calls_after_an_outage_of_all_nodes_are_lean_again(served, monkeypatch):
-    monkeypatch.setattr("quorumvault._protocol.session.PATIENCE_S", 60)
+    monkeypatch.setattr("quorumvault._protocol.pace.PATIENCE_S", 60)
     skip_pauses(monkeypatch)
     with pinned_vault(served, state_file=served.folder / "state.json") as vault:
         vault.register("right")
@@ -141,6 +145,46 @@ def test_calls_after_an_outage_of_all_nodes_are_lean_again(served, monkeypatch):
         served.vault.calls.clear()
         vault.recover("right")
     assert [call.step for call in served.vault.calls].count("era") == 1
+
+
+async def test_lookups_that_hang_delay_neither_another_name_nor_a_later_lookup(monkeypatch):
+    monkeypatch.setattr("quorumvault._io.resolver.JOIN_S", 0)
+    look_up, released, entered = socket.getaddrinfo, threading.Event(), threading.Semaphore(0)
+
+    def hang(_name, *rest):
+        entered.release()
+        released.wait()
+        return look_up("127.0.0.1", *rest)
+
+    monkeypatch.setattr(socket, "getaddrinfo", hang)
+    resolver = Resolver()
+    hanging = [asyncio.create_task(resolver.resolve("localhost")) for _ in range(40)]
+    try:
+        async with asyncio.timeout(60):
+            for _ in hanging:
+                await asyncio.to_thread(entered.acquire)
+            monkeypatch.setattr(socket, "getaddrinfo", look_up)
+            for name in ("127.0.0.1", "localhost"):
+                assert (await resolver.resolve(name))[0]["host"] == "127.0.0.1"
+    finally:
+        released.set()
+        await asyncio.gather(*hanging)
+
+
+@pytest.mark.parametrize(("closes", "limit_s"), [(False, 0.05), (True, 60)])
+async def test_a_request_that_ends_before_tls_counts_as_not_sent(served, closes, limit_s):
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+
+        def close_at_once():
+            listener.accept()[0].close()
+
+        if closes:
+            threading.Thread(target=close_at_once).start()
+        endpoint = Endpoint(f"https://127.0.0.1:{listener.getsockname()[1]}")
+        transport = Transport([endpoint], served.ca, None)
+        reply = await transport.send(0, Request("POST", "/"), limit_s, {"X-Request-Id": "1"})
+        await transport.close()
+    assert (reply.sent, reply.timeout) == (False, not closes)
 
 
 async def test_the_blocking_client_works_inside_a_running_loop(served):

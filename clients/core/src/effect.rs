@@ -108,7 +108,7 @@ pub struct HttpRequest {
     pub body: Option<SecretText>,
     /// The time until the last byte of the answer.
     pub timeout_ms: u64,
-    /// The time for TCP and TLS.
+    /// The time for TCP and TLS, which is all of `timeout_ms`.
     pub connect_timeout_ms: u64,
     /// The host reads no more of the answer's body.
     pub max_answer_bytes: usize,

@@ -23,13 +23,14 @@ impl Problem {
                 code: "too-large".into(),
                 detail: "the token or the URL is too long for a line of HTTP".into(),
                 charged: Some(Charged::No),
+                overloaded: false,
             };
         }
         let problem: Self = json::decode(body.as_bytes()).unwrap_or_default();
         Self {
             code: excerpt(&problem.code),
             detail: excerpt(&problem.detail),
-            charged: problem.charged,
+            ..problem
         }
     }
 

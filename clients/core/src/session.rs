@@ -4,11 +4,13 @@
 //! against the pins and against the newest receipt, which must never go back.
 
 use crate::bytes::{ClusterId, Id, SecretText};
+use crate::crowding::Crowding;
 use crate::effect::NoAnswerCause;
 use crate::error::{excerpt, Charged, Error, ErrorKind, Result, UnavailableReason};
-use crate::host::{Host, Millis};
+use crate::host::Host;
 use crate::json;
-use crate::nodes::{Node, Nodes, Source};
+use crate::nodes::{Node, Nodes, Source, Standing};
+use crate::pace::Pace;
 use crate::state::State;
 use crate::storage;
 use crate::transport::{Reply, Request, Response, Silence, Transport};
@@ -17,9 +19,9 @@ use crate::wire::{Message, Problem, Receipt, VaultAnswer, KSF, SUITE};
 const OTHER_ACCOUNT: &str = "the state belongs to another account, or the token does; check the \
     token, and use a separate state for each account";
 
-/// A call's first wait for a silent node, before it also asks another one. That is enough for a new
-/// connection and a commit over 300 ms of round trip.
-const PATIENCE_MS: Millis = 1_500;
+/// Failed connections in a row, which take about 2 s. Then a refused certificate of an endpoint that
+/// has never answered is final. If no endpoint has answered in the call, there is no network.
+pub(crate) const GIVE_UP_AFTER: u32 = 4;
 
 /// A response of status 200 that has not been decoded.
 pub(crate) struct Answer {
@@ -57,8 +59,10 @@ pub(crate) struct Session {
     pub host: Host,
     pub transport: Transport,
     pub nodes: Nodes,
-    /// How long this call waits for a silent node before it also asks another one.
-    pub patience: Millis,
+    pub pace: Pace,
+    pub crowding: Crowding,
+    /// Every request of this call has failed quickly.
+    pub may_be_offline: bool,
     /// Changes are saved by `save`, or at the end of the call.
     pub state: State,
     saved: State,
@@ -82,10 +86,12 @@ impl Session {
     pub fn new(host: Host, transport: Transport, mut state: State) -> Result<Self> {
         state.pin_to(&transport.vault)?;
         Ok(Self {
+            crowding: Crowding::new(transport.vault.endpoints.len(), host.time_left()),
             host,
             nodes: Nodes::new(&transport.vault.endpoints),
             transport,
-            patience: PATIENCE_MS,
+            pace: Pace::default(),
+            may_be_offline: true,
             saved: state.clone(),
             state,
             outer: None,
@@ -157,7 +163,12 @@ impl Session {
 
     /// The error of a call that gives up; the vault `what`.
     pub fn unavailable(&self, what: Option<&str>) -> Error {
-        let what = what.unwrap_or(match self.reason {
+        let mut reason = self.reason;
+        if self.crowding.is_crowded {
+            reason = reason.max(UnavailableReason::Busy);
+        }
+        let what = what.unwrap_or(match reason {
+            UnavailableReason::Busy if self.crowding.is_crowded => "is overloaded",
             UnavailableReason::NoQuorum => "is down",
             UnavailableReason::IssuerUnavailable => "cannot check the token",
             _ => "could not answer in time",
@@ -168,7 +179,7 @@ impl Session {
             .iter()
             .map(|node| node.retry_at.saturating_sub(now));
         let kind = ErrorKind::Unavailable {
-            reason: self.reason,
+            reason,
             retry_after_ms: waits.filter(|wait| *wait > 0).min(),
         };
         let errors = self.nodes.errors();
@@ -214,8 +225,31 @@ impl Session {
         };
         if request.charges {
             self.charged = self.charged.max(charged);
+            self.crowding.owes_attempt &= !self.attempt_has_arrived;
+            if charged != Charged::No {
+                self.admit();
+            }
         }
         verdict
+    }
+
+    /// The call's requests have priority from now on, also at nodes that have refused it.
+    pub fn admit(&mut self) {
+        self.crowding.is_admitted = true;
+        for source in self.crowding.refused.drain(..) {
+            self.nodes[source.endpoint].retry_at = self.host.now();
+        }
+    }
+
+    fn note_overload(&mut self, source: Source) {
+        self.crowding.is_crowded = true;
+        // A new connection would cost the vault more.
+        self.nodes.place(source.endpoint, Standing::Answered);
+        if self.crowding.is_admitted {
+            self.nodes[source.endpoint].retry_at = self.host.now();
+        } else {
+            self.crowding.refused.push(source);
+        }
     }
 
     fn judge_silence(&mut self, endpoint: usize, silence: Silence) -> Charged {
@@ -231,7 +265,10 @@ impl Session {
             _ => 0,
         };
         node.wrong_certificate = silence.cause == Certificate;
-        node.distrusted |= node.wrong_certificate;
+        // A hotel's sign-in page, for example, shows its own certificate only for a while.
+        node.distrusted |= node.wrong_certificate
+            && node.answered_as.is_none()
+            && node.failed_connections >= GIVE_UP_AFTER;
         if !is_timeout {
             self.reason = self.reason.max(UnavailableReason::Unreachable);
         }
@@ -257,7 +294,7 @@ impl Session {
         };
         node.answered_as = Some(source.node);
         self.last_node = Some(source.node);
-        node.failed_connections = 0;
+        (node.failed_connections, node.wrong_certificate) = (0, false);
         let Response { status, body, .. } = response;
         if status == 200 {
             (node.last_error, node.refused_token) = (None, false);
@@ -276,6 +313,9 @@ impl Session {
             node.retry_at = response.retry_at;
             self.reason = self.reason.max(problem.reason());
             self.nodes.ask_last(endpoint);
+            if problem.overloaded {
+                self.note_overload(source);
+            }
             return (charged, Verdict::Temporary);
         }
         if problem.is_about_the_token() {
@@ -368,6 +408,7 @@ impl Session {
                  type a password until the operator explains it",
             ));
         } else {
+            self.crowding.is_crowded |= info.overloaded;
             self.nodes[source.endpoint].info = Some(info);
         }
         Ok(())

@@ -8,15 +8,21 @@ use crate::error::{excerpt, ErrorKind, Result};
 use crate::host::{failure, Finished, Host, Millis, Running};
 use crate::wire::Receipt;
 
-/// TCP and TLS over 300 ms of round trip take 0.9 s.
-const CONNECT_TIMEOUT_MS: Millis = 4_000;
-/// A node waits up to 8 s for key shares; a slow link may add some.
-const ANSWER_TIMEOUT_MS: Millis = 12_000;
 const MAX_RETRY_AFTER_S: u64 = 3_600;
 /// The largest honest answer (a wrapped key, or the table of nodes) stays below 8 KiB.
 const MAX_ANSWER_BYTES: usize = 65_536;
 /// The most that a tenant can allow.
 const MAX_TOKEN_BYTES: usize = 16_384;
+
+/// What a request means to an overloaded vault.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Stage {
+    /// An attempt, or the start of a registration.
+    Begins,
+    /// A proof, or the PUT or activation of a registration.
+    Finishes,
+    Other,
+}
 
 /// An HTTP request that any node can answer, and that is safe to repeat.
 #[derive(Clone)]
@@ -29,9 +35,9 @@ pub(crate) struct Request {
     pub charges: bool,
     /// It is cheap enough to send to all nodes while the nearest ones are not known.
     pub races: bool,
-    timeout_ms: Millis,
-    /// The most of the call's remaining time that the request may take.
-    deadline_percent: u64,
+    pub stage: Stage,
+    /// Only a request that the call can do without ends before the deadline.
+    pub limit: Option<Millis>,
 }
 
 impl Request {
@@ -43,8 +49,8 @@ impl Request {
             needs_token: true,
             charges: false,
             races: false,
-            timeout_ms: ANSWER_TIMEOUT_MS,
-            deadline_percent: 100,
+            stage: Stage::Other,
+            limit: None,
         }
     }
 
@@ -54,11 +60,6 @@ impl Request {
 
     pub fn with_body(mut self, json: &[u8]) -> Self {
         self.body = Some(String::from_utf8_lossy(json).into_owned().into());
-        self
-    }
-
-    pub fn within(mut self, timeout_ms: Millis, deadline_percent: u64) -> Self {
-        (self.timeout_ms, self.deadline_percent) = (timeout_ms, deadline_percent);
         self
     }
 }
@@ -159,8 +160,8 @@ impl Transport {
         if request.needs_token && self.token.is_none() && self.host.time_left() > 0 {
             self.token = Some(self.ask_for_token().await?);
         }
-        let share = self.host.time_left() * request.deadline_percent / 100;
-        let timeout_ms = request.timeout_ms.min(share);
+        let left = self.host.time_left();
+        let timeout_ms = request.limit.unwrap_or(left).min(left);
         let can_send = timeout_ms > 0 && (self.token.is_some() || !request.needs_token);
         let effect = || Effect::Send(self.http_request(request, endpoint, timeout_ms, race));
         Ok(Sending {
@@ -267,7 +268,7 @@ impl Transport {
             headers,
             body: request.body.clone(),
             timeout_ms,
-            connect_timeout_ms: CONNECT_TIMEOUT_MS.min(timeout_ms),
+            connect_timeout_ms: timeout_ms,
             max_answer_bytes: MAX_ANSWER_BYTES,
             peer: self.peer(endpoint),
             race,

@@ -125,6 +125,8 @@ pub(crate) struct VaultAnswer {
     #[serde(deserialize_with = "counter")]
     pub node: u64,
     pub nodes: Vec<NodePlace>,
+    #[serde(default)]
+    pub overloaded: bool,
 }
 
 #[derive(Deserialize)]
@@ -299,4 +301,5 @@ pub(crate) struct Problem {
     pub code: String,
     pub detail: String,
     pub charged: Option<Charged>,
+    pub overloaded: bool,
 }

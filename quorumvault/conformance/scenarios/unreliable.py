@@ -75,7 +75,7 @@ def _oversized_answer(trial: Trial) -> None:
 @SCENARIOS.add(
     "slow-answer",
     "Every node takes 6 s to answer an attempt.",
-    "Wait 12 s for an answer.",
+    "Keep a request open until the operation's time is over.",
     "reaching-the-vault",
 )
 def _slow_answer(trial: Trial) -> None:
@@ -87,7 +87,7 @@ def _slow_answer(trial: Trial) -> None:
 @SCENARIOS.add(
     "slow-body",
     "One node sends its answer to the attempt at two bytes a second.",
-    "The 12 s are for the whole answer; then send the same bytes to the next node.",
+    "The patience is for the whole answer; then send the same bytes to the next node.",
     "reaching-the-vault",
 )
 def _slow_body(trial: Trial) -> None:

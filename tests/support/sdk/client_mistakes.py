@@ -199,7 +199,7 @@ MISTAKES = [
     (
         "busy",
         "expected `ok`",
-        never("_protocol.session.Session.record_reply", "reply.status >= 500"),
+        never("_protocol.session.Session._record_problem", "reply.status >= 500"),
     ),
     ("slow-clock", "`token`", ("_protocol.failover._raise_if_confirmed", "2 if", "1 if")),
     ("expired-token", "expected `token`", misreads("token", "Refused")),
@@ -297,8 +297,8 @@ MISTAKES = [
         "`unavailable`",
         # With an extra copy to the next node, the client would never reach the timeout.
         never(
-            "_protocol.round.Round._receive",
-            "any(each not in self.receipts for each in candidates)",
+            "_protocol.round.Round.next",
+            "any(each not in self._asked for each in candidates)",
         ),
         gives_up("isinstance(reply, NoAnswer) and reply.timeout"),
     ),
@@ -314,7 +314,7 @@ MISTAKES = [
         "expired-after-guess",
         "1 new KE1",
         (
-            "_protocol.session.Session.record_reply",
+            "_protocol.session.Session._record_problem",
             "combined(self.charged, problem.charged)",
             "problem.charged",
         ),

@@ -12,6 +12,7 @@ from quorumvault._protocol.effect import (
     Answer,
     AtPrevious,
     Begin,
+    Clock,
     Compute,
     Join,
     NoAnswer,
@@ -127,6 +128,8 @@ class PythonFlows:
                 return self._begin(effect, vault, deadline)
             case Wait():
                 return self._wait(effect)
+            case Clock():
+                return self.client.now, deadline - self.client.now
             case Within():
                 return self._perform(effect.effect, vault, min(deadline, effect.deadline))
             case AtPrevious():
@@ -187,9 +190,9 @@ class PythonFlows:
         if client.now < deadline and request.token and not self.has_token:
             self._deliver()
             self._get_token(deadline)
-        until = client.now + min(request.timeout_s, (deadline - client.now) * request.deadline_part)
+        until = min(deadline, client.now + request.limit_s)
         sending = Sending(send, vault, client.now, until, (self.steps, request))
-        if client.now >= deadline:
+        if client.now >= until:
             sending.reply = NoAnswer(send.endpoint, "no time", client.now, timeout=True)
             return sending
         copies = {e.send.endpoint: e for e in [*self.unsent, sending] if e.batch == sending.batch}
@@ -204,7 +207,7 @@ class PythonFlows:
 
         self._deliver(lambda: ended() is not None and ended().now <= self.client.now)
         reply = ended()
-        if reply.now > self.client.now and wait.until is not None and reply.now > wait.until:
+        if reply.now > self.client.now and reply.now > wait.until:
             self.client.now = max(self.client.now, wait.until)
             return None
         self.client.now = max(self.client.now, reply.now)
@@ -230,9 +233,9 @@ class PythonFlows:
         if getattr(reply, "delay_s", 0) > sending.until - sending.began:
             reply = "timeout"
         if isinstance(reply, str):
-            sent, timeout = reply != "not-connected", reply == "timeout"
+            sent, timeout = reply in {"lost", "timeout"}, reply == "timeout"
             at = sending.until if timeout else client.now
-            return NoAnswer(endpoint, "connection lost", at, sent, timeout)
+            return NoAnswer(endpoint, "connection lost", at, sent, timeout, reply == "certificate")
         is_enough = reply.status == 200 and request.method == "GET" and not reply.delay_s
         for each in self.unsent:
             each.overtaken |= is_enough and each.batch == sending.batch

@@ -15,7 +15,7 @@ use crate::wire::RecordAnswer;
 pub(super) const MAJORITY: usize = 3;
 /// Honest nodes disagree, too, if the record changes between their answers.
 const REPEATS: u32 = 3;
-/// A call that has its result waits no longer for the confirmation of a restore.
+/// On an ordinary link, a call that has its result waits no longer to confirm a restore.
 const CONFIRM_MS: Millis = 3_000;
 
 /// The record on whose state, era and registration `count` data centers agree.
@@ -46,7 +46,7 @@ pub(super) async fn agreed_record(session: &mut Session, count: usize) -> Result
 /// Asks the other data centers if a node has shown a higher restore epoch during this call.
 pub(super) async fn confirm_restore(session: &mut Session) {
     if session.restore_claimed {
-        let _limit = session.host.limit(CONFIRM_MS);
+        let _limit = session.host.limit(session.pace.scaled(CONFIRM_MS));
         // After a failure, the next call asks again.
         agreed_record(session, MAJORITY.min(session.nodes.len()))
             .await

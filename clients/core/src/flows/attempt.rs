@@ -20,7 +20,7 @@ use crate::nodes::Source;
 use crate::session::{Checked, Session};
 use crate::state::{OpenAttempt, Opened, State};
 use crate::task::Recovered;
-use crate::transport::Request;
+use crate::transport::{Request, Stage};
 use crate::wire::{AttemptAnswer, AttemptBody, EraAnswer, ProofAnswer, ProofBody};
 
 type Attempted = Checked<AttemptAnswer>;
@@ -193,7 +193,7 @@ async fn send(
     let ke1 = attempt.ke1;
     let body = json::encode(&AttemptBody { ke1, verify })?;
     let mut request = Request::new("POST", "/v1/attempts").with_body(body.as_bytes());
-    request.charges = true;
+    (request.charges, request.stage) = (true, Stage::Begins);
     let answer = any_node.ask(session, &request).await?;
     session.check_with(&answer, &|answer: &AttemptAnswer| {
         (crypto::attempt_id(&answer.record_id, &ke1) != Ok(answer.attempt_id))
@@ -272,7 +272,8 @@ async fn send_proof(
     avoid: Vec<usize>,
 ) -> Result<Checked<ProofAnswer>> {
     let path = format!("/v1/attempts/{}/proof", base64url(&opened.attempt_id));
-    let request = Request::new("POST", path).with_body(&opened.proof_body);
+    let mut request = Request::new("POST", path).with_body(&opened.proof_body);
+    request.stage = Stage::Finishes;
     // Two malicious data centers could use each further proof to reset their own guesses.
     let any_node = AnyNode {
         avoid,

@@ -5,21 +5,21 @@
 //! center has applied is not a future one, so that witness is asked while the attempt is under way.
 //! Only an equal answer ends the check. Otherwise the record is read through the log.
 //!
-//! The check gets only a part of the deadline: a user who reaches a single data center must still
-//! get the key. That no longer holds for an attempt on which a witness has differed.
+//! A witness gets as long as a healthy node can need on this link, but time is always left for the
+//! proof: a user who reaches a single data center must still get the key. That no longer holds for
+//! an attempt on which a witness has differed.
 
-use super::round::Round;
+use super::failover::FIRST_WAIT_MS;
+use super::round::{End, Round};
+use crate::crowding;
 use crate::error::{Charged, ErrorKind, Result};
 use crate::host::Millis;
 use crate::nodes::Source;
 use crate::session::{Checked, Session, Verdict};
-use crate::transport::Request;
+use crate::transport::{Reply, Request};
 use crate::wire::{EraAnswer, RecordAnswer};
 
-/// TLS and a linearizable read over 300 ms of round trip take 1.5 s.
-const TIMEOUT_MS: Millis = 2_000;
-const DEADLINE_PERCENT: u64 = 20;
-/// Rounds of requests for the record. Together they take at most 8 s and 60 % of the deadline.
+/// Rounds of requests for the record.
 const ROUNDS: u32 = 4;
 
 /// The era and the registration that one node has named.
@@ -38,24 +38,30 @@ pub(super) enum Era {
 pub(super) struct EraCheck {
     question: Round,
     ask_first: Option<usize>,
+    asks_all: bool,
+    /// When the wait for witnesses must be over.
+    end: Millis,
 }
 
 impl EraCheck {
     pub fn new() -> Self {
-        let mut request = Request::new("GET", "/v1/era").within(TIMEOUT_MS, DEADLINE_PERCENT);
+        let mut request = Request::new("GET", "/v1/era");
         request.races = true;
         Self {
             question: Round::new(&request),
             ask_first: None,
+            asks_all: false,
+            end: 0,
         }
     }
 
     /// Asks the nearest data center other than that of this endpoint, and does not wait.
     ///
     /// Nothing is sent if such a data center has been asked already. After a difference nobody is
-    /// asked: the fastest node may have lied, and must not decide a second time.
+    /// asked: the fastest node may have lied, and must not decide a second time. Nor is anybody
+    /// asked while an overloaded vault may yet refuse the call.
     pub async fn ask_ahead(&mut self, session: &mut Session, endpoint: usize) -> Result<()> {
-        if is_disputed(session) {
+        if is_disputed(session) || session.crowding.is_waiting() {
             return Ok(());
         }
         let node = &session.nodes[endpoint];
@@ -65,6 +71,7 @@ impl EraCheck {
 
     /// Decides whether a proof may be signed for the answer to the attempt.
     pub async fn confirm(mut self, session: &mut Session, ours: &Claim) -> Result<Era> {
+        self.end = session.host.now() + time_for_witnesses(session);
         let applied = self.applied(session, ours).await;
         self.question.close(session);
         let witness = match applied {
@@ -108,13 +115,17 @@ impl EraCheck {
             seat,
             ..
         } = ours.source;
-        let others = others(session, endpoint, node, seat);
-        let mut wanted = 1;
+        let mut others = others(session, endpoint, node, seat);
         while !is_disputed(session) {
-            let Some(reply) = self.question.next(session, &others, wanted).await? else {
+            let reply = if session.crowding.is_crowded {
+                self.insist(session, &others).await?
+            } else {
+                self.await_reply(session, &others).await?
+            };
+            let Some(reply) = reply else {
                 break;
             };
-            let is_late = matches!(&reply.response, Err(silence) if silence.cause.is_timeout());
+            others.retain(|each| *each != reply.endpoint || reply.response.is_err());
             match reply.status() {
                 // The node is of an earlier release.
                 Some(404) => self.ask_first = self.ask_first.or(Some(reply.endpoint)),
@@ -132,11 +143,57 @@ impl EraCheck {
                 // A refusal is not recorded, because the node may still read the record.
                 Some(_) => session.nodes.ask_last(reply.endpoint),
             }
-            if is_late || self.ask_first.is_some() {
-                wanted = others.len();
-            }
+            self.asks_all |= self.ask_first.is_some();
         }
         Ok(None)
+    }
+
+    /// The end of the wait for a request. A single witness leaves half the time to others.
+    fn wait_until(&self, session: &Session, since: Option<Millis>, asks_all: bool) -> Millis {
+        let now = session.host.now();
+        let latest = if asks_all {
+            self.end
+        } else {
+            now.midpoint(self.end)
+        };
+        latest.min(since.unwrap_or(now) + session.pace.read())
+    }
+
+    /// The next reply of the nearest witness, or of any once that one is late.
+    async fn await_reply(
+        &mut self,
+        session: &mut Session,
+        others: &[usize],
+    ) -> Result<Option<Reply>> {
+        if !self.asks_all {
+            let end = End::At(self.wait_until(session, self.question.waiting_since(others), false));
+            if let Some(reply) = self.question.next(session, others, 1, end).await? {
+                return Ok(Some(reply));
+            }
+            self.asks_all = true;
+        }
+        let end = End::At(self.wait_until(session, None, true));
+        self.question.next(session, others, others.len(), end).await
+    }
+
+    /// Overloaded nodes drop connections, so they are tried in turn for as long as there is time.
+    async fn insist(&mut self, session: &mut Session, others: &[usize]) -> Result<Option<Reply>> {
+        let step = session.pace.connection();
+        loop {
+            let mut in_order = session.nodes.order.clone();
+            in_order.retain(|each| others.contains(each));
+            let end = End::At(self.end.min(session.host.now() + step));
+            let reply = self.question.next(session, &in_order, 1, end).await?;
+            if reply.is_some() || others.is_empty() {
+                return Ok(reply);
+            }
+            self.question.again(session);
+            let pause = step.min(self.end.saturating_sub(session.host.now()) / 2);
+            let is_open = self.question.waiting_since(others).is_some();
+            if pause < FIRST_WAIT_MS || !(is_open || session.host.sleep(pause).await?) {
+                return Ok(None);
+            }
+        }
     }
 
     /// The record at another data center. Refusals are ignored: they do not show the era.
@@ -144,7 +201,7 @@ impl EraCheck {
     /// A claim that the key was replaced ends the attempt, and costs its guess. So it counts only
     /// if a further data center makes it too, or if none answers.
     async fn read(&self, session: &mut Session, ours: &Claim) -> Result<Option<Claim>> {
-        let request = Request::get_record().within(TIMEOUT_MS, DEADLINE_PERCENT);
+        let mut request = Request::get_record();
         let mut asked = Vec::new();
         let mut replaced: Option<Claim> = None;
         for _ in 0..ROUNDS {
@@ -152,8 +209,13 @@ impl EraCheck {
             if chosen.is_empty() {
                 break;
             }
+            let until = self.wait_until(session, None, chosen.len() > 1);
+            request.limit = Some(until.saturating_sub(session.host.now()));
             let mut round = Round::new(&request);
-            while let Some(reply) = round.next(session, &chosen, chosen.len()).await? {
+            while let Some(reply) = round
+                .next(session, &chosen, chosen.len(), End::Deadline)
+                .await?
+            {
                 asked.push(reply.endpoint);
                 let Verdict::Answer(answer) = session.judge(reply, &request) else {
                     continue;
@@ -188,6 +250,17 @@ impl EraCheck {
         }
         others
     }
+}
+
+/// The proof keeps a third of the remaining time, and at least one and a half round trips.
+fn time_for_witnesses(session: &Session) -> Millis {
+    let (left, pace) = (session.host.time_left(), &session.pace);
+    let mut proof = (left / 3).max(pace.round_trip() * 3 / 2);
+    if session.crowding.is_crowded {
+        proof = proof.max(crowding::PROOF_MS).max(2 * pace.slowest);
+    }
+    // A node that answers at the last moment must not be able to switch the check off.
+    left.saturating_sub(proof).max(left / 5)
 }
 
 /// The trusted endpoints, without those of this node or seat.

@@ -5,19 +5,16 @@
 //! second data center confirms it, or when no other node can be asked.
 
 use super::agreement::MAJORITY;
-use super::round::Round;
+use super::round::{End, Round};
 use crate::error::{Charged, Error, ErrorKind, Result};
 use crate::host::Millis;
 use crate::nodes::{Source, Standing};
-use crate::session::{Answer, Checked, Objection, Refusal, Session, Verdict};
+use crate::session::{Answer, Checked, Objection, Refusal, Session, Verdict, GIVE_UP_AFTER};
 use crate::transport::Request;
 use crate::wire::Message;
 
-const INFO_TIMEOUT_MS: Millis = 5_000;
-const FIRST_WAIT_MS: Millis = 200;
+pub(super) const FIRST_WAIT_MS: Millis = 200;
 const LONGEST_WAIT_MS: Millis = 3_000;
-/// A call ends when this many connections in a row to every endpoint have failed: in about 2 s.
-const OFFLINE_AFTER: u32 = 4;
 
 /// The waits between rounds of requests.
 struct Backoff(Millis);
@@ -27,18 +24,31 @@ impl Backoff {
         Self(FIRST_WAIT_MS)
     }
 
-    /// Waits, unless the deadline comes first or the device has no network.
-    async fn pause(&mut self, session: &Session) -> Result<()> {
+    /// Waits, and begins the next round. Near the deadline the pause is shorter, to allow a last try.
+    ///
+    /// It fails if the deadline comes first, the device has no network, or an overloaded vault has
+    /// turned the call away.
+    async fn pause(&mut self, session: &mut Session, round: &mut Round) -> Result<()> {
         let untouched = session.last_node.is_none() && session.charged == Charged::No;
-        let failed = session.nodes.trusted().map(|node| node.failed_connections);
-        if untouched && failed.min() >= Some(OFFLINE_AFTER) {
+        let failed = session
+            .nodes
+            .trusted()
+            .map(|node| node.failed_connections)
+            .min();
+        if untouched && session.may_be_offline && failed >= Some(GIVE_UP_AFTER) {
             return Err(session.unavailable(Some("cannot be reached")));
         }
         let retry_at = session.nodes.trusted().map(|node| node.retry_at).min();
         let asked_for = retry_at.unwrap_or(0).saturating_sub(session.host.now());
-        if !session.host.sleep(self.0.max(asked_for)).await? {
+        let time = (session.host.time_left() / 2)
+            .clamp(FIRST_WAIT_MS, self.0)
+            .max(asked_for);
+        let has_waited = round.listen(session, time).await?
+            || (round.may_send(session) && session.host.sleep(time).await?);
+        if !has_waited {
             return Err(session.unavailable(None));
         }
+        round.again(session);
         self.0 = LONGEST_WAIT_MS.min(self.0 * 2);
         Ok(())
     }
@@ -49,35 +59,43 @@ pub(super) async fn discover(session: &mut Session, seats: usize) -> Result<()> 
     if session.nodes.len() < seats {
         return Err(too_few_seats(session.nodes.len(), seats));
     }
-    let mut backoff = Backoff::new();
+    let (mut round, mut backoff) = (info_round(), Backoff::new());
     loop {
-        let before = session.known_seats();
-        if before >= seats {
+        ask_who_they_are(session, &mut round, &session.nodes.unknown(), seats).await?;
+        if session.known_seats() >= seats {
+            round.close(session);
             return Ok(());
         }
-        let unknown = session.nodes.unknown();
-        if unknown.is_empty() {
+        if session.nodes.unknown().is_empty() {
             return Err(nobody_left(session, seats));
         }
-        ask_who_they_are(session, &unknown, seats).await?;
-        if session.known_seats() == before {
-            backoff.pause(session).await?;
-        }
+        backoff.pause(session, &mut round).await?;
     }
 }
 
-/// Sends `GET /v1/vault` to each of these at most once, until `seats` data centers are known.
-async fn ask_who_they_are(session: &mut Session, endpoints: &[usize], seats: usize) -> Result<()> {
-    let mut request = Request::new("GET", "/v1/vault").within(INFO_TIMEOUT_MS, 100);
+fn info_round() -> Round {
+    let mut request = Request::new("GET", "/v1/vault");
     (request.needs_token, request.races) = (false, true);
-    let mut round = Round::new(&request);
+    Round::new(&request)
+}
+
+/// One round of `GET /v1/vault` to these, until `seats` data centers are known.
+async fn ask_who_they_are(
+    session: &mut Session,
+    round: &mut Round,
+    endpoints: &[usize],
+    seats: usize,
+) -> Result<()> {
     while session.known_seats() < seats {
         let missing = seats - session.known_seats();
         let wanted = if session.is_pinned() { 1 } else { missing };
-        let Some(reply) = round.next(session, endpoints, wanted).await? else {
+        let Some(reply) = round
+            .next(session, endpoints, wanted, End::Patience)
+            .await?
+        else {
             break;
         };
-        match session.judge(reply, &request) {
+        match session.judge(reply, &round.request) {
             Verdict::Answer(answer) => {
                 session.learn(&answer)?;
                 session
@@ -88,7 +106,6 @@ async fn ask_who_they_are(session: &mut Session, endpoints: &[usize], seats: usi
             Verdict::Temporary => {}
         }
     }
-    round.close(session);
     Ok(())
 }
 
@@ -140,6 +157,11 @@ impl Refusals {
         Ok(())
     }
 
+    /// A round with a refusal may be the last one.
+    fn end(&self) -> End {
+        End::of_round(!self.0.is_empty())
+    }
+
     /// After a round without an answer, returns the error of the mildest refusal.
     fn conclude(&self, session: &Session) -> Result<()> {
         let mut others = session.nodes.trusted();
@@ -174,17 +196,24 @@ impl AnyNode {
 
     /// Asks the nearest node, and further ones while none has answered.
     pub async fn ask(&self, session: &mut Session, request: &Request) -> Result<Answer> {
+        let mut round = Round::new(request);
+        let result = self.ask_in_rounds(session, &mut round).await;
+        round.close(session);
+        result
+    }
+
+    async fn ask_in_rounds(&self, session: &mut Session, round: &mut Round) -> Result<Answer> {
         let (mut refusals, mut backoff) = (Refusals::default(), Backoff::new());
         session.refused_by = 0;
         loop {
-            let mut round = Round::new(request);
-            let result = self.ask_once(session, &mut round, &mut refusals).await;
-            round.close(session);
-            if let Some(answer) = result? {
+            if let Some(answer) = self.ask_once(session, round, &mut refusals).await? {
                 return Ok(answer);
             }
-            refusals.conclude(session)?;
-            backoff.pause(session).await?;
+            // A call that was turned away has not asked all nodes.
+            if round.may_send(session) {
+                refusals.conclude(session)?;
+            }
+            backoff.pause(session, round).await?;
         }
     }
 
@@ -195,7 +224,7 @@ impl AnyNode {
         refusals: &mut Refusals,
     ) -> Result<Option<Answer>> {
         let candidates = self.candidates(session);
-        while let Some(reply) = round.next(session, &candidates, 1).await? {
+        while let Some(reply) = round.next(session, &candidates, 1, refusals.end()).await? {
             match session.judge(reply, &round.request) {
                 Verdict::Answer(answer) => return Ok(Some(answer)),
                 Verdict::Refusal(refusal) if refusal.problem.is_about_the_request() => {
@@ -279,13 +308,14 @@ impl Seats {
         read: Reader<'_>,
     ) -> Result<usize> {
         let (mut number, mut backoff) = (1, Backoff::new());
+        let mut round = self.ahead.take().unwrap_or_else(|| Round::new(request));
         loop {
             discover(session, self.rounds.map_or(self.count.min(MAJORITY), |_| 1)).await?;
-            let mut round = self.ahead.take().unwrap_or_else(|| Round::new(request));
+            let end = End::of_round(Some(number) == self.rounds);
             while self.answered.len() < self.count {
                 let (candidates, missing) =
                     (self.candidates(session), self.count - self.answered.len());
-                let Some(reply) = round.next(session, &candidates, missing).await? else {
+                let Some(reply) = round.next(session, &candidates, missing, end).await? else {
                     break;
                 };
                 match session.judge(reply, request) {
@@ -302,11 +332,11 @@ impl Seats {
                     Verdict::Temporary => {}
                 }
             }
-            round.close(session);
             if self.answered.len() >= self.count || Some(number) == self.rounds {
+                round.close(session);
                 return Ok(self.answered.len());
             }
-            backoff.pause(session).await?;
+            backoff.pause(session, &mut round).await?;
             number += 1;
         }
     }
@@ -345,7 +375,9 @@ async fn is_identified(session: &mut Session, source: &Source) -> Result<bool> {
         return Ok(true);
     }
     if node.info.is_none() {
-        ask_who_they_are(session, &[source.endpoint], session.nodes.len() + 1).await?;
+        let (mut round, never) = (info_round(), session.nodes.len() + 1);
+        ask_who_they_are(session, &mut round, &[source.endpoint], never).await?;
+        round.close(session);
     }
     Ok(session.nodes[source.endpoint].info.is_some())
 }

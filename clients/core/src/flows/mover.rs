@@ -159,7 +159,7 @@ impl Mover<'_> {
     /// `active` is the registration that this call has made or opened in the current vault. The
     /// call may know its `key`, and may have opened it with a `password`.
     pub async fn clean_up(&mut self, active: Id, key: Option<&[u8]>, password: Option<&Password>) {
-        let _limit = self.new.host.limit(CLEAN_UP_MS);
+        let _limit = self.new.host.limit(self.new.pace.scaled(CLEAN_UP_MS));
         if let Err(error) = self.try_clean_up(active, key, password).await {
             self.new.host.warn(format!(
                 "The previous vault may still keep a key of this account; the next login tries \

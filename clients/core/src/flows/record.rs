@@ -2,11 +2,11 @@
 
 use super::agreement::confirm_restore;
 use super::failover::{ask, discover};
-use super::round::Round;
+use super::round::{End, Round};
 use crate::bytes::Id;
 use crate::error::{ErrorKind, Result};
-use crate::host::Millis;
 use crate::nodes::Source;
+use crate::pace::READ_MS;
 use crate::session::{Answer, Session, Verdict};
 use crate::state::{Restore, State};
 use crate::task::Status;
@@ -15,8 +15,6 @@ use crate::wire::{DeletionAnswer, RecordAnswer, RecordState};
 
 /// A restore adds a multiple of this to every era, also to that of an account without a record.
 const ERAS_PER_EPOCH: u64 = 1 << 40;
-const QUICK_READ_MS: Millis = 2_000;
-const QUICK_READ_PERCENT: u64 = 10;
 
 /// Whether a record with this era ever had a key, or was deleted.
 pub(super) fn was_used(era: u64) -> bool {
@@ -39,7 +37,9 @@ pub(super) async fn status_since(
     era: u64,
     mut ahead: Round,
 ) -> Result<Status> {
-    let reply = ahead.next(session, &session.ready(), 1).await?;
+    let reply = ahead
+        .next(session, &session.ready(), 1, End::Patience)
+        .await?;
     ahead.close(session);
     if let Some(reply) = reply {
         if let Verdict::Answer(answer) = session.judge(reply, &Request::get_record()) {
@@ -58,6 +58,14 @@ pub(super) async fn status_since(
 /// A new device has nothing to compare. Silence and refusals are left for the attempt to handle.
 pub(super) async fn check_state(session: &mut Session) -> Result<()> {
     if session.state.pins.record_id.is_none() && session.state.receipt().is_none() {
+        return Ok(());
+    }
+    if session.crowding.is_waiting() {
+        // The read must queue, so it is not quick. A saved attempt must not wait behind it.
+        if session.state.attempts().next().is_none() {
+            let answer = ask(session, &Request::get_record()).await?;
+            session.check::<RecordAnswer>(&answer)?;
+        }
         return Ok(());
     }
     for endpoint in session.ready().into_iter().take(2) {
@@ -91,8 +99,13 @@ pub(super) async fn is_of_other_account(session: &mut Session) -> bool {
 
 /// The record at one node, which gets little time. A refusal counts as no answer.
 async fn read_quickly(session: &mut Session, endpoint: usize) -> Result<Option<Answer>> {
-    let request = Request::get_record().within(QUICK_READ_MS, QUICK_READ_PERCENT);
-    let reply = Round::new(&request).next(session, &[endpoint], 1).await?;
+    let mut request = Request::get_record();
+    let left = session.host.time_left();
+    let time = session.pace.scaled(READ_MS.min(left / 10)).min(left / 3);
+    request.limit = Some(time);
+    let reply = Round::new(&request)
+        .next(session, &[endpoint], 1, End::Deadline)
+        .await?;
     Ok(match reply.map(|reply| session.judge(reply, &request)) {
         Some(Verdict::Answer(answer)) => Some(answer),
         _ => None,

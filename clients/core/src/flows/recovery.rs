@@ -59,6 +59,7 @@ async fn log_in(
     }
     if let Some(saved) = attempt::saved_for(&session.state, form) {
         session.charged = saved.charged;
+        session.crowding.owes_attempt = true;
         if saved.disputed {
             // The nearest node or its witness has lied, and would end every call again.
             let first = crypto::random_up_to(session.nodes.len() as u64 - 1)?;

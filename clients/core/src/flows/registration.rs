@@ -15,7 +15,7 @@ use crate::nodes::Source;
 use crate::session::{Checked, Session};
 use crate::state::{OpenRegistration, Unconfirmed};
 use crate::task::Registered;
-use crate::transport::Request;
+use crate::transport::{Request, Stage};
 use crate::wire::{RecordAnswer, RegistrationState, StoredAnswer};
 
 /// Requests to a silent data center before the registration counts as unconfirmed there.
@@ -97,12 +97,14 @@ pub(super) async fn store(session: &mut Session, new: &OpenRegistration) -> Resu
 /// The request that brings the registration to this state.
 fn request_for(new: &OpenRegistration, goal: RegistrationState) -> Request {
     let path = format!("/v1/registrations/{}", base64url(&new.registration_id));
-    match goal {
+    let mut request = match goal {
         RegistrationState::Pending => Request::new("PUT", path).with_body(&new.put_body),
         RegistrationState::Active => {
             Request::new("POST", path + "/activation").with_body(&new.activation_body)
         }
-    }
+    };
+    request.stage = Stage::Finishes;
+    request
 }
 
 fn objection(

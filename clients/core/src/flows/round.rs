@@ -3,16 +3,15 @@
 //! A flow says which nodes would do, and how many answers it needs. A round asks that many, the
 //! nearest first, and asks each node at most once. When a node fails, the next one takes its place.
 //!
-//! **A silent node.** A node may need 8 s for an answer, so a request cannot simply be given up
-//! early. But a node that has stopped would then cost the user the whole timeout. So after a shorter
-//! time, the session's *patience*, the round sends the same bytes to one more node and keeps the
-//! first request open. The first answers count. Every request of the protocol may be repeated at any
+//! **A silent node.** A slow node or link cannot be told from a dead one, so a request stays open
+//! until the deadline (I14). After the *patience* (`pace.rs`), the round sends the same bytes to
+//! one more node. The first answers count. Every request of the protocol may be repeated at any
 //! node, and the vault counts an attempt once however many copies of it arrive (I5).
 //!
-//! An overloaded vault looks like a silent node, and further copies would make it slower still. So
-//! the patience doubles with each extra copy, for the rest of the call, and it is never less than
-//! twice the time of the slowest answer. Even if no node ever answers in time, a call sends three
-//! extra copies at most: after that, the patience is as long as the timeout.
+//! When nobody is left to ask, the round ends, so that a silent node does not delay the next try at
+//! the nodes that have failed. The flow can begin it `again`, and the open requests still count
+//! then. A node that has been silent for longer than a healthy one can be is asked on a further
+//! connection.
 //!
 //! **The nearest nodes.** A new device does not know which nodes are near. Asking all five would
 //! cost the vault five TLS handshakes, which is most of what a call costs. So the requests *race*:
@@ -21,9 +20,34 @@
 
 use crate::effect::{NoAnswerCause, Race};
 use crate::error::{Charged, Result};
+use crate::host::Millis;
 use crate::nodes::Standing;
 use crate::session::Session;
-use crate::transport::{Reply, Request, Sending};
+use crate::transport::{Reply, Request, Sending, Stage};
+
+/// A connection that fails later may have reached an overloaded node, which closes it after 5 s.
+const QUICK_FAILURE_MS: Millis = 3_000;
+
+/// When a round stops waiting for its open requests.
+#[derive(Clone, Copy)]
+pub(super) enum End {
+    /// When all candidates have used up the patience.
+    Patience,
+    /// When they have had all the time that a healthy node can need, as no further round follows.
+    Silence,
+    At(Millis),
+    Deadline,
+}
+
+impl End {
+    pub fn of_round(is_last: bool) -> Self {
+        if is_last {
+            Self::Silence
+        } else {
+            Self::Patience
+        }
+    }
+}
 
 /// One request on its way to several nodes. Dropping it cancels what is open.
 ///
@@ -57,15 +81,32 @@ impl Round {
 
     /// Cancels the open requests, and records what that means for the guess and for silent nodes.
     pub fn close(&mut self, session: &mut Session) {
-        for Sending { endpoint, .. } in self.open.drain(..) {
-            if self.request.charges {
-                // The node may count it whatever the others have said (I12).
-                session.charged = session.charged.max(Charged::Unknown);
-            }
+        while let Some(&Sending { endpoint, .. }) = self.open.first() {
+            self.cancel(session, 0);
             if self.overdue.contains(&endpoint) {
                 session.nodes.ask_last(endpoint);
             }
         }
+    }
+
+    fn cancel(&mut self, session: &mut Session, position: usize) {
+        self.open.remove(position);
+        if self.request.charges {
+            // The node may count it whatever the others have said (I12).
+            session.charged = session.charged.max(Charged::Unknown);
+        }
+    }
+
+    /// When the oldest open request to one of these left.
+    pub fn waiting_since(&self, candidates: &[usize]) -> Option<Millis> {
+        self.awaited(candidates).map(|each| each.began).min()
+    }
+
+    /// False if an overloaded vault must get no further copy.
+    pub fn may_send(&self, session: &Session) -> bool {
+        session
+            .crowding
+            .allows(&self.request, session.host.time_left())
     }
 
     /// Sends the request until enough copies are open, and does not wait for a reply.
@@ -73,10 +114,24 @@ impl Round {
         &mut self,
         session: &mut Session,
         candidates: &[usize],
-        wanted: usize,
+        mut wanted: usize,
     ) -> Result<()> {
+        match self.request.stage {
+            Stage::Finishes => session.admit(),
+            Stage::Begins if session.crowding.is_waiting() => wanted = 1,
+            _ => {}
+        }
+        if !self.may_send(session) {
+            return Ok(());
+        }
         while let Some((chosen, race)) = self.choose(session, candidates, wanted) {
             for endpoint in chosen {
+                // The oldest and the newest copy stay open.
+                let mut copies =
+                    (0..self.open.len()).filter(|&at| self.open[at].endpoint == endpoint);
+                if let Some(position) = copies.nth(1) {
+                    self.cancel(session, position);
+                }
                 self.asked.push(endpoint);
                 let known = session.state.receipt();
                 let sending = session
@@ -105,7 +160,9 @@ impl Round {
         if missing == 0 || (can_wait && self.extra == 0) {
             return None;
         }
-        if !self.request.races || standing < Standing::Untried {
+        // Without pins there is no race, and all untried nodes get the request.
+        let races = self.request.races && (session.is_pinned() || !session.crowding.is_crowded);
+        if !races || standing < Standing::Untried {
             chosen.truncate(1);
         }
         chosen.retain(|&each| session.nodes[each].standing == standing);
@@ -124,12 +181,13 @@ impl Round {
         open.filter(|each| candidates.contains(&each.endpoint))
     }
 
-    /// The next reply, which the caller must judge; none when all candidates have replied.
+    /// The next reply, which the caller must judge; none when all candidates have replied, or at `end`.
     pub async fn next(
         &mut self,
         session: &mut Session,
         candidates: &[usize],
         wanted: usize,
+        end: End,
     ) -> Result<Option<Reply>> {
         if !self.held.is_empty() {
             return Ok(Some(self.held.remove(0)));
@@ -140,7 +198,16 @@ impl Round {
                 return Ok(None);
             };
             let has_spare = candidates.iter().any(|each| !self.asked.contains(each));
-            let until = has_spare.then_some(began + session.patience);
+            let copy_at = began + session.crowding.patience(&self.request, &session.pace);
+            let is_too_late = matches!(end, End::At(time) if time <= copy_at);
+            let goes_on = has_spare && !is_too_late && self.may_send(session);
+            let until = match end {
+                _ if goes_on => Some(copy_at),
+                End::Patience => Some(copy_at),
+                End::Silence => Some(began + session.pace.silence()),
+                End::At(time) => Some(time),
+                End::Deadline => None,
+            };
             let waited = session
                 .transport
                 .wait(&self.request, &mut self.open, candidates, until);
@@ -149,8 +216,13 @@ impl Round {
                 Some(_) => {}
                 None => {
                     self.overdue = self.open.iter().map(|each| each.endpoint).collect();
+                    if !goes_on {
+                        return Ok(None);
+                    }
                     self.extra += 1;
-                    session.patience *= 2;
+                    if !session.crowding.is_crowded {
+                        session.pace.note_extra_copy();
+                    }
                 }
             }
         }
@@ -165,7 +237,10 @@ impl Round {
     ) -> Result<Option<usize>> {
         let (mut held, mut endpoint) = (Vec::new(), None);
         while endpoint.is_none() {
-            let Some(reply) = self.next(session, candidates, wanted).await? else {
+            let Some(reply) = self
+                .next(session, candidates, wanted, End::Patience)
+                .await?
+            else {
                 break;
             };
             endpoint = reply.status().map(|_| reply.endpoint);
@@ -175,14 +250,46 @@ impl Round {
         Ok(endpoint)
     }
 
+    /// Waits between two rounds, unless a reply for `next` comes; false if nothing is open.
+    pub async fn listen(&mut self, session: &mut Session, time: Millis) -> Result<bool> {
+        if self.open.is_empty() {
+            return Ok(false);
+        }
+        let until = Some(session.host.now() + time);
+        let waited =
+            session
+                .transport
+                .wait(&self.request, &mut self.open, &session.nodes.order, until);
+        let reply = waited.await?.filter(|reply| self.take(session, reply));
+        self.held.extend(reply);
+        Ok(true)
+    }
+
+    /// Begins the next round, which leaves out only the nodes whose answer is still expected.
+    pub fn again(&mut self, session: &Session) {
+        let is_expected =
+            |each: &&Sending| each.began + session.pace.silence() > session.host.now();
+        let expected = self.open.iter().filter(is_expected);
+        self.asked = expected.map(|each| each.endpoint).collect();
+        self.asked
+            .extend(self.held.iter().map(|each| each.endpoint));
+        self.extra = self.extra.min(self.open.len());
+        self.losers = self.losers.min(self.open.len());
+    }
+
     /// Learns from the end of a request; false if it has only lost a race.
     fn take(&mut self, session: &mut Session, reply: &Reply) -> bool {
         let (endpoint, standing) = (reply.endpoint, session.nodes[reply.endpoint].standing);
+        self.overdue.retain(|each| *each != endpoint);
+        self.asked.push(endpoint);
         let cause = match &reply.response {
             Ok(response) => {
-                session.patience = session.patience.max(2 * reply.took);
+                session.pace.note_answer(reply.took);
                 if response.status == 200 && standing != Standing::Failed {
                     session.nodes.place(endpoint, Standing::Answered);
+                }
+                if response.status == 200 && self.request.stage == Stage::Begins {
+                    session.admit();
                 }
                 return true;
             }
@@ -191,8 +298,9 @@ impl Round {
         self.losers = self
             .losers
             .saturating_sub(usize::from(cause.sent_nothing()));
-        self.extra = self.extra.saturating_sub(usize::from(cause.is_timeout()));
+        session.may_be_offline &= reply.took < QUICK_FAILURE_MS;
         if cause == NoAnswerCause::Outrun {
+            session.pace.expect(reply.took);
             self.asked.retain(|each| *each != endpoint);
             if standing == Standing::Untried {
                 session.nodes.place(endpoint, Standing::Connected);

@@ -19,7 +19,7 @@ use crate::json;
 use crate::session::Session;
 use crate::state::{OpenRegistration, State};
 use crate::task::{Replace, Status};
-use crate::transport::Request;
+use crate::transport::{Request, Stage};
 use crate::wire::{ActivationBody, RegistrationBody, StartAnswer, StartBody};
 
 /// What must hold for the record, or nothing is sealed.
@@ -83,7 +83,7 @@ pub(super) async fn seal(
     };
     let mut request =
         Request::new("POST", "/v1/registrations").with_body(json::encode(&body)?.as_bytes());
-    request.races = true;
+    (request.races, request.stage) = (true, Stage::Begins);
     let (mut seats, mut starts) = (Seats::new(MAJORITY), Round::new(&request));
     if session.nodes.len() >= MAJORITY {
         // The start is sent as soon as one node's description of the vault has been checked.
@@ -104,7 +104,9 @@ pub(super) async fn seal(
             .first_to_answer(session, &candidates, MAJORITY)
             .await?;
         let readers = free.map_or(candidates, |endpoint| vec![endpoint]);
-        read.send(session, &readers, 1).await?;
+        if !session.crowding.is_waiting() {
+            read.send(session, &readers, 1).await?;
+        }
     }
     seats.ahead = Some(starts);
     let start = start(session, &body, &request, seats).await?;

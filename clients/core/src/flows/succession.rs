@@ -230,7 +230,7 @@ impl Account {
         let Some(mut both) = self.both() else {
             return Ok(());
         };
-        let _limit = both.new.host.limit(CLEAN_UP_MS);
+        let _limit = both.new.host.limit(both.new.pace.scaled(CLEAN_UP_MS));
         let old = both.read_old().await?;
         let is_copy =
             old.registration_id.is_some() && old.registration_id == both.progress().source;

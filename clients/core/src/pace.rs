@@ -1,0 +1,82 @@
+//! How long a call waits before it turns to another node, given how quick the vault has been.
+//!
+//! Only the caller's time limit ends a request that the call needs (I14). The times here decide when
+//! a further node is asked, and how long a step may take that the call can do without. Each has a
+//! least value for an ordinary link, and grows with the times that the call has seen.
+
+use crate::host::Millis;
+
+/// The least values suit a link on which the quickest answer takes no longer.
+const ORDINARY_ANSWER_MS: Millis = 400;
+/// Enough for a new connection and a commit over 300 ms of round trip.
+const PATIENCE_MS: Millis = 1_500;
+/// So a call with the default time limit reaches the fifth node, and has time left to use it.
+const MAX_DOUBLED_MS: Millis = 6_000;
+/// TLS and a linearizable read over 300 ms of round trip take 1.5 s.
+pub(crate) const READ_MS: Millis = 2_000;
+/// A node waits up to 8 s for key shares, and the link adds some.
+const SILENCE_MS: Millis = 12_000;
+/// TCP, TLS and the request take a round trip each. One more is for bytes or a preflight.
+const NEW_CONNECTION_TRIPS: u64 = 4;
+
+/// The times that one call has seen at one vault.
+#[derive(Default)]
+pub(crate) struct Pace {
+    /// The time of the quickest answer, which is at least a round trip.
+    quickest: Option<Millis>,
+    /// The time of the slowest answer.
+    pub slowest: Millis,
+    expected: Option<Millis>,
+    doubled: Millis,
+}
+
+impl Pace {
+    /// Learns the round trip from a TCP handshake; the first one counts.
+    pub fn expect(&mut self, round_trip: Millis) {
+        self.expected.get_or_insert(round_trip);
+    }
+
+    /// Learns from a response with any status.
+    pub fn note_answer(&mut self, took: Millis) {
+        self.quickest = Some(self.quickest.unwrap_or(took).min(took));
+        self.slowest = self.slowest.max(took);
+    }
+
+    /// Doubles the patience, because an overloaded vault looks like a silent node.
+    pub fn note_extra_copy(&mut self) {
+        self.doubled = MAX_DOUBLED_MS.min(2 * self.patience());
+    }
+
+    /// An upper estimate; zero while nothing is known.
+    pub fn round_trip(&self) -> Millis {
+        self.quickest.or(self.expected).unwrap_or(0)
+    }
+
+    /// What the link alone needs for an answer on a new connection.
+    pub fn connection(&self) -> Millis {
+        (NEW_CONNECTION_TRIPS * self.expected.unwrap_or(0)).clamp(PATIENCE_MS, SILENCE_MS)
+    }
+
+    /// The wait for a node before the same request also goes to another one.
+    pub fn patience(&self) -> Millis {
+        self.doubled.max(match self.quickest {
+            Some(_) => (2 * self.slowest).clamp(PATIENCE_MS, SILENCE_MS),
+            None => self.connection(),
+        })
+    }
+
+    /// What a healthy node can need for a read on a new connection.
+    pub fn read(&self) -> Millis {
+        self.scaled(READ_MS).max(2 * self.slowest)
+    }
+
+    /// What a healthy node can need for any answer. After that, the connection may be dead.
+    pub fn silence(&self) -> Millis {
+        SILENCE_MS.max(NEW_CONNECTION_TRIPS * self.round_trip())
+    }
+
+    /// The time on this link for a step that gets `time` on an ordinary one.
+    pub fn scaled(&self, time: Millis) -> Millis {
+        time.max(time.saturating_mul(self.round_trip()) / ORDINARY_ANSWER_MS)
+    }
+}

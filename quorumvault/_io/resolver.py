@@ -1,0 +1,71 @@
+"""Looks up the names of nodes so that a lookup that hangs delays nothing else.
+
+aiohttp's resolver uses the few threads of the event loop, which hanging lookups would fill. Its
+cache also makes every later connection to a name wait for the lookup that hangs.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import time
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from aiohttp.abc import AbstractResolver, ResolveResult
+
+from quorumvault._io.background import start_thread
+
+if TYPE_CHECKING:
+    from concurrent.futures import Future
+
+JOIN_S: Final = 1.0
+"""Connections share a running lookup for so long, so a name takes one thread a second at most."""
+KEEP_S: Final = 10.0
+"""How long the addresses of a name are used, as in aiohttp's cache."""
+
+
+class Resolver(AbstractResolver):
+    """The system's resolver, with a thread for each lookup."""
+
+    def __init__(self) -> None:
+        self._newest: dict[tuple[str, int, int], tuple[float, Future[list[ResolveResult]]]] = {}
+
+    async def resolve(
+        self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_INET
+    ) -> list[ResolveResult]:
+        """The addresses of a name; raises OSError."""
+        key, now = (host, port, family), time.monotonic()
+        began, lookup = self._newest.get(key, (now, None))
+        if lookup is None or now - began >= _life_s(lookup):
+            lookup = start_thread(partial(_look_up, *key), "quorumvault-lookup")
+            self._newest[key] = now, lookup
+        return await asyncio.wrap_future(lookup)
+
+    async def close(self) -> None:
+        """Forget the lookups; a running one cannot be interrupted."""
+        self._newest.clear()
+
+
+def _life_s(lookup: Future[list[ResolveResult]]) -> float:
+    if not lookup.done():
+        return JOIN_S
+    return 0.0 if lookup.exception() else KEEP_S
+
+
+def _look_up(host: str, port: int, family: int) -> list[ResolveResult]:
+    numeric = socket.NI_NUMERICHOST | socket.NI_NUMERICSERV
+    return [
+        ResolveResult(
+            hostname=host,
+            # Only this form has the scope of a link-local address.
+            host=socket.getnameinfo(address, numeric)[0],
+            port=port,
+            family=kind,
+            proto=protocol,
+            flags=socket.AI_NUMERICHOST | socket.AI_NUMERICSERV,
+        )
+        for kind, _, protocol, _, address in socket.getaddrinfo(
+            host, port, family, socket.SOCK_STREAM
+        )
+    ]

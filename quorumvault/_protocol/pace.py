@@ -1,0 +1,82 @@
+"""How long a call waits before it turns to another node, given how quick the vault has been.
+
+Only the caller's time limit ends a request that the call needs (I14). The times here decide when a
+further node is asked, and how long a step may take that the call can do without. Each has a least
+value for an ordinary link, and grows with the times that the client has seen.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+ORDINARY_ANSWER_S: Final = 0.4
+"""The least values suit a link on which the quickest answer takes no longer."""
+PATIENCE_S: Final = 1.5
+"""Enough for a new connection and a commit over 300 ms of round trip."""
+MAX_DOUBLED_S: Final = 6.0
+"""So a call with the default time limit reaches the fifth node, and has time left to use it."""
+READ_S: Final = 2.0
+"""TLS and a linearizable read over 300 ms of round trip take 1.5 s."""
+SILENCE_S: Final = 12.0
+"""A node waits up to 8 s for key shares, and the link adds some."""
+NEW_CONNECTION_TRIPS: Final = 4
+"""TCP, TLS and the request take a round trip each. One more is for bytes or a preflight."""
+
+
+class Pace:
+    """The times that one call has seen at one vault.
+
+    Attributes:
+        quickest_s: the time of the quickest answer, which is at least a round trip.
+        slowest_s: the time of the slowest answer.
+
+    """
+
+    def __init__(self) -> None:
+        self.quickest_s: float | None = None
+        self.slowest_s = 0.0
+        self._expected_s = 0.0
+        self._doubled_s = PATIENCE_S
+
+    def expect(self, round_trip_s: float) -> None:
+        """Learn the round trip from a TCP handshake or an earlier call; the first one counts."""
+        self._expected_s = self._expected_s or round_trip_s
+
+    def note_answer(self, took_s: float) -> None:
+        """Learn from a response with any status."""
+        self.quickest_s = took_s if self.quickest_s is None else min(self.quickest_s, took_s)
+        self.slowest_s = max(self.slowest_s, took_s)
+
+    def note_extra_copy(self) -> None:
+        """Double the patience, because an overloaded vault looks like a silent node."""
+        self._doubled_s = min(2 * self.patience_s, MAX_DOUBLED_S)
+
+    @property
+    def round_trip_s(self) -> float:
+        """An upper estimate; zero while nothing is known."""
+        return self._expected_s if self.quickest_s is None else self.quickest_s
+
+    @property
+    def connection_s(self) -> float:
+        """What the link alone needs for an answer on a new connection."""
+        return max(PATIENCE_S, min(NEW_CONNECTION_TRIPS * self._expected_s, SILENCE_S))
+
+    @property
+    def patience_s(self) -> float:
+        """The wait for a node before the same request also goes to another one."""
+        first_s = self.connection_s if self.quickest_s is None else 0.0
+        return max(self._doubled_s, first_s, min(2 * self.slowest_s, SILENCE_S))
+
+    @property
+    def read_s(self) -> float:
+        """What a healthy node can need for a read on a new connection."""
+        return max(self.scaled(READ_S), 2 * self.slowest_s)
+
+    @property
+    def silence_s(self) -> float:
+        """What a healthy node can need for any answer. After that, the connection may be dead."""
+        return max(SILENCE_S, NEW_CONNECTION_TRIPS * self.round_trip_s)
+
+    def scaled(self, seconds: float) -> float:
+        """The time on this link for a step that gets `seconds` on an ordinary one."""
+        return seconds * max(1.0, self.round_trip_s / ORDINARY_ANSWER_S)

@@ -1,0 +1,164 @@
+"""A call costs an overloaded vault little until it is admitted, and insists after that (I14)."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from itertools import pairwise
+
+import pytest
+
+from quorumvault import errors
+from quorumvault.conformance.vault import SEATS, HonestVault
+from quorumvault.conformance.wire import problem
+from tests.support.sdk.client import Client
+
+KEY = b"k" * 32
+FOR_EVER_S = 3600
+
+
+@pytest.fixture
+def phone(tmp_path):
+    """A new device of an account that has a key. Its clock begins at zero."""
+    vault = HonestVault()
+    Client(vault, None).register(b"right", KEY)
+    return Client(vault, tmp_path / "state", now=0.0)
+
+
+def turned_away(after_s=10.0):
+    return replace(problem(429, "busy").but(overloaded=True), retry_after=10, delay_s=after_s)
+
+
+def after(seconds):
+    return lambda _, answer: replace(answer(), delay_s=seconds)
+
+
+def overload(phone, **steps):
+    """Serve these steps by functions of node and answer. Returns the times of their requests."""
+    times = {step: [] for step in steps}
+
+    def interfere(call, answer):
+        honest = (lambda: answer().but(overloaded=True)) if call.step == "vault" else answer
+        if call.step not in steps:
+            return honest()
+        times[call.step].append(phone.now)
+        return steps[call.step](call.node, honest)
+
+    phone.vault.calls.clear()
+    phone.vault.interfere = interfere
+    return times
+
+
+def requests(phone):
+    return [(each.step, each.node) for each in phone.vault.calls if each.step != "vault"]
+
+
+@pytest.mark.parametrize("pinned", [True, False])
+@pytest.mark.parametrize("after_s", [0, 10])
+@pytest.mark.parametrize(
+    ("call", "step"), [("recover", "attempt"), ("register", "start"), ("status", "record")]
+)
+def test_a_call_that_two_data_centers_turn_away_ends(phone, call, step, after_s, pinned):
+    phone.pinned = pinned
+    overload(phone, **{step: lambda *_: turned_away(after_s)})
+    with pytest.raises(errors.Unavailable, match="is overloaded") as caught:
+        getattr(phone, call)()
+    assert (caught.value.reason, caught.value.charged) == ("busy", "no")
+    assert caught.value.retry_after
+    assert requests(phone) == [(step, 1), (step, 2)]
+    assert phone.now < 2 * after_s + 1
+
+
+def test_one_node_cannot_turn_a_call_away(phone):
+    overload(phone, attempt=lambda node, answer: turned_away() if node == 1 else answer())
+    assert phone.recover() == KEY
+    assert {node for _, node in requests(phone)} == {1, 2}
+
+
+def test_overload_does_not_confirm_the_refusal_of_one_node(phone):
+    overload(phone, attempt=lambda node, _: problem(423, "locked") if node == 1 else turned_away(0))
+    with pytest.raises(errors.Unavailable, match="is overloaded"):
+        phone.recover()
+
+
+def test_an_open_copy_is_awaited_after_the_refusals(phone):
+    overload(phone, attempt=lambda n, answer: after(26)(n, answer) if n == 1 else turned_away(0))
+    assert phone.recover() == KEY
+    assert [node for step, node in requests(phone) if step == "attempt"] == [1, 2, 3]
+
+
+@pytest.mark.parametrize("call", ["recover", "register"])
+def test_nothing_is_begun_without_the_time_to_finish_it(phone, call):
+    overload(phone, vault=after(16))
+    with pytest.raises(errors.Unavailable, match="is overloaded") as caught:
+        getattr(phone, call)()
+    assert (caught.value.reason, caught.value.charged, requests(phone)) == ("busy", "no", [])
+
+
+@pytest.mark.parametrize("lost", ["attempt", "proof"])
+def test_a_saved_attempt_is_sent_however_late_and_waits_for_no_read(phone, lost):
+    phone.status()
+    overload(phone, **{lost: after(FOR_EVER_S)})
+    with pytest.raises(errors.Unavailable):
+        phone.recover()
+    overload(phone, vault=after(20), record=lambda *_: turned_away())
+    assert phone.recover() == KEY
+
+
+def test_the_check_of_the_state_waits_for_its_turn(phone):
+    phone.recover()
+    overload(phone, record=after(8))
+    assert phone.recover() == KEY
+    assert requests(phone) == [("record", 1), ("attempt", 1), ("era", 2), ("proof", 1)]
+
+
+def test_a_registration_goes_to_further_nodes_when_one_has_admitted_it(phone):
+    phone.delete()
+    times = overload(phone, start=lambda n, answer: after(9 if n == 1 else 1)(n, answer))
+    assert phone.register(replace=False).confirmed
+    assert [round(each) for each in times["start"]] == [0, 9, 9]
+    assert len(phone.vault.calls) == 11
+
+
+@pytest.mark.parametrize("step", ["proof", "put", "activation"])
+def test_an_admitted_call_ignores_overload_and_its_retry_after(phone, step):
+    overload(phone, **{step: lambda _, answer: answer() if phone.now > 1 else turned_away(0)})
+    assert phone.recover() if step == "proof" else phone.register().confirmed
+    assert phone.now < 4
+
+
+def test_a_slow_proof_is_sent_once(phone):
+    times = overload(phone, proof=after(4.5))
+    assert phone.recover() == KEY
+    assert len(times["proof"]) == 1
+
+
+def test_silent_witnesses_are_asked_in_turn_until_only_the_proof_has_time(phone):
+    times = overload(phone, era=after(FOR_EVER_S), proof=after(7))
+    assert phone.recover() == KEY
+    gaps = [later - earlier for earlier, later in pairwise(times["era"][: len(SEATS) - 1])]
+    assert gaps == pytest.approx([1.5] * 3, abs=0.1)
+    assert times["proof"][0] > 19
+
+
+def test_witnesses_that_close_the_connection_are_asked_again(phone):
+    overload(
+        phone,
+        attempt=lambda _, answer: answer().but(era=phone.vault.era + 1),
+        era=lambda _, answer: answer() if phone.now > 12 else None,
+        record=lambda _, answer: answer() if phone.now > 12 else None,
+    )
+    with pytest.raises(errors.Tampered, match="era"):
+        phone.recover()
+
+
+def test_connections_that_fail_slowly_are_no_sign_of_a_missing_network(phone):
+    send, phone.nodes = phone.send, (1,)
+
+    def closed_before_tls(*request):
+        if phone.now > 18:
+            return send(*request)
+        phone.now += 5
+        return "not-connected"
+
+    phone.send = closed_before_tls
+    assert phone.status().state == "active"
