@@ -32,7 +32,7 @@ from aiohttp import web
 from cluster.transport.abort import abort_transport
 from node.hardening import CONNECTION_LIMITS, client_limit
 from node.monitoring.worker_report import CloseReason, ListenerReport
-from node.workers.dealer import Dealer
+from node.workers.dealer import Dealer, peek
 from quorumvault_engines.api import LARGEST_TOKEN_BYTES
 
 if TYPE_CHECKING:
@@ -202,8 +202,8 @@ class Listener:
         if self._taken >= self.limit:
             accepted.close()
             self._count("refused")
-        elif self._pacer is None or is_silent:  # silent ones must not use up the pacer's credits
-            self._open_connection(accepted)
+        elif self._pacer is None or is_silent:
+            self._open_connection(accepted, self._pacer)
         else:
             self._pacer.arrive(accepted)
 
@@ -214,13 +214,39 @@ class Listener:
         self._open_connection(accepted)
         return True
 
-    def _open_connection(self, accepted: socket.socket) -> None:
+    def _open_connection(
+        self, accepted: socket.socket, pacer: HandshakePacer | None = None
+    ) -> None:
+        """Begin the handshake, or else pass the connection to `pacer` when its client speaks."""
         accepted.setblocking(False)
         connection = _Connection(self, accepted, self._make())
         self._open[connection] = None
-        task = self._loop.create_task(self._begin(connection, accepted))
+        task = self._loop.create_task(
+            self._begin(connection, accepted)
+            if pacer is None
+            else self._await_client(connection, accepted, pacer)
+        )
         self._openings.add(task)
         task.add_done_callback(self._openings.discard)
+
+    async def _await_client(
+        self, connection: _Connection, accepted: socket.socket, pacer: HandshakePacer
+    ) -> None:
+        """A silent connection must neither use one of the pacer's credits nor get around it."""
+        has_spoken = False
+        try:
+            async with asyncio.timeout(ARRIVAL_S):
+                has_spoken = bool(await peek(accepted, 1)) and not _has_hung_up(accepted)
+        except TimeoutError:
+            self._count("handshake")
+        except OSError:  # the client is gone
+            pass
+        finally:
+            self.forget(connection)
+            if has_spoken:
+                pacer.arrive(accepted)
+            else:
+                accepted.close()
 
     async def _begin(self, connection: _Connection, accepted: socket.socket) -> None:
         limit_s = None if self.context is None else ARRIVAL_S

@@ -26,7 +26,7 @@ from quorumvault import AsyncVault
 
 DURATIONS: Final = 18
 """In `make bench`, a load lasts this many times as long as another run."""
-SATURATING_DEVICES: Final = (8, 24, 64)
+SATURATING_DEVICES: Final = (12, 48, 128)
 """The peak rate is the best among these. More devices share more fsyncs, but repeat requests."""
 SHARDS: Final = 5
 CALL_S: Final = 35
@@ -89,7 +89,7 @@ class _SlowVault:
 
     def peak_rate(self) -> float:
         seconds, counts = self._plan.seconds / 6, []
-        accounts = self._accounts(5 * max(SATURATING_DEVICES))
+        accounts = self._accounts(3 * max(SATURATING_DEVICES))
         for at_once in SATURATING_DEVICES:
             ended_s = self._call(accounts, seconds, at_once=at_once).ended_s
             counts.append(sum(seconds / 3 < each <= seconds for each in ended_s))

@@ -47,7 +47,8 @@ FIRST_LIMIT: Final = 4
 MAX_GROWTH: Final = 4
 """An estimate is trusted up to this multiple of the calls that were running."""
 MEMORY_S: Final = 2.0
-"""The limit follows the estimates of about this period, or of the last two rounds of slow calls."""
+"""The limit follows the estimates of about this period. If calls take longer, it falls within one
+round of calls, and rises within two."""
 LAG_SMOOTHING: Final = 0.1
 
 
@@ -64,10 +65,10 @@ class CallLimit:
         """Note by how much the event loop has delayed a tick."""
         self._lag_s += LAG_SMOOTHING * (late_s - self._lag_s)
 
-    def learn(self, running: float, took_s: float, log_s: float) -> None:
+    def learn(self, running: float, took_s: float, log_s: float, places: int = 1) -> None:
         """Learn from a request that took `took_s`, of which it waited `log_s` for commits.
 
-        `running` is the number of calls that ran at that time, this one included.
+        `running` is the number of calls that ran at that time, of which this one was `places`.
         """
         # A peer gives its share when its own disk has the charge, which can take as long again as
         # the commit. Only the time beyond that is put down to the HSMs.
@@ -81,5 +82,6 @@ class CallLimit:
         estimate = min(estimates[lowest], FIRST_LIMIT + MAX_GROWTH * running)
         # A request counts by the time that it took. Otherwise a flood of requests that are refused
         # at once would raise the limit for the expensive ones.
-        weight = min(took_s / MEMORY_S, 0.5) / running
+        most = 1.0 if estimate < self.calls else 0.5
+        weight = min(took_s / MEMORY_S, most) * places / running
         self.calls *= (estimate / self.calls) ** weight

@@ -33,8 +33,10 @@ RETRY_AFTER_S: Final = 20
 """With WAIT_S, this is the default time limit of a call. A client that came back sooner would count
 as the newest, although it has too little time left to finish."""
 CONTINUING_PLACES: Final = 4
-"""Places for requests that continue a call, for each place of a new call. A registration has nine
-such requests, but they are shorter than its first."""
+"""Places for requests that continue a call, for each place of a new call."""
+REGISTRATION_PLACES: Final = 5
+"""The places that the start of a registration takes. A registration has five times as many requests
+as a recovery, and all of them must end within the client's time limit."""
 
 
 @dataclass(slots=True, eq=False)
@@ -42,6 +44,7 @@ class _Request:
     tenant: str
     account: bytes
     continues: Callable[[], bool]
+    places: int
     admitted: asyncio.Future[bool]
     has_priority: bool = False
     is_waiting: bool = False
@@ -97,16 +100,18 @@ class CallQueue:
 
     @asynccontextmanager
     async def turn(
-        self, tenant: str, account: bytes, continues: Callable[[], bool]
+        self, tenant: str, account: bytes, continues: Callable[[], bool], places: int = 1
     ) -> AsyncIterator[None]:
         """Run a request in its turn. `continues` says whether its call has begun by now.
+
+        As a new call it takes `places`, and begins as soon as one of them is free.
 
         Raises:
             Problem: 429, the request got no turn.
 
         """
         loop = asyncio.get_running_loop()
-        request = _Request(tenant, account, continues, loop.create_future())
+        request = _Request(tenant, account, continues, places, loop.create_future())
         self._make_room(account)
         self._enter(request, priority=self._deserves_priority(request))
         try:
@@ -227,7 +232,7 @@ class CallQueue:
             _current.set(None)
             if not request.has_priority:
                 running = (running_before + self._running_new) / 2
-                self.limit.learn(running, clock() - began, request.log_s)
+                self.limit.learn(running, clock() - began, request.log_s, request.places)
             self.on_finished(not request.has_priority)
 
     def _leave(self, request: _Request) -> None:
@@ -245,7 +250,7 @@ class CallQueue:
         if request.has_priority:
             self._running_continuing += change
         else:
-            self._running_new += change
+            self._running_new += change * request.places
 
     def _update_idle(self) -> None:
         if self.running == self.waiting == self._forwarded == 0:

@@ -20,6 +20,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from cluster.types import HostStopped, InvariantError
+from node.admission.queue import REGISTRATION_PLACES
 from node.api import cors, proofs, records, registrations
 from node.api.attempts import Attempt
 from node.api.fields import decode_body, decode_id, decode_query
@@ -270,7 +271,8 @@ class Api:
             record, _ = self._context.replica.view(record_id)
             return continues_a_call(record_id, record, fields, self._shares)
 
-        async with self._queue.turn(caller.tenant, record_id, continues):
+        places = REGISTRATION_PLACES if operation.name == "startRegistration" else 1
+        async with self._queue.turn(caller.tenant, record_id, continues, places):
             self._gate.check()  # a drain may have begun while the request waited
             if operation.name == "attempt":
                 attempt = Attempt(self._context, caller, arguments[0], sent_after)

@@ -362,6 +362,9 @@ async def test_only_clients_that_speak_and_stay_use_the_credits_for_handshakes()
                 closing.enter_context(arrives_with_a_byte(here))
             await until(lambda: here.open == 2 * SAVED_CREDITS + 1)
             assert pacer.waiting == 1
+            here.writers[0].write(b"\x16")
+            await until(lambda: pacer.waiting == 2)
+            pacer.tick(0)
             pacer.tick(0)
             assert pacer.waiting == 0
 

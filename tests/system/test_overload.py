@@ -70,12 +70,13 @@ async def keep_trying(file, account):
 
 async def until_metric(session, nodes, name, total):
     """Wait until the metric's sum over these nodes and all labels is at least `total`."""
+    prefix = f"quorumvault_{name}{{"
     while True:
         lines = []
         for node in nodes:
             async with session.get(f"http://{node.entry.ops}/metrics") as answer:
                 lines += (await answer.text()).splitlines()
-        if sum(float(x.split()[-1]) for x in lines if x.startswith(f"quorumvault_{name}")) >= total:
+        if sum(float(x.split()[-1]) for x in lines if x.startswith(prefix)) >= total:
             return
 
 
@@ -104,10 +105,10 @@ async def test_last_guesses_a_small_tenant_and_elections_get_through(tmp_path, w
             for node in nodes:
                 assert await answers(session, f"http://{node.entry.ops}/readyz")
 
-            await asyncio.wait_for(until_metric(session, [victim], "raft_is_leader", 1), 5)
+            await asyncio.wait_for(until_metric(session, [victim], "raft_leader", 1), 5)
             killed_at = time.monotonic()
             await vault.kill(victim.id)
-            await until_metric(session, survivors, "raft_is_leader", SHARDS)
+            await until_metric(session, survivors, "raft_leader", SHARDS)
             failover_s = time.monotonic() - killed_at
             assert not crowd.done()
             assert failover_s < 5
