@@ -289,7 +289,7 @@ MISTAKES = [
     (
         "slow-answer",
         "`unavailable`",
-        ("_io.transport.Transport._send", "total=timeout_s", "total=timeout_s / 4"),
+        ("_io.transport.Transport._send", "total=timeout_s", "total=3"),
         gives_up("isinstance(reply, NoAnswer) and request.charges"),
     ),
     (
