@@ -95,11 +95,14 @@ groups:
             cannot register, and may be unable to recover their keys.
           runbook_url: "{{ $externalURL }}/user/runbooks/ClientsRefused.md"
       # The vault as a whole decides when this fires, because the short resource may keep changing.
+      # Repeated bursts count too, because each of them silences ErrorsHigh for five minutes.
       - alert: Overloaded
         expr: |-
           count by (resource) (max_over_time(quorumvault_overloaded[1m]) == 1)
           and on () max_over_time(quorumvault_overloaded[1m] offset 1m) == 1
           and on () max_over_time(quorumvault_overloaded[1m] offset 2m) == 1
+          or count by (resource) (max_over_time(quorumvault_overloaded[5m]) == 1)
+          and on () changes(max(quorumvault_overloaded)[15m:10s]) > 4
         labels:
           severity: page
         annotations:

@@ -55,6 +55,16 @@ Overloaded:
   near miss:
     quorumvault_overloaded{$1,resource="cpu"}: "0 0 1 0x90"
     at 150s: []
+  comes and goes:
+    quorumvault_overloaded{$1,resource="hsm"}: "0 1 0 0 0 1 0 0 0 1 0 0 0 1 0x30"
+    at 510s: []
+    at 570s: ['{resource="hsm",$value="1"}']
+    at 750s: ['{resource="hsm",$value="1"}']
+    at 20m: []
+  comes and goes at different nodes:
+    quorumvault_overloaded{$1,resource="cpu"}: "0 1 0 0 0 0 0 0 0 1 0x30"
+    quorumvault_overloaded{$2,resource="cpu"}: "0 0 0 0 0 1 0 0 0 0 0x30"
+    at 570s: ['{resource="cpu",$value="2"}']
   the resource keeps changing:
     quorumvault_overloaded{$1,resource="cpu"}: "1 1 0 0"
     quorumvault_overloaded{$1,resource="log"}: "0 0 1 1"
