@@ -43,6 +43,7 @@ HEAL_S: Final = 120.0
 """How long all members may take to be ready: they read their whole disk, then elect leaders."""
 WAIT_FOR_NODES_S: Final = 180.0
 """How long a fault waits for nodes that start or are being replaced."""
+MAX_LATE_S: Final = 1.0
 SERVED_S: Final = 90.0
 """How long every client may take for two operations after healing; one may wait for a lock."""
 
@@ -255,8 +256,7 @@ class Run:
             self._plan.limit,
             self.users.registrations,
         )
-        owed = self._plan.demand.least_per_second
-        self._violations += map(str, progress.check(self.users.calls, owed))
+        self._judge_progress()
         trails, earlier = self.trails.by_node, self.trails.earlier
         found = audit.check(history, self.crowd.records, trails, earlier, self._plan.limit)
         self._violations += map(str, found)
@@ -264,6 +264,15 @@ class Run:
         self._violations += verdict.internal_errors(history)
         if not self.testimony.given:
             self._violations.append("witness: no node gave a share, so the run proves nothing")
+
+    def _judge_progress(self) -> None:
+        found = progress.check(self.users.calls, self._plan.demand.least_per_second)
+        if found and self.users.late_s > MAX_LATE_S:
+            self._violations.append(
+                f"driver: calls began up to {self.users.late_s:.1f} s late, so their failures may "
+                "not be the vault's; repeat the run on an idle machine"
+            )
+        self._violations += map(str, found)
 
     def _report(self, began: int, ended: int, healed_s: float, outages: Outages) -> RunReport:
         plan = self._plan

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import time
 from dataclasses import dataclass
+from functools import cache, partial
 from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
@@ -56,7 +57,7 @@ class Users:
     """
 
     def __init__(self, connection_file: Path, demand: Demand, seconds: float) -> None:
-        self._file = connection_file
+        self._file = cache(partial(connection.load, connection_file))
         self._states = connection_file.with_name("devices")
         self._seconds = seconds
         count = int(demand.per_second * seconds)
@@ -70,10 +71,12 @@ class Users:
         ]
         self.registrations: set[str] = set()
         """The ids, in hex, of the registrations whose attempts are not in the run's history."""
+        self.late_s = 0.0
+        """The longest time by which a call began late, because this process got no CPU."""
 
     def _device(self, user: _User, *, new: bool = True) -> AsyncVault:
         """The user's new device, or one without state. Each user is near another node."""
-        arguments = connection.load(self._file).client(user.account)
+        arguments = self._file().client(user.account)
         nodes = list(arguments["endpoints"])
         near = user.number % len(nodes)
         arguments["endpoints"] = (*nodes[near:], *nodes[:near])
@@ -115,6 +118,7 @@ class Users:
 
     async def _play(self, user: _User, start: float) -> None:
         await asyncio.sleep(user.at_s)
+        self.late_s = max(self.late_s, time.monotonic() - start - user.at_s)
         while True:
             during_faults = time.monotonic() - start < self._seconds
             error = await self._call(user)
