@@ -123,7 +123,7 @@ test-all:
 # The long trials that guard a release, in parts that two clones can run at once (CONTRIBUTING.md).
 # A part of MARKED runs the tests marked `release` in its paths, except where another part has a longer path.
 CLIENT_PARTS := typescript mobile phones languages clients
-MARKED := containers upgrades images sites kubernetes machines packages nodes simulations backups libraries $(CLIENT_PARTS)
+MARKED := containers upgrades images sites kubernetes machines packages nodes simulations progress backups libraries $(CLIENT_PARTS)
 PATHS.containers := tests/deploy/test_compose.py tests/chaos/test_driver_docker.py
 PATHS.upgrades := tests/deploy/test_compose_release.py
 PATHS.images := tests/deploy/test_compose_build.py
@@ -133,6 +133,7 @@ PATHS.machines := tests/deploy
 PATHS.packages := tests/deploy/test_release.py
 PATHS.nodes := tests/system tests/console
 PATHS.simulations := tests/chaos tests/conformance
+PATHS.progress := tests/chaos/test_sim_progress.py tests/chaos/test_sim_overload.py tests/system/test_progress.py
 PATHS.backups := tests/backup
 PATHS.libraries := tests
 PATHS.typescript := $(wildcard clients/tests/test_typescript_*.py) clients/tests/test_example.py

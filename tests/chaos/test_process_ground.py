@@ -11,6 +11,7 @@ from types import SimpleNamespace
 import aiohttp
 import pytest
 
+from chaos.process import slow_lookup
 from chaos.process.clock import SOURCE, WallClock
 from chaos.process.disk import (
     HEADER,
@@ -201,3 +202,16 @@ async def test_the_wait_for_ready_nodes_may_close_its_connections_after_its_time
     monkeypatch.setattr(aiohttp.ClientSession, "close", close_late)
     await ProcessCluster(tmp_path, "demo", "none").until_ready([], timeout_s=0)
     assert closed
+
+
+def test_a_slow_lookup_delays_the_name_and_still_finds_its_address(tmp_path):
+    lookup = slow_lookup.SlowLookup(tmp_path / "ms")
+    lookup.set(200)
+    program = (
+        "import socket, time; began = time.monotonic();"
+        f"found = socket.getaddrinfo({slow_lookup.HOST!r}, 0, socket.AF_INET);"
+        "print(found[0][4][0], time.monotonic() - began >= 0.2)"
+    )
+    environment = lookup.environment | {"LD_PRELOAD": str(build(tmp_path, slow_lookup.SOURCE))}
+    said = subprocess.check_output([sys.executable, "-S", "-c", program], env=environment)
+    assert said.split() == [b"127.0.0.1", b"True"]
