@@ -12,7 +12,8 @@ from collections import Counter
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from quorumvault.backup.archiver.databases import is_log_index, may_be_database
+from quorumvault.backup.archiver.database_detection import may_be_database
+from quorumvault.backup.archiver.databases import is_log_index
 from quorumvault.backup.format.entries import INT64, File, Folder, database_of, is_within, logs_of
 
 if TYPE_CHECKING:

@@ -18,13 +18,12 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from quorumvault.backup.archiver.databases import (
+from quorumvault.backup.archiver.database_detection import (
     is_database,
-    is_log_index,
     may_be_database,
-    may_be_half_written,
     resembles_database,
 )
+from quorumvault.backup.archiver.databases import check_not_half_written, is_log_index
 from quorumvault.backup.archiver.entry_builder import EntryBuilder
 from quorumvault.backup.archiver.open_files import OPEN_FILES
 from quorumvault.backup.archiver.schedule import is_bulk
@@ -351,8 +350,8 @@ class Chunker:
     ) -> None:
         """Check that the file did not change, or else that it still has the digest `start`."""
         is_sqlite = may_be_database(before.st_size) and is_database(descriptor)
-        if is_sqlite and may_be_half_written(self._walk, found.path, descriptor):
-            raise ChangedError
+        if is_sqlite:
+            check_not_half_written(self._walk, found.path, descriptor)
         if is_sqlite or found.database is not None:
             # SQLite keeps a log as long as a transaction runs: look for it before the last check.
             self._databases.add(found, before, is_sqlite=is_sqlite)

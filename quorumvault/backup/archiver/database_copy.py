@@ -16,7 +16,7 @@ import os
 import time
 from typing import TYPE_CHECKING, Final
 
-from quorumvault.backup.archiver.databases import LOG_INDEX, may_be_half_written
+from quorumvault.backup.archiver.databases import LOG_INDEX, check_not_half_written
 from quorumvault.backup.archiver.source_file import (
     ChangedError,
     check_unchanged,
@@ -93,8 +93,7 @@ class DatabaseCopy:
     def _attempt(self, *, needs_exact_times: bool) -> list[Found]:
         self._before = os.fstat(self._descriptor)
         settled_status(self._descriptor, self._stop)
-        if may_be_half_written(self._walk, self._path, self._descriptor):
-            raise ChangedError
+        check_not_half_written(self._walk, self._path, self._descriptor)
         file = describe_file(self._path, self._descriptor, self._before)
         if needs_exact_times and not file.ctime_ns:
             raise ChangedError

@@ -9,9 +9,10 @@ change until its log has been read.
 from __future__ import annotations
 
 import os
+import time
 from typing import TYPE_CHECKING, Final
 
-from quorumvault.backup.archiver.source_file import fingerprint
+from quorumvault.backup.archiver.source_file import ChangedError, fingerprint
 from quorumvault.backup.archiver.sqlite_locks import holder
 from quorumvault.backup.format.entries import logs_of
 
@@ -19,34 +20,21 @@ if TYPE_CHECKING:
     from quorumvault.backup.archiver.walk import Found, Walk
     from quorumvault.backup.format.entries import Path
 
-SQLITE_MAGIC: Final = b"SQLite format 3\0"
 LOG_INDEX: Final = b"-shm"
-MIN_PAGE_BYTES: Final = 512
-MIN_DISTINCT_BYTES: Final = 180
-"""The smallest page has 221 different bytes if it is encrypted, give or take 5."""
+IDLE_S: Final = 60.0
+"""A transaction hardly ever pauses for this long once it has written to the database."""
 
 
-def may_be_database(size: int) -> bool:
-    """Whether the size is a whole number of pages, as it is even for an encrypted database."""
-    return not size % MIN_PAGE_BYTES
+def check_not_half_written(walk: Walk, path: Path, descriptor: int) -> None:
+    """Raise ChangedError if SQLite seems to be writing a transaction that no log could undo.
 
-
-def is_database(descriptor: int) -> bool:
-    """Whether the file begins as a SQLite database does, or SQLite has locked it."""
-    return os.pread(descriptor, len(SQLITE_MAGIC), 0) == SQLITE_MAGIC or bool(holder(descriptor))
-
-
-def resembles_database(descriptor: int) -> bool:
-    """Whether the file is a SQLite database, or could be an encrypted one."""
-    return may_be_database(os.fstat(descriptor).st_size) and (
-        is_database(descriptor)
-        or len(set(os.pread(descriptor, MIN_PAGE_BYTES, 0))) >= MIN_DISTINCT_BYTES
-    )
-
-
-def may_be_half_written(walk: Walk, path: Path, descriptor: int) -> bool:
-    """Whether SQLite may have written part of a transaction, which no log could undo."""
-    return holder(descriptor) == "writer" and not any(map(walk.is_file, logs_of(path)))
+    With `locking_mode=EXCLUSIVE` it holds the same lock between transactions. So an idle database
+    is accepted, and its owner is told.
+    """
+    if holder(descriptor) == "writer" and not any(map(walk.is_file, logs_of(path))):
+        if time.time() - os.fstat(descriptor).st_ctime < IDLE_S:
+            raise ChangedError
+        walk.problems.locked.add(path)
 
 
 def is_log_index(walk: Walk, path: Path) -> bool:

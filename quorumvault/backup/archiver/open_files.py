@@ -3,6 +3,7 @@
 A process that closes any descriptor of a file loses all its POSIX locks on that file. SQLite then
 loses commits ("How To Corrupt An SQLite Database File", 2.2). So a file is closed only if the
 process does not have it open otherwise. Until then its descriptor is kept, for later backups too.
+If descriptors run short, only databases and files that are locked now are kept.
 
 On Linux a write lease proves this: it is granted only if nobody else has the file open, and it
 delays any `open` until our `close`. Without a lease, the descriptors of the process are searched.
@@ -23,6 +24,8 @@ import time
 from typing import Final, NamedTuple
 
 from quorumvault import _platform
+from quorumvault.backup.archiver.database_detection import resembles_database
+from quorumvault.backup.archiver.sqlite_locks import may_be_locked
 from quorumvault.backup.restorer.databases import may_be_database
 
 if sys.platform == "linux":
@@ -97,13 +100,18 @@ class OpenFiles:
         with self._mutex:
             if not self._kept:
                 return
-            others = (_status(each) for each in _descriptors() if each not in self._kept)
-            used = {_identity(status) for status in others if status}
+            others = (each for each in _descriptors() if each not in self._kept)
+            statuses = [*filter(None, map(_status, others))]
+            used = {*map(_identity, statuses)}
+            is_short = 0 < os.sysconf("SC_OPEN_MAX") < 2 * (len(statuses) + len(self._kept))
             busy = 0
             for descriptor in [*self._kept]:
                 status = _status(descriptor)
                 identity = _identity(status) if status else self._kept[descriptor]
                 if identity in used:
+                    if is_short and not _needs_locks(descriptor):
+                        del self._kept[descriptor]
+                        self._close(descriptor)
                     continue
                 del self._kept[descriptor]
                 if refusal := self._close_under_lease(descriptor):
@@ -163,6 +171,13 @@ def _lease_and_close(descriptor: int) -> int:
     except OSError:  # Linux has released the descriptor even then
         return 0
     return 0 if closed else ctypes.get_errno()
+
+
+def _needs_locks(descriptor: int) -> bool:
+    try:
+        return resembles_database(descriptor) or may_be_locked(descriptor)
+    except OSError:
+        return True
 
 
 def _descriptors() -> list[int] | range:

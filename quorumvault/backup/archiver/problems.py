@@ -50,6 +50,7 @@ class Problems:
         databases: problems by database. Later passes skip both the database and its logs, because
             neither is usable alone.
         growing: files that grew while they were read; the backup has their beginning.
+        locked: idle databases that were read under a writer's lock and without a log.
         not_copied: why there is no local copy of a database; empty if it changed despite the locks.
 
     """
@@ -61,6 +62,7 @@ class Problems:
         self.found: dict[Path, Problem] = {}
         self.databases: dict[Path, Problem] = {}
         self.growing: set[Path] = set()
+        self.locked: set[Path] = set()
         self.not_copied: dict[Path, str] = {}
 
     def text(self, path: Path) -> str:
@@ -133,7 +135,8 @@ class Problems:
         when = f"each of the {tries} times it was read"
         when += self._why_not_copied(database or path)
         if is_sqlite:
-            database = database or path
+            if not self._skip:  # only a database with a log cannot be skipped
+                database = database or path
             why = f"{text} is a SQLite database in use: it was locked or changed {when}"
             advice = "back up a snapshot of it instead"
             remedy = Remedy("snapshot-database", "", {"path": text})
@@ -157,7 +160,8 @@ class Problems:
     def check_something_saved(self, files: int) -> None:
         """Fail a first backup that has no file, because its only files were databases in use."""
         if self._first and not files:
-            for problem in self.databases.values():
+            unsaved = self.databases if self._skip else self.databases | self.found
+            for problem in unsaved.values():
                 kind = SourceChanged if problem.reason == "changing" else SourceUnreadable
                 raise kind(Message(f"{problem.why}; {problem.advice}", problem.remedy))
 

@@ -175,10 +175,17 @@ class Report:
         """Name the entries of which the backup has less than their owner may expect."""
         scope, comparison = self._scope, self._comparison
         growing = "These files were growing, and are saved as far as they were read"
+        problems = scope.problems
+        saved_locked = problems.locked.difference(problems.found, problems.databases)
+        locked = (
+            "These databases were idle, but locked and without a log, so their backup is damaged if"
+            " a transaction was open. To be sure, close their program or use WAL mode"
+        )
         times = "Times before 1677 or after 2262 are saved as the nearest possible time for"
         links = "These symlinks lead out of the backup; to back up their targets, name those too"
         for code, what, paths in (
-            ("file-growing", growing, sorted(scope.problems.growing)),
+            ("file-growing", growing, sorted(problems.growing)),
+            ("database-locked", locked, sorted(saved_locked)),
             ("time-not-kept", times, comparison.new_times),
             ("link-not-followed", links, [*filter(scope.leads_outside, comparison.new_links)]),
         ):

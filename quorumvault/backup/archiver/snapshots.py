@@ -10,7 +10,7 @@ import bisect
 from typing import TYPE_CHECKING
 
 from quorumvault.backup.archiver.database_copy import BusyError, DatabaseCopy
-from quorumvault.backup.archiver.databases import may_be_database
+from quorumvault.backup.archiver.database_detection import may_be_database
 from quorumvault.backup.archiver.spool import SpoolError
 from quorumvault.backup.format.entries import database_of
 

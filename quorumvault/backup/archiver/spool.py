@@ -74,8 +74,8 @@ class Spool:
     def close(self) -> None:
         """Free all copies."""
         if self._file is not None:
-            with contextlib.suppress(OSError):  # its content is no longer needed
-                self._file.close()
+            with contextlib.suppress(OSError), self._file:  # its content is no longer needed
+                self._file.truncate(0)  # a forked child of the app may still have it open
 
     def _check_room(self, size: int) -> None:
         """Raise SpoolError if a copy would take room that the app or the storage needs."""

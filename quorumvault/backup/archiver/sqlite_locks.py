@@ -53,6 +53,14 @@ def holder(descriptor: int) -> Literal["reader", "writer"] | None:
     return "writer" if lock["kind"] == fcntl.F_WRLCK else "reader"
 
 
+def may_be_locked(descriptor: int) -> bool:
+    """Whether anybody has a lock on any part of this file; true if the system does not say."""
+    try:  # a length of 0 means the whole file
+        return _call(descriptor, _GET, fcntl.F_WRLCK, range(0))["kind"] != fcntl.F_UNLCK
+    except OSError:
+        return True
+
+
 @contextlib.contextmanager
 def read_lock(descriptor: int, span: range, stop: threading.Event) -> Iterator[bool]:
     """Hold a read lock if it is granted within `WAIT_S`; yields whether it was."""

@@ -14,8 +14,15 @@ from pathlib import Path
 
 import pytest
 
-from quorumvault.backup import Backup, Cancelled
-from quorumvault.backup.archiver import chunker, database_copy, schedule, spool, sqlite_locks
+from quorumvault.backup import Backup, Cancelled, SourceChanged
+from quorumvault.backup.archiver import (
+    chunker,
+    database_copy,
+    databases,
+    schedule,
+    spool,
+    sqlite_locks,
+)
 from quorumvault.backup.storage import Storage
 from tests.support.backup.damage_kit import Home
 from tests.support.backup.live_app import Writer, inspect
@@ -54,6 +61,7 @@ def test_an_app_that_never_pauses_loses_nothing_and_is_saved_whole(ground, drive
 def home(ground, monkeypatch):
     monkeypatch.setattr(chunker, "RETRY_AFTER_S", 0)
     monkeypatch.setattr(sqlite_locks, "WAIT_S", 0)
+    monkeypatch.setattr(databases, "IDLE_S", 86_400)
     home = Home(ground)
     home.write({"picture.jpg": 1_000})
     return home
@@ -130,6 +138,32 @@ def test_a_database_in_exclusive_mode_has_to_rest_only_for_its_copy(
     assert restored(home)[0] == "ok"
 
 
+@pytest.mark.parametrize("driver", DRIVERS)
+@pytest.mark.parametrize("mode", ["delete", "memory", "off"])
+def test_an_idle_database_that_stays_locked_without_a_log_is_saved_with_a_notice(
+    home, open_app, monkeypatch, driver, mode
+):
+    app = open_app(mode, driver)
+    app.database.executescript("PRAGMA locking_mode = EXCLUSIVE; BEGIN EXCLUSIVE; COMMIT")
+    monkeypatch.setattr(databases, "IDLE_S", 0)
+    made = home.back_up()
+    assert not made.kept
+    assert [each.code for each in made.notices if "chat.db" in each.message] == ["database-locked"]
+    assert restored(home, driver) == ("ok", 1)
+
+
+@pytest.mark.parametrize("driver", DRIVERS)
+def test_an_unsaved_database_without_a_log_is_no_first_backup_but_can_be_skipped(
+    home, open_app, monkeypatch, driver
+):
+    monkeypatch.setattr(spool, "SPARE_BYTES", 2**60)
+    after_each(monkeypatch, os, "preadv", open_app("delete", driver).commit)
+    with pytest.raises(SourceChanged, match="MiB free in"):
+        home.phone.create([home.data / "chat.db"])
+    made = home.back_up(skip_unreadable=True)
+    assert (made.partial, made.skipped) == (False, (str(home.data / "chat.db"),))
+
+
 @pytest.mark.parametrize("checkpoint", ["PASSIVE", "RESTART", "TRUNCATE"])
 def test_no_commit_waits_for_the_copy_in_wal_mode(home, open_app, monkeypatch, checkpoint):
     app = open_app("wal")
@@ -184,6 +218,19 @@ def test_a_copy_has_no_name_and_no_plain_text_and_ends_with_the_backup(home, ope
     assert b"meet me" not in seen[-1]
     assert b"CREATE TABLE" not in seen[-1]
     assert not spools(home)
+
+
+def test_a_copy_is_freed_even_if_a_forked_child_has_it_open(home, open_app, monkeypatch):
+    open_app("wal")
+    with contextlib.ExitStack() as stack:
+        files = []
+
+        def inherit():
+            files.extend(stack.enter_context(each.open("rb")) for each in spools(home))
+
+        after_each(monkeypatch, spool.Spool, "add", inherit)
+        home.back_up()
+        assert {len(file.read()) for file in files} == {0}
 
 
 @pytest.mark.parametrize("is_busy", [False, True])

@@ -6,6 +6,7 @@ import contextlib
 import errno
 import fcntl
 import os
+import resource
 import struct
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -84,6 +85,23 @@ def test_few_files_are_open_at_once(home, monkeypatch):
     OPEN_FILES.close_unused()
     home.back_up({str(number): 1 for number in range(3 * open_files.BATCH_FILES)})
     assert max(counts) < 2 * open_files.BATCH_FILES
+
+
+def test_an_app_with_many_open_files_keeps_its_locks_and_free_descriptors(home):
+    tables = {f"{number}.ldb": 1 for number in range(300)}
+    home.write(tables)
+    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+    with contextlib.ExitStack() as stack:
+        files = {
+            name: stack.enter_context((home.data / name).open("rb")) for name in tables | SIZES
+        }
+        fcntl.lockf(files["small"], fcntl.LOCK_SH, 1, 5)
+        stack.callback(resource.setrlimit, resource.RLIMIT_NOFILE, limits)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (count_open("/") + 150, limits[1]))
+        assert not home.back_up().kept
+        assert is_locked(files["small"])
+        assert count_open(home.data / "chat.db") == 2  # SQLite may lock it at any moment
+        assert count_open(home.data) <= len(files) + len(SIZES)
 
 
 @pytest.fixture
