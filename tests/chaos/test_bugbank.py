@@ -12,7 +12,7 @@ ALL = bugbank.bugs()
 def test_the_bank_has_enough_bugs_and_covers_the_main_safety_rules():
     assert len(ALL) >= 26
     assert {bug.breaks for bug in ALL} >= {
-        f"I{number}" for number in (1, 2, 3, 4, 5, 6, 7, 8, 12, 13)
+        f"I{number}" for number in (1, 2, 3, 4, 5, 6, 7, 8, 12, 13, 14)
     }
 
 
