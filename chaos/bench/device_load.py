@@ -39,7 +39,7 @@ def prepare_crowd() -> None:
     The SDK offers neither, so this replaces two private functions of release 0.4.0 and later.
     """
     SSLProtocol.max_size = 16_384
-    gc.set_threshold(10_000, 10, 100)
+    gc.set_threshold(10_000, 10, 1_000_000)  # a full collection would stall all devices
     logging.disable()
     transport: Any = importlib.import_module("quorumvault._io.transport")
     era_check = importlib.import_module("quorumvault._protocol.era_check").EraCheck
