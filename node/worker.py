@@ -275,7 +275,7 @@ class Worker:
     def _on_tick_late(self, seconds: float) -> None:
         self.parts.metrics.late(seconds)
         self._timings.tick_late(seconds)
-        self.parts.queue.limit.tick(seconds)
+        self.parts.queue.tick(seconds)
         self._pacer.tick(seconds)
 
     def _on_hsm_thread(self, _healthy: bool) -> None:  # noqa: FBT001 - the HSM's callback

@@ -8,9 +8,8 @@ With `--crowd`, each device has another nearest node, and a call costs this proc
 """
 
 import asyncio
-import contextlib
 import gc
-import importlib
+import importlib.util
 import itertools
 import json
 import logging
@@ -29,6 +28,8 @@ PASSWORD = b"correct horse battery staple"
 KEY = b"\x5a" * 32
 """Both are those of `chaos.bench.load`, which registers the accounts that are recovered."""
 IS_CROWD = "--crowd" in sys.argv
+CAN_BE_WATCHED = importlib.util.find_spec("quorumvault._protocol") is not None
+"""The SDK is of release 0.4.0 or later."""
 SIGNED: dict[object, tuple[bool, int]] = {}
 """By the task of a call: whether its proof had a witness, and the guesses that were used before."""
 
@@ -98,7 +99,7 @@ class Devices:
         """The longest time by which this process was behind its rate."""
         self.waits_s: list[float] = []
         """How long each call in `ended_s` took."""
-        self.unwitnessed_s: list[float] = []
+        self.unwitnessed_s: list[float] | None = [] if CAN_BE_WATCHED else None
         """The entries of `ended_s` whose proof had no witness."""
         self.guesses_given_back = 0
         """Guesses that failed calls had used, until a later call proved the password."""
@@ -130,7 +131,7 @@ class Devices:
             self.waits_s.append(time.monotonic() - began)
             had_witness, used = SIGNED.pop(asyncio.current_task(), (True, 0))
             self.guesses_given_back += used
-            if not had_witness:
+            if self.unwitnessed_s is not None and not had_witness:
                 self.unwitnessed_s.append(self.ended_s[-1])
 
     async def in_turn(self, at_once: int) -> None:
@@ -156,9 +157,8 @@ class Devices:
 
 
 if __name__ == "__main__":
-    if IS_CROWD:
-        with contextlib.suppress(ModuleNotFoundError):
-            prepare_crowd()
+    if IS_CROWD and CAN_BE_WATCHED:
+        prepare_crowd()
     for order in map(json.loads, sys.stdin):
         devices = Devices(order["file"], order["call"], order["accounts"], order["seconds"])
         rate = order["per_second"]

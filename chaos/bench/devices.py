@@ -42,7 +42,7 @@ class Outcome(Struct, frozen=True):
     failures: dict[str, int]
     late_s: float
     waits_s: list[float]
-    unwitnessed_s: list[float]
+    unwitnessed_s: list[float] | None
     guesses_given_back: int
 
 

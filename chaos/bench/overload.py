@@ -102,7 +102,8 @@ class _SlowVault:
         calls = zip(outcome.ended_s, outcome.waits_s, strict=True)
         judged = {ended: wait for ended, wait in calls if seconds / 2 < ended <= seconds}
         behind = f"the process of the devices fell behind by {outcome.late_s:.1f} s"
-        unwitnessed = sum(each in judged for each in outcome.unwitnessed_s)
+        alone_s = outcome.unwitnessed_s
+        unwitnessed = None if alone_s is None else sum(each in judged for each in alone_s)
         return OverloadRun(
             title=title,
             capacity=round(capacity, 2),
@@ -191,7 +192,7 @@ def rows(runs: Iterable[OverloadRun]) -> list[list[str]]:
             f"{100 * (run.completed_in_second_half or 0) / run.capacity:.0f} %",
             f"{run.median_wait_s or '-'}",
             f"{run.lost_guesses} of {sum(run.failures.values())}",
-            f"{run.unwitnessed_percent or 0:.1f} %",
+            "-" if run.unwitnessed_percent is None else f"{run.unwitnessed_percent:.1f} %",
         ]
         for run in runs
     ]

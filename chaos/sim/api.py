@@ -206,11 +206,7 @@ class NodeApi:
 
     async def in_turn(self, record_id: bytes, body: object, call: Call) -> Struct:
         """Let a request wait for its admission, as `node.api.server` does."""
-
-        def continues() -> bool:
-            record, _ = self.context.replica.view(record_id)
-            return continues_a_call(record_id, record, body, self._recent)
-
+        continues = partial(continues_a_call, self.context, record_id, body, self._recent)
         async with self._queue.turn(caller_of(record_id).tenant, record_id, continues):
             return await call(self.context)
 

@@ -11,6 +11,8 @@ and messages. A limit that kept the latency near its minimum would halve the vau
 
 from __future__ import annotations
 
+import statistics
+from collections import deque
 from typing import Final, Literal, NamedTuple
 
 Resource = Literal["hsm", "cpu", "log"]
@@ -49,6 +51,10 @@ MAX_GROWTH: Final = 4
 MEMORY_S: Final = 2.0
 """The limit follows the estimates of about this period. If calls take longer, it falls within one
 round of calls, and rises within two."""
+RECENT_COMMITS: Final = 9
+STALLED_FACTOR: Final = 4
+"""A saturated log slows all commits. One that takes this many times the median of the recent ones
+has waited for its own shard instead, whose leader is slow or missing."""
 LAG_SMOOTHING: Final = 0.1
 
 
@@ -59,7 +65,8 @@ class CallLimit:
         self.calls: float = FIRST_LIMIT
         self.short: Resource = "cpu"
         """The resource that sets the limit."""
-        self._lag_s = 0.0
+        self._lag_s = self._log_s = self._hsm_s = 0.0
+        self._commits_s: deque[float] = deque(maxlen=RECENT_COMMITS)
 
     def tick(self, late_s: float) -> None:
         """Note by how much the event loop has delayed a tick."""
@@ -70,9 +77,13 @@ class CallLimit:
 
         `running` is the number of calls that ran at that time, of which this one was `places`.
         """
-        # A peer gives its share when its own disk has the charge, which can take as long again as
-        # the commit. Only the time beyond that is put down to the HSMs.
-        waits_s = {"hsm": took_s - 2 * log_s, "log": log_s, "cpu": self._lag_s}
+        if log_s:
+            self._commits_s.append(log_s)
+        if not self._was_stalled(log_s):  # otherwise the waits of the previous request stand in
+            # A peer gives its share when its own disk has the charge, which can take as long again
+            # as the commit. Only the time beyond that is put down to the HSMs.
+            self._log_s, self._hsm_s = log_s, took_s - 2 * log_s
+        waits_s = {"hsm": self._hsm_s, "log": self._log_s, "cpu": self._lag_s}
         estimates = {
             name: target.estimate(running, waits_s[name]) for name, target in TARGETS.items()
         }
@@ -85,3 +96,7 @@ class CallLimit:
         most = 1.0 if estimate < self.calls else 0.5
         weight = min(took_s / MEMORY_S, most) * places / running
         self.calls *= (estimate / self.calls) ** weight
+
+    def _was_stalled(self, log_s: float) -> bool:
+        is_long = log_s > TARGETS["log"].wait_s
+        return is_long and log_s > STALLED_FACTOR * statistics.median(self._commits_s)

@@ -3,23 +3,47 @@
 from __future__ import annotations
 
 from collections import Counter, OrderedDict
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
 if TYPE_CHECKING:
     from collections.abc import Container
 
+QUIET_S: Final = 10.0
+NEW_CALLS: Final = 4
+"""An account counts as a newcomer for this many calls, and again after QUIET_S without any. A
+change of password makes three."""
+MAX_ACCOUNTS: Final = 16_384
+
 T = TypeVar("T")
+
+
+class Arrivals:
+    """Keeps an account that sends one call after the other from always being the newest."""
+
+    def __init__(self) -> None:
+        self._calls: OrderedDict[bytes, tuple[float, int]] = OrderedDict()
+        """The time of each account's last call, and the number of its calls."""
+
+    def is_newcomer(self, account: bytes, now: float) -> bool:
+        """Count a call of the account."""
+        calls = self._calls
+        while calls and (
+            len(calls) >= MAX_ACCOUNTS or next(iter(calls.values()))[0] <= now - QUIET_S
+        ):
+            calls.popitem(last=False)
+        _, earlier = calls.pop(account, (now, 0))
+        calls[account] = now, earlier + 1
+        return earlier < NEW_CALLS
 
 
 class Lines(Generic[T]):
     """One line of accounts for each tenant. Tenants take turns.
 
     An account has one place in its line, however many of its requests wait. After its turn it goes
-    to the end, so a flood from one account delays another account by one request at most.
+    to the end.
     """
 
-    def __init__(self, *, newest_first: bool) -> None:
-        self._newest_first = newest_first
+    def __init__(self) -> None:
         self._tenants: OrderedDict[str, OrderedDict[bytes, dict[T, None]]] = OrderedDict()
         self._counts: Counter[str] = Counter()
 
@@ -29,12 +53,12 @@ class Lines(Generic[T]):
     def __contains__(self, tenant: object) -> bool:
         return tenant in self._tenants
 
-    def add(self, tenant: str, account: bytes, request: T) -> None:
-        """Let a request wait."""
+    def add(self, tenant: str, account: bytes, request: T, *, first: bool) -> None:
+        """Let a request wait. An account that is not in the line yet becomes its first or last."""
         line = self._tenants.setdefault(tenant, OrderedDict())
         if account not in line:
             line[account] = {}
-            line.move_to_end(account, last=not self._newest_first)
+            line.move_to_end(account, last=not first)
         line[account][request] = None
         self._counts[tenant] += 1
 

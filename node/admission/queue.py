@@ -1,7 +1,7 @@
 """Begins only as many calls as the vault answers in time. The others wait, uncharged (I14).
 
 A request either *begins* a call, like a new attempt, or *continues* one, like its proof. Each kind
-has its own places, so new calls never keep the vault from finishing what it has charged for.
+has its own limit, so new calls never keep the vault from finishing what it has charged for.
 
 Among new calls the newest goes first. Under a lasting overload, the oldest would always have waited
 until its client was about to leave, and the vault would charge guesses for answers that nobody
@@ -16,11 +16,11 @@ from __future__ import annotations
 import asyncio
 from contextlib import asynccontextmanager, contextmanager
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
 from node.admission.limit import CallLimit
-from node.admission.lines import Lines
+from node.admission.lines import Arrivals, Lines
 from node.admission.report import AdmissionReport, Refusals
 from node.problems import Code, Problem
 
@@ -32,8 +32,9 @@ WAIT_S: Final = 10
 RETRY_AFTER_S: Final = 20
 """With WAIT_S, this is the default time limit of a call. A client that came back sooner would count
 as the newest, although it has too little time left to finish."""
-CONTINUING_PLACES: Final = 4
-"""Places for requests that continue a call, for each place of a new call."""
+CONTINUING_FACTOR: Final = 3
+"""Requests that continue a call get this multiple of their limit, because they end soonest if they
+share a commit. That does not hold while the HSMs are short, which serve one request at a time."""
 REGISTRATION_PLACES: Final = 5
 """The places that the start of a registration takes. A registration has five times as many requests
 as a recovery, and all of them must end within the client's time limit."""
@@ -50,6 +51,21 @@ class _Request:
     is_waiting: bool = False
     is_running: bool = False
     log_s: float = 0.0
+
+
+@dataclass(slots=True)
+class _Kind:
+    """The requests that begin a call, or those that continue one."""
+
+    batch_factor: int = 1
+    limit: CallLimit = field(default_factory=CallLimit)
+    waiting: Lines[_Request] = field(default_factory=Lines)
+    taken: int = 0
+
+    @property
+    def has_a_place(self) -> bool:
+        factor = 1 if self.limit.short == "hsm" else self.batch_factor
+        return self.taken < round(factor * self.limit.calls)
 
 
 _current: Final[ContextVar[_Request | None]] = ContextVar("admitted request", default=None)
@@ -72,13 +88,12 @@ class CallQueue:
 
     def __init__(self, most: int) -> None:
         self.most = most
-        self.limit = CallLimit()
         self.refusals = Refusals()
         self.on_finished: Callable[[bool], None] = lambda _began_a_call: None
         self.running = 0
-        self._new = Lines[_Request](newest_first=True)
-        self._continuing = Lines[_Request](newest_first=False)
-        self._running_new = self._running_continuing = self._forwarded = 0
+        self._new, self._continuing = _Kind(), _Kind(CONTINUING_FACTOR)
+        self._arrivals = Arrivals()
+        self._forwarded = 0
         self._with_priority: set[bytes] = set()
         """The accounts of which a request with priority runs or waits; each has one at most."""
         self._idle = asyncio.Event()
@@ -87,7 +102,12 @@ class CallQueue:
     @property
     def waiting(self) -> int:
         """The number of requests that wait for their turn."""
-        return len(self._new) + len(self._continuing)
+        return len(self._new.waiting) + len(self._continuing.waiting)
+
+    def tick(self, late_s: float) -> None:
+        """Note by how much the event loop has delayed a tick."""
+        self._new.limit.tick(late_s)
+        self._continuing.limit.tick(late_s)
 
     def report(self) -> AdmissionReport:
         """The present state."""
@@ -112,8 +132,9 @@ class CallQueue:
         """
         loop = asyncio.get_running_loop()
         request = _Request(tenant, account, continues, places, loop.create_future())
-        self._make_room(account)
-        self._enter(request, priority=self._deserves_priority(request))
+        priority = self._deserves_priority(request)
+        self._make_room(tenant, account, priority=priority)
+        self._enter(request, priority=priority)
         try:
             self._admit()
             await self._wait(request)
@@ -123,9 +144,9 @@ class CallQueue:
             self._leave(request)
 
     @contextmanager
-    def at_once(self, account: bytes) -> Iterator[None]:
+    def at_once(self, tenant: str, account: bytes) -> Iterator[None]:
         """Run a request that needs neither the log nor an HSM; raises Problem (429)."""
-        self._make_room(account)
+        self._make_room(tenant, account, priority=True)
         self.running += 1
         self._idle.clear()
         try:
@@ -147,7 +168,7 @@ class CallQueue:
 
     def reconsider(self, account: bytes) -> None:
         """Give priority to the account's waiting request, if its call has begun meanwhile."""
-        request = self._new.first_of(account)
+        request = self._new.waiting.first_of(account)
         if request is not None and self._deserves_priority(request):
             self._stop_waiting(request)
             self._enter(request, priority=True)
@@ -156,13 +177,15 @@ class CallQueue:
     def _deserves_priority(self, request: _Request) -> bool:
         return request.account not in self._with_priority and request.continues()
 
-    def _make_room(self, account: bytes) -> None:
-        """If the queue is full, refuse the request with the least prospect of a turn."""
+    def _make_room(self, tenant: str, account: bytes, *, priority: bool) -> None:
+        """If the queue is full, refuse the request with the least claim to a turn."""
         if self.running + self.waiting < self.most:
             return
-        last = self._new.last() or self._continuing.last()
-        if last is None or self._new.first_of(account) is not None:
-            self.refusals.of_request(account, self.limit.short)
+        last = self._new.waiting.last()
+        if last is None and tenant not in self._continuing.waiting:
+            last = self._continuing.waiting.last()
+        if last is None or (not priority and self._new.waiting.first_of(account) is not None):
+            self.refusals.of_request(account, self._new.limit.short)
             raise Problem(
                 Code.BUSY,
                 f"this node serves {self.most} requests at once and all are taken; "
@@ -170,30 +193,29 @@ class CallQueue:
             )
         self._decide(last, admitted=False)
 
-    def _lines_of(self, request: _Request) -> Lines[_Request]:
+    def _kind_of(self, request: _Request) -> _Kind:
         return self._continuing if request.has_priority else self._new
 
     def _enter(self, request: _Request, *, priority: bool) -> None:
         request.has_priority, request.is_waiting = priority, True
         if priority:
+            request.places = 1
             self._with_priority.add(request.account)
-        self._lines_of(request).add(request.tenant, request.account, request)
+        now = asyncio.get_running_loop().time()
+        first = not priority and self._arrivals.is_newcomer(request.account, now)
+        self._kind_of(request).waiting.add(request.tenant, request.account, request, first=first)
         self._idle.clear()
 
     def _stop_waiting(self, request: _Request) -> None:
         if request.is_waiting:
             request.is_waiting = False
-            self._lines_of(request).remove(request.tenant, request.account, request)
+            self._kind_of(request).waiting.remove(request.tenant, request.account, request)
 
     def _admit(self) -> None:
         """Fill the free places. A tenant begins no call while a call of its own waits to go on."""
-        places = round(self.limit.calls)
-        while self._running_continuing < CONTINUING_PLACES * places and (
-            request := self._continuing.take_turn()
-        ):
-            self._decide(request, admitted=True)
-        while self._running_new < places and (request := self._new.take_turn(self._continuing)):
-            self._decide(request, admitted=True)
+        for kind, skipped in ((self._continuing, ()), (self._new, self._continuing.waiting)):
+            while kind.has_a_place and (request := kind.waiting.take_turn(skipped)):
+                self._decide(request, admitted=True)
 
     def _decide(self, request: _Request, *, admitted: bool) -> None:
         self._stop_waiting(request)
@@ -213,7 +235,7 @@ class CallQueue:
             finally:
                 timer.cancel()
         if not request.is_running:
-            self.refusals.of_request(request.account, self.limit.short)
+            self.refusals.of_request(request.account, self._kind_of(request).limit.short)
             raise Problem(
                 Code.BUSY,
                 "the vault is overloaded and has not begun this request; nothing was charged, "
@@ -224,15 +246,15 @@ class CallQueue:
 
     @contextmanager
     def _measured(self, request: _Request, clock: Callable[[], float]) -> Iterator[None]:
-        began, running_before = clock(), self._running_new
+        kind = self._kind_of(request)
+        began, taken_before = clock(), kind.taken
         _current.set(request)
         try:
             yield
         finally:
             _current.set(None)
-            if not request.has_priority:
-                running = (running_before + self._running_new) / 2
-                self.limit.learn(running, clock() - began, request.log_s, request.places)
+            running = (taken_before + kind.taken) / 2
+            kind.limit.learn(running, clock() - began, request.log_s, request.places)
             self.on_finished(not request.has_priority)
 
     def _leave(self, request: _Request) -> None:
@@ -247,10 +269,7 @@ class CallQueue:
 
     def _count_running(self, request: _Request, change: int) -> None:
         self.running += change
-        if request.has_priority:
-            self._running_continuing += change
-        else:
-            self._running_new += change * request.places
+        self._kind_of(request).taken += change * request.places
 
     def _update_idle(self) -> None:
         if self.running == self.waiting == self._forwarded == 0:

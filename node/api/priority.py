@@ -8,23 +8,26 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from node.api.proofs import provable
+from node.api.proofs import is_signed
 from quorumvault_engines import identifiers
 from quorumvault_engines.api import AttemptBody, ProofBody, RegistrationStartBody
 
 if TYPE_CHECKING:
-    from cluster.state_machine.record import Record
+    from node.api.context import CallContext
     from node.evaluation.recent_shares import RecentShares
 
 
-def continues_a_call(record_id: bytes, record: Record, body: object, shares: RecentShares) -> bool:
+def continues_a_call(
+    context: CallContext, record_id: bytes, body: object, shares: RecentShares
+) -> bool:
     """Whether the vault has charged a guess or computed a share for the call of this request."""
+    record, _ = context.replica.view(record_id)
     match body:
         case AttemptBody():
             return identifiers.attempt_id(record_id, body.ke1) in record.attempts
-        case ProofBody():
+        case ProofBody():  # the signature also convinces a node that has not applied the charge yet
             attempt_id = identifiers.attempt_id(record_id, body.ke1)
-            return provable(record, attempt_id, body.era) is not None
+            return record.active is not None and is_signed(context, record.active, attempt_id, body)
         case RegistrationStartBody():
             new = identifiers.registration_id(record_id, record.era, body.request, body.proof_key)
             return shares.has(record_id, new)

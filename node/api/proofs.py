@@ -43,10 +43,7 @@ async def prove(
         active = provable(record, attempt_id, body.era)
     if active is None:
         raise _superseded()
-    message = identifiers.prove_message(
-        context.cluster.cluster_id, active.registration_id, body.era, attempt_id
-    )
-    if not verified(active.proof_key, message, body.signature):
+    if not is_signed(context, active, attempt_id, body):
         raise _rejected()
     context.require_hsm()
     command = Prove(record_id, active.registration_id, body.era, attempt_id, body.signature)
@@ -82,6 +79,16 @@ async def release(context: CallContext, caller: Caller, command: Prove) -> Proof
         registration_id=Bytes32(outcome.grant.registration_id),
         receipt=context.replica.receipt(applied.shard, applied.index, outcome.version),
     )
+
+
+def is_signed(
+    context: CallContext, active: Registration, attempt_id: bytes, body: ProofBody
+) -> bool:
+    """Whether the proof has the signature of this registration."""
+    message = identifiers.prove_message(
+        context.cluster.cluster_id, active.registration_id, body.era, attempt_id
+    )
+    return verified(active.proof_key, message, body.signature)
 
 
 def provable(record: Record, attempt_id: bytes, era: int) -> Registration | None:

@@ -13,6 +13,7 @@ import asyncio
 import random
 import re
 import time
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from aiohttp import web
@@ -264,13 +265,9 @@ class Api:
         elif body:
             raise malformed("body", "this call has none; leave it out")
         if operation.name == "getEra":
-            with self._queue.at_once(record_id):
+            with self._queue.at_once(caller.tenant, record_id):
                 return encode(await records.applied_era(self._context, caller))
-
-        def continues() -> bool:
-            record, _ = self._context.replica.view(record_id)
-            return continues_a_call(record_id, record, fields, self._shares)
-
+        continues = partial(continues_a_call, self._context, record_id, fields, self._shares)
         places = REGISTRATION_PLACES if operation.name == "startRegistration" else 1
         async with self._queue.turn(caller.tenant, record_id, continues, places):
             self._gate.check()  # a drain may have begun while the request waited
@@ -300,7 +297,7 @@ class Api:
             detail = "Authorization: must be 'Bearer <token>', from a subscription's token_file"
             raise Problem(Code.TOKEN, detail, bearer_error=authorization and "invalid_token")
         self._rate.admit(tenant.encode())
-        with self._queue.at_once(tenant.encode()):
+        with self._queue.at_once(tenant, tenant.encode()):
             return encode(await self._events.answer(operation, tenant, query))
 
     async def _counted(self, tenant: str, attempt: Awaitable[Struct]) -> Struct:

@@ -464,7 +464,7 @@ async def test_a_node_without_free_request_slots_answers_busy(tmp_path):
     world = World(tmp_path, limits=Limits(concurrent_requests=1, account_per_minute=0))
     async with listening(world) as session:
         edge = ApiClient(world, session)
-        with world.nodes[1].assembly.queue.at_once(b"other"):
+        with world.nodes[1].assembly.queue.at_once("demo", b"other"):
             body = await edge.problem("POST", "/v1/attempts", good_values(AttemptBody))
         assert (body["status"], body["code"], body["charged"]) == (429, "busy", "no")
         assert (await edge.ask("GET", "/v1/record"))[0] == 200
@@ -625,7 +625,7 @@ async def test_an_overloaded_node_says_so_and_still_finishes_what_it_has_charged
     _, ke1 = phone.guess()
     await phone.attempt(ke1)
     monkeypatch.setattr("node.admission.queue.WAIT_S", 0.01)
-    queue.limit.calls, entries = 1, len(world.log.entries)
+    queue._new.limit.calls, entries = 1, len(world.log.entries)
     async with queue.turn("demo", b"other", lambda: False):
         for name in ("alice", "bob", "carol"):
             assert "overloaded" not in (await edge.ask("GET", "/v1/vault"))[1]

@@ -6,8 +6,8 @@ from collections import Counter
 
 import pytest
 
-from node.admission.limit import FIRST_LIMIT
-from node.admission.queue import CONTINUING_PLACES, WAIT_S, CallQueue, waited_for_log
+from node.admission.limit import FIRST_LIMIT, CallLimit
+from node.admission.queue import WAIT_S, CallQueue, waited_for_log
 from node.admission.report import LATELY_S, Refusals
 from node.evaluation.combine import COLLECT_S
 from node.problems import Charged, Code, Problem
@@ -20,7 +20,8 @@ class Callers:
     def __init__(self, most=1024):
         self.queue = CallQueue(most)
         self.queue.refusals = Refusals(now)
-        self.queue.limit.calls, self.queue.limit.learn = 1, lambda *_: None
+        self.queue._new.limit.calls, self.queue._continuing.limit.short = 1, "hsm"
+        self.queue._new.limit.learn = self.queue._continuing.limit.learn = lambda *_: None
         self.begun, self.order, self.refused, self.tasks = set(), [], [], []
 
     async def _request(self, name, seconds):
@@ -62,12 +63,12 @@ async def test_the_order_of_turns(sent, begun, served):
 
 @in_virtual_time
 async def test_a_flood_of_repeats_delays_only_the_new_calls_of_its_own_tenant():
-    callers, flood = Callers(), [f"a{n}" for n in range(5 * CONTINUING_PLACES)]
+    callers, flood = Callers(), [f"a{n}" for n in range(5 * FIRST_LIMIT)]
     callers.begun.update([*flood, "b-proof"])
     await callers.send(" ".join(flood) + " a-new b-new b-proof")
     await callers.served()
-    assert callers.order.index("b-new") == CONTINUING_PLACES
-    assert callers.order.index("b-proof") <= CONTINUING_PLACES + 2
+    assert callers.order.index("b-new") == FIRST_LIMIT
+    assert callers.order.index("b-proof") <= FIRST_LIMIT + 2
     assert callers.order[-1] == "a-new"
 
 
@@ -128,15 +129,15 @@ async def test_no_place_is_lost_whenever_clients_leave(seed):
     assert not [task for task in callers.tasks if not task.cancelled() and task.exception()]
     await callers.served()
     queue = callers.queue
-    assert (queue._with_priority, queue._running_new, queue._running_continuing) == (set(), 0, 0)
+    assert (queue._with_priority, queue._new.taken, queue._continuing.taken) == (set(), 0, 0)
 
 
-async def offer(queues, work, rate, seconds):
+async def offer(queues, work, rate, seconds, *, repeats=False):
     """Returns the durations of the admitted calls that ended in the second half."""
     durations, tasks, until = [], [], now() + seconds
 
     async def call(number):
-        async with queues[number % len(queues)].turn("t", b"%d" % number, lambda: False):
+        async with queues[number % len(queues)].turn("t", b"%d" % number, lambda: repeats):
             began = now()
             await work()
         if until - seconds / 2 < now() <= until:
@@ -174,7 +175,7 @@ async def test_the_limit_keeps_any_resource_busy_and_its_wait_short(name, capaci
     assert len(durations) / 60 >= 0.95 * min(load, 1) * capacity
     assert max(durations) < COLLECT_S
     assert bool(refused) == (load > 1)
-    assert {queue.limit.short for queue in queues} == {name}
+    assert {queue._new.limit.short for queue in queues} == {name}
 
 
 @pytest.mark.parametrize("commit_s", [0.01, 0.5, 2])
@@ -190,8 +191,57 @@ async def test_commits_that_are_slow_whatever_the_load_turn_no_call_away(commit_
     assert (await offer([queue], work, 10, 20))[1] == 0
 
 
+@in_virtual_time
+async def test_a_storm_of_repeats_is_limited_like_new_calls():
+    queues = [CallQueue(1024) for _ in range(5)]
+    durations, _ = await offer(queues, shared_resource("hsm", 3), 6, 120, repeats=True)
+    assert len(durations) >= 0.95 * 3 * 60
+    assert max(durations) < COLLECT_S
+
+
+@pytest.mark.parametrize(("shards", "stall_s"), [(16, 8), (5, 8), (5, 4)])
+@in_virtual_time
+async def test_a_stalled_shard_turns_no_call_of_another_away(shards, stall_s):
+    choose = random.Random(1).randrange
+
+    async def work():
+        commit_s = 0.05 if choose(shards) else stall_s
+        await pass_time(commit_s)
+        waited_for_log(commit_s)
+
+    queue = CallQueue(1024)
+    await offer([queue], work, 20, 30)
+    assert (await offer([queue], work, 20, 60))[1] == 0
+
+
+@in_virtual_time
+async def test_an_account_that_keeps_coming_back_is_not_always_the_newest():
+    callers = Callers()
+    await callers.send("a0 a1")
+    while now() < WAIT_S + 1:
+        served = len(callers.order)
+        await callers.send("a-flood")
+        await pass_time(0.11)
+        if len(callers.order) == served:
+            callers.tasks[-1].cancel()
+    assert callers.order[1] == "a1"
+
+
+@pytest.mark.parametrize(
+    ("waiting", "newcomer", "refused"),
+    [("a5", "a-new", "a-new"), ("a5", "a6", "a6"), ("a5", "b-new", "a5"), ("a-new", "a5", "a-new")],
+)
+@in_virtual_time
+async def test_who_is_refused_when_the_queue_is_full(waiting, newcomer, refused):
+    callers = Callers(most=6)
+    callers.begun.update(f"a{n}" for n in range(1, 7))
+    await callers.send(f"a0 a1 a2 a3 a4 {waiting} {newcomer}")
+    await callers.served()
+    assert callers.refused == [refused]
+
+
 def test_a_late_event_loop_lowers_the_limit_and_is_named():
-    limit = CallQueue(1024).limit
+    limit = CallLimit()
     limit.calls = 100
     for _ in range(2000):
         limit.tick(0.5)
@@ -200,7 +250,7 @@ def test_a_late_event_loop_lowers_the_limit_and_is_named():
 
 
 def test_requests_that_end_at_once_do_not_raise_the_limit():
-    limit = CallQueue(1024).limit
+    limit = CallLimit()
     for _ in range(100):
         limit.learn(2, 3, 0)
         for _ in range(30):

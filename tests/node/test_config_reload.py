@@ -505,11 +505,11 @@ def test_a_missing_or_malformed_tls_file_is_reported_with_its_setting(ground, fi
 
 def test_a_lowered_slot_limit_counts_the_running_requests(ground):
     queue = CallQueue(3)
-    with queue.at_once(b"a"), queue.at_once(b"b"):
+    with queue.at_once("demo", b"a"), queue.at_once("demo", b"b"):
         queue.most = 1
-        with pytest.raises(Problem), queue.at_once(b"c"):
+        with pytest.raises(Problem), queue.at_once("demo", b"c"):
             pass
-    with queue.at_once(b"c"):
+    with queue.at_once("demo", b"c"):
         pass
 
 

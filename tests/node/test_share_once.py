@@ -52,8 +52,7 @@ async def test_a_known_share_is_given_only_after_all_checks(phone, world, change
 
 async def test_only_what_a_node_has_seen_itself_gives_priority(phone, world):
     def continues(body, who=phone):
-        record, _ = who.parts(2).replica.view(who.record_id)
-        return continues_a_call(who.record_id, record, body, world.nodes[2].api._shares)
+        return continues_a_call(who.parts(2), who.record_id, body, world.nodes[2].api._shares)
 
     assert not continues(None)
     made = await phone.prepare()
@@ -65,10 +64,12 @@ async def test_only_what_a_node_has_seen_itself_gives_priority(phone, world):
     await phone.put(made)
     await phone.activate(made)
     (_, ke1), (_, other) = phone.guess(), phone.guess()
-    era = (await phone.attempt(ke1)).era
+    before_the_charge = dict(world.nodes[2].host.records)
+    answer = await phone.attempt(ke1)
     assert [continues(AttemptBody(each)) for each in (ke1, other)] == [True, False]
-    proofs = [ProofBody(*each, bytes(64)) for each in ((ke1, era), (ke1, era + 1), (other, era))]
-    assert list(map(continues, proofs)) == [True, False, False]
+    assert not continues(ProofBody(ke1, answer.era, bytes(64)))
+    world.nodes[2].host.records = before_the_charge
+    assert continues(phone.proof(answer, made.seed, ke1))
 
 
 @pytest.mark.parametrize("delays_s", [(5, 0, 0, 0, 0), (1, 1, 1.5, 3, 3)])
