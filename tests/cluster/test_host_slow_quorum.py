@@ -146,7 +146,7 @@ def test_a_needed_node_that_keeps_stalling_costs_at_most_one_election():
 
 
 def test_a_pause_during_a_write_is_not_blamed_on_the_disk():
-    world, nodes = vault((4, 100, 4, 4, 4))
+    world, nodes = vault((4, 2600, 4, 4, 4))  # A paused machine does not write either.
     world.propose(nodes[0].id, Barrier(), shard=0)
     world.until(lambda: nodes[1].pending)
     nodes[1].pause()
