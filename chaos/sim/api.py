@@ -27,7 +27,7 @@ from cluster.state_machine.commands import Barrier, encode_command
 from cluster.state_machine.record import Rules
 from cluster.state_machine.restore import guesses_after_restore
 from cluster.types import AttemptId, Era, NodeId, RegistrationId
-from node.admission.queue import CallQueue
+from node.admission.queue import REGISTRATION_PLACES, CallQueue
 from node.api import records
 from node.api.context import CallContext
 from node.api.fields import decode_body
@@ -41,7 +41,7 @@ from node.evaluation.share_service import Scheme, ShareService
 from node.evaluation.witness import WitnessFile
 from node.monitoring.metrics import Metrics
 from node.problems import Problem
-from quorumvault_engines.api import encode
+from quorumvault_engines.api import RegistrationStartBody, encode
 from quorumvault_engines.encoding import b64u_encode
 from quorumvault_engines.identifiers import shard_of
 
@@ -207,7 +207,8 @@ class NodeApi:
     async def in_turn(self, record_id: bytes, body: object, call: Call) -> Struct:
         """Let a request wait for its admission, as `node.api.server` does."""
         continues = partial(continues_a_call, self.context, record_id, body, self._recent)
-        async with self._queue.turn(caller_of(record_id).tenant, record_id, continues):
+        places = REGISTRATION_PLACES if isinstance(body, RegistrationStartBody) else 1
+        async with self._queue.turn(caller_of(record_id).tenant, record_id, continues, places):
             return await call(self.context)
 
     def _route(self, peer: NodeId, record_id: bytes) -> int | None:
