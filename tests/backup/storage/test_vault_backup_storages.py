@@ -13,7 +13,7 @@ def test_a_vaults_backup_is_listed_read_and_removed(storage, tmp_path):
     repository = Repository(storage, writer.cluster.cluster_id)
     assert repository.backups() == repository.ended_ids() == []
     writer.backup(repository)
-    newer = writer.backup(repository, at=NOON + 1, records={bytes(32): b"value"})
+    newer = writer.backup(repository, at=NOON + 1, index=20, records={bytes(32): b"value"})
     prune(repository, 1, unknown)
     assert vaults_in(storage) == [repository.cluster_id]
     assert [each.manifest for each in repository.backups()] == [newer]

@@ -9,25 +9,35 @@ account. Never make the data again to get a test to pass. All its keys are for t
 
 from __future__ import annotations
 
+import json
 import sys
 import tarfile
 from pathlib import Path
 
-from tests.deploy.test_site import INSTALL_SEAT, PROVISION, START, create, record
 from tests.support.deploy.compose_stack import SEATS
-from tests.support.deploy.sites import own_sites
+from tests.support.deploy.sites import CREATE, PAGE, Sites, own_sites
+
+
+def register(sites: Sites) -> None:
+    app = json.loads((sites.files / "vault/operator/connection.json").read_text())
+    tenant = {"iss": "my-app", "kid": None, "alg": "EdDSA", "private_key_file": "my-app.key"}
+    app |= {"ca_file": "vault/ca.pem", "tenant": tenant, "admin": None}
+    (sites.files / "app.json").write_text(json.dumps(app))
+    options = "--connection app.json --account alice --password-file - --state /tmp/state"
+    sites.coordinator(f"echo a long password | quorumvault record register {options} > key")
 
 
 def main(folder: Path) -> None:
     with own_sites() as sites:
-        create(sites)
+        for step in ("2. Create the keys", "3. Split the folder", "4. Create the tenants' keys"):
+            sites.coordinator(*CREATE[step])
         for seat in SEATS:
             sites.prepare(seat)
-            sites.at(seat, INSTALL_SEAT)
-            sites.at(seat, PROVISION, sites.words(seat))
-            sites.at(seat, START)
+            sites.at(seat, *PAGE["3. Install the seat"])
+            sites.at(seat, *PAGE["4. Provision the HSM"], sites.words(seat))
+            sites.at(seat, PAGE["5. Start"][0])
         sites.wait_until_healthy()
-        record(sites, "register")
+        register(sites)
         for seat in SEATS:
             sites.at(seat, "docker compose down")
         with tarfile.open(folder / "sites.tar.xz", "x:xz") as archive:
