@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final, assert_never
 from cluster.api import Applied, NotAppended, ProposalResult, Unknown
 from cluster.levels import ATTRIBUTION_LEVEL
 from cluster.state_machine.commands import (
-    ActivateOutcome,
+    Activate,
     Attributable,
     Attributed,
     Barrier,
@@ -23,6 +23,7 @@ from cluster.state_machine.commands import (
     OutcomeStatus,
     Owner,
     SignIn,
+    unwrapped,
 )
 from cluster.state_machine.record import Rules
 from cluster.types import AttemptId, Index, RecordId, ShardId
@@ -139,7 +140,7 @@ class Replica:
         """
         result = await self.propose(command, shard)
         match result:
-            case Applied() if _refusal_in_doubt(result):
+            case Applied() if _refusal_in_doubt(command, result):
                 raise Problem(
                     Code.NO_QUORUM,
                     "this node does not know whether the request took effect; ask again, at any "
@@ -173,17 +174,21 @@ class Replica:
         )
 
 
-def _refusal_in_doubt(result: Applied) -> bool:
+def _refusal_in_doubt(command: Command, result: Applied) -> bool:
     """Whether this copy of the command was refused, but another one may change the record.
 
-    An earlier copy may be hidden in a snapshot. A later copy is refused for its era, except that
-    of an activation, whose registration may be pending by then.
+    An earlier copy may be hidden in a snapshot. A later copy is sure to be refused only if its era
+    is over, and an activation names no era.
     """
     outcome = result.outcome
-    refusals = OutcomeStatus.STALE, OutcomeStatus.CONFLICT, OutcomeStatus.SUPERSEDED
-    if isinstance(outcome, BarrierOutcome) or outcome.status not in refusals:
+    if isinstance(command, Barrier) or isinstance(outcome, BarrierOutcome):
         return False
-    return result.jumped or (isinstance(outcome, ActivateOutcome) and result.sends > 1)
+    refusals = OutcomeStatus.STALE, OutcomeStatus.CONFLICT, OutcomeStatus.SUPERSEDED
+    if outcome.status not in refusals:
+        return False
+    change = unwrapped(command)
+    era_is_over = not isinstance(change, Activate) and change.era < outcome.era
+    return result.jumped or (result.sends > 1 and not era_is_over)
 
 
 def charged_by(result: Applied, outcome: ChargeOutcome) -> Charged:

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
+from msgspec import structs
 
 from cluster.state_machine.commands import Prove
 from node.api import proofs
@@ -45,3 +48,23 @@ async def test_a_change_that_succeeds_is_acknowledged_after_a_snapshot_too(phone
     await phone.register()
     await phone.recover()
     assert (await phone.delete(2)).state == "none"
+
+
+@pytest.mark.parametrize("change", ["put", "delete"])
+async def test_a_refusal_is_not_final_while_the_era_of_a_second_copy_is_not_over(
+    phone, world, change
+):
+    first = await phone.prepare()
+    await phone.put(first)
+    altered = replace(first, body=structs.replace(first.body, proof_box=first.body.proof_box[::-1]))
+    send, refusal = {
+        "put": (lambda: phone.put(altered), Code.CONFLICT),
+        "delete": (lambda: phone.delete(1), Code.STALE),
+    }[change]
+    assert (await refused(send())).code is refusal
+    world.nodes[1].host.sends = 2
+    assert (await refused(send())).code is Code.NO_QUORUM
+    # After a request of another device, the same command takes effect.
+    await (phone.put(await phone.prepare()) if change == "put" else phone.activate(first))
+    before = (await phone.look()).receipt.version
+    assert (await send()).receipt.version == before + 1
