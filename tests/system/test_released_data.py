@@ -23,6 +23,7 @@ from quorumvault import Locked, NotRegistered, Tampered, Vault, VaultError, Wron
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.local.cluster import ClusterError, ProcessCluster, ProcessNode
 from quorumvault.local.cluster import run as run_program
+from tests.support.deploy.customers import crowd
 from tests.support.life.operations import vault_of_release
 from tests.support.releases import COMMITS, LATEST, since
 from tests.support.system.released_vault import (
@@ -246,6 +247,23 @@ async def test_a_release_serves_beside_this_one_and_takes_its_data_back(tmp_path
             await asyncio.to_thread(check_accounts, vault.root, accounts, stage)
             await asyncio.to_thread(register, vault.root, f"newcomer-{stage}")
             await asyncio.to_thread(check_backups_continue, vault.root)
+
+
+@pytest.mark.release
+@pytest.mark.timeout(900)
+async def test_a_rolling_upgrade_and_its_rollback_fail_no_call_and_keep_every_count(tmp_path):
+    """Each customer checks the key or the number of guesses in every answer."""
+    old, new = Build.of(COMMITS[LATEST], tmp_path / "source"), Build(source=CHECKOUT)
+    async with released_vault(tmp_path / "vault", LATEST) as vault:
+        await run_build(vault, old, list(vault.nodes))
+        async with crowd(vault.connection_file, tmp_path, count=8) as customers:
+            for build in (new, old):
+                for number, node in vault.nodes.items():
+                    await vault.terminate(number)
+                    use_build(node, build)
+                    await vault.start([number])
+                    await customers.served()
+        await asyncio.to_thread(check_accounts, vault.root, facts_of(LATEST)["accounts"], stage=2)
 
 
 @pytest.mark.release
