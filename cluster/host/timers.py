@@ -46,7 +46,7 @@ class HostTimers:
         if parts.durability.busy:
             core.disk.still_writing(now)
         elif core.disk.needs_probe(now) and self._may_probe():
-            parts.durability.require_sync()
+            parts.durability.probe_disk()
         parts.gate.tick(now)
         if parts.gate.open:
             self.update_campaigns()

@@ -120,6 +120,11 @@ class Durability:
         """Write the batch in this turn."""
         self._must_sync = True
 
+    def probe_disk(self) -> None:
+        """Write one row again in this turn, because an empty batch would not reach the disk."""
+        self.group_changed(min(self._core.groups))
+        self.require_sync()
+
     def write_or_defer(self, now: int) -> None:
         """Write the batch, or keep it for a later turn if nothing in it is urgent."""
         something = bool(self._dirty or self.batch.ops or self._core.overlay.ledger_changed)

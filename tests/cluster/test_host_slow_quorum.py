@@ -168,3 +168,13 @@ def test_a_disk_must_stay_well_before_it_counts_as_healthy_and_gets_its_shard_ba
     assert world.leader() == nodes[0].id
     seconds_until(world, lambda: world.leader() == preferred.id)
     assert not preferred.host.status().lagging_disk
+
+
+def test_an_idle_node_probes_its_disk_with_batches_that_are_not_empty():
+    """The real store does not touch the disk for an empty batch, so any disk would seem fast."""
+    world, nodes = vault((4, 700, 4, 4, 4))
+    write(world, nodes[0])
+    for _ in range(6):
+        seconds_until(world, lambda: nodes[1].pending is None)
+        seconds_until(world, lambda: nodes[1].pending is not None)
+        assert nodes[1].pending.ops
