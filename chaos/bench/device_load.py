@@ -19,7 +19,8 @@ import sys
 import time
 from asyncio.sslproto import SSLProtocol
 from collections import Counter
-from collections.abc import Generator
+from collections.abc import Callable, Generator
+from concurrent.futures import Future
 from typing import Any
 
 from quorumvault import AsyncVault, VaultError, connection
@@ -35,14 +36,15 @@ SIGNED: dict[object, tuple[bool, int]] = {}
 
 
 def prepare_crowd() -> None:
-    """Share the TLS settings among the devices, and watch their era checks.
+    """Share the TLS settings among the devices, save them threads, and watch their era checks.
 
-    The SDK offers neither, so this replaces two private functions of release 0.4.0 and later.
+    The SDK offers none of that, so this replaces private functions of release 0.4.0 and later.
     """
     SSLProtocol.max_size = 16_384
     gc.set_threshold(10_000, 10, 1_000_000)  # a full collection would stall all devices
     logging.disable()
     transport: Any = importlib.import_module("quorumvault._io.transport")
+    storage: Any = importlib.import_module("quorumvault._io.storage")
     era_check = importlib.import_module("quorumvault._protocol.era_check").EraCheck
     make_context, confirm = transport.tls_context, era_check.confirm
     contexts: dict[int, ssl.SSLContext] = {}
@@ -53,6 +55,11 @@ def prepare_crowd() -> None:
             contexts[identity.node].set_ecdh_curve("prime256v1")
         return contexts[identity.node]
 
+    def without_a_thread(work: Callable[[], object], _name: str) -> Future[object]:
+        done: Future[object] = Future()
+        done.set_result(work())
+        return done
+
     def watched(check: object, attempted: Any) -> Generator[object, object, object]:
         witness = yield from confirm(check, attempted)
         used = attempted.value.limit - attempted.value.guesses_remaining - 1
@@ -60,6 +67,7 @@ def prepare_crowd() -> None:
         return witness
 
     transport.tls_context, era_check.confirm = shared_context, watched
+    storage.start_thread = without_a_thread
 
 
 class NewState:

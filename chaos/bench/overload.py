@@ -31,7 +31,7 @@ SATURATING_DEVICES: Final = (12, 48, 128)
 SHARDS: Final = 5
 CALL_S: Final = 35
 """Longer than a call can take. No account is used twice within this time."""
-MAX_LATE_S: Final = 2.0
+MAX_LATE_S: Final = 1.0
 """Devices that begin their calls later than this are overloaded themselves."""
 READS_AT_ONCE: Final = 32
 
