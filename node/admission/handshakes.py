@@ -42,7 +42,8 @@ SAVED_CREDITS: Final = 16
 """A busy worker saves no more, so that a burst of handshakes cannot delay its heartbeats."""
 MAX_PUNCTUAL_TICKS: Final = 200
 MAX_DEBT: Final = 64
-HOLD_S: Final = 5.0
+HOLD_S: Final = 10.0
+"""As long as a request waits in the queue."""
 
 
 class HandshakePacer:
