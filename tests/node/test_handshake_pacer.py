@@ -1,13 +1,18 @@
 """Handshakes get a bounded part of a busy worker's time, and all they need of a calm one's."""
 
-from unittest.mock import Mock
-
 import pytest
 
 from node.admission.handshakes import HOLD_S, SAVED_CREDITS, HandshakePacer
 from node.admission.report import Refusals
 
 TICK_S, LATE_S = 0.05, 0.3
+
+
+class Connection:
+    closed = 0
+
+    def close(self):
+        self.closed += 1
 
 
 class Worker:
@@ -20,7 +25,7 @@ class Worker:
     def tick(self, late_s, arrivals=0, recoveries=0):
         self.now += TICK_S + late_s
         self.pacer.tick(late_s)
-        connection = Mock(["close"])
+        connection = Connection()
         for _ in range(arrivals):
             self.pacer.arrive(connection)
         for began_a_call in [True, False] * recoveries:
@@ -38,9 +43,9 @@ def test_nobody_waits_at_a_worker_whose_ticks_are_punctual():
 @pytest.mark.parametrize(("arrivals", "handshakes"), [(2, 2), (5, 5), (40, 2)])
 def test_the_handshakes_of_a_busy_worker_for_each_recovery(arrivals, handshakes):
     worker = Worker()
-    for _ in range(300):
+    for _ in range(1000):
         worker.tick(LATE_S, arrivals, recoveries=1)
-    assert len(worker.begun) / 300 == pytest.approx(handshakes, abs=0.4)
+    assert len(worker.begun) / 1000 == pytest.approx(handshakes, abs=0.4)
     assert worker.refusals.short() == ("cpu" if arrivals > handshakes else None)
     assert worker.pacer.waiting <= arrivals * HOLD_S / LATE_S
 
@@ -52,4 +57,4 @@ def test_a_worker_that_is_always_late_begins_the_newest_connection_and_closes_th
     while worker.pacer.waiting:
         worker.tick(LATE_S)
     assert worker.begun[SAVED_CREDITS] is newer
-    assert older.close.call_count == worker.refusals.counts["cpu"] > 0
+    assert older.closed == worker.refusals.counts["cpu"] > 0
