@@ -40,6 +40,7 @@ class Crowding:
         owes_attempt: an earlier call's attempt may be counted, and no node has responded to it in
             this call. It may be the only way to the key, so it is sent in any case (I13).
         refused: the seat of each endpoint that has refused the call as overloaded.
+        first_reads: when the waiting call first asked each endpoint for the record.
 
     """
 
@@ -49,6 +50,7 @@ class Crowding:
     is_admitted: bool = False
     owes_attempt: bool = False
     refused: dict[int, int] = field(default_factory=dict)
+    first_reads: dict[int, float] = field(default_factory=dict)
 
     @property
     def is_waiting(self) -> bool:
@@ -63,6 +65,17 @@ class Crowding:
         if len(seats) >= REFUSING_SEATS or len(self.refused) == self.endpoint_count:
             return False
         return request.stage is not Stage.BEGINS or left_s >= min(FINISH_S, self.limit_s / 2)
+
+    def note_sent(self, request: Request, endpoint: int, now: float) -> None:
+        """Remember when the call began to stand in this node's queue."""
+        if self.is_waiting and request.token and request.stage is Stage.OTHER:
+            self.first_reads.setdefault(endpoint, now)
+
+    def patient_since(self, request: Request, endpoint: int, sent_at: float) -> float:
+        """A read and the attempt share one patience, or one node could use up the time to begin."""
+        if self.is_waiting and request.stage is Stage.BEGINS:
+            return self.first_reads.get(endpoint, sent_at)
+        return sent_at
 
     def patience_s(self, request: Request, pace: Pace) -> float:
         """The wait for a node before the same request also goes to another one."""

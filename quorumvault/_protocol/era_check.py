@@ -139,10 +139,9 @@ class EraCheck:
         """
         session = self._session
         others = _others(session, attempted.endpoint, attempted.node, attempted.seat)
-        next_reply = self._insist if session.crowding.is_crowded else self._await_reply
         with self._question:
             while self._may_ask_for_era(attempted.endpoint) and (
-                reply := (yield from next_reply(others))
+                reply := (yield from self._await_reply(others))
             ):
                 if isinstance(reply, NoAnswer):
                     session.record_reply(reply, GET_ERA)
@@ -162,6 +161,8 @@ class EraCheck:
         """The next reply of the nearest witness, or of any once that one is late."""
         question = self._question
         if not self._asks_all:
+            if self._session.crowding.is_crowded:  # after a 404, the read needs the time
+                return (yield from self._insist(others))
             until = yield from self._wait_until(question.waiting_since(others), asks_all=False)
             if reply := (yield from question.next(others, until=until)):
                 return reply

@@ -149,8 +149,10 @@ def _read_quickly(session: Session, endpoint: int) -> Flow[Answer | None]:
     """The record at one node, which gets little time. A refusal counts as no answer."""
     left_s = yield from session.time_left()
     wait_s = min(session.pace.scaled(min(READ_S, left_s / 10)), left_s / 3)
-    (reply,) = yield from ask_all(session, GET_RECORD, [endpoint], wait_s)
-    answer = session.record_reply(reply, GET_RECORD)
+    replies = yield from ask_all(session, GET_RECORD, [endpoint], wait_s)
+    if not replies:  # an overloaded vault has turned the call away
+        return None
+    answer = session.record_reply(replies[0], GET_RECORD)
     return answer if isinstance(answer, Answer) else None
 
 

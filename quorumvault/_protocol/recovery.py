@@ -88,6 +88,8 @@ def _check_attempt(
     if (saved := attempt.saved_for(session, password)) is not None:
         session.charged = saved.charged
         session.crowding.owes_attempt = True
+        if saved.charged == "yes":
+            session.admit()
         if saved.disputed:  # the nearest node or its witness has lied, and would end every call
             session.begin_order_at(random.randrange(len(session.order)))  # noqa: S311 - no secret
     elif guess.hasty and not session.durable:

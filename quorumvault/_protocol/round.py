@@ -46,7 +46,7 @@ if TYPE_CHECKING:
     from quorumvault_engines.api import Receipt
 
 QUICK_FAILURE_S: Final = 3.0
-"""A connection that fails later may have reached an overloaded node, which closes it after 5 s."""
+"""A connection that fails later may have reached an overloaded node, which holds it for 10 s."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -143,6 +143,7 @@ class Round:
             self._cancel(copy)
         self._asked.add(endpoint)
         sending = yield Send(self._request, endpoint, race)
+        self._session.crowding.note_sent(self._request, endpoint, sending.began)
         self._open.append(_Copy(endpoint, sending, self._session.state.receipt))
 
     def next(
@@ -166,7 +167,8 @@ class Round:
             if not (awaited := self._open_at(candidates)):
                 return None
             newest = awaited[-1].sending.began
-            copy_at = newest + crowding.patience_s(self._request, pace)
+            since = crowding.patient_since(self._request, awaited[-1].endpoint, newest)
+            copy_at = since + crowding.patience_s(self._request, pace)
             has_spare = any(each not in self._asked for each in candidates)
             goes_on = (
                 has_spare and (until is None or copy_at < until) and (yield from self.may_send())

@@ -162,3 +162,46 @@ def test_connections_that_fail_slowly_are_no_sign_of_a_missing_network(phone):
 
     phone.send = closed_before_tls
     assert phone.status().state == "active"
+
+
+@pytest.mark.parametrize("refuses", [False, True])
+@pytest.mark.parametrize("read_s", [6, 11.5])
+def test_one_node_cannot_use_up_the_time_to_begin_in_two_steps(phone, read_s, refuses):
+    def read(node, answer):
+        if node != 1:
+            return answer()
+        return replace(turned_away() if refuses else answer(), delay_s=read_s, retry_after=None)
+
+    phone.status()
+    overload(phone, record=read, attempt=lambda n, answer: turned_away() if n == 1 else answer())
+    assert phone.recover() == KEY
+
+
+def test_an_attempt_that_is_known_to_be_counted_is_not_turned_away(phone):
+    overload(phone, attempt=lambda *_: problem(503, "hsm-unavailable").but(charged="yes"))
+    with pytest.raises(errors.Unavailable):
+        phone.recover()
+    overload(phone, attempt=lambda node, answer: answer() if node == 5 else turned_away(0))
+    assert phone.recover() == KEY
+
+
+def test_a_claim_of_overload_leaves_time_for_the_witnesses_of_an_earlier_release(phone):
+    overload(
+        phone,
+        attempt=lambda _, answer: answer().but(era=phone.vault.era + 1),
+        era=lambda n, _: replace(problem(404, "not-found"), delay_s=FOR_EVER_S if n == 5 else 0),
+        record=after(0.5),
+    )
+    with pytest.raises(errors.Tampered, match="era"):
+        phone.recover()
+    assert "proof" not in dict(requests(phone))
+
+
+def test_a_claim_of_another_account_stays_unconfirmed_when_reads_are_turned_away(phone):
+    def read(node, answer):
+        return answer().but(record_id="A" * 43) if node == 1 else turned_away(0)
+
+    phone.recover()
+    overload(phone, record=read)
+    with pytest.raises(errors.Tampered, match="another account"):
+        phone.status()

@@ -36,6 +36,8 @@ pub(crate) struct Crowding {
     pub owes_attempt: bool,
     /// The nodes that have refused the call as overloaded.
     pub refused: Vec<Source>,
+    /// When the waiting call first asked each endpoint for the record.
+    first_reads: Vec<Option<Millis>>,
 }
 
 impl Crowding {
@@ -43,6 +45,7 @@ impl Crowding {
         Self {
             endpoint_count,
             limit,
+            first_reads: vec![None; endpoint_count],
             ..Self::default()
         }
     }
@@ -64,6 +67,20 @@ impl Crowding {
             return false;
         }
         request.stage != Stage::Begins || time_left >= FINISH_MS.min(self.limit / 2)
+    }
+
+    /// Remembers when the call began to stand in this node's queue.
+    pub fn note_sent(&mut self, request: &Request, endpoint: usize, now: Millis) {
+        if self.is_waiting() && request.needs_token && request.stage == Stage::Other {
+            self.first_reads[endpoint].get_or_insert(now);
+        }
+    }
+
+    /// A read and the attempt share one patience, or one node could use up the time to begin.
+    pub fn patient_since(&self, request: &Request, endpoint: usize, sent_at: Millis) -> Millis {
+        self.first_reads[endpoint]
+            .filter(|_| self.is_waiting() && request.stage == Stage::Begins)
+            .unwrap_or(sent_at)
     }
 
     /// The wait for a node before the same request also goes to another one.

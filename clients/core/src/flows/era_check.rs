@@ -117,12 +117,7 @@ impl EraCheck {
         } = ours.source;
         let mut others = others(session, endpoint, node, seat);
         while !is_disputed(session) {
-            let reply = if session.crowding.is_crowded {
-                self.insist(session, &others).await?
-            } else {
-                self.await_reply(session, &others).await?
-            };
-            let Some(reply) = reply else {
+            let Some(reply) = self.await_reply(session, &others).await? else {
                 break;
             };
             others.retain(|each| *each != reply.endpoint || reply.response.is_err());
@@ -166,6 +161,10 @@ impl EraCheck {
         others: &[usize],
     ) -> Result<Option<Reply>> {
         if !self.asks_all {
+            // After a 404, the read needs the time.
+            if session.crowding.is_crowded {
+                return self.insist(session, others).await;
+            }
             let end = End::At(self.wait_until(session, self.question.waiting_since(others), false));
             if let Some(reply) = self.question.next(session, others, 1, end).await? {
                 return Ok(Some(reply));

@@ -65,6 +65,9 @@ async fn log_in(
             let first = crypto::random_up_to(session.nodes.len() as u64 - 1)?;
             session.nodes.begin_order_at(first as usize);
         }
+        if session.charged == Charged::Yes {
+            session.admit();
+        }
     }
     device.finish(&session.host).await?;
     attempt::begin(session, form).await?;

@@ -25,7 +25,7 @@ use crate::nodes::Standing;
 use crate::session::Session;
 use crate::transport::{Reply, Request, Sending, Stage};
 
-/// A connection that fails later may have reached an overloaded node, which closes it after 5 s.
+/// A connection that fails later may have reached an overloaded node, which holds it for 10 s.
 const QUICK_FAILURE_MS: Millis = 3_000;
 
 /// When a round stops waiting for its open requests.
@@ -138,6 +138,8 @@ impl Round {
                     .transport
                     .begin(&self.request, endpoint, race, known);
                 self.open.push(sending.await?);
+                let now = session.host.now();
+                session.crowding.note_sent(&self.request, endpoint, now);
             }
         }
         Ok(())
@@ -194,11 +196,13 @@ impl Round {
         }
         loop {
             self.send(session, candidates, wanted).await?;
-            let Some(began) = self.awaited(candidates).map(|each| each.began).max() else {
+            let Some(newest) = self.awaited(candidates).last() else {
                 return Ok(None);
             };
             let has_spare = candidates.iter().any(|each| !self.asked.contains(each));
-            let copy_at = began + session.crowding.patience(&self.request, &session.pace);
+            let (began, crowding) = (newest.began, &session.crowding);
+            let since = crowding.patient_since(&self.request, newest.endpoint, began);
+            let copy_at = since + crowding.patience(&self.request, &session.pace);
             let is_too_late = matches!(end, End::At(time) if time <= copy_at);
             let goes_on = has_spare && !is_too_late && self.may_send(session);
             let until = match end {

@@ -116,6 +116,8 @@ final class Link: NSObject, URLSessionDataDelegate, @unchecked Sendable {
         configuration.httpCookieStorage = nil
         configuration.httpShouldSetCookies = false
         configuration.urlCredentialStorage = nil
+        // A request's own limit may not override a stricter one of the session, which is 60 s by default.
+        configuration.timeoutIntervalForRequest = configuration.timeoutIntervalForResource
         #if canImport(Security)
             if authorities != nil { configuration.tlsMinimumSupportedProtocolVersion = .TLSv13 }
         #endif
