@@ -542,6 +542,46 @@ def test_a_running_service_compares_again_only_when_a_node_has_begun_anew(vault)
         vault.run(lambda *_: job.store_lists())
 
 
+def deny(monkeypatch, method, part_of_name):
+    read = getattr(Storage, method)
+
+    def refuse(storage, name, *limit):
+        if part_of_name in name:
+            raise StorageDenied("the object is archived")
+        return read(storage, name, *limit)
+
+    monkeypatch.setattr(Storage, method, refuse)
+
+
+def test_an_unreadable_backup_stays_and_stops_no_later_one(vault, monkeypatch):
+    vault.reinstall("alice")
+    archived = vault.run(result_of)["id"]
+    deny(monkeypatch, "open", archived)
+    monkeypatch.setattr(retention, "MAX_FAILURES", 1)
+    Account("bob").enrol(vault.world, 2)
+    second, _, last = (vault.run(result_of, "--keep", 2) for _ in range(3))
+    assert last["removed"] == [second["id"]]
+    assert "the object is archived" in last["spared"][archived]
+
+
+@pytest.mark.parametrize("fault", ["manifest", "shard", "node"])
+def test_lists_are_stored_if_the_comparison_fails_and_are_compared_later(vault, monkeypatch, fault):
+    vault.reinstall("alice")
+    vault.run(result_of)
+    Account("bob").enrol(vault.world, 2)
+    storage = partial(Storage, str(vault.repository.storage.folder))
+    job = BackupJob(connection=vault.command[-1], open_storage=storage, warn=pytest.fail)
+    with monkeypatch.context() as patch, job.fetcher() as fetcher:
+        if fault == "node":
+            vault.servers.set(COMPARE, problem(503, "disk", "its audit trail is full"))
+        else:
+            deny(patch, "get" if fault == "manifest" else "open", "/backups/")
+        assert len(vault.run(lambda *_: fetcher.ended()).stored) == 5
+    vault.servers.set(COMPARE, (200, {"relation": "contradicts"}))
+    with pytest.raises(OtherHistoryError):
+        vault.run(lambda *_: job.store_lists())
+
+
 def test_the_list_of_an_empty_node_without_a_quorum_replaces_no_list(vault):
     gone = vault.deleted("gone")
     vault.ended()

@@ -99,8 +99,8 @@ def test_a_key_registered_with_raw_file_bytes_can_get_a_typable_password(phone):
 def test_a_key_that_appears_after_the_question_is_not_replaced(phone, monkeypatch):
     confirm = work._confirm_replacement
 
-    def overtaken(vault):
-        answer = confirm(vault)
+    def overtaken(vault, options):
+        answer = confirm(vault, options)
         phone.register("theirs", b"their key")
         return answer
 

@@ -165,7 +165,14 @@ class BackupFetcher:
         history.references()
         begun = decode(b"".join(self._call(node, begin, CALL)), calls.Begun)
         unfit = {Relation.CONTRADICTS, Relation.BEHIND} if begin.barrier else {Relation.CONTRADICTS}
-        history.require(node, lambda each: history.relation(node, each) not in unfit)
+
+        def fits(backup: BackupSummary) -> bool:
+            try:
+                return history.relation(node, backup) not in unfit
+            except StorageError:  # An unreadable backup must not prevent all later ones.
+                return True
+
+        history.require(node, fits)
         try:
             progress.phase("upload", None)
             self._copy_shards(backup_id, begun, pace_s, progress)
@@ -249,13 +256,13 @@ class BackupFetcher:
             for answer in as_completed(asked):
                 node = asked[answer]
                 try:
-                    ended = answer.result()
+                    ended, compared = answer.result()
                 except CancelledError:
                     raise
                 except (AdminError, BackupDamagedError) as error:
                     done.failures.append(self._failure(node, error))
                 else:
-                    self._store_list(ended)
+                    self._store_list(ended, compared=compared)
                     done.stored.append(ended.summary)
         done.failures += self._remove_replaced(done.stored, last)
         done.stored.sort(key=lambda each: each.node)
@@ -283,25 +290,36 @@ class BackupFetcher:
 
     def _next_list(
         self, node: int, last: EndedSummary | None, since: tuple[int, ...], known: Container[str]
-    ) -> EndedList:
-        """Fetch a list, and refuse it if it is from another history than the stored backups."""
+    ) -> tuple[EndedList, bool]:
+        """Fetch a list, and refuse it if it is from another history than the stored backups.
+
+        A failed comparison must not keep locks out of the storage (I3). The second result is False
+        if the next round must compare again.
+        """
         if last is not None and last.id in known:
             ended = self._list_of(node, last, since)
             if ended.summary.follows(last):
-                return ended
-        self.history.references()
-        ended = self._list_of(node, last, since)
+                return ended, True
+        try:
+            self.history.references()
+        except StorageError:
+            return self._list_of(node, last, since), False
+        ended, compared = self._list_of(node, last, since), True
 
         def fits(backup: BackupSummary) -> bool:
+            nonlocal compared
             if ended.summary.is_current and not reaches(ended.summary.through, backup.indices):
                 return False
             try:
                 return self.history.relation(node, backup, LIST.read_s) is not Relation.CONTRADICTS
-            except (UnreachableError, StorageError):
-                return True  # A slow link must not keep locks out of the storage (I3).
+            except UnreachableError:  # Over a slow link, a new try would delay every round.
+                return True
+            except (AdminError, StorageError):
+                compared = False
+                return True
 
         self.history.require(node, fits)
-        return ended
+        return ended, compared
 
     def _list_of(self, node: int, last: EndedSummary | None, since: tuple[int, ...]) -> EndedList:
         """Fetch the list that follows `last`, or one from `since` if the node has none."""
@@ -313,11 +331,12 @@ class BackupFetcher:
         self._check(ended, call.id)
         return ended
 
-    def _store_list(self, ended: EndedList) -> None:
+    def _store_list(self, ended: EndedList, *, compared: bool) -> None:
         storage, summary = self.repository.storage, ended.summary
         storage.put(self.repository.ended_name(summary.id), ended.data)
         storage.sync()
-        if summary.is_current:  # Without a quorum, an empty node looks like one that is behind.
+        # Without a quorum, an empty node looks like one that is behind.
+        if compared and summary.is_current:
             self.last_round.add(summary.id)
 
     def _remove_replaced(

@@ -22,7 +22,7 @@ from cluster.vault_backup.manifest import reaches
 from quorumvault.admin.errors import AdminError, DegradedError
 from quorumvault.admin.vault_backup.histories import GUIDE, continues, contradict
 from quorumvault.admin.vault_backup.repository import BackupState
-from quorumvault.backup.errors import StorageDenied, StorageError
+from quorumvault.backup.errors import StorageDenied, StorageError, StorageUnreachable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Sequence
@@ -102,7 +102,7 @@ def prune(
     outdated, pruned.spared = _outdated(backups, keep, pinned)
 
     def remove(backup: VaultBackup) -> None:
-        if backup.manifest and (objection := OBJECTIONS.get(verdict(backup.manifest.summary))):
+        if backup.manifest and (objection := _veto(backup.manifest.summary, verdict)):
             pruned.spared[backup.id] = objection
         else:
             repository.remove_backup(backup.id)
@@ -154,6 +154,15 @@ def _objection(
     return (
         "" if superseded else f"newer backups of {nodes} have not caught up with it in every shard"
     )
+
+
+def _veto(backup: BackupSummary, verdict: Callable[[BackupSummary], Relation]) -> str:
+    try:
+        return OBJECTIONS.get(verdict(backup), "")
+    except StorageUnreachable:
+        raise
+    except StorageError as error:
+        return f"it cannot be read to check its history ({error}), so only you can delete it"
 
 
 def _summaries(backups: Iterable[VaultBackup]) -> list[BackupSummary]:
