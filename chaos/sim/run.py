@@ -289,7 +289,10 @@ class _Life:
         self._turn_until(last_ms)
         self._clients.stop()
         self._injector.heal()
-        self._turn(self._quiet, HEALING_S, "the healed vault does not settle")
+        # The healing does not shorten an operation that a slow HSM has begun.
+        nodes = self._world.nodes.values()
+        healed_at = max(worker.hsm.done_at for node in nodes for worker in node.workers)
+        self._turn(partial(self._quiet, healed_at), HEALING_S, "the healed vault does not settle")
         self._read_out()
         self._users.count_guesses()
         for finding in progress.check(self._users.calls, self._plan.least_per_second):
@@ -369,10 +372,11 @@ class _Life:
                 return
             world.step()
 
-    def _quiet(self) -> bool:
+    def _quiet(self, healed_at: int) -> bool:
         world = self._world
         return (
-            self._clients.running == 0
+            world.now >= healed_at
+            and self._clients.running == 0
             and not self._injector.unfinished()
             and world.led()
             and world.settled()

@@ -114,6 +114,8 @@ class SimHsm:
         self._worker, self._node = worker, worker.node
         self._waiting: list[_Operation] = []
         self._busy = False
+        self.done_at = 0
+        """When the latest operation ends, in the world's time."""
         self._to_look = False
         self.healthy = True
         """Whether the HSM works, according to the last health check."""
@@ -168,7 +170,9 @@ class SimHsm:
             _, done, ms, wanted = self._waiting.pop(0)
             if wanted():
                 self._busy = True
-                self._node.soon(int(ms() * MS), partial(self._done, done))
+                takes_ns = int(ms() * MS)
+                self.done_at = self._node.world.now + takes_ns
+                self._node.soon(takes_ns, partial(self._done, done))
 
     def _done(self, done: Callable[[bool], None]) -> None:
         self._busy = False
