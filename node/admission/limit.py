@@ -38,7 +38,7 @@ class _Target(NamedTuple):
 
 TARGETS: Final[dict[Resource, _Target]] = {
     "hsm": _Target(wait_s=1.5, spare=1),
-    "log": _Target(wait_s=2.5, spare=4),
+    "log": _Target(wait_s=3.0, spare=4),
     "cpu": _Target(wait_s=0.15, spare=4),
 }
 """The first two are well below the deadlines for shares and for a commit. The third is the delay of
