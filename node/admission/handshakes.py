@@ -30,10 +30,10 @@ if TYPE_CHECKING:
 FOR_A_NEW_CALL: Final = 1.5
 FOR_A_LATER_STEP: Final = 0.5
 """Credits for a finished request. A recovery earns the two connections that it needs."""
-FOR_THE_SURPLUS: Final = 3.5
+FOR_THE_SURPLUS: Final = 6
 """Further credits for each new call. At twice the capacity, they let nearly every client reach the
 queue, which can tell tenants and witnesses apart."""
-TURNING_AWAY: Final = 0.25
+TURNING_AWAY: Final = 0.35
 """Accepting and closing a connection costs this part of a handshake, and is paid from the credits
 for the surplus."""
 FOR_A_LATE_TICK: Final = 0.1
