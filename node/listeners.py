@@ -30,9 +30,10 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar, get_args
 from aiohttp import web
 
 from cluster.transport.abort import abort_transport
+from cluster.transport.server_name import MAX_HELLO_BYTES, hello_bytes
 from node.hardening import CONNECTION_LIMITS, client_limit
 from node.monitoring.worker_report import CloseReason, ListenerReport
-from node.workers.dealer import Dealer, peek
+from node.workers.dealer import Dealer, peek_hello
 from quorumvault_engines.api import LARGEST_TOKEN_BYTES
 
 if TYPE_CHECKING:
@@ -78,10 +79,10 @@ def accept_with_first_byte(bound: socket.socket) -> None:
             bound.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, SILENT_S)
 
 
-def _next_byte(connected: socket.socket) -> bytes | None:
-    """Look at the next byte: None if none has come yet, empty if the other side has closed."""
+def _unread(connected: socket.socket) -> bytes | None:
+    """Look at the unread bytes: None if there are none yet, empty if the other side has closed."""
     try:
-        return connected.recv(1, socket.MSG_PEEK | socket.MSG_DONTWAIT)
+        return connected.recv(MAX_HELLO_BYTES, socket.MSG_PEEK | socket.MSG_DONTWAIT)
     except BlockingIOError:
         return None
     except OSError:
@@ -191,10 +192,10 @@ class Listener:
                     self._loop.remove_reader(self._socket)
                     self._pause = self._loop.call_later(pause_s, self._resume)
                 return
-            if (first := _next_byte(accepted)) == b"":
+            if (first := _unread(accepted)) == b"":
                 accepted.close()
             elif self._deal is None or not self._deal(accepted):
-                self._take(accepted, is_silent=first is None)
+                self._take(accepted, is_silent=first is None or len(first) < hello_bytes(first))
 
     def _take(self, accepted: socket.socket, *, is_silent: bool) -> None:
         while self._taken >= self.limit and self._make_room():
@@ -232,11 +233,11 @@ class Listener:
     async def _await_client(
         self, connection: _Connection, accepted: socket.socket, pacer: HandshakePacer
     ) -> None:
-        """A silent connection must neither use one of the pacer's credits nor get around it."""
+        """Until its ClientHello is whole, a connection must neither use a credit nor begin TLS."""
         has_spoken = False
         try:
             async with asyncio.timeout(ARRIVAL_S):
-                has_spoken = bool(await peek(accepted, 1)) and not _has_hung_up(accepted)
+                has_spoken = bool(await peek_hello(accepted)) and not _has_hung_up(accepted)
         except TimeoutError:
             self._count("handshake")
         except OSError:  # the client is gone
@@ -272,6 +273,7 @@ class Listener:
         """Close the connection that the node has waited for longest; False: there is none."""
         if self._pacer is not None and self._pacer.waiting > len(self._open):
             self._pacer.close_oldest()  # a crowd before TLS must not displace running calls
+            self._count("room")
             return True
         longest = next((each for each in self._open if each.is_awaited), None)
         if longest is None:
@@ -334,7 +336,7 @@ class _Connection(asyncio.Protocol):
 
     def has_ended(self) -> bool:
         """Whether the client has closed the connection, even if asyncio has not read that yet."""
-        return _next_byte(self._socket) == b""
+        return _unread(self._socket) == b""
 
     def end(self) -> None:
         """Close it at once."""

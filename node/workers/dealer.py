@@ -47,8 +47,7 @@ class Dealer:
         worker = None
         try:
             async with asyncio.timeout(HELLO_S):
-                head = await peek(accepted, hello_bytes(b""))
-                shard = named_shard(await peek(accepted, hello_bytes(head)), self._total_shards)
+                shard = named_shard(await peek_hello(accepted), self._total_shards)
             worker = worker_of(shard, self._ends.count, self._total_shards)
             if worker and not self._ends.pass_on("peer", worker, accepted):
                 raise ConnectionRefusedError(f"worker {worker} takes no connection")
@@ -58,7 +57,12 @@ class Dealer:
                 accepted.close()
 
 
-async def peek(accepted: socket.socket, wanted: int) -> bytes:
+async def peek_hello(accepted: socket.socket) -> bytes:
+    """Wait for the whole ClientHello or the end of the connection, and leave the bytes unread."""
+    return await _peek(accepted, hello_bytes(await _peek(accepted, hello_bytes(b""))))
+
+
+async def _peek(accepted: socket.socket, wanted: int) -> bytes:
     """Wait for `wanted` bytes or the end of the connection; what has come stays unread."""
     loop, readable = asyncio.get_running_loop(), asyncio.Event()
     accepted.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, wanted)

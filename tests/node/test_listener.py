@@ -344,25 +344,29 @@ def test_only_the_client_port_holds_silent_connections_back() -> None:
             assert bool(held_s) == (name == "client")
 
 
-def arrives_with_a_byte(here):
+RECORD = b"\x16\x03\x01\x00\x01\x01"
+"""A whole TLS record, after which the handshake waits for more."""
+
+
+def arrives(here):
     """Connect before the listener can accept, as the kernel arranges it for a real node."""
     connection = socket.create_connection(("127.0.0.1", here.port))
-    connection.send(b"\x16")
+    connection.send(RECORD)
     return connection
 
 
 async def test_only_clients_that_speak_and_stay_use_the_credits_for_handshakes():
     pacer = HandshakePacer(Refusals())
     async with ground(100, pacer) as here:
-        for _ in range(SAVED_CREDITS):
-            await here.plain()
-            arrives_with_a_byte(here).close()
+        for number in range(SAVED_CREDITS):
+            (await here.plain())[1].write(RECORD[: number % len(RECORD)])
+            arrives(here).close()
         with ExitStack() as closing:
             for _ in range(SAVED_CREDITS + 1):
-                closing.enter_context(arrives_with_a_byte(here))
+                closing.enter_context(arrives(here))
             await until(lambda: here.open == 2 * SAVED_CREDITS + 1)
             assert pacer.waiting == 1
-            here.writers[0].write(b"\x16")
+            here.writers[0].write(RECORD)
             await until(lambda: pacer.waiting == 2)
             pacer.tick(0)
             pacer.tick(0)
@@ -375,7 +379,7 @@ async def test_a_crowd_before_tls_stays_within_the_limit_and_displaces_no_client
         reader, writer = await here.tls()
         with ExitStack() as closing:
             for _ in range(163):
-                closing.enter_context(arrives_with_a_byte(here))
+                closing.enter_context(arrives(here))
             await until(lambda: refusals.counts["cpu"] == 100)
             assert here.open == 64
             writer.write(GET % b"")
