@@ -351,7 +351,7 @@ def destroy(
     """Destroy all vault keys on an HSM token, before another node takes over the seat.
 
     It first says whose keys they are. With --yes, the exit code is 8 if they belong neither to
-    --node nor to a former node of its vault.
+    --node nor to a former node of its vault. A restored vault cannot detect another's token.
     """
     from cluster.membership.cluster_file import ClusterFileError, load
     from hsm import provisioning

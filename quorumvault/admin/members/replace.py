@@ -94,6 +94,7 @@ def replace(
             if retirement.answers:  # A node may have failed while the operator was asked.
                 statuses = _checked_statuses(directory, change)
             _write(directory, change, authority_key, warn)
+            report(f"Retiring {retirement.name}.")
         away = _distribute(directory, change.after, statuses, change.old_entry, report)
     return Replacement(change, statuses, folder, away)
 

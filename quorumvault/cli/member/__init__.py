@@ -131,7 +131,6 @@ def _approve(old: Retirement, *, yes: bool) -> None:
                 f"{facts}, so nothing was changed: name the node that is lost, or give --yes",
                 Exit.CONFLICT,
             )
-    print_message(f"Retiring {old.name}.")
 
 
 @app.command("update")
