@@ -8,7 +8,9 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from chaos.bench.builds import CHECKOUT
+from chaos.bench import overload
+from chaos.bench.bottlenecks import Bottleneck
+from chaos.bench.builds import CHECKOUT, Build
 from chaos.bench.relay import Counts, counting_relays
 from tests.support.releases import COMMITS
 from tests.support.waiting import until
@@ -37,7 +39,7 @@ async def test_a_connection_on_which_nothing_is_sent_is_no_handshake(tmp_path):
 def test_each_build_is_measured_with_its_own_sdk(tmp_path):
     options = ["--runs=1", "--seconds=3", "--clients=4", "--accounts=300"]
     options.append(f"--other={COMMITS['0.3.0']}")
-    argv = [sys.executable, "-m", "chaos.bench", "overload", *options, f"--folder={tmp_path}"]
+    argv = [sys.executable, "-m", "chaos.bench", "logins", *options, f"--folder={tmp_path}"]
     ended = subprocess.run(argv, cwd=CHECKOUT, capture_output=True, text=True, check=False)
     assert ended.stderr == ""  # the exit code also tells whether the machine was quiet
     runs = json.loads((tmp_path / "report.json").read_text())["runs"]
@@ -47,8 +49,13 @@ def test_each_build_is_measured_with_its_own_sdk(tmp_path):
             assert run["requests"] > run["handshakes"] >= nodes
             assert run["node_cpu_ms"] > run["node_cpu_ms_without_idle"] > 0
             assert not [reason for reason in run["invalid_because"] if "failed" in reason]
-        (run,) = runs[f"{build}.overload"]
-        assert run["offered"] == pytest.approx(2 * run["capacity"], rel=0.2)
-        assert 0 < run["completed"] < run["offered"]
     assert runs["other.recover"][0]["handshakes"] >= 5  # release 0.3.0 asks every node
     assert "| recovery on a new device: requests |" in ended.stdout
+
+
+@pytest.mark.release
+def test_overload_offers_a_multiple_of_the_measured_capacity(tmp_path):
+    plan = overload.Plan(bottlenecks=[Bottleneck.CPU], loads=[2], seconds=36)
+    run = overload.measure({"logins": Build()}, plan, tmp_path)["logins.overload"]
+    assert run.offered == pytest.approx(2 * run.capacity, rel=0.2)
+    assert 0 < run.completed < run.offered
