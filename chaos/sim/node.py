@@ -240,6 +240,11 @@ class SimNode(SimWorker):
             self.crash()
             return None
 
+    @property
+    def now(self) -> int:
+        """The time of the world, in nanoseconds."""
+        return self.world.now
+
     def soon(self, delay_ns: int, call: Callable[[], object]) -> None:
         """Call after `delay_ns`, unless the process ends before."""
         life = self.life

@@ -83,6 +83,11 @@ class Machine(Protocol):
     slowness: Slowness
     clock: SimClock
 
+    @property
+    def now(self) -> int:
+        """The time of the world, in nanoseconds."""
+        ...
+
     def soon(self, delay_ns: int, call: Callable[[], object]) -> None:
         """Call after `delay_ns`, unless the process ends before."""
         ...
@@ -171,7 +176,7 @@ class SimHsm:
             if wanted():
                 self._busy = True
                 takes_ns = int(ms() * MS)
-                self.done_at = self._node.world.now + takes_ns
+                self.done_at = self._node.now + takes_ns
                 self._node.soon(takes_ns, partial(self._done, done))
 
     def _done(self, done: Callable[[bool], None]) -> None:
