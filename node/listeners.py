@@ -233,7 +233,7 @@ class Listener:
     async def _await_client(
         self, connection: _Connection, accepted: socket.socket, pacer: HandshakePacer
     ) -> None:
-        """Until its ClientHello is whole, a connection must neither use a credit nor begin TLS."""
+        """Until its first record is whole, a connection neither uses a credit nor begins TLS."""
         has_spoken = False
         try:
             async with asyncio.timeout(ARRIVAL_S):

@@ -22,7 +22,7 @@ from chaos.bench.load import Accounts, BenchError, register
 from chaos.bench.measure import observe
 from chaos.bench.relay import counting_relays
 from chaos.bench.report import markdown, ratio
-from quorumvault import AsyncVault
+from quorumvault import AsyncVault, VaultError
 
 DURATIONS: Final = 18
 """In `make bench`, a load lasts this many times as long as another run."""
@@ -235,7 +235,7 @@ def main(
                 capacity=capacity,
             )
             runs = measure(builds, plan, root).values()
-        except BenchError as error:
+        except (BenchError, VaultError) as error:
             raise SystemExit(str(error)) from error
     typer.echo(f"\n{markdown(rows(runs))}")
     raise typer.Exit(int(any(run.invalid_because for run in runs)))

@@ -58,7 +58,7 @@ class Dealer:
 
 
 async def peek_hello(accepted: socket.socket) -> bytes:
-    """Wait for the whole ClientHello or the end of the connection, and leave the bytes unread."""
+    """Wait for the first TLS record or the end of the connection, and leave the bytes unread."""
     return await _peek(accepted, hello_bytes(await _peek(accepted, hello_bytes(b""))))
 
 
