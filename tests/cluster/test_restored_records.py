@@ -1,5 +1,7 @@
 """A restore leaves few guesses, and nothing of an earlier life gives more (restore.md)."""
 
+from itertools import permutations
+
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -170,7 +172,8 @@ def test_a_merge_keeps_an_old_registration_only_if_every_other_seat_names_it():
     emptied, left_behind = replace(ROW, ids=()), LedgerRow(2, current(B), None, ())
     assert merge(LIFE, emptied, [emptied, emptied, ROW]) == ROW
     for honest in (ROW, NO_ROW, None):
-        assert merge(LIFE, left_behind, [left_behind, left_behind, honest]).current is None
+        for others in permutations([left_behind, left_behind, honest]):
+            assert merge(LIFE, left_behind, others).current is None
 
 
 def later(record, **changes):

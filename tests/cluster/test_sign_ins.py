@@ -22,7 +22,7 @@ from cluster.state_machine.record import (
     owner_of,
 )
 from cluster.state_machine.restore import restored
-from cluster.state_machine.sign_ins import SignIns
+from cluster.state_machine.sign_ins import SignIns, admit
 from tests.support.cluster.record_kit import (
     CLUSTER,
     ID,
@@ -101,6 +101,12 @@ CASES = {
 @pytest.mark.parametrize("name", CASES)
 def test_guesses_are_limited_for_each_sign_in(name):
     Account().play(CASES[name])
+
+
+def test_a_blocked_sign_in_does_not_get_the_only_guess_of_a_key():
+    known = SignIns(blocked_through=5)
+    assert admit(known, SignIn(5, 3), remaining=1) is None
+    assert admit(known, SignIn(6, 3), remaining=1) == SignIns(5, 6, 1)
 
 
 def test_a_blocked_sign_in_can_repeat_and_prove_its_attempt_during_the_grace_period():

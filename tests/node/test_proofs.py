@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from cluster.state_machine.commands import Prove
 from node.api import proofs
@@ -139,6 +140,7 @@ async def test_if_the_hsm_fails_after_a_proof_another_node_can_release_the_key(
     body = phone.proof(answer, seed, ke1)
     world.nodes[2].device.break_seals = True
     assert (await refused(phone.prove(body, 2))).code is Code.HSM_UNAVAILABLE
+    assert world.nodes[2].assembly.metrics.broken_seals._value.get() == 1
     assert proposals(world) == 1
     assert (await phone.prove(body, 3)).registration_id == answer.registration_id
 
@@ -151,3 +153,27 @@ async def test_a_proof_without_quorum_is_refused_and_safe_to_repeat(phone, world
     assert (problem.code, problem.charged) == (Code.NO_QUORUM, Charged.NO)
     world.quorum = True
     await phone.prove(body)
+
+
+@pytest.mark.parametrize("other", ["era", "attempt"])
+async def test_the_last_proof_opens_no_other_era_or_attempt(phone, world, proven, other):
+    good = phone.proof(*proven)
+    await phone.prove(good)
+    change = {"era": good.era + 1} if other == "era" else {"ke1": phone.guess()[1]}
+    assert (await refused(phone.prove(replace(good, **change)))).code is Code.SUPERSEDED
+    assert proposals(world) == 1
+
+
+@pytest.mark.parametrize(
+    ("change", "code"),
+    [({"signature": bytes(64)}, Code.PROOF_REJECTED), ({"era": 0}, Code.SUPERSEDED)],
+)
+async def test_a_proof_that_only_the_log_refuses_unseals_nothing(
+    phone, world, proven, change, code
+):
+    answer, body = proven[0], replace(phone.proof(*proven), **change)
+    registration_id, attempt_id = bytes(answer.registration_id), bytes(answer.attempt_id)
+    command = Prove(phone.record_id, registration_id, body.era, attempt_id, body.signature)
+    world.nodes[1].device.calls.clear()
+    assert (await refused(proofs.release(phone.parts(1), phone.caller, command))).code is code
+    assert world.nodes[1].device.calls == []

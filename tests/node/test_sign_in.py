@@ -5,8 +5,10 @@ import time
 from dataclasses import replace
 
 import pytest
+from msgspec import structs
 
-from cluster.state_machine.commands import Attributed
+from cluster.state_machine.commands import Attributed, decode_command, encode_command
+from node.api.sign_in import why_not_recent
 from node.api.tokens import Scope, Tokens
 from node.config.schema import Limits
 from node.config.tenants import SignInLimits
@@ -134,3 +136,31 @@ async def test_a_new_guess_of_an_old_sign_in_costs_the_peers_nothing(world, phon
     frames = world.nodes[5].frames
     await refused(signed_in(world, AGE, 602).attempt(phone.guess()[1], 5))
     assert world.nodes[5].frames == frames
+
+
+@pytest.mark.parametrize(("age_s", "reason"), [(600, None), (601, "age")])
+async def test_a_sign_in_may_be_exactly_as_old_as_the_limit(world, age_s, reason):
+    assert why_not_recent(with_claim(world, AGE, 1000).caller, 1000 + age_s) == reason
+
+
+async def test_a_sign_in_at_time_zero_gets_no_guess_and_leaves_a_readable_log(world, phone):
+    await phone.register()
+    await refused(with_claim(world, GUESSES, 0).recover())
+    command, _ = world.log.sent[-1]
+    assert decode_command(encode_command(command)) == command
+
+
+async def test_a_refused_sign_in_is_told_if_a_snapshot_may_hide_its_charge(world, phone):
+    await phone.register()
+    thief = signed_in(world, SignInLimits(guesses_per_sign_in=1), 0)
+    await thief.attempt(thief.guess()[1])
+    replica = phone.parts(1).replica
+    propose = replica.propose
+
+    async def across_a_snapshot(command):
+        return structs.replace(await propose(command), jumped=True)
+
+    replica.propose = across_a_snapshot
+    with pytest.raises(Problem) as raised:
+        await thief.recover()
+    assert (raised.value.code, raised.value.charged) == ("sign-in-required", "unknown")

@@ -321,6 +321,17 @@ def test_a_nested_claim_that_is_configured_as_one_name_is_refused_with_its_setti
     assert f" {rule}_claim " in problem.detail
 
 
+@pytest.mark.parametrize("rule", ["account", "audience", "device", "scope"])
+def test_a_missing_nested_claim_is_named_by_its_path(rule):
+    problem = refused(tokens(with_rules(**{rule: ("a", "b")})), _raw({}))
+    assert problem.detail.startswith("a.b: ")
+
+
+def test_a_nested_claim_is_noticed_if_only_a_part_of_its_path_is_configured_as_one_name():
+    problem = refused(tokens(with_rules(account=("a", "b.c"))), _raw({"a": {"b": {"c": "x"}}}))
+    assert problem.detail.startswith("a.b.c: is a nested claim")
+
+
 def test_a_tenant_may_admit_any_device():
     assert caller_of(tokens(with_rules(device=())), _raw({"device": None}))
 

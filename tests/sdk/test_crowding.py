@@ -311,3 +311,25 @@ def test_no_witness_gets_two_requests_at_once(phone):
     assert phone.recover() == KEY
     asked = [each.node for each in phone.vault.calls if each.step == "era"]
     assert len(asked[1:]) == len(set(asked[1:]))
+
+
+def test_silent_witnesses_leave_the_proof_eight_seconds_of_a_short_call(phone):
+    phone.timeout_s = 12
+    times = overload(phone, era=after(FOR_EVER_S), proof=after(0))
+    assert phone.recover() == KEY
+    assert times["proof"] == [pytest.approx(4, abs=0.1)]
+
+
+def test_a_witness_that_answers_in_time_is_the_only_one_asked(phone):
+    phone.now = 100.0
+    times = overload(phone, era=after(1.2))
+    assert phone.recover() == KEY
+    assert len(times["era"]) == 1
+
+
+@pytest.mark.only_python("the core adds a random time to each pause, even in tests")
+def test_witnesses_that_fail_at_once_are_asked_after_pauses_that_shrink_at_the_end(phone):
+    phone.timeout_s, phone.nodes = 12, (1, 2)
+    times = overload(phone, era=lambda *_: None)
+    assert phone.recover() == KEY
+    assert times["era"] == pytest.approx([0, 1.5, 2.25, 3, 3.5, 3.75], abs=0.1)

@@ -11,7 +11,7 @@ import pytest
 from quorumvault import errors
 from quorumvault._protocol import operations
 from quorumvault._protocol.attempt import Guess
-from quorumvault._protocol.era_check import seat_is_certain
+from quorumvault._protocol.era_check import EraCheck, seat_is_certain
 from quorumvault._protocol.session import Checked, Endpoint, Session
 from quorumvault._protocol.state import State
 from quorumvault.conformance.vault import SEATS, HonestVault
@@ -299,6 +299,12 @@ def test_a_claim_that_the_key_was_replaced_is_saved_before_another_witness_is_as
     assert seen == [("yes", True)]
 
 
+def test_a_witness_that_has_differed_is_read_before_one_of_an_earlier_release(phone):
+    requests = serve(phone, era=at({3}, says(era=0), old))
+    phone.recover()
+    assert nodes_of(requests, "record") == [3]
+
+
 def test_the_first_witness_of_an_earlier_release_is_the_first_to_be_read(phone):
     requests = serve(phone, era=at({2}, after(1.8, old), old))
     phone.recover()
@@ -354,6 +360,23 @@ def test_a_node_that_does_not_say_who_it_is_gets_that_question_once(phone):
     requests = serve(phone, vault=at({1}, honest, lost), era=lost)
     phone.recover()
     assert nodes_of(requests, "vault") == list(SEATS)
+
+
+@bare_urls
+def test_while_no_node_is_known_every_other_address_may_be_a_witness(phone):
+    phone.pinned, phone.endpoint = False, lambda node: Endpoint(f"https://node-{node}")
+    flows = python_flows.PythonFlows(phone)
+    flows.run(lambda session: EraCheck(session).ask_ahead(0))
+    assert [each.send.endpoint for each in flows.unsent] == [1, 2, 3, 4]
+
+
+@bare_urls
+def test_a_node_that_contradicts_its_certificate_is_no_witness_even_under_overload(phone):
+    phone.pinned = False
+    vault = at({1}, says(node=3), says(overloaded=True))
+    requests = serve(phone, vault=vault, era=at({1}, honest, silent))
+    phone.recover()
+    assert set(nodes_of(requests, "era")) == {3, 4, 5}
 
 
 @bare_urls
