@@ -13,6 +13,8 @@ import signal
 import sys
 import time
 import tomllib
+import traceback
+from dataclasses import replace
 from functools import reduce
 from pathlib import Path
 
@@ -47,6 +49,7 @@ class Trial:
         self.mutants = list(mutants_of(Path(path).read_text(encoding="utf-8"), wording))
         self.survivors: dict[str, int] = {}
         self.seconds: dict[pytest.Item, float] = {}
+        self._confirmed: set[tuple[str, pytest.Item]] = set()
 
     def pytest_configure(self) -> None:
         phases = Phase.explicit, Phase.generate
@@ -54,6 +57,8 @@ class Trial:
         settings.load_profile("mutation")
 
     def pytest_runtestloop(self, session: pytest.Session) -> bool:
+        if session.testsfailed or not session.items:
+            pytest.exit(f"the tests of {self.path} cannot be collected", 1)
         reached = self._measure(session.items)
         tests = sorted(self.seconds, key=self.seconds.__getitem__)
         gc.freeze()  # a collection would make each forked process copy all memory
@@ -62,10 +67,18 @@ class Trial:
         for mutant in self.mutants:
             names = {name for line in mutant.lines for name in reached.get(line, ())}
             if killer := self.killer(mutant, [each for each in tests if each.nodeid in names]):
+                self._confirm(mutant, killer)
                 tests.insert(0, tests.pop(tests.index(killer)))  # it may well kill the next one
             else:
                 self.survivors[mutant.name] = mutant.lines.start
         return True
+
+    def _confirm(self, mutant: Mutant, killer: pytest.Item) -> None:
+        """Stop at a false kill: the test needs an earlier one, or `_install` breaks the code."""
+        if (mutant.function, killer) not in self._confirmed:
+            if self.killer(replace(mutant, code=mutant.original), [killer]):
+                pytest.exit(f"{killer.nodeid} fails alone with {mutant.function} unchanged", 1)
+            self._confirmed.add((mutant.function, killer))
 
     def _measure(self, tests: list[pytest.Item]) -> dict[int, list[str]]:
         """Time the tests, and return those that reach each line."""
@@ -92,13 +105,15 @@ class Trial:
                     if not passes(test) and not passes(test):
                         os._exit(0)
                 os.write(writing, b"survived\n")
-            finally:
                 os._exit(0)
+            finally:  # an error of the runner is no kill
+                traceback.print_exc()
+                os._exit(1)
         os.close(writing)
         with os.fdopen(reading) as progress:
             lines = progress.read().split()
         if os.waitpid(child, 0)[1] or not lines:
-            pytest.exit(f"the process of {mutant} has crashed", 1)
+            pytest.exit(f"the process of {mutant.name if mutant else self.path} has crashed", 1)
         return None if lines[-1] == "survived" else tests[int(lines[-1])]
 
     def _install(self, mutant: Mutant) -> None:
@@ -130,13 +145,13 @@ def main(chosen: list[str]) -> int:
         trial = Trial(path, plan["wording"])
         if status := pytest.main([*OPTIONS, *plan["tests"]], [trial]):
             return status
-        harmless = {name for names in plan["harmless"].values() for name in names}
+        harmless = {name for names in plan.get("harmless", {}).values() for name in names}
         tried, survivors = len(trial.mutants), trial.survivors
         lines = [f"{path}: {tried} tried, {tried - len(survivors)} killed, {len(survivors)} alive"]
         lines += [f"  not listed, line {n}: {x}" for x, n in survivors.items() if x not in harmless]
         lines += [f"  no longer needs listing: {x}" for x in sorted(harmless - set(survivors))]
         print("\n".join(lines), flush=True)  # noqa: T201
-        failed |= not harmless.issuperset(survivors)
+        failed |= harmless != set(survivors)  # a needless entry would hide the loss of a test
     return int(failed)
 
 

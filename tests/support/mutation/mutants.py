@@ -1,4 +1,4 @@
-"""Makes the mutants of a file with mutmut's operators, and with five that remove something.
+"""Makes the mutants of a file with mutmut's operators, and with seven that remove something.
 
 `mutmut run` cannot take further operators, skips properties, and can leave out a message only
 together with the rest of its line.
@@ -24,6 +24,7 @@ class Mutant:
     name: str
     """Shows the change. It has no line number, so it outlasts changes elsewhere."""
     function: str
+    original: str
     code: str
     lines: range
     """Of the changed statement."""
@@ -39,9 +40,11 @@ def mutants_of(source: str, wording: Collection[str]) -> Iterator[Mutant]:
         for statement, changed in _variants(bare, function, wording):
             code, place = module.code_for_node(changed), places[statement]
             label = f"{name}: {_difference(original, code)}"
+            if name.endswith(".__init__") and "→ pass»" in label:
+                continue  # a missing attribute fails in any test
             seen[label] += 1
             label += f" #{seen[label]}" if seen[label] > 1 else ""
-            yield Mutant(label, name, code, range(place.start.line, place.end.line + 1))
+            yield Mutant(label, name, original, code, range(place.start.line, place.end.line + 1))
 
 
 def _functions(node: cst.CSTNode, prefix: str = "") -> Iterator[tuple[str, cst.FunctionDef]]:
@@ -58,6 +61,8 @@ def _variants(
     """Each copy of the node with one change, after the statement that has the change."""
     if isinstance(node, cst.Annotation) or _is_wording(node, wording):
         return
+    if isinstance(node, cst.AssignTarget) and isinstance(node.target, cst.Tuple):
+        return  # unpacking into too few names fails in any test
     if isinstance(node, cst.BaseStatement) and not isinstance(node, cst.FunctionDef):
         statement = node
     for changed in _changes(node):
@@ -78,9 +83,20 @@ def _changes(node: cst.CSTNode) -> Iterator[cst.CSTNode]:
     for kind, name, operator in mutation_operators:
         if isinstance(node, kind) and name not in LEFT_OUT:
             yield from operator(node)
+    yield from _removals(node)
+
+
+def _removals(node: cst.CSTNode) -> Iterator[cst.CSTNode]:
     match node:
         case cst.If():
             yield node.with_changes(test=cst.Name("False"))
+        case cst.CompIf():
+            yield node.with_changes(test=cst.Name("True"))
+        case (
+            cst.AugAssign()
+            | cst.Assign(targets=[cst.AssignTarget(cst.Attribute() | cst.Subscript())])
+        ):
+            yield cst.Pass()
         case cst.BooleanOperation():
             neutral = cst.Name(str(isinstance(node.operator, cst.And)))
             yield from (node.with_changes(left=neutral), node.with_changes(right=neutral))
