@@ -53,7 +53,7 @@ def main(
     ] = None,
     runs: Annotated[int, typer.Option(min=1, help="Rounds.")] = 3,
     seconds: Annotated[float, typer.Option(min=1, max=600, help="Duration of a run.")] = 10,
-    clients: Annotated[int, typer.Option(min=1, max=MAX_CLIENTS)] = 64,
+    clients: Annotated[int, typer.Option(min=1, max=MAX_CLIENTS, help="For each worker.")] = 64,
     accounts: Annotated[int, typer.Option(min=1)] = 5000,
     folder: Annotated[
         Path, typer.Option(file_okay=False, help="For all data and report.json; on a real disk.")
@@ -61,8 +61,9 @@ def main(
 ) -> None:
     """Measure this build. Exit code 1 if a part failed or a run is invalid."""
     chosen = {Part.LOGINS, *(parts or Part)}
-    load, accounts = Load(clients, seconds), max(accounts, clients)
+    load = Load(clients, seconds)
     variants = {name: variant for name, variant in VARIANTS.items() if name in chosen}
+    accounts = max(accounts, *(clients * each.workers for each in variants.values()))
     folder.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=folder.resolve()) as temporary:
         root = Path(temporary)

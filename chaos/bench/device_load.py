@@ -31,7 +31,8 @@ from quorumvault import AsyncVault, VaultError, connection
 
 PASSWORD = b"correct horse battery staple"
 KEY = b"\x5a" * 32
-"""Both are those of `chaos.bench.load`, which registers the accounts that are recovered."""
+TLS_GROUP = "prime256v1"
+"""All three are those of `chaos.bench.load`, which registers the accounts that are recovered."""
 IS_CROWD = "--crowd" in sys.argv
 FURTHER_S = 0 if "--proxied" in sys.argv else 0.02
 """For a device of a crowd, each node is this much further away than the one before."""
@@ -40,6 +41,18 @@ CAN_BE_WATCHED = importlib.util.find_spec("quorumvault._protocol") is not None
 """The SDK is of release 0.4.0 or later."""
 SIGNED: dict[object, tuple[bool, int]] = {}
 """By the task of a call: whether its proof had a witness, and the guesses that were used before."""
+
+
+def offer_only_the_tls_group() -> None:
+    """Make every connection of this process use TLS_GROUP. No SDK has a setting for that."""
+    contexts: Any = ssl.SSLContext
+    wrap = contexts.wrap_bio
+
+    def wrap_with_the_group(context: ssl.SSLContext, *args: object, **options: object) -> object:
+        context.set_ecdh_curve(TLS_GROUP)
+        return wrap(context, *args, **options)
+
+    contexts.wrap_bio = wrap_with_the_group
 
 
 def prepare_crowd() -> None:
@@ -59,7 +72,6 @@ def prepare_crowd() -> None:
     def shared_context(authority: str, identity: Any) -> ssl.SSLContext:
         if identity.node not in contexts:
             contexts[identity.node] = make_context(authority, identity)
-            contexts[identity.node].set_ecdh_curve("prime256v1")
         return contexts[identity.node]
 
     def without_a_thread(work: Callable[[], object], _name: str) -> Future[object]:
@@ -184,6 +196,7 @@ class Devices:
 
 
 if __name__ == "__main__":
+    offer_only_the_tls_group()
     if IS_CROWD and CAN_BE_WATCHED:
         prepare_crowd()
     for order in map(json.loads, sys.stdin):

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, Final, Literal
 
 from chaos.bench.devices import AT_ONCE
-from chaos.bench.load import PASSWORD
+from chaos.bench.load import PASSWORD, TLS_GROUP
 from chaos.bench.peers import MEMBERS, Client, Peer
 from chaos.plain_session import PlainSession
 
@@ -79,6 +79,7 @@ class HashiCorpVault(Peer):
         if self.method == "approle":
             await self._call("auth/approle/role/bench", COUNTED_ROLE)
         context = ssl.create_default_context(cafile=self.ca_file)
+        context.set_ecdh_curve(TLS_GROUP)
         shared = await closing.enter_async_context(PlainSession(context))
 
         async def log_in(session: PlainSession, path: str, body: object) -> None:

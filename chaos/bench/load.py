@@ -37,6 +37,9 @@ if TYPE_CHECKING:
 
 PASSWORD: Final = b"correct horse battery staple"
 KEY: Final = b"\x5a" * 32
+TLS_GROUP: Final = "prime256v1"
+"""The key exchange of new devices is P-256. A machine's OpenSSL configuration may prefer P-384,
+which phones do not choose, and which makes a handshake several times as expensive."""
 REGISTRATIONS_AT_ONCE: Final = 64
 
 

@@ -75,7 +75,9 @@ class LocalVault:
             if self._registrations is None:
                 self._registrations = measure_registrations(file, accounts)
                 self._pgo = Nodes(file).pgo()
-            run = measure_logins(file, load, accounts, idle_percent)
+            # With fewer clients for each worker, its batches would be smaller than a busy node's.
+            for_all_workers = replace(load, clients=load.clients * variant.workers)
+            run = measure_logins(file, for_all_workers, accounts, idle_percent)
             if run.node_processes != (expected := SEATS * variant.workers):
                 raise BenchError(f"the nodes had {run.node_processes} processes, not {expected}")
             runs: dict[str, VaultRun] = {"": run}
