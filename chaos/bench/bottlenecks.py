@@ -46,7 +46,7 @@ class Brake:
     """The bottleneck of the vault below `root`, which must be started with `environment`."""
 
     def __init__(self, bottleneck: Bottleneck, root: Path) -> None:
-        self._bottleneck = bottleneck
+        self.bottleneck = bottleneck
         self._hsm = SlowHsm(root.with_suffix(".hsm"))
         library, rules = disk_shim.build(root.parent), root.with_suffix(".disk")
         self._disk = disk_shim.DiskShim(library, rules, root / "*" / "data" / "store")
@@ -57,7 +57,7 @@ class Brake:
     def applied(self, file: Path) -> Iterator[None]:
         """Slow down the nodes of this connection file."""
         with contextlib.ExitStack() as releasing:
-            match self._bottleneck:
+            match self.bottleneck:
                 case Bottleneck.CPU:
                     pids = [pid for node in Nodes(file).pids for pid in processes_of(node)]
                     releasing.enter_context(slowed(pids))
@@ -69,7 +69,7 @@ class Brake:
                     self._disk.set("sync", delay_s=WRITE_S)
                     releasing.callback(self._disk.heal)
                 case _:
-                    assert_never(self._bottleneck)
+                    assert_never(self.bottleneck)
             yield
 
 

@@ -31,6 +31,9 @@ SATURATING_DEVICES: Final = (12, 48, 128)
 SHARDS: Final = 5
 CALL_S: Final = 35
 """Longer than a call can take. No account is used twice within this time."""
+ACCOUNTS_ON_A_SLOW_DISK: Final = 2000
+"""In a smaller store, more calls share a page and its write. So the capacity must be measured with
+as many accounts as the highest load needs."""
 MAX_LATE_S: Final = 1.0
 """Devices that begin their calls later than this are overloaded themselves."""
 READS_AT_ONCE: Final = 32
@@ -119,6 +122,8 @@ class _SlowVault:
         )
 
     def _accounts(self, count: int) -> Accounts:
+        if self._brake.bottleneck is Bottleneck.DISK:
+            count = max(count, ACCOUNTS_ON_A_SLOW_DISK)
         accounts = Accounts(count if self._plan.call == "recover" else 0)
         asyncio.run(register(self._file, accounts))
         return accounts
