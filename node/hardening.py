@@ -42,6 +42,13 @@ def open_files() -> int:
     return max(soft, OPEN_FILES if hard == resource.RLIM_INFINITY else min(hard, OPEN_FILES))
 
 
+def raise_file_limit() -> None:
+    """Let this process open `open_files()` files; raises OSError."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if soft != resource.RLIM_INFINITY:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (open_files(), hard))
+
+
 def files_needed(clients: int) -> int:
     """Files that a node has open when all its listeners are full."""
     return clients + sum(CONNECTION_LIMITS.values()) + OTHER_FILES
@@ -64,9 +71,7 @@ def harden() -> None:
         # values.
         faulthandler.enable(all_threads=False)
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if soft != resource.RLIM_INFINITY:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (open_files(), hard))
+    raise_file_limit()
     SSLProtocol.max_size = TLS_BUFFER_BYTES
     _prctl("PR_SET_DUMPABLE", PR_SET_DUMPABLE, 0)
 

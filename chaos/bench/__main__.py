@@ -79,7 +79,9 @@ def main(
         steps = _steps(vaults, chosen, root, load, accounts)
         planned = len(steps)
         results: defaultdict[str, list[AnyRun]] = defaultdict(list)
-        typer.echo(f"{clients} clients; the first round also registers {accounts:,} accounts")
+        typer.echo(
+            f"{clients} clients for each worker; round 1 also registers {accounts:,} accounts"
+        )
         for number in range(1, runs + 1):
             typer.echo(f"round {number} of {runs}")
             if number == runs and Part.OVERLOAD in chosen:  # it takes too long for every round

@@ -18,6 +18,7 @@ from chaos.bench.load import BenchError, Tally
 from chaos.bench.measure import observe
 from chaos.bench.relay import counting_relays
 from chaos.bench.report import objections, ratio
+from node.hardening import raise_file_limit
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -45,6 +46,19 @@ class Outcome(Struct, frozen=True):
     unwitnessed_s: list[float] | None
     guesses_given_back: int
 
+    def __add__(self, other: Outcome) -> Outcome:
+        """The outcome of two processes that have made their calls at the same time."""
+        ours, theirs = self.unwitnessed_s, other.unwitnessed_s
+        return Outcome(
+            started=self.started + other.started,
+            ended_s=self.ended_s + other.ended_s,
+            failures=dict(Counter(self.failures) + Counter(other.failures)),
+            late_s=max(self.late_s, other.late_s),
+            waits_s=self.waits_s + other.waits_s,
+            unwitnessed_s=None if ours is None or theirs is None else ours + theirs,
+            guesses_given_back=self.guesses_given_back + other.guesses_given_back,
+        )
+
 
 class DeviceRun(Struct, frozen=True):
     """The results of one run. All but the rate are for one call, summed over the nodes."""
@@ -71,6 +85,7 @@ class Devices:
     @contextlib.contextmanager
     def of(cls, build: Build, accounts: Accounts, *options: str) -> Iterator[Devices]:
         """Start the process. It recovers the keys of `accounts`, and registers new accounts."""
+        raise_file_limit()  # the process inherits it, and a crowd has thousands of connections
         argv, pipe = [str(build.python), str(SCRIPT), *options], subprocess.PIPE
         # Linux may divide the CPU by session, so this process has its own, as each node does.
         with subprocess.Popen(

@@ -25,7 +25,7 @@ import jwt
 
 from chaos.plain_phone import PlainPhone, session_for
 from chaos.plain_session import RequestFailedError
-from node.hardening import TLS_BUFFER_BYTES
+from node.hardening import TLS_BUFFER_BYTES, raise_file_limit
 from quorumvault import connection
 from quorumvault.local.python_process import spawn_context
 from quorumvault.vault import AsyncVault
@@ -204,6 +204,7 @@ def _client_process(
 ) -> None:
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent ends this process
     SSLProtocol.max_size = TLS_BUFFER_BYTES
+    raise_file_limit()  # each client has a connection to each node
     phones = Phones(connection_file)
     turns = dict.fromkeys(range(number, load.clients, load.processes), accounts.turn)
 

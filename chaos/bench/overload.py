@@ -5,6 +5,7 @@
 
 import asyncio
 import contextlib
+import math
 import statistics
 import tempfile
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -32,8 +33,10 @@ SHARDS: Final = 5
 CALL_S: Final = 35
 """Longer than a call can take. No account is used twice within this time."""
 ACCOUNTS_ON_A_SLOW_DISK: Final = 2000
-"""In a smaller store, more calls share a page and its write. So the capacity must be measured with
-as many accounts as the highest load needs."""
+"""In a smaller store, more calls share a page and its write. So the capacity and the loads must
+have the same number of accounts. This one is enough for up to 57 recoveries a second."""
+PROCESSES: Final = 2
+"""Of devices. At five times the capacity, they need more than one core."""
 MAX_LATE_S: Final = 1.0
 """Devices that begin their calls later than this are overloaded themselves."""
 READS_AT_ONCE: Final = 32
@@ -104,9 +107,10 @@ class _SlowVault:
         outcome, usage = observe(self._file, lambda: self._call(accounts, seconds, rate=rate))
         calls = zip(outcome.ended_s, outcome.waits_s, strict=True)
         judged = {ended: wait for ended, wait in calls if seconds / 2 < ended <= seconds}
-        behind = f"the process of the devices fell behind by {outcome.late_s:.1f} s"
+        behind = f"a process of the devices fell behind by {outcome.late_s:.1f} s"
         alone_s = outcome.unwitnessed_s
         unwitnessed = None if alone_s is None else sum(each in judged for each in alone_s)
+        still_used = sum(asyncio.run(self._used_guesses(group)) for group in accounts)
         return OverloadRun(
             title=title,
             capacity=round(capacity, 2),
@@ -117,30 +121,43 @@ class _SlowVault:
             unwitnessed_percent=ratio(unwitnessed, len(judged), 100),
             requests_per_call=ratio(usage.grown("requests_total"), outcome.started),
             failures=outcome.failures,
-            lost_guesses=outcome.guesses_given_back + asyncio.run(self._used_guesses(accounts)),
+            lost_guesses=outcome.guesses_given_back + still_used,
             invalid_because=[behind] if outcome.late_s > MAX_LATE_S else [],
         )
 
-    def _accounts(self, count: int) -> Accounts:
-        if self._brake.bottleneck is Bottleneck.DISK:
+    def _accounts(self, count: int) -> list[Accounts]:
+        """Register so many accounts, in one group for each process of devices."""
+        if self._plan.call == "register":
+            count = 0
+        elif self._brake.bottleneck is Bottleneck.DISK:
             count = max(count, ACCOUNTS_ON_A_SLOW_DISK)
-        accounts = Accounts(count if self._plan.call == "recover" else 0)
-        asyncio.run(register(self._file, accounts))
-        return accounts
+        groups = [Accounts(math.ceil(count / PROCESSES)) for _ in range(PROCESSES)]
+        for accounts in groups:
+            asyncio.run(register(self._file, accounts))
+        return groups
 
     def _call(
-        self, accounts: Accounts, seconds: float, *, at_once: int = 1, rate: float = 0
+        self, groups: list[Accounts], seconds: float, *, at_once: int = 0, rate: float = 0
     ) -> Outcome:
-        def call(file: Path) -> Outcome:
-            return devices.call(self._plan.call, file, seconds, at_once=at_once, per_second=rate)
+        def call(devices: Devices, file: Path) -> Outcome:
+            count, per_second = at_once // PROCESSES, rate / PROCESSES
+            return devices.call(
+                self._plan.call, file, seconds, at_once=count, per_second=per_second
+            )
 
-        async def through_relays() -> Outcome:
-            async with counting_relays(self._file) as (relayed, _):
-                return await asyncio.to_thread(call, relayed)
+        async def in_all_processes() -> Outcome:
+            async with contextlib.AsyncExitStack() as stack:
+                file, options = self._file, ["--crowd"]
+                if self._plan.proxy:
+                    file, _ = await stack.enter_async_context(counting_relays(file))
+                    options.append("--proxied")
+                crowds = [stack.enter_context(Devices.of(self._sdk, x, *options)) for x in groups]
+                calls = (asyncio.to_thread(call, devices, file) for devices in crowds)
+                first, *others = await asyncio.gather(*calls)
+                return sum(others, first)
 
-        options = ("--crowd", "--proxied") if self._plan.proxy else ("--crowd",)
-        with Devices.of(self._sdk, accounts, *options) as devices, self._brake.applied(self._file):
-            return asyncio.run(through_relays()) if self._plan.proxy else call(self._file)
+        with self._brake.applied(self._file):
+            return asyncio.run(in_all_processes())
 
     async def _used_guesses(self, accounts: Accounts) -> int:
         async def read(numbers: Iterator[int]) -> int:
