@@ -323,8 +323,8 @@ fn open_key(
             )
         })?;
     let is_own = session.state.registered == Some(registration_id);
-    session.state.recovered =
-        Some(crypto::key_digest(&registration_id, &backup_key)?).filter(|_| !is_own);
+    let digest = crypto::key_digest(&registration_id, &backup_key)?;
+    session.state.recovered = (!is_own).then_some(digest);
     session.state.forget_attempts();
     Ok(Recovered {
         backup_key,
