@@ -75,7 +75,7 @@ class PeerReport(Struct, frozen=True):
     hsm: bool
     share_server_shards: int
     reluctant: bool
-    """The peer avoids leadership: it is draining, is short of disk space, or has a slow disk."""
+    """The peer avoids leadership: it is stopping or drained, or its disk is nearly full or slow."""
 
 
 class HostStatus(Struct, frozen=True):

@@ -148,7 +148,7 @@ class StatusHeartbeat(Struct, frozen=True, array_like=True, tag=9, forbid_unknow
     """Time on the sender's own clock; Pong returns it."""
     hsm: bool
     reluctant: bool
-    """The sender avoids leadership: it is draining, short of disk space, or has a slow disk."""
+    """The sender avoids leadership: it is stopping or drained, or has a full or slow disk."""
     serves: Annotated[bytes, Meta(max_length=32)]
     """Bit shard%8 of byte shard//8: the sender gives shares of that shard."""
     ledgers: Annotated[bytes, Meta(max_length=32)] = b""

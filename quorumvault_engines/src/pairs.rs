@@ -23,7 +23,7 @@ pub struct Pairs {
 }
 
 fn bounds(data: &[u8], most: usize) -> Result<Vec<usize>, Malformed> {
-    let cut = || Malformed::new("its last entry is cut");
+    let cut = || Malformed::new("its last entry is truncated");
     let (mut bounds, mut rest, mut previous) = (vec![0], data, None);
     while !rest.is_empty() {
         if bounds.len() > most {

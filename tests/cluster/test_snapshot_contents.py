@@ -150,8 +150,8 @@ def test_a_forged_proof_refuses_each_seat_that_sent_it_and_changes_nothing():
     [
         (ID + u32(0), "repeated"),
         (b"a" * 32 + u32(0), "out of order"),
-        (b"z" * 35, "cut"),
-        (b"z" * 32 + u32(2**32 - 1), "cut"),
+        (b"z" * 35, "truncated"),
+        (b"z" * 32 + u32(2**32 - 1), "truncated"),
         (b"y" * 32 + u32(0) + b"z" * 32 + u32(0), "too many"),
     ],
 )

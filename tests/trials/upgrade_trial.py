@@ -1,4 +1,4 @@
-"""An upgrade from the program of commit 1f5a4ab under load, with real processes.
+"""An upgrade from release 0.1.0 under load, with real processes.
 
 The suite does not collect it, because it needs that commit installed:
 

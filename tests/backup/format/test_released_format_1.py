@@ -1,4 +1,4 @@
-"""What the release of format 1 (commit 1f5a4ab) stored still opens and goes on.
+"""What release 0.1.0 stored in format 1 still opens and goes on.
 
 That program wrote released_format_1/; never write it again with a later one. Its commands were
 `enable --key`, `create Phone --exclude '*.tmp'` and `create`. `$ROOT` replaces the folder in which
