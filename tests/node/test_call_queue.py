@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 
 from node.admission.limit import FIRST_LIMIT, CallLimit
-from node.admission.queue import WAIT_S, CallQueue, waited_for_log
+from node.admission.queue import REGISTRATION_PLACES, WAIT_S, CallQueue, waited_for_log
 from node.admission.report import LATELY_S, Refusals
 from node.evaluation.combine import COLLECT_S
 from node.problems import Charged, Code, Problem
@@ -79,6 +79,21 @@ async def test_a_waiting_request_goes_first_once_its_call_has_begun_at_another_n
     callers.begun.add("a1")
     callers.queue.reconsider(b"a1")
     assert await callers.served() == "a0 a1 a2"
+
+
+@pytest.mark.parametrize(("places", "at_once"), [(1, FIRST_LIMIT), (REGISTRATION_PLACES, 1)])
+@in_virtual_time
+async def test_a_registration_takes_the_places_of_several_recoveries(places, at_once):
+    queue = CallQueue(1024)
+
+    async def call(account):
+        async with queue.turn("tenant", account, lambda: False, places):
+            await pass_time(1)
+
+    calls = asyncio.gather(*(call(bytes([number])) for number in range(6)))
+    await pass_time(0.5)
+    assert queue.running == at_once
+    await calls
 
 
 @in_virtual_time

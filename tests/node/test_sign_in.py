@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from msgspec import structs
 
-from cluster.state_machine.commands import Attributed, decode_command, encode_command
+from cluster.state_machine.commands import Attributed, Charge, decode_command, encode_command
 from node.api.sign_in import why_not_recent
 from node.api.tokens import Scope, Tokens
 from node.config.schema import Limits
@@ -147,6 +147,7 @@ async def test_a_sign_in_at_time_zero_gets_no_guess_and_leaves_a_readable_log(wo
     await phone.register()
     await refused(with_claim(world, GUESSES, 0).recover())
     command, _ = world.log.sent[-1]
+    assert isinstance(command.command, Charge)
     assert decode_command(encode_command(command)) == command
 
 

@@ -332,6 +332,14 @@ def test_a_nested_claim_is_noticed_if_only_a_part_of_its_path_is_configured_as_o
     assert problem.detail.startswith("a.b.c: is a nested claim")
 
 
+def test_a_token_that_is_too_deep_for_an_older_pyjwt_is_refused(monkeypatch):
+    def overflow(*_, **__):
+        raise RecursionError
+
+    monkeypatch.setattr(jwt, "decode_complete", overflow)
+    assert refused(tokens(with_rules()), _raw({})).detail.startswith("token: is not a signed JWT")
+
+
 def test_a_tenant_may_admit_any_device():
     assert caller_of(tokens(with_rules(device=())), _raw({"device": None}))
 

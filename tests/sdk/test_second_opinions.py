@@ -347,6 +347,15 @@ def test_another_address_of_the_node_that_has_answered_is_not_asked(phone, pinne
 
 
 @bare_urls
+def test_the_only_node_does_not_dispute_its_own_era_from_another_address(phone):
+    phone.nodes, phone.pinned = (1, 2), False
+    phone.leads_to = lambda _node: 1
+    requests = serve(phone, era=says(era=0))
+    assert phone.recover() == KEY
+    assert nodes_of(requests, "era") == [1]
+
+
+@bare_urls
 def test_another_node_of_the_data_center_that_has_answered_is_not_asked(phone):
     phone.endpoint = lambda node: Endpoint(f"https://node-{node}", node, 1 if node == 2 else node)
     requests = serve(phone)
