@@ -54,8 +54,11 @@ def test_each_build_is_measured_with_its_own_sdk(tmp_path):
 
 
 @pytest.mark.release
-def test_overload_offers_a_multiple_of_the_measured_capacity(tmp_path):
-    plan = overload.Plan(bottlenecks=[Bottleneck.CPU], loads=[2], seconds=36)
+@pytest.mark.timeout(600)
+def test_a_vault_that_lacks_cpu_time_turns_calls_away_uncharged(tmp_path):
+    """The bounds are far below the benchmark's goals, because a machine's speed drifts."""
+    plan = overload.Plan(bottlenecks=[Bottleneck.CPU], loads=[3], seconds=72)
     run = overload.measure({"logins": Build()}, plan, tmp_path)["logins.overload"]
-    assert run.offered == pytest.approx(2 * run.capacity, rel=0.2)
-    assert 0 < run.completed < run.offered
+    assert run.offered == pytest.approx(3 * run.capacity, rel=0.2)
+    assert run.capacity / 4 < run.completed_in_second_half < run.offered
+    assert run.lost_guesses < sum(run.failures.values()) / 10
