@@ -48,7 +48,7 @@ def test_python_and_node_take_the_same_lock(tmp_path):
 
 @pytest.mark.release
 def test_the_wait_for_a_key_is_of_the_same_order_as_in_python(vault, tmp_path):
-    """With `-s` this prints the figures of docs/reference/performance.md."""
+    """With `-s` this prints both waits."""
     program = """
         const [connection, token, state] = args;
         const storage = new sdk.FileStorage(state);

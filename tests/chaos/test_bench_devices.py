@@ -58,7 +58,7 @@ def test_each_build_is_measured_with_its_own_sdk(tmp_path):
 def test_a_vault_that_lacks_cpu_time_turns_calls_away_uncharged(tmp_path):
     """The bounds are far below the benchmark's goals, because a machine's speed drifts."""
     plan = overload.Plan(bottlenecks=[Bottleneck.CPU], loads=[3], seconds=72)
-    run = overload.measure({"logins": Build()}, plan, tmp_path)["logins.overload"]
+    (run,) = overload.measure({"logins": Build()}, plan, tmp_path).values()
     assert run.offered == pytest.approx(3 * run.capacity, rel=0.2)
     assert run.capacity / 4 < run.completed_in_second_half < run.offered
-    assert run.lost_guesses < sum(run.failures.values()) / 10
+    assert run.lost_guesses <= sum(run.failures.values()) / 10

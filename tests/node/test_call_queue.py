@@ -83,7 +83,7 @@ async def test_a_waiting_request_goes_first_once_its_call_has_begun_at_another_n
 
 @pytest.mark.parametrize(("places", "at_once"), [(1, FIRST_LIMIT), (REGISTRATION_PLACES, 1)])
 @in_virtual_time
-async def test_a_registration_takes_the_places_of_several_recoveries(places, at_once):
+async def test_a_call_with_more_places_leaves_room_for_fewer_others(places, at_once):
     queue = CallQueue(1024)
 
     async def call(account):
