@@ -6,7 +6,6 @@ import ctypes
 import functools
 import gc
 import os
-import shutil
 import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -19,6 +18,7 @@ from quorumvault.backup.key import strength, verifier
 from quorumvault.backup.operations import devices
 from quorumvault.backup.storage import Storage
 from quorumvault.conformance.vault import HonestVault
+from tests.support.abilities import memory_folder
 from tests.support.backup.backup_shell import Shell
 from tests.support.backup.real_servers import Server, running
 from tests.support.backup.storage_servers import (
@@ -98,11 +98,10 @@ def _own_state_folder(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None
 
 @pytest.fixture
 def ground() -> Iterator[Path]:
-    """A folder in memory, where nothing waits for a disk; readable to all."""
-    path = Path(tempfile.mkdtemp(dir="/dev/shm"))
-    path.chmod(0o755)
-    yield path
-    shutil.rmtree(path)
+    """A folder that all may read. It is in memory if possible, so that nothing waits for a disk."""
+    with tempfile.TemporaryDirectory(dir=memory_folder()) as folder:
+        Path(folder).chmod(0o755)
+        yield Path(folder)
 
 
 @pytest.fixture

@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 
 from quorumvault.backup.format.keys import Keys
 from quorumvault.backup.storage import Storage
+from tests.support.abilities import memory_folder
 from tests.support.backup.calls import create, restore, verify
 
 pytestmark = pytest.mark.slow
@@ -61,7 +62,7 @@ def seen(where: Path) -> dict[Path, tuple[int, int, bytes]]:
 @settings(max_examples=25, deadline=None)
 @given(TREES)
 def test_any_tree_comes_back_as_it_was(tree: Tree) -> None:
-    ground = Path(tempfile.mkdtemp(dir="/dev/shm"))
+    ground = Path(tempfile.mkdtemp(dir=memory_folder()))
     try:
         source = ground / "source"
         grow(tree, source)

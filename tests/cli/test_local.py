@@ -14,6 +14,7 @@ from node.monitoring.verdict import Silent
 from quorumvault.admin import https, local_node
 from quorumvault.admin.certs import key_pair
 from tests.support import ROOT, forked
+from tests.support.abilities import skip_unless_mounting_is_allowed
 from tests.support.node import node_ground
 from tests.support.node.running import running
 
@@ -197,6 +198,7 @@ def test_a_stopped_node_is_reported(ground, name):
 
 @pytest.mark.parametrize("name", ["doctor", "reload"])
 def test_a_node_in_another_container_is_not_taken_for_a_stopped_one(ground, name):
+    skip_unless_mounting_is_allowed()
     ground.data.mkdir()
     variables = ground._variables() | {"QUORUMVAULT_LOCAL_CONFIG": str(ground.config)}
     apart = ["unshare", "--map-root-user", "--pid", "--fork", "--mount-proc"]

@@ -32,6 +32,7 @@ from cluster.storage.format import (
 from cluster.storage.store import DATA_FILE, LmdbStore
 from quorumvault_engines.encoding import enc, u32, u64
 from tests.support import ROOT
+from tests.support.abilities import mount
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -442,17 +443,10 @@ def test_a_full_map_ends_the_process_with_one_line(tmp_path: Path) -> None:
     ends_with_one_line(tmp_path / "store", 1 << 22)
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="mounting a small tmpfs needs root")
 def test_a_full_disk_ends_the_process_with_one_line(tmp_path: Path) -> None:
     small = tmp_path / "small"
     small.mkdir()
-    mount = subprocess.run(
-        ["mount", "-t", "tmpfs", "-o", "size=3m", "tmpfs", str(small)],  # noqa: S607
-        check=False,
-        capture_output=True,
-    )
-    if mount.returncode != 0:
-        pytest.skip("mounting is not permitted here")
+    mount("-t", "tmpfs", "-o", "size=3m", "tmpfs", small)
     try:
         with writer(small / "store", 64 << 30, 1000) as child:
             lines = child.stdout.read().splitlines()

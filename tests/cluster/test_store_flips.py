@@ -18,6 +18,7 @@ from cluster.storage.format import DATA_FILE
 from cluster.storage.store import LmdbStore
 from quorumvault_engines.encoding import u64
 from tests.support import ROOT
+from tests.support.abilities import memory_folder
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -98,8 +99,7 @@ def store() -> Iterator[Path]:
     """A store with every kind of page: meta pages, branches, leaves, long values, free pages and
     their list.
     """
-    shared = "/dev/shm"
-    with tempfile.TemporaryDirectory(dir=shared if Path(shared).is_dir() else None) as folder:
+    with tempfile.TemporaryDirectory(dir=memory_folder()) as folder:
         path = Path(folder) / "store"
         fill(path)
         yield path

@@ -11,6 +11,7 @@ import pytest
 from cluster.ports import Batch
 from cluster.schema import WHOLE_TABLE
 from cluster.storage.store import DATA_FILE, LmdbStore
+from tests.support.abilities import skip_on_an_overlay
 
 KEYS = [number.to_bytes(32) for number in range(30_000)]
 VALUE = bytes(500)
@@ -20,6 +21,7 @@ PAGE = resource.getpagesize()
 @pytest.fixture
 def cold_store():
     with tempfile.TemporaryDirectory(dir="/var/tmp") as folder:  # tmp_path may be in memory
+        skip_on_an_overlay(Path(folder))
         batch = Batch()
         for key in KEYS:
             batch.put("ledger", key, VALUE)

@@ -15,6 +15,7 @@ import hsm
 from hsm import device
 from hsm.module import get_module
 from hsm.provisioning import with_token
+from tests.support.abilities import memory_folder
 from tests.support.hsm.other_modules import SOFTHSM, VendorModule, nss_token
 
 if TYPE_CHECKING:
@@ -118,9 +119,8 @@ def ceremony() -> hsm.Ceremony:
 @pytest.fixture
 def ground(ceremony: hsm.Ceremony, monkeypatch: pytest.MonkeyPatch) -> Iterator[Ground]:
     """The token directory, in memory if possible, because each stamp needs several fsyncs."""
-    memory = "/dev/shm" if Path("/dev/shm").is_dir() else None
     monkeypatch.setattr(device, "HEALTH_EVERY_S", 0.1)
-    with tempfile.TemporaryDirectory(dir=memory) as root:
+    with tempfile.TemporaryDirectory(dir=memory_folder()) as root:
         made = Ground(Path(root), ceremony)
         made.configure()
         monkeypatch.setenv("SOFTHSM2_CONF", f"{root}/softhsm2.conf")

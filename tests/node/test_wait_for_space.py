@@ -14,6 +14,7 @@ from cluster.ports import Batch
 from cluster.storage.data_dir import DataDir, DataDirError
 from cluster.storage.store import MIN_MAP_BYTES, LmdbStore
 from node.startup.wait_for_space import wait_for_space
+from tests.support.abilities import needs_root
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -104,7 +105,7 @@ def test_only_snapshots_that_deleting_would_free_count_as_free_space(
     assert "has 1048576 bytes free of" in line
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="becoming another user needs root")
+@needs_root
 def test_a_directory_of_another_user_is_refused_at_once(
     tmp_path: Path,
 ) -> None:

@@ -14,6 +14,7 @@ from quorumvault.admin.errors import AdminError, ConflictError, DegradedError, N
 from quorumvault.admin.site import debian, hand_out, installed, requests, site_file
 from quorumvault.admin.site.apply import Apply, Options
 from quorumvault.admin.site.erase import erase
+from tests.support.abilities import needs_root
 from tests.support.deploy.site_folders import (
     CA_KEY,
     VAULT,
@@ -344,7 +345,7 @@ def test_the_plan_names_the_data_center_and_services_that_it_would_abandon(machi
     assert "no backup service" in said
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as two users")
+@needs_root
 @pytest.mark.parametrize("machine", [debian_host], indirect=True)
 def test_the_services_of_0_4_renew_a_certificate_that_belongs_to_root(machine, monkeypatch):
     machine.apply(file_of(0))

@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import os
 
-import pytest
-
+from tests.support.abilities import needs_root
 from tests.support.backup.damage_kit import harm
 from tests.support.backup.phones import PASSWORD
 
 USER = 4321
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can use the profile of another user")
+@needs_root
 def test_root_leaves_the_profile_and_the_storage_to_their_owner(vaulted):
     shell, password = vaulted, "--password-file=-"
     (disk := shell.folder / "disk").mkdir()

@@ -20,6 +20,7 @@ from quorumvault.cli.backup import last_run
 from quorumvault.cli.exits import Exit
 from quorumvault.cli.token_command import CommandTokens, TokenCommand
 from quorumvault.errors import Denied
+from tests.support.abilities import needs_root
 
 JWT = "secret.secret.secret"
 
@@ -234,6 +235,7 @@ def test_create_replaces_a_token_file_by_a_command(signed_in):
     assert signed_in.fails("status", *both)[0] == Exit.USAGE
 
 
+@needs_root
 def test_root_does_not_run_the_command_of_another_user(signed_in):
     enable(signed_in, "--token-command", "get-token")
     os.chown(signed_in.ok("status")["profile"], 12345, 12345)

@@ -15,6 +15,7 @@ from quorumvault.backup.format.keys import Keys
 from quorumvault.backup.restorer.staging import PREFIX
 from quorumvault.backup.storage import Storage
 from quorumvault.cli.backup.advice import with_advice
+from tests.support.abilities import mount
 from tests.support.backup.faulty_storage import Faulty
 from tests.support.backup.mishaps import Owner, Watch, mounted, permissions_enforced, unplug
 from tests.support.backup.stored_backup import KEYS, names, on_disk, read_backup, remaining
@@ -129,7 +130,7 @@ def test_a_disk_inside_a_source_is_carried_over_however_few_files_it_has(owner, 
 
 def test_a_bind_mount_of_the_same_disk_is_carried_over(owner):
     target = owner.add("home/my photos", 0)
-    subprocess.run(["/bin/mount", "--bind", owner.root / "card/photos", target], check=True)
+    mount("--bind", owner.root / "card/photos", target)
     try:
         owner.night("home")
     finally:

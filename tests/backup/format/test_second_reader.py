@@ -14,6 +14,7 @@ import pytest
 from quorumvault.backup.format.entries import CONTENT_BYTES
 from quorumvault.backup.format.keys import Keys
 from quorumvault.backup.storage import Storage
+from tests.support.abilities import skip_on_an_overlay
 from tests.support.backup import second_objects as objects
 from tests.support.backup import second_reader as second
 from tests.support.backup import second_series as series
@@ -141,6 +142,7 @@ def test_the_second_reader_restores_what_create_made(phone: Path, tmp_path: Path
 
 
 def test_the_second_reader_finds_links_holes_and_attributes(tmp_path: Path) -> None:
+    skip_on_an_overlay(tmp_path)
     top = tmp_path / "top"
     top.mkdir()
     (top / "a").write_bytes(b"start")

@@ -25,6 +25,7 @@ from quorumvault.backup.format.keys import Keys
 from quorumvault.backup.restore import Restored
 from quorumvault.backup.restorer import staging
 from quorumvault.backup.storage import Storage
+from tests.support.abilities import needs_root, skip_on_an_overlay
 from tests.support.backup.backup_builder import (
     COPY,
     CREATED_S,
@@ -45,6 +46,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 KEYS = Keys.of(bytes(range(32)))
+LEAST_ACCESS = 0o000 if os.geteuid() == 0 else 0o500
+"""The strictest mode with which the tests can still read what was restored."""
 TREE = Tree(
     files={
         "Messages/messages.db": os.urandom(2 * CONTENT_BYTES + 12_345),
@@ -57,8 +60,8 @@ TREE = Tree(
         "Photos/new\nline": b"line",
         "calls.csv": b"call, records",
     },
-    folders={"Voice": 0o700, "Voice/empty": 0o755, "Locked": 0o500, "Locked/inner": 0o000},
-    modes={"Messages/index": 0o600, "calls.csv": 0o444, "Photos/2024/b.jpg": 0o000},
+    folders={"Voice": 0o700, "Voice/empty": 0o755, "Locked": 0o500, "Locked/inner": LEAST_ACCESS},
+    modes={"Messages/index": 0o600, "calls.csv": 0o444, "Photos/2024/b.jpg": LEAST_ACCESS},
 )
 TREE.files["Messages/copy of messages.db"] = TREE.files["Messages/messages.db"]
 TREE.files["Locked/inner/file"] = b"behind locks"
@@ -120,6 +123,7 @@ def test_set_user_id_bits_do_not_come_back_without_an_owner(storage: Storage, ta
 def test_a_tree_deeper_than_the_path_length_limit_is_restored(
     storage: Storage, target: Path
 ) -> None:
+    skip_on_an_overlay(target.parent)
     deep = "/".join(["d" * 100] * 200)
     put_backup(storage, KEYS, Tree({f"{deep}/file": b"bottom", "file": b"top"}))
     restore(storage, KEYS, target)
@@ -470,6 +474,7 @@ def test_a_folder_on_another_disk_inside_the_target_is_refused(
     assert list(target.iterdir()) == []
 
 
+@needs_root
 def test_without_permission_the_target_is_refused(tmp_path_factory: pytest.TempPathFactory) -> None:
     assert errno.EACCES  # the exit code of the child process below is this error number
     import shutil

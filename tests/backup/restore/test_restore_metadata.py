@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.abilities import needs_root
 from tests.support.backup.calls import contents
 from tests.support.backup.restore_kit import Phone, as_nobody, notices, small_disk
 
@@ -60,6 +61,7 @@ def write_sparse(path: Path, size: int = 9 * MIB) -> None:
 
 
 @pytest.mark.parametrize("interrupted", [False, True])
+@needs_root
 def test_everything_comes_back_and_nothing_is_inherited(phone: Phone, interrupted: bool) -> None:
     source = phone.write("shared/plain", "shared/secret", "tool", "locked/file")
     outside = source.parent / "outside"
@@ -145,6 +147,7 @@ def test_without_acl_support_nobody_gains_access(phone: Phone) -> None:
     assert "phone/locked/tagged" in told["attributes-not-restored"]
 
 
+@needs_root
 def test_a_user_gets_no_setuid_program_of_another_user(ground: Path) -> None:
     phone = Phone(ground)
     source = phone.write("mine", "theirs")

@@ -25,6 +25,7 @@ from quorumvault.backup.format.keys import Keys
 from quorumvault.backup.restore import Restored
 from quorumvault.backup.restorer import moves, staging
 from quorumvault.backup.storage import Storage
+from tests.support.abilities import memory_folder, needs_root
 from tests.support.backup.backup_builder import (
     COPY,
     CREATED_S,
@@ -77,7 +78,7 @@ class Watched(Storage):
 @pytest.fixture(autouse=True)
 def _own_temporary_folder(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """A killed restore leaves its encrypted list of files there."""
-    with tempfile.TemporaryDirectory(dir="/dev/shm") as folder:
+    with tempfile.TemporaryDirectory(dir=memory_folder()) as folder:
         Path(folder).chmod(0o1777)
         monkeypatch.setattr(tempfile, "tempdir", folder)
         yield
@@ -444,6 +445,7 @@ def test_damage_removes_the_fetched_data_and_a_newly_created_target(ground: Path
     assert [path.name for path in ground.iterdir()] == ["storage"]
 
 
+@needs_root
 def test_staged_files_that_their_owner_cannot_read_are_reused_too(ground: Path) -> None:
     tree = Tree(dict(BIG.files), {}, dict.fromkeys(BIG.files, 0o000) | {"a": 0o400})
     with Watched(str(ground / "storage")) as storage:
@@ -466,6 +468,7 @@ def test_staged_files_that_their_owner_cannot_read_are_reused_too(ground: Path) 
     assert content_of(home / "target") == expected(tree)
 
 
+@needs_root
 def test_a_restore_resumes_after_it_made_folders_inaccessible_to_their_owner(ground: Path) -> None:
     tree = Tree(dict(SMALL.files), {"Photos": 0o000, "Photos/2024": 0o000})
     with Storage(str(ground / "storage")) as storage:

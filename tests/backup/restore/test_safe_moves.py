@@ -19,6 +19,7 @@ from quorumvault.backup.restorer.safe_moves import (
     remove_created,
     remove_tree,
 )
+from tests.support.abilities import needs_root, skip_on_an_overlay
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -85,6 +86,7 @@ def test_removing_a_target_removes_only_the_empty_folders_created_for_it(tmp_pat
 
 
 @pytest.mark.parametrize("place_of_link", ["last", "middle", "dangling"])
+@needs_root
 def test_a_symlink_of_a_user_in_the_path_is_refused_and_the_real_path_is_named(
     tmp_path: Path, place_of_link: str
 ) -> None:
@@ -99,6 +101,7 @@ def test_a_symlink_of_a_user_in_the_path_is_refused_and_the_real_path_is_named(
     assert not real.exists() or list(real.iterdir()) == []
 
 
+@needs_root
 def test_symlinks_owned_by_root_in_the_path_are_followed(tmp_path: Path) -> None:
     (tmp_path / "private" / "var").mkdir(parents=True)
     (tmp_path / "var").symlink_to("private/var")
@@ -111,6 +114,7 @@ def test_symlinks_owned_by_root_in_the_path_are_followed(tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize("link", ["to-a-users", "loop", "dangling", "shared/link"])
+@needs_root
 def test_a_symlink_owned_by_root_with_an_uncertain_destination_is_refused(
     tmp_path: Path, link: str
 ) -> None:
@@ -159,6 +163,7 @@ def test_an_open_folder_stays_the_same_when_its_name_is_given_to_a_symlink(tmp_p
 
 
 def test_a_folder_far_beyond_path_max_is_opened_and_removed(tmp_path: Path) -> None:
+    skip_on_an_overlay(tmp_path)
     deep = (b"d" * 60,) * 300
     with opened(tmp_path) as root:
         before = descriptors()

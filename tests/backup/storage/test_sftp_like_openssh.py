@@ -18,6 +18,7 @@ import pytest
 
 from quorumvault.backup.errors import StorageDenied, StorageError
 from quorumvault.backup.storage import Storage, ssh_config
+from tests.support.abilities import needs_root
 from tests.support.backup.real_servers import ACCOUNT, INSTALLED, openssh, running
 
 pytestmark = pytest.mark.slow
@@ -311,7 +312,7 @@ def test_the_settings_of_the_system_apply_after_those_of_the_user(user):
     assert user.we_get_in()
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can use the profile of another user")
+@needs_root
 @pytest.mark.parametrize("owned", ["config", "more"])
 @pytest.mark.parametrize(
     "line", ["ProxyCommand touch $PWD/ran", "Match exec 'touch $PWD/ran'", "ProxyJump 127.0.0.1:$P"]

@@ -27,26 +27,17 @@ from quorumvault.backup.errors import (
     StorageUnreachable,
 )
 from quorumvault.backup.storage import Storage
+from tests.support.abilities import mount
+from tests.support.backup.mishaps import mounted
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
 CHUNK = "qv1-00ff/chunks/ab/abcdef"
-AS_ROOT = [] if os.geteuid() == 0 else ["sudo", "-n"]
 
 
 def names(storage: Storage) -> set[str]:
     return {stored.name for stored in storage.list("")}
-
-
-@contextlib.contextmanager
-def small_disk(folder: Path, options: str) -> Iterator[Path]:
-    folder.mkdir()
-    subprocess.run([*AS_ROOT, "mount", "-t", "tmpfs", "-o", options, "tmpfs", folder], check=True)
-    try:
-        yield folder
-    finally:
-        subprocess.run([*AS_ROOT, "umount", folder], check=True)
 
 
 @pytest.fixture
@@ -434,7 +425,7 @@ def test_a_folder_that_others_empty_all_the_time_can_be_written_to(storage: Stor
 
 
 def test_a_full_disk_is_reported_and_keeps_what_was_complete(tmp_path: Path) -> None:
-    with small_disk(tmp_path / "disk", "size=1m") as disk:
+    with mounted(tmp_path / "disk", "1m") as disk:
         storage = Storage(str(disk / "storage"))
         storage.put(CHUNK, bytes(600_000))
         for name in (CHUNK, "qv1-00ff/chunks/ab/another"):
@@ -448,10 +439,10 @@ def test_a_full_disk_is_reported_and_keeps_what_was_complete(tmp_path: Path) -> 
 
 
 def test_a_disk_mounted_read_only_is_reported(tmp_path: Path) -> None:
-    with small_disk(tmp_path / "disk", "size=1m") as disk:
+    with mounted(tmp_path / "disk", "1m") as disk:
         storage = Storage(str(disk))
         storage.put(CHUNK, b"1")
-        subprocess.run([*AS_ROOT, "mount", "-o", "remount,ro", disk], check=True)
+        mount("-o", "remount,ro", disk)
         with pytest.raises(StorageDenied, match="mounted read-only"):
             storage.put("qv1-00ff/chunks/ab/another", b"1")
         with pytest.raises(StorageDenied):

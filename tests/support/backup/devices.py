@@ -4,8 +4,12 @@ from __future__ import annotations
 
 import os
 import stat
+from pathlib import Path
+
+from tests.support.abilities import skip_on_an_overlay
 
 
 def make_device(path) -> None:
     """Linux lets every user make the device with the number 0, which has no driver."""
+    skip_on_an_overlay(Path(os.fsdecode(path)).parent)
     os.mknod(path, stat.S_IFCHR | 0o600, 0)

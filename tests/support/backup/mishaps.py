@@ -11,6 +11,7 @@ from pathlib import Path
 
 from quorumvault.backup.results import Made
 from quorumvault.backup.storage import Storage
+from tests.support.abilities import mount
 from tests.support.backup.stored_backup import KEYS, back_up, read_backup
 
 CAPABILITY_VERSION_3 = 0x20080522
@@ -81,7 +82,7 @@ def permissions_enforced() -> Iterator[None]:
 def mounted(folder: Path, size: str = "16m") -> Iterator[Path]:
     """An empty disk at this folder."""
     folder.mkdir(parents=True, exist_ok=True)
-    subprocess.run(["/bin/mount", "-t", "tmpfs", "-o", f"size={size}", "tmpfs", folder], check=True)
+    mount("-t", "tmpfs", "-o", f"size={size}", "tmpfs", folder)
     try:
         yield folder
     finally:

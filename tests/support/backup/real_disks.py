@@ -12,6 +12,7 @@ import shutil
 import subprocess
 from typing import TYPE_CHECKING
 
+from tests.support.abilities import skip_unless_mounting_is_allowed
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
@@ -40,6 +41,7 @@ def _run(command: str, *arguments: Path | str) -> None:
 @contextlib.contextmanager
 def image_disk(place: Path, kind: str) -> Iterator[Path]:
     """An empty disk of one of the `IMAGES`."""
+    skip_unless_mounting_is_allowed()
     image, folder = place / "image", place / "disk"
     folder.mkdir()
     image.touch()

@@ -27,6 +27,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from quorumvault.backup.errors import StorageError
 from quorumvault.backup.storage import Storage
+from tests.support.abilities import memory_folder
 from tests.support.backup.storage_servers import (
     NO_TLS,
     PASSWORD,
@@ -216,7 +217,7 @@ SERVERS = {
 def running(name: str, configure=None) -> Iterator[Server]:
     """Run one of `SERVERS`; `configure` replaces the function that returns its command."""
     protocol, configure = SERVERS[name][0], configure or SERVERS[name][1]
-    with tempfile.TemporaryDirectory(dir="/dev/shm") as home:
+    with tempfile.TemporaryDirectory(dir=memory_folder()) as home:
         with contextlib.ExitStack() as reserved:
 
             def free_port() -> int:

@@ -14,6 +14,7 @@ import pytest
 from quorumvault.backup.format.keys import Keys
 from quorumvault.backup.restore import Restored
 from quorumvault.backup.storage import Storage
+from tests.support.abilities import mount
 from tests.support.backup.calls import create, restore
 
 
@@ -42,9 +43,7 @@ class Meddler:
 @contextlib.contextmanager
 def small_disk(path: Path, *, size: str, options: str = "", kind: str = "tmpfs") -> Iterator[None]:
     path.mkdir()
-    subprocess.run(
-        ["/bin/mount", "-t", kind, "-o", f"size={size}{options}", kind, path], check=True
-    )
+    mount("-t", kind, "-o", f"size={size}{options}", kind, path)
     try:
         yield
     finally:
