@@ -1,28 +1,27 @@
 """Skips the tests that need more than an ordinary user or a container has.
 
-Root on a machine of its own, as in CI, has all of it, so nothing is skipped there.
+CI runs as root outside a container, so it skips none of them.
 """
 
 from __future__ import annotations
 
 import os
-import re
 import subprocess
 from pathlib import Path
 
 import pytest
 
-CAP_SYS_ADMIN = 21
+from chaos.process.disk import why_no_mount
+
 TMPFS = Path("/dev/shm")
-TMPFS_BYTES = 1 << 30
+FOLDER_BYTES = 1 << 30
 
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as another user")
 
 
 def skip_unless_mounting_is_allowed() -> None:
-    (capabilities,) = re.findall(r"CapEff:\s*(\w+)", Path("/proc/self/status").read_text())
-    if not int(capabilities, 16) >> CAP_SYS_ADMIN & 1:
-        pytest.skip("only root outside a container can mount")
+    if reason := why_no_mount():
+        pytest.skip(reason)
 
 
 def mount(*arguments: str | Path) -> None:
@@ -32,10 +31,10 @@ def mount(*arguments: str | Path) -> None:
 
 
 def skip_on_an_overlay(folder: Path) -> None:
-    """A container's own file system may lack holes, very long paths and counts of disk reads.
+    """Skip on overlayfs or FUSE, which may lack sparse files, long paths or counts of disk reads.
 
-    It also reserves the device number 0. Do not probe for that: after one attempt to make such a
-    device, fuse-overlayfs fails later calls of `syncfs`.
+    Overlays also reserve the device number 0. Do not probe for that: after one attempt to make
+    such a device, fuse-overlayfs fails later calls of `syncfs`.
     """
     command = ["stat", "--file-system", "--format=%T", folder]
     if subprocess.check_output(command, text=True).startswith(("overlay", "fuse")):
@@ -47,4 +46,4 @@ def memory_folder() -> Path | None:
     if not TMPFS.is_dir():
         return None
     disk = os.statvfs(TMPFS)
-    return TMPFS if disk.f_bavail * disk.f_frsize >= TMPFS_BYTES else None
+    return TMPFS if disk.f_bavail * disk.f_frsize >= FOLDER_BYTES else None

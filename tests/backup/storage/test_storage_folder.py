@@ -28,7 +28,7 @@ from quorumvault.backup.errors import (
 )
 from quorumvault.backup.storage import Storage
 from tests.support.abilities import mount
-from tests.support.backup.mishaps import mounted
+from tests.support.backup.restore_kit import small_disk
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -425,7 +425,7 @@ def test_a_folder_that_others_empty_all_the_time_can_be_written_to(storage: Stor
 
 
 def test_a_full_disk_is_reported_and_keeps_what_was_complete(tmp_path: Path) -> None:
-    with mounted(tmp_path / "disk", "1m") as disk:
+    with small_disk(disk := tmp_path / "disk", size="1m"):
         storage = Storage(str(disk / "storage"))
         storage.put(CHUNK, bytes(600_000))
         for name in (CHUNK, "qv1-00ff/chunks/ab/another"):
@@ -439,7 +439,7 @@ def test_a_full_disk_is_reported_and_keeps_what_was_complete(tmp_path: Path) -> 
 
 
 def test_a_disk_mounted_read_only_is_reported(tmp_path: Path) -> None:
-    with mounted(tmp_path / "disk", "1m") as disk:
+    with small_disk(disk := tmp_path / "disk", size="1m"):
         storage = Storage(str(disk))
         storage.put(CHUNK, b"1")
         mount("-o", "remount,ro", disk)
