@@ -5,12 +5,15 @@ from __future__ import annotations
 import errno
 import os
 import random
+import tempfile
+from pathlib import Path
 
 import pytest
 
 from quorumvault import _platform
 from quorumvault.backup.archiver import chunker
 from quorumvault.cli.backup.advice import with_advice
+from tests.support.abilities import TMPFS
 from tests.support.backup.calls import restore
 from tests.support.backup.mishaps import Owner
 from tests.support.backup.stored_backup import KEYS, on_disk
@@ -24,6 +27,13 @@ def owner(ground, monkeypatch):
     owner = Owner(ground)
     owner.add("home", 2)
     return owner
+
+
+@pytest.fixture
+def owner_on_tmpfs():
+    """Disks such as ext4 cannot hold a time before 1901."""
+    with tempfile.TemporaryDirectory(dir=TMPFS) as folder:
+        yield Owner(Path(folder))
 
 
 def codes(made):
@@ -59,7 +69,9 @@ def test_holes_are_found_by_their_zeros_where_the_system_is_not_trusted(owner, m
 
 @pytest.mark.parametrize("name", ["000", "folder", "link"])
 @pytest.mark.parametrize("seconds", [15_032_385_535, -12_000_000_000])
-def test_a_time_that_a_backup_cannot_hold_is_reported_once(owner, name, seconds):
+def test_a_time_that_a_backup_cannot_hold_is_reported_once(owner_on_tmpfs, name, seconds):
+    owner = owner_on_tmpfs
+    owner.add("home", 2)
     (owner.root / "home/folder").mkdir()
     (owner.root / "home/link").symlink_to("001")
     os.utime(owner.root / "home" / name, (seconds, seconds), follow_symlinks=False)

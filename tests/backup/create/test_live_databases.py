@@ -24,6 +24,7 @@ from quorumvault.backup.archiver import (
     sqlite_locks,
 )
 from quorumvault.backup.storage import Storage
+from tests.support.abilities import skip_on_an_overlay
 from tests.support.backup.damage_kit import Home
 from tests.support.backup.live_app import Writer, inspect
 
@@ -208,6 +209,7 @@ def test_a_database_is_uploaded_once_however_many_passes_there_are(home, open_ap
 
 
 def test_a_copy_has_no_name_and_no_plain_text_and_ends_with_the_backup(home, open_app, monkeypatch):
+    skip_on_an_overlay(home.root)  # where `spools` does not find a file without a name
     open_app("wal").database.execute("INSERT INTO messages VALUES (1, 0, 'meet me at noon')")
     seen = []
     after_each(
@@ -221,6 +223,7 @@ def test_a_copy_has_no_name_and_no_plain_text_and_ends_with_the_backup(home, ope
 
 
 def test_a_copy_is_freed_even_if_a_forked_child_has_it_open(home, open_app, monkeypatch):
+    skip_on_an_overlay(home.root)
     open_app("wal")
     with contextlib.ExitStack() as stack:
         files = []
