@@ -12,7 +12,6 @@ import os
 import signal
 import tempfile
 from contextlib import ExitStack
-from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings, strategies
@@ -20,6 +19,7 @@ from xdist.scheduler import LoadScopeScheduling
 
 from quorumvault.conformance.vault import HonestVault
 from tests.support import forked_nodes, sampling
+from tests.support.abilities import TMPFS, memory_folder
 from tests.support.admin import lost_vault
 from tests.support.sdk.served_vault import Served
 
@@ -32,7 +32,6 @@ REAL_VAULTS = {
     "processes": ("tests/system/", "tests/console/", "tests/deploy/test_health.py"),
     "clients": ("clients/tests/",),
 }
-TMPFS = Path("/dev/shm")
 TMPFS_BYTES = 8 << 30
 
 # No test may fail because the machine is busy.
@@ -114,10 +113,7 @@ def lost(created_vault, tmp_path, monkeypatch):
 
 def tmpfs_is_usable() -> bool:
     """Tests need room, load libraries from their folders, and set extended attributes there."""
-    if not TMPFS.is_dir():
-        return False
-    disk = os.statvfs(TMPFS)
-    if disk.f_flag & os.ST_NOEXEC or disk.f_bavail * disk.f_frsize < TMPFS_BYTES:
+    if memory_folder(TMPFS_BYTES) is None or os.statvfs(TMPFS).f_flag & os.ST_NOEXEC:
         return False
     try:
         with tempfile.TemporaryFile(dir=TMPFS) as file:

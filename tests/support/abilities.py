@@ -14,7 +14,6 @@ import pytest
 from chaos.process.disk import why_no_mount
 
 TMPFS = Path("/dev/shm")
-FOLDER_BYTES = 1 << 30
 
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as another user")
 
@@ -41,9 +40,9 @@ def skip_on_an_overlay(folder: Path) -> None:
         pytest.skip("needs an ordinary file system, not a container's overlay")
 
 
-def memory_folder() -> Path | None:
+def memory_folder(free_bytes: int = 1 << 30) -> Path | None:
     """The `dir` for temporary files in memory, if there is room. Docker gives only 64 MiB."""
     if not TMPFS.is_dir():
         return None
     disk = os.statvfs(TMPFS)
-    return TMPFS if disk.f_bavail * disk.f_frsize >= FOLDER_BYTES else None
+    return TMPFS if disk.f_bavail * disk.f_frsize >= free_bytes else None

@@ -18,7 +18,8 @@ import pytest
 
 from chaos.process.disk import PAGE_BYTES, STORE_FILE, why_no_mount
 from cluster.storage.data_dir import DataDir
-from tests.support.system.disk_vault import mount, unmount
+from tests.support.abilities import mount
+from tests.support.system.disk_vault import unmount
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:

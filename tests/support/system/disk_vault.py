@@ -132,11 +132,6 @@ def silence_s(history: History, began_ns: int) -> float:
     return max(b - a for times in served.values() for a, b in pairwise(times)) / 1e9
 
 
-def mount(*arguments: str) -> None:
-    """mount(8)."""
-    subprocess.run([shutil.which("mount") or "mount", *arguments], check=True)
-
-
 def unmount(path: Path) -> None:
     """umount(8)."""
     subprocess.run([shutil.which("umount") or "umount", str(path)], check=True)
