@@ -540,7 +540,7 @@ class Session:
         if obstacle is not None:
             what, advice = "cannot be reached", f". {_REMEDIES[obstacle]}"
         return Unavailable(
-            f"the vault {what} ({self._reason}). {errors or 'No node was asked'}{advice}",
+            f"the vault {what} ({self._reason}). {errors or 'No node has failed'}{advice}",
             reason=self._reason,
             charged=self.charged,
             retry_after=min(waits, default=None),

@@ -94,7 +94,7 @@ def test_an_open_copy_is_awaited_after_the_refusals(phone):
 @pytest.mark.parametrize("call", ["recover", "register"])
 def test_nothing_is_begun_without_the_time_to_finish_it(phone, call):
     overload(phone, vault=after(16))
-    with pytest.raises(errors.Unavailable, match="is overloaded") as caught:
+    with pytest.raises(errors.Unavailable, match=r"is overloaded.*No node has failed") as caught:
         getattr(phone, call)()
     assert (caught.value.reason, caught.value.charged, requests(phone)) == ("busy", "no", [])
 
