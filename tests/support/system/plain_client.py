@@ -19,6 +19,7 @@ from typing import Any, Self
 from urllib.parse import urlsplit
 
 from tests.support.engines import sodium_client as opaque
+from tests.support.waiting import wait_until
 
 
 def b64(data: bytes) -> str:
@@ -40,6 +41,11 @@ class Answer:
     @property
     def code(self) -> str:
         return str(self.body.get("code", ""))
+
+    @property
+    def is_in_doubt(self) -> bool:
+        """Whether the node has withheld a refusal, because another copy may take effect (I7)."""
+        return self.code == "no-quorum" and "whether the request took effect" in self.body["detail"]
 
 
 class RefusedError(Exception):
@@ -139,9 +145,18 @@ class PlainClient:
         self.close()
 
     def ask(self, url: str, method: str, path: str, body: dict[str, Any] | None = None) -> Answer:
-        """Send one request; returns the answer, whatever its status is."""
+        """Send one request; returns the answer, whatever its status is.
+
+        A node that has sent its command twice to a slow leader may not know the outcome. The API
+        then tells a client to ask again, and so this one does.
+        """
         node = self._nodes.setdefault(url, Http(url, self.ca_file))
-        return node.call(method, path, body, self.token)
+
+        def certain_answer() -> Answer | None:
+            answer = node.call(method, path, body, self.token)
+            return None if answer.is_in_doubt else answer
+
+        return wait_until(certain_answer, "the node knows the outcome of the request")
 
     def must(
         self, url: str, method: str, path: str, body: dict[str, Any] | None = None
