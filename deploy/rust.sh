@@ -26,7 +26,8 @@ with_apt_get() {
     set -- -qq -o "Dir::State::Lists=$apt/lists" -o "Dir::Cache=$apt" -o Debug::NoLocking=1
     mkdir -p "$apt/lists/partial" "$apt/archives/partial" &&
         apt-get "$@" update &&
-        apt-get "$@" install --download-only --reinstall --no-install-recommends rustc-web cargo-web || return 1
+        apt-get "$@" install --download-only --reinstall --no-install-recommends \
+            rustc-web cargo-web rustfmt-web rust-web-clippy || return 1
     for package in "$apt"/archives/*.deb; do dpkg-deb --extract "$package" "$folder" || return 1; done
     rm -r "$apt"
 }

@@ -69,8 +69,8 @@ def test_a_rust_that_is_too_old_and_cannot_be_replaced_is_refused(tmp_path, rust
 
 @pytest.mark.release
 @pytest.mark.parametrize("broken", ["micromamba", "apt-get"])
-def test_either_installer_gives_a_private_rust_that_compiles(tmp_path, broken):
-    for program in (broken, "cargo", "rustc"):
+def test_either_installer_gives_a_private_rust_that_compiles_and_lints(tmp_path, broken):
+    for program in (broken, "cargo", "rustc", "cargo-fmt", "rustfmt", "clippy-driver"):
         (tmp_path / program).symlink_to("/bin/false")
     with tempfile.TemporaryDirectory(" with space", dir=ROOT / "target") as folder:
         environment = os.environ | {"PATH": f"{folder}/rust/bin:{tmp_path}:{os.environ['PATH']}"}
@@ -78,6 +78,8 @@ def test_either_installer_gives_a_private_rust_that_compiles(tmp_path, broken):
         run([ROOT / "deploy/rust.sh", folder])
         run(["cargo", "init", "--name", "hello", "--vcs", "none"])
         assert run(["cargo", "run", "--target-dir", folder]) == "Hello, world!\n"
+        run(["cargo", "fmt", "--check"])
+        run(["clippy-driver", "-Dwarnings", "--out-dir", folder, "src/main.rs"])
 
 
 def against_server(ask, curve=None):
