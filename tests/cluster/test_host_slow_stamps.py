@@ -1,5 +1,7 @@
 """Time spent waiting for an HSM stamp does not count against an election (raft-host.md)."""
 
+import statistics
+
 import pytest
 
 from chaos.sim import MS, SECOND, Account, World
@@ -33,11 +35,18 @@ def seconds_until_led(world):
     return (world.now - begun) / SECOND
 
 
-@pytest.mark.parametrize(("stamp_ms", "seconds"), [(4, 1.5), (1200, 7), (2000, 10)])
-def test_all_shards_have_a_leader_soon_after_a_crash(stamp_ms, seconds):
-    world, nodes = vault([stamp_ms] * 5, shards=16)
+def failover_s(stamp_ms, seed):
+    world, nodes = vault([stamp_ms] * 5, seed=seed, shards=16)
     nodes[0].crash()
-    assert seconds_until_led(world) < seconds
+    return seconds_until_led(world)
+
+
+@pytest.mark.parametrize("seeds", [1, pytest.param(20, marks=pytest.mark.release)])
+@pytest.mark.parametrize(("stamp_ms", "seconds"), [(4, 1.5), (400, 3), (1200, 7), (2000, 10)])
+def test_all_shards_have_a_leader_soon_after_a_crash(stamp_ms, seconds, seeds):
+    median_s = statistics.median(failover_s(stamp_ms, seed) for seed in range(1, seeds + 1))
+    print(f"stamps of {stamp_ms} ms: median failover {median_s:.1f} s")  # noqa: T201
+    assert median_s < seconds
 
 
 @pytest.mark.parametrize("slow", [2, 3, 4])
