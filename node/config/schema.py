@@ -1,7 +1,7 @@
 """Declares every setting of node.toml, with its type, range and default.
 
 The parser, the environment variables, `config show`, a reload and the reference page all follow
-these structs, so a new setting is added only here. A `Path` is made absolute when the file is read.
+these structs, so a setting is declared only here. A `Path` is made absolute when the file is read.
 """
 
 from pathlib import Path
@@ -28,7 +28,8 @@ RELOADABLE: Final = (
     "audit",
     "self_check_address",
 )
-"""The keys and whole tables that a reload changes. All others need a restart."""
+"""The keys and whole tables that a reload changes. All others need a restart.
+`Worker.reconfigure` passes the new values to the parts that use them."""
 MIN_BODY_BYTES: Final = 4096
 """The largest request, PUT of a registration, has about 2,000 bytes; twice that must pass."""
 DEFAULT_MAP_BYTES: Final = 64 << 30
