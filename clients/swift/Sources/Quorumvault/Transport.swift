@@ -147,7 +147,9 @@ final class Link: NSObject, URLSessionDataDelegate, @unchecked Sendable {
         #endif
     }
 
-    func close() { session.invalidateAndCancel() }
+    /// Call this only after `send` has returned, when its task has ended or has been cancelled.
+    /// On Linux, `invalidateAndCancel` reads the session's tasks while another thread removes one, and can crash.
+    func close() { session.finishTasksAndInvalidate() }
 
     func send(_ request: Request, to url: URL) async -> Message {
         await withTaskCancellationHandler {

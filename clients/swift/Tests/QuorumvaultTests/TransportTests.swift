@@ -49,6 +49,30 @@
             XCTAssertEqual(connection.availableData, Data())
         }
 
+        // URLSession forgets a task on another thread just after it has reported the task's end.
+        func testALinkCanBeClosedAsSoonAsItsRequestEndsAndIsThenReleased() async throws {
+            let node = Listener(backlog: nil)
+            try await withThrowingTaskGroup(of: Void.self) { group in
+                for timeoutMs in [0, 0.1, 0.3, 1, 30_000] {
+                    group.addTask {
+                        var refused = try request(to: node, race: nil)
+                        refused.timeoutMs = timeoutMs
+                        weak var last: Link?
+                        for _ in 0..<10_000 {
+                            let link = Link(authorities: nil)
+                            _ = await link.send(refused, to: node.url)
+                            link.close()
+                            last = link
+                        }
+                        let deadline = ContinuousClock.now + .seconds(30)
+                        while last != nil && .now < deadline { await Task.yield() }
+                        XCTAssertNil(last)
+                    }
+                }
+                try await group.waitForAll()
+            }
+        }
+
         // Truncated headers and a challenge without parameters are left out, because they crash Foundation on Linux.
         func testAnOddAnswerEndsOnlyItsRequest() async throws {
             let (ok, moved) = ("HTTP/1.1 200 OK\r\n", "HTTP/1.1 307 Moved\r\n")
