@@ -418,6 +418,13 @@ def test_a_node_without_lists_repeats_nothing_that_all_backups_have(vault):
     assert vault.ended() == [{between.record_id: (2, False)}]
 
 
+def test_a_run_for_the_lists_accepts_the_keep_that_make_backup_always_passes(vault):
+    for _ in range(2):
+        vault.run(result_of)
+    assert vault.run(result_of, "--keep", 1, "--ended-only")["ended_nodes"] == [1, 2, 3, 4, 5]
+    assert len(vault.repository.backups()) == 2
+
+
 def test_the_room_for_lists_grows_with_the_backups(vault, monkeypatch):
     for number in range(4):
         Account(f"user {number}").enrol(vault.world, 2)

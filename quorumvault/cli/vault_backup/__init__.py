@@ -87,8 +87,6 @@ def backup(
         raise Failure("--node and --ended-only are for one run: leave out --service", Exit.USAGE)
     if not service and (every or ended_every):
         raise Failure("--every and --ended-every are for the service: add --service", Exit.USAGE)
-    if ended_only and keep:
-        raise Failure("--ended-only removes no backups: leave out --keep", Exit.USAGE)
 
     from node.log_writer import unblocked_output
     from quorumvault.admin.vault_backup.job import BackupJob
