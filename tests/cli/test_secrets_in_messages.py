@@ -136,6 +136,14 @@ def test_every_parameter_refuses_a_private_key_and_a_url_with_a_password(words):
         assert "password" in text or "absent" in text
 
 
+@pytest.mark.parametrize(
+    "option",
+    [f"--from=sftp://anna:{PASSWORD}@127.0.0.1:1/x", f"--storage-option=secret={PASSWORD}"],
+)
+def test_a_secret_of_the_storage_is_refused_before_a_site_plans_its_steps(option):
+    assert "=@FILE" in told("site", "apply", option)
+
+
 @pytest.mark.sample(6)
 @pytest.mark.parametrize("words", sorted(COMMANDS.keys() - LONG_RUNNING))
 def test_a_file_with_a_secret_is_not_quoted_where_another_file_belongs(words):
