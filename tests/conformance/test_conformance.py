@@ -113,6 +113,12 @@ def test_a_client_with_a_known_mistake_fails_its_scenario(row, listeners, monkey
     assert says in verdict.mistake
 
 
+def test_every_known_mistake_still_applies_to_the_sdk(monkeypatch):
+    for edit in {edit for _, _, *edits in client_mistakes.MISTAKES for edit in edits}:
+        with monkeypatch.context() as patch:
+            client_mistakes.apply(patch, *edit)
+
+
 def test_the_sdk_declares_every_feature_and_each_has_a_scenario(listeners):
     assert sorted(ask_for_features(listeners, Sdk())) == sorted(FEATURES)
     assert {each.feature for each in SCENARIOS} == {None, *FEATURES}

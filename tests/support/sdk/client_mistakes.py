@@ -296,10 +296,7 @@ MISTAKES = [
         "slow-body",
         "`unavailable`",
         # With an extra copy to the next node, the client would never reach the timeout.
-        never(
-            "_protocol.round.Round.next",
-            "any(each not in self._asked for each in candidates)",
-        ),
+        never("_protocol.round.Round.next", "bool(self._fresh(candidates))"),
         gives_up("isinstance(reply, NoAnswer) and reply.timeout"),
     ),
     ("unsaved-registration", "PUT", IGNORES_FAILED_SAVE),
