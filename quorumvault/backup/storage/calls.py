@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from quorumvault.backup.errors import StorageError
-from quorumvault.backup.storage.errors import TooShortError, classify, provider_error
+from quorumvault.backup.storage.errors import Failure, TooShortError, classify, provider_error
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -50,7 +50,7 @@ class Calls:
     """Makes requests to one storage.
 
     Args:
-        location: the storage's URL, for error messages.
+        location: the storage's URL.
         policy: time limits and retries.
         atomic: a write may be repeated while the first one is still running. If false, a write that
             timed out is not retried.
@@ -91,14 +91,22 @@ class Calls:
             except (StorageError, TooShortError):
                 raise
             except Exception as error:  # each package has its own exceptions
-                kind = classify(error).kind
-                if kind in {"busy", "locked"}:
+                failure = classify(error)
+                if failure.kind in {"busy", "locked"}:
                     again = time.monotonic() + pause_s < patient_until
                 else:
                     left -= 1
-                    may_run = action == "write" and kind == "timeout" and not self._atomic
-                    again = kind in {"unreachable", "timeout"} and left > 0 and not may_run
+                    again = left > 0 and self._is_retryable(action, failure)
                 if not again:
                     raise provider_error(error, self._location, action, name) from error
             time.sleep(pause_s * random.uniform(0.5, 1.0))  # noqa: S311 - no secret
             pause_s = min(pause_s * 2, MAX_PAUSE_S)
+
+    def _is_retryable(self, action: str, failure: Failure) -> bool:
+        if failure.kind == "timeout":
+            return action != "write" or self._atomic
+        if failure.status == 405:
+            # Go's WebDAV package, which rclone and SeaweedFS use, answers an upload with "Method
+            # Not Allowed" whenever it could not store the body, even if the cause is temporary.
+            return action == "write" and self._location.protocol == "webdav"
+        return failure.kind == "unreachable"

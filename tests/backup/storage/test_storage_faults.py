@@ -131,6 +131,23 @@ def test_a_persistent_error_is_reported_after_a_few_tries(storage: Storage, prox
     assert storage.get(CHUNK, len(DATA)) == DATA
 
 
+@pytest.mark.parametrize("kind", ["webdav"])
+def test_an_upload_that_a_webdav_server_fails_with_405_is_retried(storage, proxy):
+    rule = proxy.on("PUT", answers(405), times=QUICK.tries - 1)
+    storage.put(OTHER, DATA)
+    assert rule.hits == rule.times
+    assert storage.get(OTHER, len(DATA)) == DATA
+
+
+@pytest.mark.parametrize("method", ["PUT", "GET"])
+def test_a_method_that_is_never_allowed_is_reported_with_advice(storage, proxy, kind, method):
+    rule = proxy.on(method, answers(405))
+    with pytest.raises(StorageError, match=r"405.*Check the (address|credentials)") as caught:
+        storage.put(OTHER, b"1") if method == "PUT" else storage.get(CHUNK, len(DATA))
+    assert not isinstance(caught.value, StorageUnreachable)
+    assert rule.hits == (QUICK.tries if (kind, method) == ("webdav", "PUT") else 1)
+
+
 def test_an_upload_cut_off_once_arrives_complete(storage: Storage, proxy: Proxy) -> None:
     rule = proxy.on("PUT", cuts_upload, times=1)
     storage.put(OTHER, DATA)

@@ -263,6 +263,9 @@ def _is_ready(server: Server, process: subprocess.Popen) -> bool:
             with contextlib.suppress(FileExistsError):
                 make_bucket(f"http://127.0.0.1:{server.port}", BUCKET)
         with server.storage("ready") as storage:
-            storage.put("object", bytes(100_000))
+            # The first upload makes a new SeaweedFS create its volumes. It blocks the second
+            # upload until all of them exist, which takes about 20 s.
+            for name in ("first", "second"):
+                storage.put(name, bytes(100_000))
         return True
     return False
