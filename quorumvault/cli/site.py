@@ -186,12 +186,10 @@ def apply(
     from quorumvault.admin.directory import exclusive
     from quorumvault.admin.site import debian
     from quorumvault.admin.site.apply import Apply, Options
-    from quorumvault.cli.backup import saved_settings
+    from quorumvault.cli.vault_backup.storage import check_arguments
 
     # The restore checks these too, but only after the steps are on disk and the node has stopped.
-    if url is not None:
-        saved_settings.check_url(url, "--from")
-    saved_settings.storage_options(storage_option)
+    check_arguments(url, storage_option, "--from")
     host = _machine()
     is_debian = isinstance(host, debian.DebianHost)
     if image and is_debian:

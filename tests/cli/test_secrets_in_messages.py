@@ -137,11 +137,20 @@ def test_every_parameter_refuses_a_private_key_and_a_url_with_a_password(words):
 
 
 @pytest.mark.parametrize(
-    "option",
-    [f"--from=sftp://anna:{PASSWORD}@127.0.0.1:1/x", f"--storage-option=secret={PASSWORD}"],
+    ("option", "message"),
+    [
+        (f"--from=sftp://anna:{PASSWORD}@127.0.0.1:1/x", "=@FILE"),
+        (f"--from=simplecache::sftp://anna:{PASSWORD}@127.0.0.1:1/x", "can't be chained"),
+        ("--from=https://127.0.0.1:1/x", "is not writable"),
+        ("--from=s3://", "names no bucket"),
+        (f"--storage-option=secret={PASSWORD}", "=@FILE"),
+        (f"--storage-option=client_kwargs:={{secret:{PASSWORD}}}", "is not valid JSON"),
+        ("--storage-option=use_ssl=maybe", "--storage-option use_ssl"),
+    ],
 )
-def test_a_secret_of_the_storage_is_refused_before_a_site_plans_its_steps(option):
-    assert "=@FILE" in told("site", "apply", option)
+def test_a_secret_or_an_invalid_storage_is_refused_before_a_site_plans_its_steps(option, message):
+    # The file of an option exists only in the node's container, so it must not be read yet.
+    assert message in told("site", "apply", "--storage-option=key=@absent", option)
 
 
 @pytest.mark.sample(6)

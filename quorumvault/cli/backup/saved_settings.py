@@ -2,8 +2,8 @@
 
 A profile is a folder (0700) under XDG_STATE_HOME that belongs to the backup client
 (quorumvault/backup/key/device_profile.py); file names with `app-` are reserved for its application.
-`app-settings.json` never has a secret: for a secret storage option it has the file name
-(`secret=@FILE`), and the file is read each time.
+For a secret storage option, `app-settings.json` has the file name (`secret=@FILE`), and the file is
+read each time. Secret options are recognised by their names; any other option is saved as given.
 """
 
 from __future__ import annotations

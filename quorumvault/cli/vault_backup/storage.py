@@ -16,6 +16,21 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 
+def check_arguments(url: str | None, options: list[str] | None, what: str) -> None:
+    """Check the URL and the options of a storage that another process will open.
+
+    The files that options name are not read, because they may exist only in that process's
+    container. Errors call the URL `what`.
+    """
+    with storage_errors():
+        if url is not None:
+            saved_settings.check_url(url, what)
+            urls.describe_url(urls.absolute_url(url))
+        checked = saved_settings.storage_options(options)
+        literal = [each for each in checked if not each.partition("=")[2].startswith("@")]
+        saved_settings.option_values(literal)
+
+
 def option_values(url: str, options: list[str] | None, what: str = "URL") -> dict[str, object]:
     """Check the URL, and return the values of the storage options. Errors call the URL `what`."""
     saved_settings.check_url(url, what)
