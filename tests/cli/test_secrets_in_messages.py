@@ -143,14 +143,38 @@ def test_every_parameter_refuses_a_private_key_and_a_url_with_a_password(words):
         (f"--from=simplecache::sftp://anna:{PASSWORD}@127.0.0.1:1/x", "can't be chained"),
         ("--from=https://127.0.0.1:1/x", "is not writable"),
         ("--from=s3://", "names no bucket"),
+        ("--from=s4://bucket", "unknown protocol"),
+        ("--from=copies", "a folder takes no options"),
+        ("--from=webdavs://127.0.0.1:1/x", "needs the option username"),
         (f"--storage-option=secret={PASSWORD}", "=@FILE"),
         (f"--storage-option=client_kwargs:={{secret:{PASSWORD}}}", "is not valid JSON"),
         ("--storage-option=use_ssl=maybe", "--storage-option use_ssl"),
     ],
 )
 def test_a_secret_or_an_invalid_storage_is_refused_before_a_site_plans_its_steps(option, message):
-    # The file of an option exists only in the node's container, so it must not be read yet.
-    assert message in told("site", "apply", "--storage-option=key=@absent", option)
+    words = ("site", "apply", "--storage-option=password=@absent", option)
+    assert message in told(*words)
+    assert CliRunner().invoke(app, words).exit_code == 2
+
+
+@pytest.mark.parametrize(
+    "storage",
+    [
+        "copies",
+        "s3://bucket key=a secret=@absent client_kwargs:=@absent",
+        "sftp://anna@127.0.0.1:1/x passphrase=@absent",
+        "webdav://nas.invalid/x username=anna password=@absent plain_http=@absent",
+        "gdrive://copies credentials=@absent",
+    ],
+)
+def test_a_site_accepts_a_storage_whose_secrets_exist_only_in_the_container(storage, monkeypatch):
+    def plan():
+        raise RuntimeError("the planning begins")
+
+    monkeypatch.setattr("quorumvault.cli.site._machine", plan)
+    url, *options = storage.split()
+    options = [f"--storage-option={each}" for each in options]
+    assert "the planning begins" in told("site", "apply", f"--from={url}", *options)
 
 
 @pytest.mark.sample(6)

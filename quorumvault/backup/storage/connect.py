@@ -68,7 +68,7 @@ class Connections:
         self._retries = retries
         self._lock = threading.Lock()
         self.traffic = None if location.protocol in {"webdav", *SFTP} else Traffic()
-        _require_package(location)
+        require_package(location)
         try:
             fs, root = self._open()
         except StorageError:
@@ -148,7 +148,8 @@ def _close(fs: AbstractFileSystem) -> None:
         getattr(fs.client, "http", fs.client).close()
 
 
-def _require_package(location: StorageUrl) -> None:
+def require_package(location: StorageUrl) -> None:
+    """Raise `StorageError` if fsspec does not know the protocol, or lacks its package."""
     protocol = location.protocol
     try:
         get_filesystem_class(protocol)

@@ -6,6 +6,8 @@ import os
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
+import typer
+
 from quorumvault.admin.errors import InvalidInputError
 from quorumvault.backup.errors import BackupError
 from quorumvault.backup.storage import Storage, urls
@@ -19,16 +21,24 @@ if TYPE_CHECKING:
 def check_arguments(url: str | None, options: list[str] | None, what: str) -> None:
     """Check the URL and the options of a storage that another process will open.
 
-    The files that options name are not read, because they may exist only in that process's
-    container. Errors call the URL `what`.
+    The storage is not contacted. The files that options name are not read, because they may exist
+    only in that process's container. Errors call the URL `what`.
     """
-    with storage_errors():
-        if url is not None:
-            saved_settings.check_url(url, what)
-            urls.describe_url(urls.absolute_url(url))
-        checked = saved_settings.storage_options(options)
-        literal = [each for each in checked if not each.partition("=")[2].startswith("@")]
-        saved_settings.option_values(literal)
+    # "true" stands in for a file's contents, because it is valid as text, as JSON and as a switch.
+    pairs = (each.split("=", 1) for each in saved_settings.storage_options(options))
+    literal = [f"{key}={'true' if value.startswith('@') else value}" for key, value in pairs]
+    try:
+        values = saved_settings.option_values(literal)
+        if url is None:
+            return
+        saved_settings.check_url(url, what)
+        location = urls.parse_url(urls.absolute_url(url), values)
+        if location.protocol not in {"folder", "gdrive"}:
+            from quorumvault.backup.storage.connect import require_package
+
+            require_package(location)
+    except BackupError as error:
+        raise typer.BadParameter(f"{what}: {errors.message(error)}") from error
 
 
 def option_values(url: str, options: list[str] | None, what: str = "URL") -> dict[str, object]:

@@ -37,7 +37,7 @@ class WithoutBuckets(AbstractFileSystem):
 
 @pytest.mark.parametrize("protocol", ["gs", "az"])
 def test_a_mistyped_bucket_is_not_created(monkeypatch, protocol):
-    monkeypatch.setattr(connect, "_require_package", lambda _: None)
+    monkeypatch.setattr(connect, "require_package", lambda _: None)
     monkeypatch.setattr(connect, "_open_url", lambda *_: (WithoutBuckets(), "bakcups/phone"))
     with pytest.raises(StorageError, match="bucket that does not exist"):
         Storage(f"{protocol}://bakcups/phone").put("folder/name", b"")
