@@ -128,6 +128,14 @@ def test_no_command_of_the_earlier_life_has_an_effect(command):
     assert run(command, record=record, rules=LIFE) is record
 
 
+def test_only_a_late_proof_of_the_new_life_gets_the_key():
+    record = restored(LIFE, 3, proven())
+    record = run(charge(FIRST, "x"), A.prove(FIRST, att("x")), record=record, rules=LIFE)
+    for era in (1, 2, FIRST - 1, FIRST, FIRST + 2):
+        outcome = apply(LIFE, record, A.prove(era, att(0)))[1]
+        assert outcome.status is (S.SAME if era == FIRST else S.SUPERSEDED)
+
+
 def test_an_absent_account_is_in_the_first_era():
     assert apply(LIFE, None, A.register())[1].status is S.STALE
     assert run(Phone("new", FIRST).register(), rules=LIFE).version == FIRST + 1

@@ -177,17 +177,10 @@ class Model:
         era = struct.pack(">Q", c.era)
         message = encode("prove", self.cluster, c.registration_id, era, c.attempt_id)
         good = bool(self.active) and verifies(self.active["key"], message, c.signature)
-        last = self.last
-        if (
-            last
-            and last["attempt"] == c.attempt_id
-            and last["era"] == c.era
-            and last["registration"] == c.registration_id
-            and good
-        ):
-            return "same"
         if not self.active or self.active["id"] != c.registration_id:
             return "superseded"
+        if good and self.active["birth"] < c.era < self.era:
+            return "same"
         if c.era != self.era:
             return "superseded"
         if c.attempt_id not in self.list:
