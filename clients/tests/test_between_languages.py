@@ -57,6 +57,8 @@ QUICK_RELEASED_STATES = (
     ("node", "0.3.0-python-attempt"),
     ("python", "0.4.0-core-three-attempts"),
     ("node", "0.4.0-python-three-attempts"),
+    ("python", "0.5.0-core-attempt"),
+    ("node", "0.5.0-python-proof"),
 )
 
 SIZES = (0, FIRST_PLAIN_BYTES, 2 * SEGMENT_BYTES + 1)

@@ -1,7 +1,7 @@
 // Chromium cannot export the secret of a passkey, so its recorded answer takes the passkey's place.
 
 import assert from "node:assert/strict";
-import { readFileSync } from "node:fs";
+import { readdirSync, readFileSync } from "node:fs";
 import { test } from "node:test";
 import "../dist/node.js"; // It tells the package how to load the core.
 import { recoverWithPasskey } from "../dist/passkey.js";
@@ -19,7 +19,11 @@ async function answer(released, { publicKey }) {
   return { getClientExtensionResults: () => ({ prf }) };
 }
 
-for (const folder of ["released_0_3", "released_0_4"]) {
+const names = readdirSync(new URL("../../tests/", import.meta.url));
+const folders = names.filter((name) => name.startsWith("released_"));
+assert.ok(folders.includes("released_0_3"));
+
+for (const folder of folders) {
   test(`the passkey blob in ${folder} opens`, async () => {
     const file = new URL(`../../tests/${folder}/passkey.json`, import.meta.url);
     const released = JSON.parse(readFileSync(file, "utf8"));

@@ -1,4 +1,7 @@
-"""States that earlier releases saved during an account's last guess, each with its vault.
+"""States that earlier releases saved, each with its vault.
+
+`RELEASE.json` has states from an account's last guess, which the SDK of any language can continue.
+`RELEASE-unfinished.json` has all kinds of unfinished calls, for the `Client` of the tests.
 
 Never make these files again to get a test to pass: phones with such states exist.
 """
@@ -7,10 +10,13 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
+from uuid import UUID
 
 from cluster.state_machine.record import decode_record
 from quorumvault.conformance.trial import Scenario, Trial
+from quorumvault.conformance.vault import HonestVault
 from tests.support.releases import since
+from tests.support.sdk.client import Client
 
 
 def file_of(release: str) -> Path:
@@ -23,6 +29,12 @@ def _states() -> dict[str, dict]:
         for release in since("0.3.0")
         for name, saved in json.loads(file_of(release).read_text()).items()
     }
+
+
+def _load(vault: HonestVault, saved: dict) -> None:
+    vault.oprf = {bytes.fromhex(seats): bytes.fromhex(key) for seats, key in saved["oprf"].items()}
+    vault.record_id, vault.index = bytes.fromhex(saved["record_id"]), saved["index"]
+    vault.record = saved["record"] and decode_record(bytes.fromhex(saved["record"]))
 
 
 def new_trial(listeners, client) -> Trial:
@@ -40,9 +52,20 @@ def names() -> list[str]:
 def continued(name: str, listeners, client) -> Trial:
     """A trial whose device has this state, and whose vault is as the state's writer left it."""
     saved, trial = _states()[name], new_trial(listeners, client)
-    vault, trial.key = trial.vault, bytes.fromhex(saved["backup_key"])
-    vault.oprf = {bytes.fromhex(seats): bytes.fromhex(key) for seats, key in saved["oprf"].items()}
-    vault.record_id, vault.index = bytes.fromhex(saved["record_id"]), saved["index"]
-    vault.record = decode_record(bytes.fromhex(saved["record"]))
+    trial.key = bytes.fromhex(saved["backup_key"])
+    _load(trial.vault, saved)
     state_file(trial).write_text(saved["state"])
     return trial
+
+
+def unfinished(release: str, name: str, path: Path) -> Client:
+    """A phone with this state at `path`, whose vaults are as the state's writer left them."""
+    made = json.loads(file_of(f"{release}-unfinished").read_text())
+    saved, vaults = made["states"][name], {}
+    for role, record in saved["records"].items():
+        keys = made["keys"][role]
+        seed, cluster_id = bytes.fromhex(keys["key_seed"]), UUID(keys["cluster_id"])
+        vaults[role] = HonestVault(key_seed=seed, cluster_id=cluster_id)
+        _load(vaults[role], keys | record)
+    path.write_text(saved["state"])
+    return Client(path=path, **vaults)
