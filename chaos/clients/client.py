@@ -280,13 +280,18 @@ class Client:
         }
         path = f"/v1/registrations/{named}"
         facts = {"registration_id": named, "era": era, "wrapped": wrapped_name(wrapped)}
-        await self.until_ok("register", "PUT", path, upload, **facts)
         message = identifiers.activation_message(self.vault.cluster_id, registration)
         signature = {"signature": b64u_encode(ed25519_sign(seed, message))}
-        await self.until_ok(
-            "activate", "POST", f"{path}/activation", signature, registration_id=named, era=era
-        )
+        await self._store(path, upload, signature, facts)
         self.expect.activated(named, era, password, backup_key)
+
+    async def _store(
+        self, path: str, upload: dict[str, Any], signature: dict[str, str], facts: dict[str, Any]
+    ) -> None:
+        """Upload a registration, and then activate it."""
+        await self.until_ok("register", "PUT", path, upload, **facts)
+        named = {key: facts[key] for key in ("registration_id", "era")}
+        await self.until_ok("activate", "POST", f"{path}/activation", signature, **named)
 
     def guess(self, password: bytes) -> Guess:
         """Make a new attempt without sending it."""
@@ -365,7 +370,8 @@ class Client:
 
     def take(self, answer: Mapping[str, Any], export_key: bytes, reply: Reply) -> None:
         """Open the released key and compare it with the registered one."""
-        self.expect.proven()
+        if answer["era"] == self.expect.attempts.era:  # a late proof resets nothing
+            self.expect.proven()
         registration = b64u_decode(answer["registration_id"])
         wrapped = b64u_decode(reply.body["wrapped_key"])
         self.expect.released(

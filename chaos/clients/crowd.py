@@ -1,7 +1,8 @@
 """The clients of a chaos run: phones that work, and probes that read.
 
 Each phone does one operation after the other (`chaos.clients.phone`). A probe reads the same record
-at the same node again and again, which shows when a shard has no service.
+at the same node again and again, which shows when a shard has no service. New accounts arrive
+throughout, because a first registration has its own steps.
 
 A phone that gives up is a violation only if a quorum could have served it. So its time starts again
 while the probes find most nodes down. The run limits how long they may take to come back.
@@ -12,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import random
 import time
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final, Self
 
 from chaos.clients.client import Client, Endpoints, OutOfPatienceError, RefusedError
@@ -21,7 +23,7 @@ from chaos.plan import MAX_AWAY
 from quorumvault_engines.identifiers import shard_of
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Iterator, Mapping
     from pathlib import Path
 
     from chaos.clients.expectation import Expectation
@@ -32,6 +34,9 @@ PROBE_EVERY_S: Final = 0.4
 THINK_S: Final = 0.1
 QUIET_S: Final = 10.0
 """The pause of phones and probes while they leave a slow vault to the users."""
+NEWCOMER_EVERY_S: Final = 2.0
+NEWCOMERS: Final = 200
+"""At most, because every account is read through every node at the end."""
 PROBES_FROM: Final = 1_000
 FINAL_FROM: Final = 5_000
 CANDIDATES: Final = 400
@@ -66,6 +71,7 @@ class Crowd:
         """Errors with which phones gave up; each is a violation."""
         self._vaults: list[Endpoints] = []
         self._phone_tasks: list[asyncio.Task[None]] = []
+        self._newcomer_tasks: list[asyncio.Task[None]] = []
         self._probe_tasks: dict[tuple[int, int], asyncio.Task[None]] = {}
         self._probed: dict[int, Client] = {}
         self._down: set[int] = set()
@@ -85,7 +91,7 @@ class Crowd:
 
     async def __aexit__(self, *_: object) -> None:
         """Cancel the running clients."""
-        tasks = [*self._phone_tasks, *self._probe_tasks.values()]
+        tasks = [*self._phone_tasks, *self._newcomer_tasks, *self._probe_tasks.values()]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
@@ -119,7 +125,21 @@ class Crowd:
             self.shards[phone.account] = shard_of(phone.record_id, self._shards)
         await self._register_probed()
         self._phone_tasks = [asyncio.create_task(self._go_on(phone)) for phone in self.phones]
+        self._newcomer_tasks = [asyncio.create_task(self._register_newcomers())]
         self.use_nodes(self._vault.urls)
+
+    async def _register_newcomers(self) -> None:
+        draws = random.Random(f"{self._seed} newcomers")  # noqa: S311 - a seed reproduces
+        for number in range(NEWCOMERS):
+            await self._pause(NEWCOMER_EVERY_S)
+            if self._stopping:
+                return
+            phone = Phone(self._vault, self._count, self.history, draws, f"newcomer-{number}")
+            with self._noting_errors(phone):
+                await phone.register(b"right")
+            self.records[phone.account] = phone.record_id
+            if phone.record_id:
+                self.shards[phone.account] = shard_of(phone.record_id, self._shards)
 
     async def _register_probed(self) -> None:
         """Register one record per shard for the probes."""
@@ -167,10 +187,15 @@ class Crowd:
             await self._pause(PROBE_EVERY_S)
 
     async def _go_on(self, phone: Phone) -> None:
-        try:
+        with self._noting_errors(phone):
             while not self._stopping:
                 await phone.one()
                 await self._pause(THINK_S)
+
+    @contextmanager
+    def _noting_errors(self, phone: Phone) -> Iterator[None]:
+        try:
+            yield
         except OutOfPatienceError as error:
             self.ended.append(f"liveness: {phone.account} gave up: {error}")
         except RefusedError as error:
@@ -199,7 +224,7 @@ class Crowd:
     async def stop(self) -> None:
         """Finish the running operations; raises unexpected errors."""
         self._stopping = True
-        await asyncio.gather(*self._phone_tasks, *self._probe_tasks.values())
+        await asyncio.gather(*self._phone_tasks, *self._newcomer_tasks, *self._probe_tasks.values())
 
     async def read_everywhere(self) -> None:
         """Read each account through each node.

@@ -1,8 +1,8 @@
 """A client that does everything a phone can do to its record.
 
-In addition to `Client` it sends the same attempt to all nodes at once, uses its last guess, proves
-an earlier guess within the grace, waits for the lock, deletes, and registers again. In each case it
-knows the right answer of the vault.
+In addition to `Client` it sends the same attempt to all nodes at once, sends a late proof, uses its
+last guess, proves an earlier guess within the grace, waits for the lock, deletes, and registers
+again. In each case it knows the right answer of the vault.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
 from chaos.clients.client import Client, Guess, OutOfPatienceError, RefusedError
+from cluster.types import EPOCH_SPAN
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -23,6 +24,7 @@ TWINS_FROM: Final = 10_000
 """The first client number for simultaneous requests of a phone, because a client has one operation
 open.
 """
+MAJORITY: Final = 3
 LOCK_PATIENCE_S: Final = 120.0
 """How long a lock may take after the grace; every new leader starts the grace again."""
 LOCK_POLL_S: Final = 0.5
@@ -73,6 +75,7 @@ class Phone(Client):
         """Do one random operation."""
         draw = self.random.random()
         if self.number == self.done == 0:  # so that even a short run has the rare operations
+            await self.overtaken()
             await self.everywhere()
             await self.to_the_end(prove=False)
             await self.delete()
@@ -88,6 +91,8 @@ class Phone(Client):
             await self.to_the_end(prove=self.random.random() < 0.5)
         elif draw < 0.62:
             await self.delete()
+        elif draw < 0.70 and self.may_guess:
+            await self.overtaken()
         else:
             await self.login()
         self.done += 1
@@ -136,6 +141,29 @@ class Phone(Client):
         twin.record_id = self.record_id
         return twin
 
+    async def _store(
+        self, path: str, upload: dict[str, Any], signature: dict[str, str], facts: dict[str, Any]
+    ) -> None:
+        """Send a first put with its activation to three nodes, of which two only confirm it."""
+        if facts["era"] % EPOCH_SPAN == 0:
+            puts = []
+            for place, node in enumerate(self.random.sample(list(self.vault.urls), MAJORITY)):
+                body, send = upload | signature | {"confirm": place > 0}, self._twin(place).send
+                puts.append(send(node, "register", "PUT", path, body, **facts, activates=True))
+            if any(each.body.get("state") == "active" for each in await asyncio.gather(*puts)):
+                return
+        await super()._store(path, upload, signature, facts)
+
+    async def overtaken(self) -> None:
+        """Send a late proof: it gets the key, and a newer guess stays counted."""
+        guess = self.guess(self.expect.password)
+        answer = await self.answered(guess)
+        await self.login()
+        await self.guess_wrong()
+        if not await self._proved_in_time(guess, answer):
+            self.expect.refused(f"the late proof of {guess.attempt_id[:12]} was refused")
+        await self.observe()
+
     async def to_the_end(self, *, prove: bool) -> None:
         """Guess until the vault refuses; then prove an earlier guess, or wait for the lock."""
         kept: tuple[Guess, Mapping[str, Any]] | None = None
@@ -167,7 +195,7 @@ class Phone(Client):
             await self._may_go_on("attempt", reply, began)
 
     async def _proved_in_time(self, guess: Guess, answer: Mapping[str, Any]) -> bool:
-        """Prove a guess when none are left; in the grace period this must release the key."""
+        """Send a proof until the answer is final; returns whether it has released the key."""
         export_key = guess.opens(answer)
         if export_key is None:
             raise RefusedError("the right password does not open the vault's answer")

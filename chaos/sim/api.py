@@ -373,8 +373,8 @@ class SimApi:
         self.world.machines[at].soon(self.latency_ns() + held_ns, begin)
         return request
 
-    def check_witnesses(self, record_id: RecordId) -> None:
-        """Ask every node for its applied era: none may name one that the log has not reached."""
+    def check_eras(self, record_id: RecordId) -> None:
+        """Ask every node `GET /v1/era`: none may name an era that the log has not reached."""
         absent = Rules(CLUSTER, self.cluster.limit, self.cluster.epoch).absent()
         for worker, node in self._workers.items():
             if not worker.slot.has(shard := shard_of(record_id, self.world.shards)):

@@ -389,9 +389,9 @@ class SimClient:
         await self._guess(job, self._clients.new_attempt(job))
 
     async def login(self, job: Job, *, forged: bool = False) -> None:
-        """Ask the witnesses of the era, and send an attempt and its proof."""
+        """Send an attempt and its proof, which is late if another client is faster."""
         guess = self._clients.new_attempt(job)
-        self._clients.api.check_witnesses(self._account(job).record_id)
+        self._clients.api.check_eras(self._account(job).record_id)
         reply = await self._guess(job, guess)
         if reply.ok:
             await self._until_answered(job, self._proof(job, guess, reply, forged=forged))

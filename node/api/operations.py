@@ -114,7 +114,8 @@ OPERATIONS: Final = (
         "prove",
         "POST",
         "/v1/attempts/{attempt_id}/proof",
-        "Prove that an attempt used the right password, and get the wrapped key.",
+        "Prove that an attempt used the right password, and get the wrapped key."
+        " A proof for an era that has passed gets the key too, but gives no guesses back.",
         api.ProofAnswer,
         (Code.SUPERSEDED, Code.PROOF_REJECTED, Code.HSM_UNAVAILABLE),
         _RESTORE,
@@ -133,7 +134,8 @@ OPERATIONS: Final = (
         "getEra",
         "GET",
         "/v1/era",
-        "Read the era and the registration from this node's own copy, which may be out of date.",
+        "Read the era and the registration from this node's own copy, which may be out of date."
+        " Only clients of release 0.5.0 and earlier call this.",
         api.EraAnswer,
         (Code.NO_QUORUM, Code.HSM_UNAVAILABLE),
         _RESTORE | _MANAGE,

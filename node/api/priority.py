@@ -25,11 +25,11 @@ def continues_a_call(
     match body:
         case AttemptBody():
             return identifiers.attempt_id(record_id, body.ke1) in record.attempts
-        case ProofBody():  # the signature also convinces a node that has not applied the charge yet
+        case ProofBody():  # only the signature counts: the proof may be late, or this node behind
             attempt_id = identifiers.attempt_id(record_id, body.ke1)
             return record.active is not None and is_signed(context, record.active, attempt_id, body)
         case RegistrationStartBody():
             new = identifiers.registration_id(record_id, record.era, body.request, body.proof_key)
             return shares.has(record_id, new)
-        case _:  # a later step of a registration, or the read of a witness or of a resumed call
+        case _:  # a later step of a registration, or a read that confirms or resumes a call
             return bool(record.attempts or record.pending) or shares.has_any(record_id)

@@ -76,6 +76,16 @@ def test_each_refusal_is_accepted_in_exactly_the_states_in_which_it_is_true(aske
         assert found == expected, code
 
 
+@pytest.mark.parametrize(("era", "possible"), [(1, True), (2, False), (3, False)])
+def test_a_late_proof_may_be_refused_or_get_the_key_and_changes_nothing(era, possible):
+    history, read = STATES["proven"]
+    proof = REQUESTS["prove"][1] | {"attempt_id": name("b"), "era": era}
+    refused = history().did("prove", proof, {"code": "superseded", "charged": "no"}, phase="fail")
+    assert accepted(refused.looked(*read))
+    assert accepted(history().did("prove", proof, {"receipt": seen(4)}).looked(*read)) == possible
+    assert not accepted(history().did("prove", proof, {"receipt": seen(5)}))
+
+
 @pytest.mark.parametrize(
     ("asked", "before", "read"),
     [

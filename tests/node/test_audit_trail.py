@@ -1,8 +1,10 @@
 """Every account event reaches the trail once and in order, whatever happens to the node."""
 
+import random
 import shutil
 import sqlite3
 from contextlib import closing
+from itertools import permutations, product
 
 import pytest
 
@@ -106,6 +108,90 @@ async def test_a_reported_guess_is_followed_by_recovered_when_two_devices_log_in
     apply(world, USER.charge(1), USER.charge(2), USER.prove(1))
     apply(world, USER.charge(3, era=2), USER.prove(3, era=2))
     assert await node.kinds() == ["registered", "wrong-guess", "recovered"]
+
+
+class Story:
+    """One record and its outbox, with a limit of twelve guesses."""
+
+    def __init__(self, world):
+        self.rules, self.index = Rules(CLUSTER, 12), 0
+        self.record = world.nodes[1].host.view(USER.record_id)[0]
+        self.outbox = Outbox(world.nodes[1].store, [7])
+
+    def say(self, *commands):
+        for command in commands:
+            before, self.index = self.record, self.index + 1
+            self.record, outcome = transitions.apply(self.rules, before, command)
+            assert outcome.grant is not None
+            self.outbox.note((7, self.index, 0), command, before, outcome)
+        return self
+
+    def log_in(self, attempt):
+        return self.say(USER.charge(attempt, self.record.era), USER.prove(attempt, self.record.era))
+
+    def wait(self):
+        """Let the held events go, and return all events so far."""
+        while self.outbox.waiting():
+            self.outbox.tick(7)
+        assert not self.outbox._open
+        return [(x.kind, x.guesses_remaining) for x in self.outbox._changed.values() if x]
+
+
+def test_overtaken_devices_leave_no_event_whether_they_prove_late_or_log_in_again(world):
+    for order, late in product(permutations(range(4)), product((True, False), repeat=3)):
+        story = Story(world).say(*map(USER.charge, range(4)), USER.prove(order[0]))
+        for device, is_late in zip(order[1:], late, strict=True):
+            story.say(USER.prove(device)) if is_late else story.log_in(10 + device)
+        assert story.wait() == [], (order, late)
+
+
+def test_twelve_devices_leave_no_event_in_any_order(world):
+    for seed in range(100):
+        story, steps, eras = Story(world), [*range(12)] * 3, {}
+        random.Random(seed).shuffle(steps)
+        for device in steps:  # its attempt, its proof, and a copy of the proof
+            if device in eras:
+                story.say(USER.prove(device, eras[device]))
+            else:
+                story.say(USER.charge(device, eras.setdefault(device, story.record.era)))
+        assert story.wait() == [], steps
+
+
+@pytest.mark.parametrize("waits", [False, True])
+def test_a_thief_who_signs_a_past_era_is_reported_whatever_copies_came_before(world, waits):
+    story = Story(world).log_in(0).log_in(1).say(USER.charge(2, 3))
+    if waits:
+        story.wait()
+    story.say(*[USER.prove(0, 1)] * 5, USER.charge(3, 3), *[USER.prove(3, 2)] * 5)
+    copy = [("recovered", 11)] if waits else []
+    assert story.wait() == [("wrong-guess", 11), *copy, ("wrong-guess", 10), ("recovered", 10)]
+
+
+@pytest.mark.parametrize("thief", range(3))
+def test_copies_of_a_late_proof_withdraw_no_other_guess(world, thief):
+    fast, slow = sorted({0, 1, 2} - {thief})
+    story = Story(world).say(*map(USER.charge, range(3)), USER.prove(fast))
+    story.say(*[USER.prove(slow), USER.prove(slow), USER.prove(fast)] * 3)
+    assert story.wait() == [("wrong-guess", 11 - thief), ("recovered", 12)]
+
+
+def test_a_late_proof_whose_guess_was_reported_withdraws_no_other(world):
+    story = Story(world).say(USER.charge(0))
+    story.wait()
+    story.say(USER.charge(1)).log_in(2).say(USER.prove(0))
+    assert story.wait() == [("wrong-guess", 11), ("wrong-guess", 10), ("recovered", 12)]
+
+
+def test_the_last_proof_sent_again_is_no_event(world):
+    story = Story(world).log_in(0).say(USER.charge(1, 2), USER.prove(0))
+    assert story.wait() == [("wrong-guess", 11)]
+
+
+async def test_a_late_proof_is_reported_and_does_not_stop_the_lock(world, node):
+    apply(world, USER.charge(0), USER.prove(0), *(USER.charge(n, era=2) for n in (1, 2, 3)))
+    assert world.applied(2, USER.prove(3, era=1)).status == "same"
+    world.run(2)
+    assert (await node.kinds())[1:] == [*["wrong-guess"] * 3, "exhausted", "recovered", "locked"]
 
 
 @pytest.mark.parametrize(("guesses", "kinds"), [(1, []), (2, ["wrong-guess", "recovered"])])

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import pytest
 from msgspec.structs import replace
+from structlog.testing import capture_logs
 
 from cluster.state_machine.commands import Prove
 from node.api import proofs
+from node.api.priority import continues_a_call
 from node.problems import Charged, Code
 from quorumvault_engines import _engines, identifiers
 from quorumvault_engines.api import ProofBody
@@ -46,10 +48,49 @@ async def test_a_recorded_proof_resets_nothing_in_a_later_era(phone, proven):
     await phone.prove(body, 2)
     assert (await phone.look()).guesses_remaining == LIMIT - 3
     await phone.recover(3)
-    problem = await refused(phone.prove(body, 4))
-    assert (problem.code, problem.charged) == (Code.SUPERSEDED, Charged.NO)
     await phone.attempt(phone.guess(b"wrong")[1])
+    await phone.prove(body, 4)
     assert (await phone.look()).guesses_remaining == LIMIT - 1
+
+
+async def test_an_overtaken_proof_goes_first_and_gets_the_key_through_the_log(phone, world, proven):
+    body = phone.proof(*proven)
+    await phone.recover(2)
+    before = await phone.look()
+    assert continues_a_call(phone.parts(3), phone.record_id, body, world.nodes[3].api._shares)
+    released = await phone.prove(body, 3)
+    assert released.registration_id == before.registration_id
+    assert (released.receipt.version, proposals(world)) == (before.receipt.version, 2)
+
+
+@pytest.mark.parametrize("why", ["bad", "bad repeat", "replaced", "replaced, then used", "deleted"])
+async def test_a_late_proof_without_the_active_signature_is_superseded(phone, world, proven, why):
+    body = phone.proof(*proven)
+    await (phone.prove(body) if why == "bad repeat" else phone.recover())
+    if why.startswith("bad"):
+        body = replace(body, signature=bytes(64))
+    elif why == "deleted":
+        await phone.delete((await phone.look()).era)
+    else:
+        await phone.register()
+        if why.endswith("used"):
+            await phone.recover()
+    before = proposals(world)
+    problem = await refused(phone.prove(body, 2))
+    assert (problem.code, problem.charged) == (Code.SUPERSEDED, Charged.NO)
+    assert proposals(world) == before
+
+
+async def test_only_a_signed_proof_for_a_future_era_is_logged(phone, world, proven):
+    answer, seed, ke1 = proven
+    body = phone.proof(replace(answer, era=answer.era + 1), seed, ke1)
+    with capture_logs() as lines:
+        for each in (body, replace(body, signature=bytes(64))):
+            assert (await refused(phone.prove(each))).code is Code.SUPERSEDED
+    assert [(x["event"], x["signed_era"], x["era"]) for x in lines] == [
+        ("proof for a future era", answer.era + 1, answer.era)
+    ]
+    assert proposals(world) == 0
 
 
 async def test_a_wrong_signature_reaches_neither_log_nor_hsm(phone, world, proven):

@@ -78,6 +78,21 @@ async def test_an_old_or_unknown_sign_in_can_only_read_and_finish(world, phone, 
     assert await signed_in(world, limits, 300).recover() == KEY
 
 
+@pytest.mark.parametrize(("limits", "age_s"), [(AGE, 602), (AGE, None), (GUESSES, None)])
+async def test_a_late_proof_needs_a_recent_sign_in_unless_it_is_the_last_proof(
+    world, phone, limits, age_s
+):
+    await phone.register()
+    bodies = []
+    for state, ke1 in (phone.guess(), phone.guess()):
+        answer = await phone.attempt(ke1)
+        bodies.append(phone.proof(answer, phone.opened(state, answer)[1], ke1))
+    old, (last, late) = signed_in(world, limits, age_s), bodies
+    assert (await old.prove(last)).wrapped_key == (key := (await old.prove(last)).wrapped_key)
+    await refused(old.prove(late), "superseded")
+    assert (await signed_in(world, limits, 0).prove(late)).wrapped_key == key
+
+
 async def test_an_old_sign_in_is_not_charged_when_a_proof_overtakes_its_replay(world, phone):
     await phone.register()
     ke1 = phone.guess(b"wrong")[1]

@@ -11,6 +11,7 @@ import pytest
 
 from chaos import witness
 from chaos.clients.client import Client, Endpoints
+from chaos.clients.phone import Phone
 from chaos.history import History
 from quorumvault_engines.encoding import b64u_decode
 from quorumvault_engines.identifiers import shard_of
@@ -113,6 +114,18 @@ async def test_one_attempt_sent_50_times_at_once_to_all_nodes_is_charged_once(
         assert len(elements) == 1
         await client.login()  # the proof of another attempt gives all guesses back
         assert (await client.observe())["guesses_remaining"] == LIMIT
+
+
+async def test_an_overtaken_proof_gets_the_key_and_gives_no_guess_back(
+    stormy_vault: Vault5, seeded: random.Random
+) -> None:
+    async with await Endpoints.connect(stormy_vault.connection_file) as endpoints:
+        phone = Phone(endpoints, 0, History(), seeded, "overtaken")
+        await phone.register(b"right")
+        await phone.overtaken()
+        assert phone.expect.used == 1
+        assert any(each.activates and each.state == "active" for each in phone.history.events)
+        await judge(stormy_vault, [phone])
 
 
 async def test_one_attempt_repeated_while_leaders_are_killed_is_charged_once(
