@@ -1,0 +1,219 @@
+"""Judges a run by its traffic, the phone's Argon2id runs and the results of its calls.
+
+It keeps the bound of crypto.md, One proof, and rules I6, I12 and I13. It knows nothing of how a
+client works, so it judges every release alike.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter, defaultdict
+from dataclasses import dataclass, replace
+from uuid import UUID
+
+from cluster.state_machine.record import Registration
+from quorumvault import Registered, errors
+from quorumvault.conformance.wire import Call, Reply
+from quorumvault_engines.encoding import b64u_encode
+from quorumvault_engines.identifiers import attempt_id
+from tests.support.liars.vault import LedgerVault, account
+from tests.support.sdk.client import Killed
+
+KEY, OTHER_KEY = b"k" * 32, b"o" * 32
+OPENED_WITHIN_S = 0.05
+"""A client that opens an answer runs Argon2id at once; each request in between takes 0.01 s."""
+
+
+@dataclass(frozen=True)
+class Occasion:
+    """The numbers of a call, of the typing that it repeats, and of the user's latest permit.
+
+    A *permit* for one more proof is a result, `Superseded`, another password or another phone.
+    """
+
+    call: int = 0
+    typing: int = 0
+    permit: int = 0
+    password: str = ""
+
+
+class Judge:
+    """Collects the first finding for each rule, and the highest figure for each limit."""
+
+    def __init__(self, vaults: list[LedgerVault], liars: tuple[int, ...], *, forges: bool) -> None:
+        self.vaults, self.liars, self.forges = vaults, liars, forges
+        self.findings: dict[str, str] = {}
+        self.figures: Counter[str] = Counter()
+        self.passwords: list[str] = []
+        self.typings: Counter[str] = Counter()
+        self.now = Occasion()
+        self._tallies: dict[tuple, set] = defaultdict(set)
+        self._contents: dict[bytes, tuple[str | None, bytes | None]] = {}
+        self._sent: dict[bytes, Occasion] = {}
+        self._signatures: set[str] = set()
+        self._unfinished: set[bytes] = set()
+        self._impostors: set[int] = set()
+        self._unopened: list[tuple[float, tuple[UUID, int] | None]] = []
+        self._has_cost = False
+        self._superseded_in_a_row = 0
+
+    def require(self, holds: bool, rule: str, detail: object = "") -> None:
+        if not holds:
+            self.findings.setdefault(rule, f"call {self.now.call}: {detail}")
+
+    def _tally(self, rule: str, scope: tuple, item: object, most: int) -> None:
+        items = self._tallies[rule, *scope]
+        items.add(item)
+        self.figures[rule] = max(self.figures[rule], len(items))
+        self.require(len(items) <= most, rule, f"more than {most}")
+
+    # ------------------------------------------------------------ the user
+
+    def types(self, password: str) -> None:
+        self.typings[password] += 1
+        permit = self.now.permit + (password != self.now.password)
+        self.now = Occasion(self.now.call, self.now.typing + 1, permit, password)
+
+    def changes_phone(self) -> None:
+        self._permit()
+        self._unfinished.clear()
+        self._superseded_in_a_row = 0
+
+    def _permit(self) -> None:
+        self.now = replace(self.now, permit=self.now.permit + 1)
+
+    @property
+    def _forms(self) -> int:
+        return 1 if self.now.password.isascii() else 2
+
+    # ------------------------------------------------------------ the vaults
+
+    @property
+    def home(self) -> LedgerVault:
+        """The vault that answers for the account."""
+        return next((each for each in self.vaults if each.look_from().active), self.vaults[0])
+
+    def content(self, vault: LedgerVault, active: Registration) -> tuple[str | None, bytes | None]:
+        """The password and the key of a registration."""
+        if active.registration_id not in self._contents:
+            opened = ((each, vault.open(active, each)) for each in reversed(self.passwords))
+            found = next((each for each in opened if each[1]), (None, None))
+            self._contents[active.registration_id] = found
+        return self._contents[active.registration_id]
+
+    def _is_right(self, vault: LedgerVault) -> bool:
+        return bool(vault.active) and self.content(vault, vault.active)[0] == self.now.password
+
+    def counts_guess(self, vault: LedgerVault, attempt: bytes) -> None:
+        if not vault.evaluates(attempt):
+            return
+        password, _ = self.content(vault, vault.active)
+        per_list = vault.limit
+        if self.forges:
+            per_list = len(vault.replicas) * vault.limit / vault.honest_shares_needed
+        most = math.floor(per_list) + self.typings[password] * math.ceil(per_list)
+        self._tally("counted guesses", (vault.cluster_id, password), attempt, most)
+
+    def shows_another_account(self, node: int) -> None:
+        self._impostors.add(node)
+
+    # ------------------------------------------------------------ a call
+
+    def begins(self) -> None:
+        self.now = replace(self.now, call=self.now.call + 1)
+        self._has_cost = False
+        self._unopened.clear()
+
+    def sees(self, vault: LedgerVault, call: Call, reply: Reply | None, now: float) -> None:
+        if call.step == "attempt":
+            self._sees_attempt(vault, call, reply, now)
+        if call.step == "proof" and call.body["signature"] not in self._signatures:
+            self._signatures.add(call.body["signature"])
+            signed = self._sent[call.path_id]  # a kill may have delayed it until this call
+            for rule, number in (
+                ("proofs in a call", signed.call),
+                ("proofs for a typed password", signed.typing),
+                ("proofs without the user's permit", signed.permit),
+            ):
+                self._tally(rule, (vault.cluster_id, number), call.body["signature"], 1)
+
+    def _sees_attempt(self, vault: LedgerVault, call: Call, reply: Reply | None, now: float):
+        attempt = attempt_id(vault.record_id, call.binary("ke1"))
+        said = reply.json() if reply else {}
+        self._sent[attempt] = self.now
+        # A client cannot see through a liar that counts an attempt and denies it (I13).
+        if vault.last_counted is call and said.get("charged") != "no":
+            self._has_cost = True
+            scope = vault.cluster_id, self.now.typing
+            self._tally("guesses that a typed password costs", scope, attempt, self._forms)
+        if self._is_right(vault) and said.get("charged") != "no":
+            self._unfinished.add(attempt)
+        if "ke2" in said:
+            made_up = account(vault.cluster_id, "a guess", OTHER_KEY).active.registration_id
+            is_guess = said["registration_id"] == b64u_encode(made_up)
+            seat = (vault.cluster_id, call.node) if is_guess else None
+            self._unopened.append((now + reply.delay_s, seat))
+
+    def stretches(self, now: float) -> None:
+        """If a made-up answer has just arrived, and no other, its seat has tested a password."""
+        arrived = [seat for at, seat in self._unopened if 0 <= now - at + 1e-6 < OPENED_WITHIN_S]
+        self._unopened.clear()
+        if len(arrived) == 1 and (seat := arrived[0]):
+            for rule, number in (
+                ("uncounted guesses of a seat in a call", self.now.call),
+                ("uncounted guesses of a seat for a typed password", self.now.typing),
+            ):
+                self._tally(rule, (*seat, number), now, self._forms)
+
+    def ends(self, end: object, *, last_effect: str, was_disturbed: bool) -> None:
+        """`was_disturbed` says that an honest node did not answer, or another device logged in."""
+        seems_free = getattr(end, "charged", None) == "no"
+        self.require(not (seems_free and self._has_cost), "`charged` is true", repr(end))
+        self._check_key(end)
+        if not self.forges:
+            self._check_what_was_told(end, was_disturbed=was_disturbed)
+        has_result = isinstance(end, bytes | Registered)
+        died_with_it = isinstance(end, Killed) and last_effect == "save"
+        if has_result or died_with_it or isinstance(end, errors.Superseded):
+            self._permit()
+        if has_result:
+            self._unfinished.clear()
+
+    def _check_key(self, end: object) -> None:
+        keys = {
+            self.content(vault, each.record.active)[1]
+            for vault in self.vaults
+            for each in vault.replicas.values()
+            if each.record and each.record.active
+        }
+        if len(self._impostors) < 2:  # two seats confirm a recovered key
+            self.require(keys == {KEY}, "the true key is kept", keys)
+        if isinstance(end, bytes):
+            is_explained = end == OTHER_KEY and bool(self._impostors)
+            self.require(end == KEY or is_explained, "the app gets the true key", end)
+
+    def _check_what_was_told(self, end: object, *, was_disturbed: bool) -> None:
+        home, is_alone = self.home, len(self.liars) == 1
+        match end:
+            case Registered() if is_alone or end.confirmed:
+                is_true = home.active and end.registration_id == home.active.registration_id
+            case errors.WrongPassword() if is_alone:
+                is_true = not (end.verified and self._is_right(home))
+            case errors.Locked() | errors.NotRegistered() if is_alone and not was_disturbed:
+                is_true = False
+            case _:
+                is_true = type(end) is not errors.VaultError  # the core's internal error
+        self.require(bool(is_true), "the app is told the truth", repr(end))
+        is_blocked = isinstance(end, errors.Superseded) and is_alone and not was_disturbed
+        self._superseded_in_a_row = self._superseded_in_a_row + 1 if is_blocked else 0
+        self.require(self._superseded_in_a_row < 3, "typing again gets past one liar", end)
+
+    @property
+    def owes_the_key(self) -> bool:
+        """Whether I13 applies. Two liars can make a client drop its attempt."""
+        home = self.home
+        if self.forges or home.active is None or self.content(home, home.active)[1] != KEY:
+            return False
+        counted = set(home.record.attempts)
+        has_attempt = len(self.liars) == 1 and bool(counted & self._unfinished)
+        return len(counted) < home.limit or has_attempt
