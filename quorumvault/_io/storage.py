@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures
 import contextlib
+import contextvars
 import time
 from typing import TYPE_CHECKING, Final, TypeVar
 
@@ -41,6 +42,7 @@ class Storage:
         self._held = contextlib.ExitStack()
         self._last: concurrent.futures.Future[object] | None = None
         self._hangs = False
+        self._context = contextvars.copy_context()  # the caller's, for the app's store
 
     async def lock(self, *, read_only: bool = False) -> None:
         """Wait for the lock. If none can be made, a call that is `read_only` works on a copy."""
@@ -120,7 +122,7 @@ class Storage:
 
         def in_turn() -> T:
             concurrent.futures.wait(earlier)
-            return work()
+            return self._context.run(work)
 
         started = start_thread(in_turn, "quorumvault-state")
         self._last = started  # type: ignore[assignment]  # its result is never read

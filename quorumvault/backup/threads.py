@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import threading
 from collections import deque
+from contextvars import copy_context
 from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
 from quorumvault.backup.errors import Cancelled
@@ -75,7 +76,9 @@ class ThreadPool(Generic[Job]):
         self._failed = False
         self._error: BaseException | None = None
         self._threads = [
-            threading.Thread(target=self._run, name=f"backup-{number}", daemon=True)
+            threading.Thread(
+                target=copy_context().run, args=[self._run], name=f"backup-{number}", daemon=True
+            )
             for number in range(size)
         ]
 
