@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import ssl
 from typing import TYPE_CHECKING
 
 from chaos.plain_session import PlainSession, RequestFailedError
@@ -39,6 +38,7 @@ from quorumvault_engines.api import (
 )
 from quorumvault_engines.encoding import b64u_encode
 from quorumvault_engines.identifiers import activation_message, attempt_id, prove_message
+from quorumvault_engines.tls import trusting
 
 if TYPE_CHECKING:
     from msgspec import Struct
@@ -48,7 +48,7 @@ if TYPE_CHECKING:
 
 def session_for(connection: ConnectionFile) -> PlainSession:
     """Connections for any number of phones."""
-    context = ssl.create_default_context(cadata=authority_of(connection.arguments))
+    context = trusting(authority_of(connection.arguments))
     return PlainSession(context)
 
 

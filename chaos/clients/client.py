@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import json
 import os
-import ssl
 import time
 import uuid
 from dataclasses import dataclass, field
@@ -35,6 +34,7 @@ from quorumvault_engines._engines import (
     opaque_registration_start,
 )
 from quorumvault_engines.encoding import b64u_decode, b64u_encode
+from quorumvault_engines.tls import trusting
 
 if TYPE_CHECKING:
     import random
@@ -106,7 +106,7 @@ class Endpoints:
         text = await asyncio.to_thread(connection_file.read_bytes)
         found = json.loads(text)
         tenant = found["tenant"]
-        context = ssl.create_default_context(cafile=found["ca_file"])
+        context = trusting(await asyncio.to_thread(Path(found["ca_file"]).read_text))
         return cls(
             name=found["name"],
             cluster_id=uuid.UUID(found["cluster_id"]),

@@ -33,6 +33,7 @@ from cluster.types import NodeId
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.keys import private_pem, read_certificates_pem, read_private_key
 from quorumvault_engines.node_uri import parse_node_uri
+from quorumvault_engines.tls import new_context
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -322,7 +323,7 @@ def server_context(files: TlsFiles, *, require_client: bool) -> ssl.SSLContext:
         CertificateError: a file is missing, malformed, or key and certificate do not match.
 
     """
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context = new_context(server=True)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     # A resumed session would not show the certificate that identifies the peer.
     context.num_tickets = 0
@@ -349,7 +350,7 @@ def client_context(
         CertificateError: a file is missing, malformed, or key and certificate do not match.
 
     """
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context = new_context()
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.check_hostname = check_hostname
     context.verify_mode = ssl.CERT_REQUIRED
@@ -375,7 +376,7 @@ def replace_certificate(
 
     """
     with _in_memory(cert_pem) as cert, _in_memory(key_pem) as key:
-        for context in (ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), *contexts):
+        for context in (new_context(server=True), *contexts):
             _load_chain(context, cert, key)
 
 

@@ -15,6 +15,7 @@ from cryptography import x509
 from cluster.transport.certificates import CertificateError, replace_certificate, to_pem
 from node.config import tls_files
 from node.config.files import ConfigError
+from quorumvault_engines.tls import new_context
 
 if TYPE_CHECKING:
     from node.config.node_toml import NodeConfig
@@ -38,7 +39,7 @@ def _load(
     chain: tuple[x509.Certificate, ...], names: frozenset[str], key_pem: bytes
 ) -> PublicCertificate:
     """A new context each time, so that a renewal may change the type of the key."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context = new_context(server=True)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     replace_certificate([context], to_pem(chain), key_pem)
     return PublicCertificate(chain, names, context, key_pem)

@@ -38,6 +38,7 @@ from quorumvault_engines.inputs.keys import (
     read_certificates,
     read_private_key,
 )
+from quorumvault_engines.tls import new_context
 
 if TYPE_CHECKING:
     import datetime as dt
@@ -330,14 +331,13 @@ def try_handshake(
     """
     sides = []
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
-    for kind, read_from, write_to in (
-        (ssl.PROTOCOL_TLS_SERVER, to_server, to_client),
-        (ssl.PROTOCOL_TLS_CLIENT, to_client, to_server),
+    for is_server, read_from, write_to in (
+        (True, to_server, to_client),
+        (False, to_client, to_server),
     ):
-        context = ssl.SSLContext(kind)
+        context = new_context(server=is_server)
         context.minimum_version = ssl.TLSVersion.TLSv1_3
         context.check_hostname = False
-        is_server = kind is ssl.PROTOCOL_TLS_SERVER
         verifies = client if is_server else server
         context.verify_mode = ssl.CERT_REQUIRED if verifies else ssl.CERT_NONE
         context.load_verify_locations(cadata=to_pem(trusted).decode("ascii"))

@@ -60,6 +60,10 @@ MAX_REASON: Final = 200
 X509_V_ERR_CERT_HAS_EXPIRED: Final = 10
 _CUT: Final = Silent("the connection was closed in the middle of the answer")
 _CLOSED: Final = "Remote end closed connection without response"
+_UNCHECKED: Final = (
+    "nothing was sent, because a patch of aiohttp in this process has replaced the check of the"
+    " certificate; remove that patch"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -219,18 +223,22 @@ class _Connector(aiohttp.TCPConnector):
 
     def __init__(self, context: ssl.SSLContext, node: int | None) -> None:
         super().__init__(ssl=context, resolver=names.Resolver())
-        self._node = node
+        self._context, self._node = context, node
         self.socket: socket.socket | None = None
         self.certificate: bytes | None = None
 
-    async def connect(self, *args: Any, **kwargs: Any) -> Connection:
-        connection = await super().connect(*args, **kwargs)
+    async def connect(self, req: aiohttp.ClientRequest, *args: Any, **kwargs: Any) -> Connection:
+        connection = await super().connect(req, *args, **kwargs)
         transport = connection.transport
         if transport is None:
             connection.close()
             raise _UnansweredError(Rejected(_CLOSED))
         self.socket = transport.get_extra_info("socket")
-        if (tls := transport.get_extra_info("ssl_object")) is not None:
+        if req.url.scheme == "https":
+            tls = transport.get_extra_info("ssl_object")
+            if tls is None or tls.context is not self._context:
+                connection.close()
+                raise _UnansweredError(Silent(_UNCHECKED))
             self.certificate = tls.getpeercert(binary_form=True)
             if self._node is not None and _owner(tls) != f"node {self._node}":
                 connection.close()

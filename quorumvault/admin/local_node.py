@@ -8,7 +8,6 @@ from __future__ import annotations
 import fcntl
 import os
 import signal
-import ssl
 import time
 from contextlib import suppress
 from decimal import Decimal
@@ -31,6 +30,7 @@ from quorumvault.admin.errors import (
     translating,
 )
 from quorumvault_engines.inputs.values import join_address, parse_address
+from quorumvault_engines.tls import new_context
 
 if TYPE_CHECKING:
     import datetime as dt
@@ -97,7 +97,7 @@ def get(address: tuple[str, int], page: str) -> https.HttpResponse:
     """Get a page of the ops listener."""
     host, port = address
     url = f"http://{join_address(_LOOPBACK.get(host, host), port)}{page}"
-    (answer,) = https.get_all(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), [url])
+    (answer,) = https.get_all(new_context(), [url])
     if isinstance(answer, Silent):
         raise UnreachableError(
             f"the node does not answer at {url} ({answer.reason}): read the last line of its log, "

@@ -17,6 +17,7 @@ from cluster.transport.certificates import Authority, issue, node_uri
 from quorumvault.conformance.vault import SEATS, HonestVault
 from quorumvault.conformance.wire import MAX_BODY_BYTES
 from quorumvault_engines.api import LARGEST_TOKEN_BYTES
+from quorumvault_engines.tls import new_context
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
@@ -94,7 +95,7 @@ class Listeners:
         if self.authority is not None:
             self.ca.write_bytes(self.authority.cert_pem)
             for node in SEATS:
-                context = self._contexts[node] = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+                context = self._contexts[node] = new_context(server=True)
                 context.minimum_version = ssl.TLSVersion.TLSv1_3
                 context.num_tickets = 0  # a resumed session would hide a changed certificate
                 self.certify(node)

@@ -10,7 +10,6 @@ import json
 import os
 import re
 import socket
-import ssl
 import tomllib
 from typing import TYPE_CHECKING, Any, Final
 
@@ -20,6 +19,7 @@ from quorumvault.admin import app_file
 from quorumvault.local.forwarder import forward
 from quorumvault_engines.durable_file import replace_file
 from quorumvault_engines.inputs import InputError
+from quorumvault_engines.tls import trusting
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Sequence
@@ -72,7 +72,7 @@ def _clients(config: str) -> dict[str, Any]:
 async def page_connection(cluster: ProcessCluster) -> AsyncIterator[dict[str, Any]]:
     """Yield the connection file for a page, whose URLs are forwarders until the block ends."""
     content = app_file.content(cluster.connection_file, allow_missing_pins=True)
-    tls = ssl.create_default_context(cadata=content.pop("ca_pem"))
+    tls = trusting(content.pop("ca_pem"))
     async with contextlib.AsyncExitStack() as stack:
         for endpoint in content["endpoints"]:
             address = endpoint["url"].removeprefix("https://")

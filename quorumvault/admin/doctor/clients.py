@@ -6,7 +6,6 @@ The checks cover its addresses, its readiness and its public certificate.
 from __future__ import annotations
 
 import os
-import ssl
 from http import HTTPStatus
 from typing import TYPE_CHECKING
 
@@ -18,6 +17,7 @@ from node.monitoring.verdict import Silent
 from quorumvault.admin import https
 from quorumvault.admin.doctor import gather
 from quorumvault.admin.doctor.judge import fail, file, ok, too_long, warn
+from quorumvault_engines.tls import new_context
 
 if TYPE_CHECKING:
     import datetime as dt
@@ -44,7 +44,7 @@ def readiness(config: NodeConfig) -> Finding:
     """Ask the node that runs on this machine whether it is ready."""
     host, port = config.listen.address("ops")
     url = f"http://{f'[{host}]' if ':' in host else host}:{port}/readyz"
-    (answer,) = https.get_all(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), [url])
+    (answer,) = https.get_all(new_context(), [url])
     if isinstance(answer, Silent):
         return warn("readiness", f"{url}: {answer.reason}", "docs/runbooks/NodeDown.md")
     if answer.status == HTTPStatus.OK:

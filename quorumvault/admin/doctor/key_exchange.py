@@ -16,6 +16,7 @@ from urllib.parse import urlsplit
 
 from cluster.transport.certificates import CertificateError, replace_certificate
 from quorumvault.admin.doctor.judge import ok
+from quorumvault_engines.tls import new_context
 
 if TYPE_CHECKING:
     from cluster.transport.certificates import Issued
@@ -49,7 +50,7 @@ def with_listener(url: str) -> str | None:
 
 def on_this_machine(pair: Issued) -> list[Finding]:
     """Report the group that this machine's TLS library chooses, by a handshake in memory."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context = new_context(server=True)
     try:
         replace_certificate([context], pair.cert_pem, pair.key_pem)
     except CertificateError:
@@ -81,7 +82,7 @@ def finding(partners: dict[str, str]) -> Finding:
 
 
 def _client_hello(host: str | None) -> bytes:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context = new_context()
     context.check_hostname = False
     outgoing = ssl.MemoryBIO()
     with contextlib.suppress(ssl.SSLWantReadError):

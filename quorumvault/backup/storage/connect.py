@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import ssl
 import threading
 from typing import TYPE_CHECKING, Any, Final
 
@@ -19,6 +20,7 @@ from quorumvault.backup.storage.errors import classify, provider_error
 from quorumvault.backup.storage.traffic import Traffic, limit_unsent
 
 if TYPE_CHECKING:
+    import socket
     from collections.abc import Iterator
 
     from fsspec import AbstractFileSystem
@@ -196,6 +198,17 @@ def _open_sftp(
 
 
 def _open_s3(url: str, options: dict[str, Any], traffic: Traffic) -> tuple[AbstractFileSystem, str]:
+    context_class = ssl.SSLContext
+
+    def new_socket(address: tuple[Any, ...]) -> socket.socket:
+        # aiohttp verifies nothing once the class of the package's context has been replaced.
+        if ssl.SSLContext is not context_class:
+            raise ssl.SSLCertVerificationError(
+                0,
+                "the app has patched ssl since the storage was opened; patch it before all imports",
+            )
+        return traffic.new_socket(address)
+
     given = options.get("config_kwargs")
     config = {
         "retries": {"total_max_attempts": 1},
@@ -205,7 +218,7 @@ def _open_s3(url: str, options: dict[str, Any], traffic: Traffic) -> tuple[Abstr
     }
     config["connector_args"] = {
         "keepalive_timeout": 12,  # aiobotocore's default: S3 closes idle connections after 20 s
-        "socket_factory": traffic.new_socket,
+        "socket_factory": new_socket,
         **config.get("connector_args", {}),
     }
     fs, root = _open_url(url, options | {"config_kwargs": config})
