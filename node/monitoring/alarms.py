@@ -105,8 +105,8 @@ def alarms(
         found += _of_performance(node, report, shards)
         found += _of_tenants(node, report)
         found += _of_certificates(node, report)
-    # A change reaches one node after the other, and each step of it waits for a healthy cluster.
-    found += [Alarm("critical", text, degrades=False) for text in unequal_settings(reports)]
+    # A thief can choose the node, so the weakest settings are the vault's.
+    found += [Alarm("critical", text) for text in unequal_settings(reports)]
     if backup.state in ("old", "missing"):
         found.append(Alarm("warning", f"backup: {backup.text}", "BackupOld", degrades=False))
     versions = sorted({describe(report.version, report.commit) for report in reports.values()})

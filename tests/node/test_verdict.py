@@ -551,12 +551,12 @@ def test_without_a_quorum_the_vault_is_called_down_with_a_next_step(change, step
     assert f"docs/runbooks/{step}.md" in found.next_step
 
 
-def test_differing_settings_are_shown_without_blocking_a_rolling_change():
+def test_nodes_with_different_settings_are_not_healthy():
     told = f.five()
     for node, digest in {1: "a", 2: "a", 3: "b", 4: "a"}.items():  # node 5 is of an older version
         told[node] = f.changed(told[node], settings={"tenants": "a", "sign-in limits": digest})
     found = judge(f.PLACES, told)
-    assert found.verdict == "healthy"
+    assert found.headline == "degraded: 2 more nodes may fail"
     assert found.reasons == [
         "node.toml must be equal in sign-in limits, but differs between node 1-2, 4 and node 3"
     ]

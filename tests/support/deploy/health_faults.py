@@ -195,6 +195,8 @@ class Fault:
     """What /readyz says at the last of them."""
     notice: str = ""
     """What `cluster status` prints about a fault that refuses no client; doctor must complain."""
+    verdict: str = "healthy"
+    """That of `cluster status` about such a fault."""
 
 
 SILENT = "no answer"
@@ -298,6 +300,7 @@ FAULTS = {
         (),
         "",
         notice="sign-in limits",
+        verdict="degraded",
     ),
     "backups": Fault(
         "backup storage emptied", FaultyVault.lose_backups, (), "", notice="this vault has none"

@@ -41,7 +41,7 @@ class Views:
         """Every tool reports the fault, and blames no node that serves."""
         if not fault.refusing:  # doctor warns until the leaders are balanced
             return (self.refusing, self.not_ready, self.status, self.console) == (
-                (), {}, "healthy, 2", "healthy, 2",
+                (), {}, f"{fault.verdict}, 2", f"{fault.verdict}, 2",
             ) and self.doctor in ((4,) if fault.notice else (0, 4))  # fmt: skip
         return (
             self.refusing == tuple(self.not_ready) == fault.refusing
