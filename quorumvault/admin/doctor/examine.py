@@ -15,6 +15,7 @@ from cluster.transport.certificates import Issued
 from node.config import node_toml, tls_files
 from node.config.files import ConfigError
 from node.hardening import files_needed
+from quorumvault.admin.create import DEFAULT_GRACE_S
 from quorumvault.admin.doctor import (
     clients,
     dns,
@@ -67,6 +68,8 @@ def examine_node(
     else:
         if replaced is None:
             found = f"{cluster.name}, revision {cluster.revision}, has node {config.node_id}"
+            if cluster.grace_s <= DEFAULT_GRACE_S:  # No warning, because it could never be cleared.
+                found += f"; its grace period of {cluster.grace_s} s is short for phones"
             findings.append(judge.ok("cluster file", found))
             findings += _examine_member(config, cluster, listed_keys)
             findings += tenants.examine(config.tenants, cluster.name, token)

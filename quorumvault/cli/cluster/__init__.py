@@ -46,9 +46,14 @@ def create(
         typer.Option(min=1, max=100, help="The number of wrong guesses that destroy a key."),
     ] = 10,
     grace: Annotated[
-        int,
-        typer.Option(min=1, max=86_400, help="Seconds to send a proof after all guesses are used."),
-    ] = 120,
+        int | None,
+        typer.Option(
+            min=1,
+            max=86_400,
+            help="Seconds to send a proof after all guesses are used. Choose 3600.",
+            show_default="120",
+        ),
+    ] = None,
     shares_dir: Annotated[
         Path | None,
         typer.Option(help="Write the recovery words to files here (mode 0600), not to stdout."),
@@ -69,7 +74,7 @@ def create(
     Run it once, on an offline machine. You cannot change --shards, --limit or --grace later.
     """
     from cluster.membership.cluster_file import ClusterFileError
-    from quorumvault.admin.create import create_cluster, parse_nodes, write_words
+    from quorumvault.admin.create import DEFAULT_GRACE_S, create_cluster, parse_nodes, write_words
     from quorumvault.admin.site import hand_out
 
     nodes = parse_nodes(name, node)
@@ -86,7 +91,7 @@ def create(
             nodes=nodes,
             shards=shards,
             limit=limit,
-            grace_s=grace,
+            grace_s=grace or DEFAULT_GRACE_S,
             hand_out=_print_words if shares_dir is None else partial(write_words, shares_dir),
         )
     except ClusterFileError as error:
@@ -101,6 +106,12 @@ def create(
             f"{error.filename or 'stdout'}: {error.strerror}; no vault was created",
             Exit.UNEXPECTED,
         ) from error
+    if grace is None:
+        print_message(
+            f"Warning: without --grace, a phone that is offline for {DEFAULT_GRACE_S} s after a "
+            "right last guess loses its key. This cannot be changed later, so for real users "
+            "create the vault again with --grace 3600."
+        )
     if sites:
         show_written(hand_out.finish_ceremony(directory, tenant or ()))
         print_message(
