@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import asdict
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final
 
@@ -11,11 +12,9 @@ import typer
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.options import AuthorityKey, Format, Output, Yes
 from quorumvault.cli.output import print_json, print_message, print_steps, table
-from quorumvault.cli.site import confirm_fingerprints, hand_out_changes, show_written
+from quorumvault.cli.site import confirm_requests, hand_out_changes, show_written
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
     from quorumvault.admin.certs.issuing import Outcome
     from quorumvault.admin.certs.rotation import Step
 
@@ -61,24 +60,22 @@ def sign(
     requests: Annotated[list[Path], typer.Argument(help="Files of 'quorumvault site request'.")],
     fingerprint: Annotated[
         list[str] | None,
-        typer.Option(help="A request's fingerprint, instead of a question. Give one for each."),
+        typer.Option(
+            help="Whose request has which fingerprint, instead of a question: seat1=FINGERPRINT to "
+            "seat5=FINGERPRINT, or services=FINGERPRINT. Give one for each."
+        ),
     ] = None,
     authority_key: AuthorityKey = None,
 ) -> None:
     """Answer the machines' requests with site files that have new certificates, and no secret.
 
     It also renews the operator's certificate in the directory, and needs no network. The exit code
-    is 8 for a request that is not from a current member, and 6 for a wrong fingerprint.
+    is 8 for a request that is not from a current member, and 6 for a wrong fingerprint or a request
+    that names another machine than its sender.
     """
-    from quorumvault.admin.site.requests import Request
     from quorumvault.admin.site.requests import sign as sign_requests
 
-    def approve(found: Sequence[Request]) -> None:
-        for each in found:
-            print_message(f"{each.fingerprint}  {each.identity}")
-        actual = [each.fingerprint for each in found]
-        confirm_fingerprints(actual, fingerprint or (), "each machine's operator")
-
+    approve = partial(confirm_requests, given=fingerprint or ())
     written = sign_requests(directory, requests, authority_key=authority_key, approve=approve)
     print_message(f"The certificate in {directory}/operator is renewed too.")
     show_written(written)

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from quorumvault.admin.site.apply import Plan
     from quorumvault.admin.site.hand_out import Written
     from quorumvault.admin.site.host import Host, RunningHost
+    from quorumvault.admin.site.requests import Received
 
     _OwnSteps = Mapping[str, Callable[..., None]]
 
@@ -30,6 +31,7 @@ app = typer.Typer(no_args_is_help=True)
 
 STEPS_FILE: Final = ".steps"
 """In the site's folder: the steps that deploy/site/quorumvault carries out, as lines of shell."""
+_NAME_OF_A_REQUEST: Final = r"(seat[1-9]|services)\.request$"
 
 Folder = Annotated[
     Path | None, typer.Option(help="Act on this folder of 'site unpack', not on this machine.")
@@ -77,8 +79,15 @@ def _host(folder: Path | None) -> Host:
 
 def show_written(written: Sequence[Written]) -> None:
     """Tell the coordinator which file goes where."""
+    from quorumvault.admin.site.tenant_tables import SOURCE
+
     if not written:
         return
+    if not written[0].file.tables:
+        print_message(
+            f"Warning: the cluster directory has no {SOURCE}, so a new machine cannot start a "
+            "replaced or restored node until it gets the [[tenants]] (docs/operate/configure.md)."
+        )
     print_message("Send each machine its file, for 'quorumvault site apply FILE':")
     for path, file in written:
         place = f"node {file.entry.id} in {file.entry.dc}" if file.entry else "backups and probe"
@@ -116,38 +125,89 @@ def files(directory: Annotated[Path, typer.Argument(help="The cluster directory.
     show_written(hand_out.write(directory, every=True))
 
 
-def _show(plan: Plan) -> None:
+def _show(plan: Plan, given: str | None) -> None:
+    """Print the plan, and compare its fingerprint with the one that was given."""
+    from quorumvault.admin.site.site_file import same_fingerprint
+
     print_message(f"For {plan.identity}, this will:")
     for line in plan.lines or ["change nothing"]:
         print_message(f"  - {line}")
     if plan.fingerprint:
         print_message(f"The file's fingerprint is {plan.fingerprint}")
+    if given is not None and not plan.fingerprint:
+        raise Failure("--fingerprint needs the machine's newest site file too", Exit.USAGE)
+    if given is not None and not same_fingerprint(given, plan.fingerprint):
+        raise _not_given(plan.fingerprint, "the coordinator")
 
 
-def confirm_fingerprints(actual: Sequence[str], given: Sequence[str], source: str) -> None:
-    """End the command unless each actual fingerprint was given, or a person confirms them."""
-    from quorumvault.admin.site.site_file import same_fingerprint
+def _ask(question: str, instead: str) -> None:
     from quorumvault.cli.terminal import can_ask, confirm_or_cancel
 
-    left = [each for each in actual if not any(same_fingerprint(typed, each) for typed in given)]
-    if left and given:
-        raise Failure(
-            f"the fingerprint {left[0]} is not one that you gave, so nothing was changed: ask "
-            f"{source} whether the file is genuine",
-            Exit.DENIED,
-        )
-    if left and not can_ask():
-        raise Failure(
-            f"there is no terminal to ask, so nothing was changed: get --fingerprint from {source}",
-            Exit.USAGE,
-        )
-    if left:
-        confirm_or_cancel(f"Did {source} tell you the same, through another channel?")
+    if not can_ask():
+        raise Failure(f"there is no terminal to ask, so nothing was changed: {instead}", Exit.USAGE)
+    confirm_or_cancel(question)
+
+
+def _not_given(actual: str, source: str) -> Failure:
+    return Failure(
+        f"the fingerprint {actual} is not one that you gave, so nothing was changed: ask {source} "
+        "whether the file is genuine",
+        Exit.DENIED,
+    )
 
 
 def _confirm(plan: Plan, given: str | None) -> None:
-    if plan.fingerprint:
-        confirm_fingerprints([plan.fingerprint], [given] if given else [], "the coordinator")
+    if plan.needs_confirmation and given is None:
+        _ask(
+            "Did the coordinator tell you the same, through another channel?",
+            "get --fingerprint from the coordinator",
+        )
+
+
+def _seat(label: str) -> int:
+    from quorumvault.admin.site.site_file import SERVICES
+
+    if not re.fullmatch(r"seat[1-9]|services", label):
+        raise Failure(
+            f"--fingerprint {label}=... names no machine: begin with seat1= to seat5=, or with "
+            "services=",
+            Exit.USAGE,
+        )
+    return SERVICES if label == "services" else int(label[-1])
+
+
+def confirm_requests(received: Sequence[Received], given: Sequence[str]) -> None:
+    """End the command unless each request is from the machine that it names.
+
+    The signer says whose it is with `MACHINE=` before its fingerprint, or else by the file's name.
+    """
+    from quorumvault.admin.site.site_file import machine_name, same_fingerprint
+
+    parts = (each.rpartition("=") for each in given)
+    told = [(_seat(label) if sign else None, typed) for label, sign, typed in parts]
+    for _, request, _ in received:
+        print_message(f"{request.fingerprint}  {request.identity}")
+    must_ask = not given
+    for path, request, is_vouched_for in received:
+        seats = {seat for seat, typed in told if same_fingerprint(typed, request.fingerprint)}
+        if given and not seats:
+            raise _not_given(request.fingerprint, "each machine's operator")
+        senders = {seat for seat in seats if seat is not None}
+        senders = senders or set(map(_seat, re.findall(_NAME_OF_A_REQUEST, path.name)))
+        for sender in senders - {request.identity.seat}:
+            raise Failure(
+                f"you gave {path} as the request of {machine_name(sender)}, but it asks for the "
+                f"certificate of {request.identity}, so nothing was signed: ask its sender why",
+                Exit.DENIED,
+            )
+        must_ask |= not (senders or is_vouched_for)
+    if must_ask:
+        _ask(
+            "Did each fingerprint come from the operator of the machine beside it, through another "
+            "channel?",
+            "give --fingerprint MACHINE=FINGERPRINT for each request, where MACHINE is seat1 to "
+            "seat5, or services",
+        )
 
 
 @app.command("apply")
@@ -215,7 +275,7 @@ def apply(
         own_steps[name](*arguments)
         return
     plan = run.plan()
-    _show(plan)
+    _show(plan, fingerprint)
     if dry_run:
         print_message("Nothing was changed.")
         return
@@ -257,7 +317,7 @@ def unpack(
 
     host = _host(folder)
     found = compare(host, file, package)
-    _show(plan := plan_files(found))
+    _show(plan := plan_files(found), fingerprint)
     _confirm(plan, fingerprint)
     write_files(host, found, file, print_message)
 

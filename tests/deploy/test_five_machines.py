@@ -51,7 +51,7 @@ def script() -> str:
         f"cp sites/prod-seat1-v1.site . && {unpack.strip()} --fingerprint $(fingerprint)",
         *(f"scp -F ssh/config quorumvault.deb admin@172.27.0.1{each}:" for each in machines),
         *(f"on {number} {install}\napply {number} {name}" for number, name in machines.items()),
-        f"cat > site/config/node.toml <<END\n{configuration}END",
+        f"cat >> site/config/node.toml <<END\n{configuration}END",
         f'cat > site.toml <<END\nssh_config = "ssh/config"\n{inventory}END',
         *deploy["Install"],
         "on 2 sudo rm /etc/quorumvault/secrets/so-pin",

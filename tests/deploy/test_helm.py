@@ -19,6 +19,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from cluster.membership.cluster_file import NodeEntry
 from quorumvault.admin.create import create_cluster
+from quorumvault.admin.site import tenant_tables
 from quorumvault.local.cluster import softhsm_module
 from tests.support import ROOT
 from tests.support.cluster.link_mesh import free_ports
@@ -50,6 +51,7 @@ class Site:
         values = yaml.safe_load(example) | {
             "nodeId": 3,
             "clusterFile": "\ufeff" + (root / "cluster.json").read_text().replace("\n", "\r\n"),
+            "config": tenant_tables.as_toml(tenant_tables.first(("my-app", "probe"))),
             "files": {"my-app.pem": pem, "probe.pem": pem},
             "hsm": {"module": str(softhsm_module()), "tokenLabel": "site's $token"},
         }

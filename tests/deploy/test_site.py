@@ -10,11 +10,16 @@ import os
 import re
 import shutil
 import signal
+import ssl
 import subprocess
+import time
+from contextlib import closing
+from http.client import HTTPSConnection
 from urllib.parse import quote
 
 import pytest
 
+from quorumvault import connection
 from quorumvault.admin.certs import key_pair
 from quorumvault.local.cluster import PortBlock
 from tests.support.deploy.compose_stack import READY_S, SEATS, docker
@@ -182,9 +187,9 @@ def upgrade_and_go_back(sites: Sites) -> None:
     running = sites.container(1)
     upgrade(sites, 1, IMAGE)
     assert "lacks the image" in upgrade(sites, 1, "Not-An-Image", succeeds=False)
-    sites.configure(1, "alg", "unknown")
-    assert "unknown" in upgrade(sites, 1, SECOND_IMAGE, succeeds=False)
-    sites.configure(1, "alg", "EdDSA")
+    sites.configure(1, "token_label", "")
+    assert "token_label" in upgrade(sites, 1, SECOND_IMAGE, succeeds=False)
+    sites.configure(1, "token_label", "vault")
     assert sites.container(1) == running
     assert f"={IMAGE}\n" in (sites.folder(1) / ".env").read_text()
 
@@ -264,12 +269,16 @@ def replace(sites: Sites) -> None:
     assert not list((sites.folder(4) / "seat/old").iterdir())
 
 
-def lose_all_and_restore(sites: Sites) -> None:
-    """Site 1 keeps its disk, and the others get new machines."""
-    choose, load = (
+def restore_blocks(sites: Sites) -> list[str]:
+    return [
         RESTORE[step][0].replace("s3://backups/vault", str(sites.files / "backups"))
         for step in ("2. Choose the backup", "3. Load it at each site")
-    )
+    ]
+
+
+def lose_all_and_restore(sites: Sites) -> None:
+    """Site 1 keeps its disk, and the others get new machines."""
+    choose, load = restore_blocks(sites)
     for number in (SERVICES, *SEATS):
         sites.at(number, "docker compose down")
     shutil.copytree(sites.folder(SERVICES) / "backups", sites.files / "backups")
@@ -297,6 +306,52 @@ def lose_all_and_restore(sites: Sites) -> None:
 def probe_successes() -> int:
     page = answers(f"http://{NET}.{SERVICES}:9091/metrics")
     return len(re.findall(r"(?m)^quorumvault_probe_success\S* 1(\.0)?$", page))
+
+
+def test_the_sign_in_limits_outlast_a_replacement_and_a_restore_on_new_machines(sites):
+    def new_machine(seat: int, block: str, options: str = "") -> None:
+        shutil.rmtree(sites.folder(seat))
+        sites.prepare(seat)
+        sites.apply(seat, block, f"{options} --package {sites.files}/spare/seat-{seat}.package")
+
+    def check_every_node() -> None:
+        sites.wait_until_healthy()
+        assert record(sites, "recover") == key
+        app = connection.load(sites.files / "app.json")
+        token = app.token("alice", auth_time=int(time.time()) - 86_400)
+        trust = ssl.create_default_context(cafile=sites.files / "vault/ca.pem")
+        for seat in SEATS:
+            with closing(HTTPSConnection(f"{NET}.{seat}", 8443, context=trust)) as node:
+                node.request("DELETE", "/v1/record", headers={"Authorization": f"Bearer {token}"})
+                assert b"the sign-in is too old" in node.getresponse().read(), seat
+
+    create(sites)
+    tables, line = sites.files / "vault/tenants/tenants.toml", 'iss = "my-app"\n'
+    tables.write_text(tables.read_text().replace(line, f"{line}max_auth_age_s = 600\n"))
+    first = {seat: sites.confirmed(seat, INSTALL, "--no-start") for seat in SEATS}
+    sites.coordinator(*blocks("docs/operate/configure.md")["Change the tenants"])
+    for seat in SEATS:
+        sites.prepare(seat)
+        sites.at(seat, first[seat])
+        sites.apply(seat, INSTALL)
+    sites.wait_until_healthy()
+    key = record(sites, "register")
+    check_every_node()
+
+    sites.at(4, "docker compose down")
+    sites.coordinator(*REPLACE["1. Give the seat to a new node"])
+    new_machine(4, *REPLACE["2. Install the new node"])
+    sites.coordinator(*REPLACE["3. Wait"])
+    check_every_node()
+
+    choose, load = restore_blocks(sites)
+    sites.coordinator("quorumvault cluster backup backups")
+    for seat in SEATS:
+        sites.at(seat, "docker compose down")
+    sites.coordinator(choose)
+    for seat in SEATS:
+        new_machine(seat, load, "--yes")
+    check_every_node()
 
 
 def test_a_node_comes_back_when_its_disk_appears_after_docker_has_started_it(sites):
@@ -426,5 +481,5 @@ def test_the_folders_of_released_sites_serve_their_key_with_this_image(sites, re
     sites.coordinator("cp -r config vault/tenants && quorumvault site files vault")
     for seat in (1, 2, 3):
         assert "docker-compose.yml" in upgrade(sites, seat, SECOND_IMAGE)
-    assert "without a restart" in sites.at(1, sites.with_file(1, INSTALL))
+    assert "without a restart" in sites.apply(1, INSTALL)
     assert record(sites, "recover") == key

@@ -4,6 +4,6 @@
 machines' `requests` for certificates with them.
 
 On a machine, `layout` says where the files belong, `installed` reads them, and `changes` compares
-them with a site file. `apply` turns the result into steps, which a `host` carries out: `compose` or
-`debian`.
+them with a site file. `tenant_tables` edits the part of node.toml that all nodes share. `apply`
+turns the result into steps, which a `host` carries out: `compose` or `debian`.
 """

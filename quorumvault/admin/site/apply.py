@@ -27,7 +27,7 @@ from cluster.storage.layout import data_files
 from node.config.reload_plan import is_reloadable
 from quorumvault.admin import local_node, quorum
 from quorumvault.admin.errors import DegradedError, InvalidInputError, NoQuorumError
-from quorumvault.admin.site import backup_copy, changes, installed, site_file
+from quorumvault.admin.site import backup_copy, changes, installed, site_file, tenant_tables
 from quorumvault.admin.site.changes import refusal
 from quorumvault.admin.site.host import NODE_HOME
 from quorumvault.admin.site.layout import content, put
@@ -72,7 +72,8 @@ class Plan:
     lines: list[str] = field(default_factory=list)
     steps: list[Step] = field(default_factory=list)
     fingerprint: str = ""
-    """The operator must confirm it first, unless it is empty."""
+    """That of the site file, or else of the last one that the machine has applied."""
+    needs_confirmation: bool = False
 
     def add(self, line: str, *steps: Step) -> None:
         """Append steps, and the line that explains them."""
@@ -87,7 +88,8 @@ def compare(host: Host, path: Path, package: Path | None) -> Changes:
 
 def plan_files(found: Changes) -> Plan:
     """Describe what a site file changes."""
-    plan = Plan(found.identity, fingerprint=found.file.fingerprint * found.needs_fingerprint)
+    plan = Plan(found.identity, fingerprint=found.file.fingerprint)
+    plan.needs_confirmation = found.needs_fingerprint
     if found.before and found.kind != "update":
         plan.add(f"give up {found.before.identity}, and move its files to {found.layout.old}")
     if (entry := found.file.entry) and found.kind != "update":
@@ -97,7 +99,10 @@ def plan_files(found: Changes) -> Plan:
     if found.pair:
         end = parse_certificates(found.pair.cert_pem, "certificate")[0].not_valid_after_utc
         plan.add(f"install a certificate that is valid until {end:%Y-%m-%d}")
-    if settings := content(found.layout.config / "node.toml"):
+    if found.tables:
+        plan.add("write the [[tenants]] of node.toml")
+        plan.lines += tenant_tables.describe(found.tables)
+    if not found.file.tables and (settings := content(found.layout.settings)):
         plan.lines += [
             f"warning: node.toml does not name {path.name}, so add a [[tenants]] for it"
             for path in found.public
@@ -153,7 +158,8 @@ class Apply:
         else:
             record = require_installed(host)
             changes.require_seat(self._node, record.identity)
-            plan = Plan(record.identity)
+            changes.require_shared_tenants(self._node, record)
+            plan = Plan(record.identity, fingerprint=record.fingerprint)
         seat = plan.identity.seat
         programs = host.program_files(seat)
         if names := dict.fromkeys(path.relative_to(host.folder).parts[0] for path in programs):
@@ -186,6 +192,7 @@ class Apply:
         plan.steps.append(_write_step(found))
         if not self._options.start:
             return
+        self._require_tenants(found)
         plan.steps.append(("beside_node", "validate", "--offline"))
         if is_new or not is_running:
             plan.steps.append(("switch",))
@@ -216,8 +223,13 @@ class Apply:
             ("stop_node",),
             ("instead_of_node", "provision", "--resume", *source, *consent),
         )
-        if not (self._node.config / "node.toml").exists():
+        if not self._node.settings.exists():
             plan.add("keep those keys in SoftHSM. For a real HSM, begin with --no-start")
+            if cluster.epoch or not is_founder:
+                plan.add(
+                    "warning: the new node.toml has no [[subscriptions]], [[sinks]] or [clients]. "
+                    "If the vault uses them, begin with --no-start and add them"
+                )
         if source:
             plan.add("load the backup", ("instead_of_node", "restore", *source))
         elif is_founder:
@@ -315,6 +327,15 @@ class Apply:
                 return False, None
         return True, None
 
+    def _require_tenants(self, found: Changes | None) -> None:
+        if not ((found and found.tables) or tenant_tables.read(self._node.settings)):
+            raise refusal(
+                f"neither a site file nor {self._node.settings} has the vault's [[tenants]] with "
+                "their sign-in limits",
+                "apply the site file with --no-start. Then copy those tables from another site, "
+                f"or get a file from a coordinator who has put them into {tenant_tables.SOURCE}",
+            )
+
     def _require_dispensable(self, survey: quorum.Survey | None) -> None:
         if survey and survey.own.has_lost_files:
             raise DegradedError(
@@ -340,7 +361,7 @@ class Apply:
 
     def _settings(self) -> dict[str, object]:
         """The settings of node.toml, by names such as `tls.ca_file`."""
-        path, found = self._node.config / "node.toml", dict[str, object]()
+        path, found = self._node.settings, dict[str, object]()
         for name, value in read_toml(path, "configuration").items() if path.exists() else ():
             if isinstance(value, dict):
                 found |= {f"{name}.{key}": each for key, each in value.items()}
@@ -363,7 +384,7 @@ class Apply:
             usual = Path(NODE_HOME, path.relative_to(node.home))
             if Path(str(settings.get(name, usual))) != usual:
                 raise refusal(
-                    f"{node.config}/node.toml has its own {name}",
+                    f"{node.settings} has its own {name}",
                     f'move that to {path}, and set {name} = "{usual}"',
                 )
 

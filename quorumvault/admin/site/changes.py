@@ -22,8 +22,9 @@ from quorumvault.admin.certs import key_pair
 from quorumvault.admin.directory import FILE_ERRORS
 from quorumvault.admin.errors import ConflictError, InvalidInputError, translating
 from quorumvault.admin.seats import HSM_ERRORS, seat_of
-from quorumvault.admin.site import installed
+from quorumvault.admin.site import installed, tenant_tables
 from quorumvault.admin.site.hand_out import SERVICES_OPERATOR
+from quorumvault.admin.site.host import RunningHost
 from quorumvault.admin.site.installed import Identity, Record
 from quorumvault.admin.site.layout import content
 from quorumvault.admin.site.site_file import SERVICES, machine_name
@@ -43,6 +44,7 @@ if TYPE_CHECKING:
     from quorumvault.admin.site.host import Host
     from quorumvault.admin.site.layout import Layout
     from quorumvault.admin.site.site_file import SiteFile
+    from quorumvault.admin.site.tenant_tables import Table
 
 Kind = Literal["install", "replace", "restore", "update"]
 
@@ -58,6 +60,8 @@ class Changes:
     public: dict[Path, bytes]
     secret: dict[Path, bytes] = field(repr=False)
     pair: Issued | None
+    tables: list[Table]
+    """The tenants' tables to write into node.toml; empty if it keeps what it has."""
 
     @property
     def identity(self) -> Identity:
@@ -66,18 +70,20 @@ class Changes:
 
     @property
     def needs_fingerprint(self) -> bool:
-        """Whether the machine would trust other keys or other members afterwards."""
-        return bool(self.public)
+        """False only if the operator has confirmed this fingerprint, and its files are there."""
+        before, file = self.before, self.file
+        if before is None or self.public or self.tables:
+            return True
+        if before.fingerprint:
+            return before.fingerprint != file.fingerprint
+        # With release 0.5.0, the record and the public files have what was confirmed.
+        return (before.tenants, before.tables) != (file.tenants, file.tables)
 
     @property
     def kept_keys(self) -> list[Path]:
         """The tenants' keys on the machine that differ from the file's, and stay."""
-        keys = _tenants_keys(self.file, self.layout).items()
-        return [
-            path
-            for path, key in keys
-            if path not in self.public and content(path).split() != key.encode().split()
-        ]
+        keys = self.file.tenants if self.file.entry else {}
+        return [path for path in _other_keys(keys, self.layout) if path not in self.public]
 
     @property
     def needs_restart(self) -> bool:
@@ -102,6 +108,24 @@ def require_seat(layout: Layout, identity: Identity) -> None:
         )
 
 
+def require_shared_tenants(layout: Layout, record: Record) -> None:
+    """Refuse to go on with tenants that were edited here, if they are the coordinator's."""
+    if record.tables and record.identity.seat != SERVICES:
+        if not tenant_tables.are_equal(tenant_tables.read(layout.settings), record.tables):
+            raise _own_tenants(f"the [[tenants]] in {layout.settings}")
+        for path in _other_keys(record.tenants, layout):
+            raise _own_tenants(f"the key {path}")
+
+
+def _own_tenants(what: str) -> ConflictError:
+    return refusal(
+        f"this machine differs from the coordinator in {what}, and a new machine would get only "
+        "what the coordinator has",
+        f"have the coordinator make the change in {tenant_tables.SOURCE} or beside it. To take "
+        f"what the coordinator has, delete {what} and apply the newest site file",
+    )
+
+
 @translating({**FILE_ERRORS, **HSM_ERRORS})
 def compare(host: Host, file: SiteFile, name: Path, package: Path | None) -> Changes:
     """Work out the changes. `name` is the file's path, and `package` a spare seat package."""
@@ -110,7 +134,7 @@ def compare(host: Host, file: SiteFile, name: Path, package: Path | None) -> Cha
     is_new = kind != "update"
     pair = _pair(file, name, layout, None if is_new else before)
     secret = {layout.probe_key: file.probe_key.encode()} if file.probe_key else {}
-    if file.entry and (is_new or package):
+    if file.entry and (is_new or package or file.package):
         data = read_bytes(package, "--package") if package else _package(file, name, layout)
         check_package(data, file.cluster.cluster_id, seat_of(file.cluster, file.entry.id))
         secret[layout.home / host.package_name(file.seat)] = data
@@ -118,7 +142,27 @@ def compare(host: Host, file: SiteFile, name: Path, package: Path | None) -> Cha
         {path: data for path, data in files.items() if is_new or content(path) != data}
         for files in (_public_files(file, name, layout, before), secret)
     )
-    return Changes(file, kind, before, layout, public, secret, pair)
+    tables = _tables(host, file, layout, before) if file.entry else []
+    found = Changes(file, kind, before, layout, public, secret, pair, tables)
+    if file.tables and found.kept_keys:
+        raise _own_tenants(f"the key {found.kept_keys[0]}")
+    return found
+
+
+def _tables(host: Host, file: SiteFile, layout: Layout, before: Record | None) -> list[Table]:
+    """Only the first day makes up a tenant's settings, because then the vault has none yet."""
+    if not file.tables:
+        identity, cluster = Identity.of(file.cluster, file.seat), file.cluster
+        is_first_day = before is None and not cluster.epoch and identity.node in cluster.founders()
+        needs_some = isinstance(host, RunningHost) and not tenant_tables.read(layout.settings)
+        return tenant_tables.first(file.tenants) if is_first_day and needs_some else []
+    own = tenant_tables.read(layout.settings)
+    if tenant_tables.are_equal(own, file.tables):
+        return []
+    if own and not (before and tenant_tables.are_equal(own, before.tables)):
+        raise _own_tenants(f"the [[tenants]] in {layout.settings}")
+    tenant_tables.replaced(layout.settings, file.tables, are_shared=True)  # It may refuse.
+    return file.tables
 
 
 def _kind(before: Record | None, file: SiteFile, name: Path, layout: Layout) -> Kind:
@@ -162,19 +206,22 @@ def _is_overtaken_key(file: SiteFile, layout: Layout, before: Record | None) -> 
     return is_later and before.identity == Identity.of(file.cluster, file.seat)
 
 
-def _tenants_keys(file: SiteFile, layout: Layout) -> dict[Path, str]:
-    return {layout.config / f"{name}.pem": key for name, key in file.tenants.items() if file.entry}
+def _other_keys(keys: dict[str, str], layout: Layout) -> list[Path]:
+    """The files of these tenants' keys that are missing, or have another key."""
+    paths = {layout.config / f"{name}.pem": key for name, key in keys.items()}
+    return [path for path, key in paths.items() if content(path).split() != key.encode().split()]
 
 
 def _public_files(
     file: SiteFile, name: Path, layout: Layout, before: Record | None
 ) -> dict[Path, bytes]:
     files = {layout.ca: file.ca.encode()}
-    for path, key in _tenants_keys(file, layout).items():
-        tenant = path.stem
-        if path.exists() and before and before.tenants.get(tenant, key) == key:
+    for tenant, key in file.tenants.items() if file.entry else ():
+        path, last = layout.config / f"{tenant}.pem", before.tenants if before else {}
+        if path.exists() and before and last.get(tenant, key) == key:
             continue  # The operator may have put a newer key there.
-        if path.exists() and b"PUBLIC KEY" not in content(path).replace(b"\0", b""):
+        is_known = content(path) in (b"", key.encode(), last.get(tenant, "").encode())
+        if not is_known and b"PUBLIC KEY" not in content(path).replace(b"\0", b""):
             raise refusal(f"{name} has a tenant {tenant}, but {path} is no public key", "rename it")
         files[path] = key.encode()
     connection = json.dumps(file.connection_content(), indent=2)
@@ -271,10 +318,21 @@ def write(host: Host, changes: Changes) -> None:
         _put_pair(layout, changes.pair)
     if record is None:
         host.configure(changes.file)
-    for path, data in changes.public.items():
-        layout.put(path, data)
-    record = record or Record(changes.identity)
-    replace(record, written=changes.file.written, tenants=changes.file.tenants).save(host)
+    file, public = changes.file, dict(changes.public)
+    if changes.tables:
+        settings = layout.settings
+        public[settings] = tenant_tables.replaced(
+            settings, changes.tables, are_shared=bool(file.tables)
+        )
+    for path in sorted(public, key=lambda each: each == layout.cluster):
+        layout.put(path, public[path])
+    replace(
+        record or Record(changes.identity),
+        written=file.written,
+        tenants=file.tenants,
+        tables=file.tables,
+        fingerprint=file.fingerprint,
+    ).save(host)
 
 
 def _put_pair(layout: Layout, pair: Issued) -> None:

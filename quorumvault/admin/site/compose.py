@@ -18,7 +18,7 @@ from cluster.membership import cluster_file
 from node.console import manual
 from quorumvault.admin.create import OPS_PORT
 from quorumvault.admin.site.changes import refusal
-from quorumvault.admin.site.host import NODE_HOME, RunningHost, hsm_and_tenants
+from quorumvault.admin.site.host import NODE_HOME, RunningHost, hsm_table
 from quorumvault.admin.site.layout import Layout, content, put
 from quorumvault.admin.site.site_file import SERVICES
 from quorumvault_engines.inputs.files import decode_text, read_text
@@ -128,7 +128,7 @@ class ComposeHost(RunningHost):
         if file.entry:
             put(self._env, self._env_with({"QUORUMVAULT_NODE_ID": str(file.entry.id)}), 0o600)
             if not (path := self.folder / "config/node.toml").exists():
-                put(path, (_NODE_TOML + hsm_and_tenants(file, "/run/secrets/pin")).encode())
+                put(path, (_NODE_TOML + hsm_table("/run/secrets/pin")).encode())
 
     def repair(self, seat: int) -> None:
         """Also write a missing Compose file, without which nothing can be validated."""

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 from quorumvault.admin import local_node
 from quorumvault.admin.deploy.inventory import ETC, HOME, generated_settings
 from quorumvault.admin.deploy.plan import PIN_FILE
-from quorumvault.admin.site.host import RunningHost, hsm_and_tenants
+from quorumvault.admin.site.host import RunningHost, hsm_table
 from quorumvault.admin.site.layout import Layout, content, put
 from quorumvault_engines.inputs.files import read_text
 
@@ -95,7 +95,7 @@ class DebianHost(RunningHost):
             lines = [f"node_id = {file.entry.id}", rest]
         else:
             lines = [*generated_settings(file.entry, listen=True), ""]
-            lines.append(hsm_and_tenants(file, PIN_FILE))
+            lines.append(hsm_table(PIN_FILE))
         put(path, "\n".join(lines).encode())
 
     def ops_address(self) -> tuple[str, int]:

@@ -12,25 +12,28 @@ import re
 import shutil
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Annotated, Final, NamedTuple
 
 import msgspec
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
-from msgspec import Struct
+from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from cluster.membership.cluster_file import NAME, NAME_RULE, encode
+from node.config.files import ConfigError
+from node.config.tenants import TenantTable, check_level, resolve_tenants
 from quorumvault.admin import connection_file
 from quorumvault.admin.certs import key_pair
 from quorumvault.admin.create import issue_for_operator, write_pair, write_private
 from quorumvault.admin.directory import exclusive, load
 from quorumvault.admin.errors import ConflictError, InvalidInputError
 from quorumvault.admin.probe import ISSUER
-from quorumvault.admin.site import site_file
-from quorumvault.admin.site.site_file import MAX_TENANTS, PROBE, SERVICES, SiteFile
+from quorumvault.admin.site import site_file, tenant_tables
+from quorumvault.admin.site.site_file import MAX_TENANTS, SERVICES, SiteFile
+from quorumvault.admin.site.tenant_tables import PROBE, Table
 from quorumvault_engines.durable_file import replace_file, sync_directory
-from quorumvault_engines.inputs.files import read_bytes, read_json
+from quorumvault_engines.inputs.files import read_bytes, read_json, read_toml
 from quorumvault_engines.inputs.keys import (
     private_pem,
     read_certificates_pem,
@@ -41,9 +44,21 @@ from quorumvault_engines.inputs.keys import (
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
+    from cryptography.hazmat.primitives.asymmetric.types import PublicKeyTypes
+
 RECORD_NAME: Final = "sites.json"
+SIGNING_KEY_NAME: Final = "sites.key"
 SERVICES_OPERATOR: Final = "services"
 """The operator's name in the backup service's certificate, and the folder of a new pair for it."""
+_TABLES_HEAD: Final = """\
+# The tenants of all nodes. docs/apps/tokens.md has the table for your app, with the sign-in limits.
+# After a change, run 'quorumvault site files' and hand out the files.
+
+"""
+
+
+class _Tables(Struct, forbid_unknown_fields=True):
+    tenants: Annotated[list[TenantTable], Meta(min_length=1)]
 
 
 class _Sent(Struct, frozen=True):
@@ -73,6 +88,11 @@ def uses_site_files(directory: Path) -> bool:
     return (directory / RECORD_NAME).exists()
 
 
+def last_certificate(directory: Path, seat: int) -> str:
+    """The newest certificate that a machine was sent; empty if there is none."""
+    return _read_record(directory).seats.get(seat, _Sent()).certificate
+
+
 def beside(directory: Path, name: str) -> Path:
     """A path in the folder that contains the cluster directory."""
     return Path(os.path.normpath(directory / os.pardir / name))
@@ -100,6 +120,8 @@ def finish_ceremony(directory: Path, tenants: Sequence[str]) -> list[Written]:
         key = Ed25519PrivateKey.generate()
         write_private(beside(directory, f"{name}.key"), private_pem(key))
         replace_file(directory / f"tenants/{name}.pem", _pem(key.public_key()).encode(), None)
+    tables = _TABLES_HEAD + tenant_tables.as_toml(tenant_tables.first((*tenants, PROBE)))
+    replace_file(directory / tenant_tables.SOURCE, tables.encode(), None)
     pair = issue_for_operator(key_pair.authority(directory), cluster.cluster_id, SERVICES_OPERATOR)
     write_pair(directory / SERVICES_OPERATOR, pair)
     written = write(directory)
@@ -119,19 +141,22 @@ def write(directory: Path, *, every: bool = False) -> list[Written]:
 def write_locked(directory: Path, signed: Mapping[int, str], *, every: bool) -> list[Written]:
     """Like `write`, for a caller that has the lock. `signed` has new certificates by seat."""
     record, cluster = _read_record(directory), load(directory)
-    own = connection_file.own_fields(directory)
+    own, tables = connection_file.own_fields(directory), _tables(directory)
+    key = _signing_key(directory) if tables else None
     shared = SiteFile(
         seat=SERVICES,
         written=max(int(time.time()), record.written + 1),
         cluster_json=encode(cluster).decode(),
         ca=read_certificates_pem(directory / "ca.pem", "CA certificate"),
-        tenants=_tenants(directory / "tenants"),
+        tenants=_tenants(directory / "tenants", tenant_tables.key_files(tables)),
+        tables=tables,
         connection=site_file.ConnectionFields(own.nfd_guess, own.signing_keys),
     )
     files, sent = [], dict(record.seats)
     for seat in (*sorted(each.seat for each in cluster.nodes), SERVICES):
         last = sent.get(seat, _Sent())
         file = _for_machine(directory, replace(shared, seat=seat), last, signed.get(seat, ""))
+        file = file.signed_with(key) if key else file
         node = file.entry.id if file.entry else 0
         sent[seat] = _Sent(file.fingerprint, node, file.certificate, file.certified)
         if every or sent[seat] != last:
@@ -195,22 +220,67 @@ def _read_record(directory: Path) -> _Record:
         raise InvalidInputError(f"{path} is damaged ({error}): put a spare copy back") from None
 
 
-def _tenants(folder: Path) -> dict[str, str]:
+def _signing_key(directory: Path) -> Ed25519PrivateKey:
+    """A lost key is simply replaced. The fingerprint then changes, so each operator is asked."""
+    if not (path := directory / SIGNING_KEY_NAME).exists():
+        replace_file(path, private_pem(Ed25519PrivateKey.generate()), 0o600)
+    key = read_private_key(path, "the key that signs site files")
+    if not isinstance(key, Ed25519PrivateKey):
+        raise InvalidInputError(f"{path} is not an Ed25519 key: delete it, and repeat the command")
+    return key
+
+
+def _tables(directory: Path) -> list[Table]:
+    """Read the tenants' tables, and check them as a node will."""
+    if not (path := directory / tenant_tables.SOURCE).exists():
+        return []
+    written = read_toml(path, "configuration")
+    try:
+        parsed = msgspec.convert(written, _Tables).tenants
+    except msgspec.ValidationError as error:
+        raise InvalidInputError(
+            f"{path} must have valid [[tenants]] and nothing else ({error}): correct it"
+        ) from None
+    tables: list[Table] = written["tenants"]
+    for name, setting in tenant_tables.key_files(tables).items():
+        if setting == "jwks_file":
+            raise InvalidInputError(
+                f"{path}: a site file carries no jwks_file. Use jwks_url, or one table with "
+                "public_key_file and kid for each key"
+            )
+        if not (name.endswith(".pem") and NAME.fullmatch(name.removesuffix(".pem"))):
+            raise InvalidInputError(
+                f"{path}: a site file carries no path, so put {name!r} beside this file, and set "
+                f"{setting} to NAME.pem; use {NAME_RULE}"
+            )
+    try:
+        check_level(path, resolve_tenants(path, parsed), directory / "cluster.json")
+    except ConfigError as error:
+        raise InvalidInputError(str(error)) from None
+    return tables
+
+
+def _tenants(folder: Path, named: Mapping[str, str]) -> dict[str, str]:
+    """`named` has the files that the tables name, each with its setting."""
     found: dict[str, str] = {}
     for path in sorted(folder.glob("[!.]*.pem")):
+        if named.get(path.name) == "jwks_ca_file":
+            found[path.stem] = read_certificates_pem(path, "jwks_ca_file")
+            continue
         key = read_public_key(path, "tenant's key")
-        if not isinstance(key, Ed25519PublicKey) or not NAME.fullmatch(path.stem):
+        if path.name in named or (isinstance(key, Ed25519PublicKey) and NAME.fullmatch(path.stem)):
+            found[path.stem] = _pem(key)
+        else:
             raise InvalidInputError(
-                f"{path}: a site file carries only Ed25519 keys whose names have {NAME_RULE}. "
-                "Move it away, and let the sites add this tenant to their node.toml"
+                f"{path} is neither named in {tenant_tables.SOURCE}, nor an Ed25519 key whose name "
+                f"has {NAME_RULE}: add its table there, or move it away"
             )
-        found[path.stem] = _pem(key)
     if len(found) > MAX_TENANTS:
         raise InvalidInputError(f"{folder} has over {MAX_TENANTS} keys: move some away")
     return found
 
 
-def _pem(key: Ed25519PublicKey) -> str:
+def _pem(key: PublicKeyTypes) -> str:
     return key.public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo).decode()
 
 

@@ -6,9 +6,8 @@ import os
 from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING, Final
 
-from quorumvault.admin.probe import ISSUER
 from quorumvault.admin.site.layout import Layout
-from quorumvault.admin.site.site_file import PROBE, SERVICES
+from quorumvault.admin.site.site_file import SERVICES
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -91,13 +90,6 @@ class RunningHost(Host, ABC):
         self.layout(seat).make_folders()
 
 
-def hsm_and_tenants(file: SiteFile, pin_file: str) -> str:
-    """The end of a new node.toml, which belongs to the operator from then on."""
-    tables = [f'[hsm]\nmodule = "{SOFTHSM}"\ntoken_label = "vault"\npin_file = "{pin_file}"\n']
-    tables.append("# docs/apps/tokens.md has the table for your app, with the sign-in limits.")
-    tables += [
-        f'[[tenants]]\niss = "{ISSUER if name == PROBE else name}"\nalg = "EdDSA"\n'
-        f'public_key_file = "{name}.pem"\n'
-        for name in file.tenants
-    ]
-    return "\n".join(tables)
+def hsm_table(pin_file: str) -> str:
+    """The table `[hsm]` of a new node.toml."""
+    return f'[hsm]\nmodule = "{SOFTHSM}"\ntoken_label = "vault"\npin_file = "{pin_file}"\n'

@@ -20,6 +20,7 @@ from quorumvault.admin.directory import FILE_ERRORS
 from quorumvault.admin.errors import InvalidInputError, translating
 from quorumvault.admin.site.layout import put
 from quorumvault.admin.site.site_file import SERVICES
+from quorumvault.admin.site.tenant_tables import Table  # noqa: TC001 - as above
 from quorumvault_engines.inputs.files import read_json
 
 if TYPE_CHECKING:
@@ -71,6 +72,11 @@ class Record(Struct, frozen=True):
     """The address of the node's ops listener at that start."""
     has_run: bool = False
     """Whether the node has ever answered. From then on, it must not begin with empty data."""
+
+    tables: list[Table] = []
+    """The tenants' tables in the last site file."""
+    fingerprint: str = ""
+    """That of the last site file. Release 0.5.0 has not recorded it."""
 
     def save(self, host: Host) -> None:
         """Write the record."""

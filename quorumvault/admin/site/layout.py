@@ -43,6 +43,11 @@ class Layout:
         return self.home / "cluster.json"
 
     @property
+    def settings(self) -> Path:
+        """The node's configuration."""
+        return self.config / "node.toml"
+
+    @property
     def pending_key(self) -> Path:
         """The key whose certificate has been requested."""
         return self.tls / "pending-key.pem"

@@ -2,11 +2,15 @@
 
 A machine makes a key and a PKCS #10 request. The signer takes only the public key and the identity
 from the request. Host names, seat and validity come from the cluster file.
+
+Anybody can write any identity into a request, so the signer says whose it is. The machine's present
+key also vouches for the request, which is enough where the signer says nothing.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
@@ -23,8 +27,9 @@ from quorumvault.admin.errors import ConflictError, InvalidInputError, translati
 from quorumvault.admin.site import hand_out, site_file
 from quorumvault.admin.site.installed import Identity
 from quorumvault.admin.site.site_file import SERVICES
+from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.files import read_text
-from quorumvault_engines.inputs.keys import private_pem, read_private_key
+from quorumvault_engines.inputs.keys import parse_certificates, private_pem, read_private_key
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -32,6 +37,8 @@ if TYPE_CHECKING:
 
     from cluster.membership.cluster_file import ClusterFile
     from quorumvault.admin.site.layout import Layout
+
+_END: Final = "-----END CERTIFICATE REQUEST-----"
 
 
 class Request(NamedTuple):
@@ -45,6 +52,24 @@ class Request(NamedTuple):
         """What the machine's operator tells the coordinator through a second channel."""
         der = self.key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
         return site_file.fingerprint(_subject(self.identity).public_bytes() + der)
+
+
+class Received(NamedTuple):
+    """A request as the coordinator has it."""
+
+    path: Path
+    request: Request
+    is_vouched_for: bool
+    """By the key of the last certificate that was sent to the machine which it names."""
+
+
+def _voucher_subject(request: Request) -> x509.Name:
+    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, request.fingerprint)])
+
+
+def _signed(subject: x509.Name, key: ec.EllipticCurvePrivateKey) -> bytes:
+    signed = x509.CertificateSigningRequestBuilder(subject).sign(key, hashes.SHA256())
+    return signed.public_bytes(Encoding.PEM)
 
 
 def _subject(identity: Identity) -> x509.Name:
@@ -64,15 +89,22 @@ def create(layout: Layout, identity: Identity) -> tuple[Request, bytes]:
     key = read_private_key(layout.pending_key, "the pending key")
     if not isinstance(key, ec.EllipticCurvePrivateKey):
         raise InvalidInputError(f"{layout.pending_key} is not an ECDSA key: delete it")
-    signed = x509.CertificateSigningRequestBuilder(_subject(identity)).sign(key, hashes.SHA256())
-    return Request(identity, key.public_key()), signed.public_bytes(Encoding.PEM)
+    request, pem = Request(identity, key.public_key()), _signed(_subject(identity), key)
+    with suppress(InputError):  # A machine whose key is damaged needs a new one most of all.
+        present = read_private_key(layout.tls / key_pair.KEY_NAME, "key")
+        if isinstance(present, ec.EllipticCurvePrivateKey):
+            pem += _signed(_voucher_subject(request), present)
+    return request, pem
 
 
 def read(path: Path, cluster: ClusterFile) -> Request:
     """Read a request, which must be that of a current member or of the services' machine."""
-    text = read_text(path, "request")
+    return _parse(read_text(path, "request"), path, cluster)
+
+
+def _parse(text: str, path: Path, cluster: ClusterFile) -> Request:
     try:
-        found = x509.load_pem_x509_csr(text.encode())
+        found = x509.load_pem_x509_csr("".join(text.partition(_END)[:2]).encode())
         key, subject = found.public_key() if found.is_signature_valid else None, found.subject
     except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion):
         key, subject = None, x509.Name([])
@@ -88,13 +120,23 @@ def read(path: Path, cluster: ClusterFile) -> Request:
     raise ConflictError(f"{path} is from {sender}, so nothing was signed: leave it out")
 
 
+def _is_vouched_for(text: str, request: Request, certificate: str) -> bool:
+    try:
+        voucher = x509.load_pem_x509_csr(text.partition(_END)[2].encode())
+        known = parse_certificates(certificate.encode(), "certificate")[0].public_key()
+        has = (voucher.is_signature_valid, voucher.subject, voucher.public_key())
+    except (InputError, ValueError, UnsupportedAlgorithm, x509.InvalidVersion):
+        return False
+    return has == (True, _voucher_subject(request), known)
+
+
 @translating(FILE_ERRORS)
 def sign(
     directory: Path,
     paths: Sequence[Path],
     *,
     authority_key: Path | None,
-    approve: Callable[[Sequence[Request]], None],
+    approve: Callable[[Sequence[Received]], None],
 ) -> list[hand_out.Written]:
     """Answer the requests with site files, and renew the directory's own operator's certificate.
 
@@ -103,8 +145,12 @@ def sign(
     with exclusive(directory):
         cluster = load(directory)
         requests: dict[int, Request] = {}
+        received = []
         for path in paths:
-            request = read(path, cluster)
+            text = read_text(path, "request")
+            request = _parse(text, path, cluster)
+            last = hand_out.last_certificate(directory, request.identity.seat)
+            received.append(Received(path, request, _is_vouched_for(text, request, last)))
             if requests.setdefault(request.identity.seat, request) != request:
                 raise ConflictError(
                     f"{path} is a second request of {request.identity}, so nothing was signed: "
@@ -113,7 +159,7 @@ def sign(
         authority = key_pair.authority(directory, authority_key)
         own, vault = directory / "operator", cluster.cluster_id
         name = key_pair.operator_name(own / key_pair.CERT_NAME, vault, None)
-        approve(list(requests.values()))
+        approve(received)
         signed = {}
         for seat, request in requests.items():
             holder, key = request

@@ -1,7 +1,8 @@
 """The file that carries everything from the coordinator to one machine (docs/spec/site-file.md).
 
-It has data only: no image, path, setting or command. The checksum detects damage. A forged file is
-detected only by its fingerprint, which people compare.
+It has data only: no image, path, HSM module or command. The checksum detects damage. A forged file
+is detected only by its fingerprint, which people compare. What differs between machines or between
+renewals cannot be part of the fingerprint, so it is signed with a key that is.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import msgspec
-from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 from cryptography.hazmat.primitives.serialization import load_pem_private_key, load_pem_public_key
 from msgspec import Meta, Struct
@@ -19,6 +20,8 @@ from msgspec import Meta, Struct
 from cluster.membership import cluster_file
 from cluster.membership.cluster_file import ClusterFile, ClusterFileError, NodeEntry
 from quorumvault.admin import connection_file
+from quorumvault.admin.site import tenant_tables
+from quorumvault.admin.site.tenant_tables import PROBE, Table
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.files import parse_json, read_text
 from quorumvault_engines.inputs.keys import parse_certificates
@@ -27,14 +30,15 @@ from quorumvault_engines.text import printable
 if TYPE_CHECKING:
     from pathlib import Path
 
+    from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
 MAGIC: Final = "quorumvault-site-file"
-FORMAT: Final = "1"
+FORMATS: Final = ("1", "2")
+_SINCE_FORMAT_2: Final = ("tables", "signer", "signature")
 MAX_BYTES: Final = 2 * cluster_file.MAX_FILE_BYTES
 MAX_TENANTS: Final = 100
 SERVICES: Final = 0
 """Stands in place of a seat for the machine with the backup service, the probe and monitoring."""
-PROBE: Final = "probe"
-"""The name of the probe's key among the tenants' keys."""
 
 _Time = Annotated[int, Meta(ge=0, lt=2**53)]
 _TenantName = Annotated[str, Meta(pattern=rf"\A{cluster_file.NAME.pattern}\Z")]
@@ -63,6 +67,11 @@ class SiteFile(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, di
     key: str = ""
     package: bytes = b""
     probe_key: str = ""
+    tables: list[Table] = []
+    """The `[[tenants]]` of every node. If there are none, each site writes its own."""
+    signer: bytes = b""
+    """The coordinator's Ed25519 public key. A file has it exactly if it has `tables`."""
+    signature: bytes = b""
 
     def __repr__(self) -> str:
         return f"<site file of {machine_name(self.seat)}>"
@@ -80,7 +89,8 @@ class SiteFile(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, di
     @property
     def fingerprint(self) -> str:
         """Covers all that the machines of a vault share, so it is the same in their six files."""
-        shared = (self.cluster_json, self.ca, self.tenants, self.connection)
+        shared = [self.cluster_json, self.ca, self.tenants, self.connection]
+        shared += [self.tables, self.signer] if self.tables else []
         return fingerprint(msgspec.json.encode(shared, order="sorted"))
 
     @property
@@ -96,6 +106,17 @@ class SiteFile(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, di
     def without_secrets(self) -> SiteFile:
         """The same file without private keys and without the seat package."""
         return msgspec.structs.replace(self, key="", package=b"", probe_key="")
+
+    def signed_with(self, key: Ed25519PrivateKey) -> SiteFile:
+        """The same file with this signer and its signature."""
+        file = msgspec.structs.replace(self, signer=key.public_key().public_bytes_raw())
+        return msgspec.structs.replace(file, signature=key.sign(_signed_part(file)))
+
+
+def _signed_part(file: SiteFile) -> bytes:
+    """The secrets are left out, because they move out of the file."""
+    public = msgspec.structs.replace(file.without_secrets(), signature=b"")
+    return MAGIC.encode() + msgspec.json.encode(public, order="sorted")
 
 
 def machine_name(seat: int) -> str:
@@ -119,9 +140,16 @@ def same_fingerprint(typed: str, actual: str) -> bool:
 
 
 def encode(file: SiteFile) -> bytes:
-    """The bytes of the file: a line with the format and the checksum, and then JSON."""
-    body = msgspec.json.format(msgspec.json.encode(file))
-    return f"{MAGIC} {FORMAT} {hashlib.sha256(body).hexdigest()}\n".encode() + body + b"\n"
+    """The bytes of the file: a line with the format and the checksum, and then JSON.
+
+    A file that needs no more has format 1, which release 0.5.0 can read.
+    """
+    fields, version = msgspec.structs.asdict(file), FORMATS[-1]
+    if not any(fields[name] for name in _SINCE_FORMAT_2):
+        fields = {name: each for name, each in fields.items() if name not in _SINCE_FORMAT_2}
+        version = FORMATS[0]
+    body = msgspec.json.format(msgspec.json.encode(fields))
+    return f"{MAGIC} {version} {hashlib.sha256(body).hexdigest()}\n".encode() + body + b"\n"
 
 
 def read(path: Path) -> SiteFile:
@@ -130,13 +158,15 @@ def read(path: Path) -> SiteFile:
     magic, version, checksum, *_ = *head.split(), "", "", ""
     if magic != MAGIC:
         raise InputError(f"{path} is not a site file: give a file *.site from the coordinator")
-    if checksum and version != FORMAT:
+    if checksum and version not in FORMATS:
         raise InputError(f"{path} has a format that this release does not know: upgrade first")
     if checksum != hashlib.sha256(body.encode()).hexdigest():
         raise InputError(f"{path} is truncated or damaged: get it from the coordinator again")
     try:
         file = msgspec.convert(parse_json(body, "its content"), SiteFile)
         _check(file)
+        _check_secrets(file)
+        _check_signature(file)
     except (InputError, ClusterFileError, ValueError, TypeError, UnsupportedAlgorithm) as error:
         reason = printable(str(error)[:300])
         raise InputError(f"{path} is invalid ({reason}): ask the coordinator for another") from None
@@ -149,12 +179,41 @@ def _check(file: SiteFile) -> None:
     parse_certificates(file.ca.encode(), "its CA")
     if file.certificate:
         parse_certificates(file.certificate.encode(), "its certificate")
-    for key in filter(None, (file.key, file.probe_key)):
-        load_pem_private_key(key.encode(), password=None)
+    tenant_tables.parse(file.tables)
+    named = tenant_tables.key_files(file.tables)
+    if missing := named.keys() - {f"{name}.pem" for name in file.tenants}:
+        raise ValueError(f"a tenant's table names {min(missing)}, which is none of its keys")
     for name, key in file.tenants.items():
-        if not isinstance(load_pem_public_key(key.encode()), Ed25519PublicKey):
+        setting = named.get(f"{name}.pem")
+        if setting == "jwks_ca_file":
+            parse_certificates(key.encode(), f"the CA {name}")
+        elif not isinstance(load_pem_public_key(key.encode()), Ed25519PublicKey) and not setting:
             raise TypeError(f"the key of tenant {name} is not an Ed25519 key")
-    if file.probe_key and PROBE in file.tenants:
+
+
+def _check_secrets(file: SiteFile) -> None:
+    """Each secret must fit the public fields. The seat package is checked on the machine."""
+    if file.key:
+        public = load_pem_private_key(file.key.encode(), password=None).public_key()
+        chain = parse_certificates(file.certificate.encode(), "its certificate")
+        if public != chain[0].public_key():
+            raise ValueError("its key does not belong to its certificate")
+    if file.package and file.entry is None:
+        raise ValueError("the services need no seat package")
+    if bool(file.probe_key) != bool(file.key and file.entry is None):
+        raise ValueError("the probe's key travels exactly when the services' key does")
+    if file.probe_key:
         public = load_pem_private_key(file.probe_key.encode(), password=None).public_key()
-        if public != load_pem_public_key(file.tenants[PROBE].encode()):
+        if PROBE in file.tenants and public != load_pem_public_key(file.tenants[PROBE].encode()):
             raise ValueError(f"{PROBE}.key does not belong to tenants/{PROBE}.pem")
+
+
+def _check_signature(file: SiteFile) -> None:
+    if not file.tables:
+        if file.signer or file.signature:
+            raise ValueError("it is signed, but lacks the tenants' tables")
+        return
+    try:
+        Ed25519PublicKey.from_public_bytes(file.signer).verify(file.signature, _signed_part(file))
+    except (InvalidSignature, ValueError):
+        raise ValueError("it was changed after the coordinator had signed it") from None

@@ -196,7 +196,6 @@ def test_not_even_force_restarts_a_node_whose_files_are_gone(machine, reports):
     ("name", "line", "steps"),
     [
         ("config/node.toml", 'log.level = "debug"', RELOAD),
-        ("config/my-app.pem", "The operator's newer key", RELOAD),
         ("config/node.toml", "workers = 2", RESTART),
         (".env", "MEMORY='8g' # for the peak", RESTART),
         ("docker-compose.override.yml", "services: {}", RESTART),
@@ -329,10 +328,12 @@ def test_a_key_arrives_although_the_node_has_meanwhile_learnt_of_a_replacement(m
 def test_an_adopted_site_keeps_its_own_key_of_a_tenant_until_it_deletes_that(machine):
     machine.apply(file_of(1))
     machine.host.record.unlink()
+    (VAULT / "tenants/tenants.toml").unlink()
+    file = hand_out.write(VAULT)[0].path
     key = shutil.copy(VAULT / "tenants/probe.pem", Path("machine/config/my-app.pem"))
-    lines = Apply(machine.host, Options(file=file_of(1)), print).plan().lines
+    lines = Apply(machine.host, Options(file=file), print).plan().lines
     for name in ("probe", "my-app"):
-        machine.apply(file_of(1))
+        machine.apply(file)
         assert key.read_text() == (VAULT / f"tenants/{name}.pem").read_text()
         key.unlink()
     assert "my-app.pem differs" in "".join(lines)

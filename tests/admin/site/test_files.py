@@ -10,6 +10,7 @@ from cryptography import x509
 from node.config.tls_files import hosts
 from quorumvault import connection
 from quorumvault.admin.certs import key_pair
+from quorumvault.admin.directory import load
 from quorumvault.admin.site import hand_out, site_file
 from quorumvault_engines.inputs import InputError
 from tests.support.deploy.site_folders import (
@@ -44,9 +45,10 @@ def sign(*arguments):
 
 def test_each_machine_gets_only_its_own_secrets_and_the_coordinator_keeps_none_of_them():
     kept = [name for name, data in files(VAULT).items() if b"PRIVATE" in data or "package" in name]
-    assert kept == ["vault/operator/key.pem"]
+    assert sorted(kept) == ["vault/operator/key.pem", "vault/sites.key"]
+    assert (VAULT / "sites.key").stat().st_mode & 0o077 == 0
     found = [site_file.read(file_of(seat)) for seat in range(6)]
-    assert len({each.key for each in found} - {Path(kept[0]).read_text()}) == 6
+    assert len({each.key for each in found} - {Path(each).read_text() for each in kept}) == 6
     assert len({each.fingerprint for each in found}) == 1
     for seat, file in enumerate(found[1:], start=1):
         assert file_of(seat).read_text().count("BEGIN PRIVATE") == 1
@@ -63,6 +65,13 @@ def test_the_coordinator_has_a_connection_file_with_a_tenants_key():
 def test_a_bad_tenant_is_refused_before_any_key_exists(name):
     assert create(Path("new"), f"--tenant={name}")[0] == 2
     assert not Path("new").exists()
+
+
+@pytest.mark.parametrize("options", [(), ("--grace=120",)])
+def test_a_ceremony_warns_unless_the_grace_period_was_chosen(options):
+    code, said = create(Path("new"), *options)
+    assert (code, "--grace 3600" in said) == (0, not options)
+    assert load("new" / VAULT).grace_s == 120
 
 
 def test_a_second_ceremony_overwrites_nothing():
@@ -161,7 +170,7 @@ def test_a_wrong_request_is_named_and_nothing_is_signed(case, code, message, cer
     elif case == "restored":
         restore_vault()
     elif case == "damaged":
-        Path(path).write_text(Path(path).read_text()[:-90])
+        Path(path).write_text(Path(path).read_text()[:300])
     elif case != "foreign":
         Path(path).rename("first.request")
         Path("site/pending-key.pem").unlink()

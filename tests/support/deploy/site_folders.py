@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from msgspec.structs import replace
 from typer.testing import CliRunner
 
@@ -42,8 +43,11 @@ def file_of(seat: int, version: int = 1) -> Path:
 
 
 def forged(path: Path, **fields) -> Path:
-    """A copy with other fields, and with the right checksum."""
-    Path("forged.site").write_bytes(site_file.encode(replace(site_file.read(path), **fields)))
+    """A copy with other fields and the right checksum. A forger can sign only with another key."""
+    file = replace(site_file.read(path), **fields)
+    if file.signer and fields:
+        file = file.signed_with(Ed25519PrivateKey.generate())
+    Path("forged.site").write_bytes(site_file.encode(file))
     return Path("forged.site")
 
 
