@@ -38,7 +38,7 @@ class VaultError(PicklableError):
 
     Attributes:
         charged: whether this call counted a guess: "yes", "no" or "unknown".
-        request_id: the id under which the nodes logged the call's requests, or None.
+        request_id: the call's id, with which its requests' ids in the nodes' logs begin, or None.
         node: the node that refused, or else the last node to answer; None if no node answered.
         earlier_guess: no guess remains, but this device has an unfinished one. Its password still
             returns the key during the grace period, if it was the right one.

@@ -107,7 +107,7 @@ def test_a_redirect_is_not_followed(driver, tmp_path):
         threading.Thread(target=server.serve_forever, daemon=True).start()
         result = status(driver, f"http://127.0.0.1:{server.server_port}", tmp_path)
         server.shutdown()
-    assert result["outcome"] == "tampered"
+    assert result["outcome"] == "unavailable"
     assert "307" in result["message"]
     assert "/elsewhere" not in paths
 

@@ -142,7 +142,7 @@ pub struct Headers {
     /// The type of the body.
     #[serde(rename = "Content-Type", skip_serializing_if = "Option::is_none")]
     pub content_type: Option<&'static str>,
-    /// The same in all requests of a call.
+    /// The id of the call, a dot, and a number that no other request of the call has.
     #[serde(rename = "X-Request-Id")]
     pub request_id: String,
 }
@@ -178,6 +178,8 @@ pub enum EffectResult {
         body: SecretText,
         /// The header `Retry-After`.
         retry_after: Option<String>,
+        /// The header `X-Request-Id`, or an empty text. None only if the host did not send it.
+        request_id: Option<String>,
         /// The DER of the node's certificate, if the vault has its own authority.
         certificate: Option<Secret>,
     },

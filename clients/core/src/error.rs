@@ -242,7 +242,7 @@ pub struct ErrorDetails {
     pub message: String,
     /// Whether this call counted a guess.
     pub charged: Charged,
-    /// The `X-Request-Id` of the call's requests, as the logs of the nodes have it.
+    /// The id of the call. The `X-Request-Id` of its requests in the nodes' logs begins with it.
     pub request_id: Option<String>,
     /// The node that refused, or else the last one that answered.
     pub node: Option<u64>,

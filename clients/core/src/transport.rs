@@ -139,6 +139,17 @@ impl Silence {
         };
         Self { cause, description }
     }
+
+    /// The node may have got the request all the same.
+    fn after_foreign_answer(status: u16) -> Self {
+        Self {
+            cause: NoAnswerCause::Lost,
+            description: format!(
+                "a cache, a proxy or another server has answered in its place (status {status} \
+                 without the request's X-Request-Id)"
+            ),
+        }
+    }
 }
 
 /// A request that is under way to one endpoint. Dropping it cancels the request.
@@ -147,6 +158,7 @@ pub(crate) struct Sending {
     pub began: Millis,
     pub ends: Millis,
     known: Option<Receipt>,
+    request_id: String,
     /// None if no time was left.
     running: Option<Running>,
     has_first_token: bool,
@@ -224,6 +236,7 @@ impl Transport {
             known,
             ends,
             has_pins: pins.is_some(),
+            request_id: http.headers.request_id.clone(),
             running: can_send.then(|| self.host.send(http, after)),
             has_first_token: request.needs_token && !self.renewed,
         })
@@ -288,7 +301,7 @@ impl Transport {
         let has_ended = |each: &Sending| each.id() == Some(finished.id);
         let position = open.iter().position(has_ended)?;
         let (sending, at) = (&open[position], finished.at);
-        let response = self.response(sending.endpoint, finished);
+        let response = self.response(sending, finished);
         Some((position, reply(sending, at, response)))
     }
 
@@ -312,7 +325,7 @@ impl Transport {
         let headers = Headers {
             authorization: token.map(|token| ["Bearer ", token].concat().into()),
             content_type: request.body.as_ref().and(Some("application/json")),
-            request_id: self.request_id.clone(),
+            request_id: format!("{}.{}", self.request_id, self.host.new_id()),
         };
         HttpRequest {
             vault: self.role,
@@ -329,7 +342,7 @@ impl Transport {
         }
     }
 
-    fn response(&self, endpoint: usize, finished: Finished) -> Result<Response, Silence> {
+    fn response(&self, sending: &Sending, finished: Finished) -> Result<Response, Silence> {
         match finished.result {
             EffectResult::Answer { body, .. } if body.len() > MAX_ANSWER_BYTES => {
                 Err(Silence::new(NoAnswerCause::TooLarge, None))
@@ -338,9 +351,13 @@ impl Transport {
                 status,
                 body,
                 retry_after,
+                request_id,
                 certificate,
             } => {
-                let (node, seat) = self.identify(endpoint, certificate)?;
+                if request_id.is_some_and(|id| id != sending.request_id) {
+                    return Err(Silence::after_foreign_answer(status));
+                }
+                let (node, seat) = self.identify(sending.endpoint, certificate)?;
                 let wait_s = retry_after.and_then(|text| text.parse::<u64>().ok());
                 Ok(Response {
                     status,

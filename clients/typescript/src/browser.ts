@@ -6,7 +6,7 @@
 
 import { download } from "./download.js";
 import { IndexedDbStorage } from "./indexed-db-storage.js";
-import { fetchFromPage } from "./page-fetch.js";
+import { fetchFromPage, omitsRequestId } from "./page-fetch.js";
 import { fetchAdvice, pageFiles } from "./page-files.js";
 import { usePlatform } from "./platform.js";
 
@@ -19,6 +19,7 @@ usePlatform({
   workerFile: "quorumvault-worker.js",
   ...pageFiles,
   fetch: fetchFromPage,
+  omitsRequestId,
 
   async readText(location, relative, maxBytes) {
     const first = new Request(location).url;

@@ -15,7 +15,7 @@ export class VaultError extends Error {
   override name = "VaultError";
   /** Whether this call counted a guess. */
   readonly charged: Charged;
-  /** The `X-Request-Id` by which the operator finds the call in the logs of the nodes. */
+  /** The call's id, with which the ids of its requests in the logs of the nodes begin. */
   readonly requestId: string | null;
   /** The node that refused, or else the last one that answered. */
   readonly node: number | null;

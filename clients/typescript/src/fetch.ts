@@ -8,9 +8,12 @@ export async function sendByFetch(request: Send, cancelled: AbortSignal): Promis
   const timer = setTimeout(() => stop.abort(), request.timeout_ms);
   cancelled.addEventListener("abort", () => stop.abort());
   try {
+    const headers = { ...request.headers };
+    const omitsId = !headers.Authorization && platform.omitsRequestId?.();
+    if (omitsId) delete headers["X-Request-Id"];
     const response = await platform.fetch(request.url, {
       method: request.method,
-      headers: request.headers,
+      headers,
       body: request.body,
       signal: stop.signal,
       redirect: "error",
@@ -20,7 +23,9 @@ export async function sendByFetch(request: Send, cancelled: AbortSignal): Promis
     const body = await readBody(response, request.max_answer_bytes);
     if (body === null) return { type: "no-answer", cause: "too-large" };
     const retry_after = response.headers.get("Retry-After");
-    return { type: "answer", status: response.status, body, retry_after, certificate: null };
+    const request_id = omitsId ? null : (response.headers.get("X-Request-Id") ?? "");
+    const { status } = response;
+    return { type: "answer", status, body, retry_after, request_id, certificate: null };
   } catch {
     // fetch does not tell whether the request has left, so both causes mean "perhaps".
     if (stop.signal.aborted) return { type: "no-answer", cause: "timeout" };

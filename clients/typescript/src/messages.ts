@@ -77,6 +77,8 @@ export type SendResult =
       status: number;
       body: string;
       retry_after: string | null;
+      /** Empty if the answer has no `X-Request-Id`; null if the request had none. */
+      request_id: string | null;
       certificate: string | null;
     };
 

@@ -6,11 +6,19 @@
  * the `Cache-Control: no-store` that nodes of all releases send with every answer.
  */
 
-export async function fetchFromPage(url: string, init: RequestInit): Promise<Response> {
-  const headers = new Headers(init.headers);
-  // Without a token, only this header would need a preflight.
-  if (!headers.has("Authorization")) headers.delete("X-Request-Id");
-  const request = { ...init, headers };
+/**
+ * Without a token, only `X-Request-Id` would need a preflight. But a service worker may ignore
+ * `no-store`, so the id is left out only where it is certain that there is none.
+ */
+export function omitsRequestId(): boolean {
+  try {
+    return navigator.serviceWorker.controller === null;
+  } catch {
+    return false; // A worker or a sandboxed frame cannot tell.
+  }
+}
+
+export async function fetchFromPage(url: string, request: RequestInit): Promise<Response> {
   if (request.method !== "GET") return fetch(url, request);
 
   const answer = await fetch(url, request).catch(() => null);

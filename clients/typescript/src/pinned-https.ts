@@ -92,7 +92,9 @@ export function sendPinned(
       response.on("end", () => {
         const status = response.statusCode ?? 0;
         const retry_after = response.headers["retry-after"] ?? null;
-        finish({ type: "answer", status, body: body + decoder.decode(), retry_after, certificate });
+        const request_id = response.headers["x-request-id"] ?? "";
+        body += decoder.decode();
+        finish({ type: "answer", status, body, retry_after, request_id, certificate });
       });
     }
 

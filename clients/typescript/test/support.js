@@ -68,7 +68,8 @@ const INFO = {
 /** The connection to one node that has no key for any account. */
 export async function emptyNode(t) {
   const identity = certificate(t);
-  const server = https.createServer(identity, ({ url }, response) => {
+  const server = https.createServer(identity, ({ url, headers }, response) => {
+    response.setHeader("X-Request-Id", headers["x-request-id"]);
     response.end(JSON.stringify(url === "/v1/vault" ? INFO : RECORD));
   });
   const endpoints = [{ url: `https://${await listen(t, server)}`, node: 1, seat: 1 }];

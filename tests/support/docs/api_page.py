@@ -27,8 +27,8 @@ on a running node returns the same API as OpenAPI 3.1.
 - The 401 for a refused token has `error="invalid_token"` in `WWW-Authenticate`. The 401 for
   `sign-in-required` has `error="insufficient_user_authentication"` (RFC 9470).
 - A node logs the `X-Request-Id` (1 to 64 characters of `A-Za-z0-9._-`) and returns it. The id
-  need not be unique: the SDK sends one id with all requests of a call. `X-Vault-Node` in the answer
-  is the id of the node.
+  need not be unique. The SDKs send the id of the call, a dot, and a part that differs for each
+  request. `X-Vault-Node` in the answer is the id of the node.
 - A page in a browser needs an
   [allowed origin](../operate/certificates.md#browsers-and-public-certificates).
 - If an answer is lost, send the same bytes again, to any node. The field `ke1` identifies an

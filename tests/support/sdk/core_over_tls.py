@@ -46,5 +46,6 @@ class CoreOverTls(RustCore, contextlib.ExitStack):
             "status": response.status,
             "body": response.read().decode(),
             "retry_after": response.getheader("Retry-After"),
+            "request_id": response.getheader("X-Request-Id", ""),
             "certificate": certificate,
         }

@@ -224,6 +224,7 @@ final class Link: NSObject, URLSessionDataDelegate, @unchecked Sendable {
             "status": response.statusCode,
             "body": String(decoding: exchange.body, as: UTF8.self),
             "retry_after": response.value(forHTTPHeaderField: "Retry-After"),
+            "request_id": response.value(forHTTPHeaderField: "X-Request-Id") ?? "",
             "certificate": certificate?.base64URL,
         ])
     }

@@ -90,7 +90,7 @@ public struct VaultError: LocalizedError, CustomStringConvertible, Sendable {
     public let description: String
     /// Whether this call counted a guess.
     public private(set) var charged = Charged.no
-    /// The id of the call's requests in the logs of the nodes; nil if no call was started.
+    /// The ids of the call's requests in the logs of the nodes begin with this; nil if no call was started.
     public private(set) var requestID: String?
     /// The node that refused, or else the last one that answered.
     public private(set) var node: Int64?
