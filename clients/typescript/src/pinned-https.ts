@@ -4,6 +4,7 @@ import type { ClientRequest, IncomingMessage } from "node:http";
 import { request as httpsRequest, type Trust } from "node:https";
 import type { Socket } from "node:net";
 import type { TLSSocket } from "node:tls";
+import { requireSignedBy } from "./chain.js";
 import { type NoAnswerCause, type Send, type SendResult, toBase64Url } from "./messages.js";
 import type { Pinning } from "./platform.js";
 import type { Races } from "./races.js";
@@ -54,7 +55,14 @@ export function sendPinned(
 
     function judgeAndSend(peer: TLSSocket): void {
       clearTimeout(connectTimer);
+      if (!peer.authorized) {
+        // The app has switched `rejectUnauthorized` off, but Node still tells what it has found.
+        const code = String(peer.authorizationError);
+        fail(WRONG_DATES.includes(code) ? "certificate-dates" : "certificate", code);
+        return;
+      }
       try {
+        requireSignedBy(pinning.authorityPem, peer);
         const presented = toBase64Url(peer.getPeerCertificate().raw);
         pinning.checkCertificate(presented);
         certificate = presented;
@@ -123,7 +131,7 @@ export function sendPinned(
       if (request.reusedSocket) tcp?.destroy(); // One has become idle meanwhile.
       request.on("socket", (assigned: TLSSocket) => {
         socket = assigned;
-        if (assigned.authorized) judgeAndSend(assigned);
+        if (assigned.authorized || assigned.authorizationError) judgeAndSend(assigned);
         else assigned.once("secureConnect", () => judgeAndSend(assigned));
       });
       request.on("response", receive).on("error", onError);

@@ -4,6 +4,7 @@ import dns from "node:dns";
 import { once } from "node:events";
 import http from "node:http";
 import https from "node:https";
+import { syncBuiltinESMExports } from "node:module";
 import net from "node:net";
 import { test } from "node:test";
 import tls from "node:tls";
@@ -138,6 +139,35 @@ test("a peer of another authority gets no byte, whatever the environment says", 
   assert.equal((await pinned(address, certificate(t).cert)).cause, "certificate");
   assert.equal(await received, "");
 });
+
+const PATCHES = {
+  "adds that authority to every TLS context"(t, foreign) {
+    const { createSecureContext } = tls;
+    t.mock.method(tls, "createSecureContext", (options) =>
+      createSecureContext({ ...options, ca: [options.ca, foreign.cert] }),
+    );
+  },
+  "forces a careless agent on every request"(t) {
+    const { request } = https;
+    const agent = new https.Agent({ rejectUnauthorized: false });
+    https.request = (url, options) => request(url, { ...options, agent });
+    syncBuiltinESMExports();
+    t.after(() => {
+      https.request = request;
+      syncBuiltinESMExports();
+    });
+  },
+};
+
+for (const [name, patch] of Object.entries(PATCHES)) {
+  test(`a peer of another authority gets no byte if the app ${name}`, async (t) => {
+    const foreign = certificate(t, { node: 2 });
+    const { address, received } = await recordingPeer(t, foreign);
+    patch(t, foreign);
+    assert.equal((await pinned(address, certificate(t).cert)).cause, "certificate");
+    assert.equal(await received, "");
+  });
+}
 
 test("a peer with the certificate of another host gets no byte", async (t) => {
   const identity = certificate(t, { host: "DNS:other.test" });

@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import { AsyncLocalStorage } from "node:async_hooks";
 import { readdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
@@ -25,6 +26,34 @@ test("calls that start together take turns", async (t) => {
   });
   assert.equal(await vault.resumeRegistration(), null);
   assert.equal(await vault.abandonRegistration(), false);
+});
+
+test("the token function and the storage have the context of their own call", async (t) => {
+  const user = new AsyncLocalStorage();
+  const seen = [];
+  const noting =
+    (name, work) =>
+    (...values) => {
+      seen.push(`${name} ${user.getStore()}`);
+      return work(...values);
+    };
+  const memory = new MemoryStorage();
+  const storage = {
+    tryLock: noting("lock", async () => {
+      const unlock = await memory.tryLock();
+      return unlock && noting("unlock", unlock);
+    }),
+    load: noting("load", () => memory.load()),
+    save: noting("save", (state) => memory.save(state)),
+  };
+  const token = noting("token", () => "token");
+  const vault = await user.run("nobody", () => open(t, { storage, token }));
+  const users = ["alice", "bob"];
+  const use = () => vault.status().then(() => vault.removeState());
+  await Promise.all(users.map((name) => user.run(name, use)));
+  const steps = ["lock", "load", "token", "save", "unlock"];
+  const expected = users.flatMap((name) => steps.map((step) => `${step} ${name}`));
+  assert.deepEqual(new Set(seen), new Set(expected));
 });
 
 test("a pin that is misspelt, or given as an option, is reported", async (t) => {
