@@ -91,11 +91,9 @@ final class Handle: Decodable, Sendable {
 }
 
 /// Runs blocking work outside the threads of Swift's tasks.
-func inBackground<Value: Sendable>(
-    on queue: DispatchQueue = .global(qos: .userInitiated), _ work: @escaping @Sendable () throws -> Value
-) async throws -> Value {
+func inBackground<Value: Sendable>(_ work: @escaping @Sendable () throws -> Value) async throws -> Value {
     try await withCheckedThrowingContinuation { continuation in
-        queue.async { continuation.resume(with: Result(catching: work)) }
+        DispatchQueue.global(qos: .userInitiated).async { continuation.resume(with: Result(catching: work)) }
     }
 }
 

@@ -12,7 +12,7 @@ actor Storage {
     private static let releaseWait = Duration.seconds(1)
 
     private let store: any StateStore
-    private let queue = DispatchQueue(label: "quorumvault.storage", qos: .userInitiated)
+    private let queue = BlockingQueue()
     private var unlock: StateStore.Unlock?
     /// The effect that is under way. The core starts one at a time.
     private var work: Task<Message, Never>?
@@ -56,7 +56,7 @@ actor Storage {
         let timer = Task { try await Task.sleep(for: patience) }
         Task {
             _ = await work?.value
-            if let unlock { try? await inBackground(on: queue, unlock) }
+            if let unlock { await queue.run(unlock) }
             timer.cancel()
         }
         _ = await timer.result
@@ -67,10 +67,10 @@ actor Storage {
         let task = Task<Message, Never> { [store] in
             defer { work = nil }
             do {
-                if unlock == nil { unlock = try await inBackground(on: queue) { try store.tryLock() } }
+                if unlock == nil { unlock = try await queue.run { try store.tryLock() } }
                 // If the lock came too late, the app has been told that the call failed.
                 guard unlock != nil, !isClosed else { return ["type": "in-use"] }
-                return try await inBackground(on: queue) { try operation(store) }
+                return try await queue.run { try operation(store) }
             } catch {
                 failure = error
                 // The message of the app's error is left out, because a database may quote the values of a statement.

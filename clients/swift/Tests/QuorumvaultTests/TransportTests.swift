@@ -100,9 +100,71 @@
             }
         }
 
+        func testTheTokenFunctionAndTheStoreHaveTheTaskLocalsOfTheirCaller() async throws {
+            let (node, app) = (Listener(), App())
+            let file = #"{"cluster_id": "\#(cluster)", "endpoints": [{"url": "\#(node.url)", "node": 1, "seat": 1}]}"#
+            let vault = Vault(connection: try Connection(text: file, platformTrust: true), store: app) { _ in
+                app.note("token")
+                throw URLError(.userAuthenticationRequired)
+            }
+            for name in ["alice", "bob"] {
+                try await App.$user.withValue(name) {
+                    try await vault.removeState()
+                    let call = Task { try await vault.status() }
+                    try describeVault(node.accept())
+                    _ = await call.result
+                }
+                let expected = ["lock", "load", "save", "token", "unlock"].map { "\($0) \(name)" }
+                XCTAssertEqual(app.takeNotes(), Set(expected))
+            }
+        }
+
+        private func describeVault(_ connection: FileHandle) throws {
+            let head = String(decoding: connection.availableData, as: UTF8.self).components(separatedBy: "\r\n")
+            let id = try XCTUnwrap(head.first { $0.lowercased().hasPrefix("x-request-id") })
+            let body = """
+                {"cluster_id": "\(cluster)", "name": "test", "limit": 10, "node": 1,
+                 "opaque_public_key": "nGNQHrQfZQV83ry_amzCsHySG1bTiuJbHLelyrO1eVg",
+                 "suite": "OPAQUE-3DH-ristretto255-SHA512", "ksf": "argon2id-v19-t3-m65536-p4",
+                 "nodes": [{"id": 1, "seat": 1, "dc": "a"}]}
+                """
+            let text = "HTTP/1.1 200 OK\r\n\(id)\r\nContent-Length: \(body.utf8.count)\r\n\r\n\(body)"
+            try connection.write(contentsOf: Data(text.utf8))
+        }
+
         private func answer(_ connection: FileHandle) throws {
             XCTAssertTrue(connection.availableData.starts(with: Data("GET / ".utf8)))
             try connection.write(contentsOf: Data("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n".utf8))
+        }
+    }
+
+    private let cluster = "00112233-4455-6677-8899-aabbccddeeff"
+
+    /// A server that notes which user its store and its token function see.
+    private final class App: StateStore, @unchecked Sendable {
+        @TaskLocal static var user = "nobody"
+        private let lock = NSLock()
+        private var notes: Set<String> = []
+
+        func tryLock() -> Unlock? {
+            note("lock")
+            return { self.note("unlock") }
+        }
+
+        func load() -> Data? {
+            note("load")
+            return nil
+        }
+
+        func save(_ state: Data) { note("save") }
+
+        func note(_ step: String) { lock.withLock { _ = notes.insert("\(step) \(Self.user)") } }
+
+        func takeNotes() -> Set<String> {
+            lock.withLock {
+                defer { notes = [] }
+                return notes
+            }
         }
     }
 

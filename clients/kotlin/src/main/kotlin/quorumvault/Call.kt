@@ -2,12 +2,9 @@
 
 package quorumvault
 
-import kotlinx.coroutines.CoroutineDispatcher
 import kotlinx.coroutines.CoroutineScope
 import kotlinx.coroutines.Dispatchers
 import kotlinx.coroutines.Job
-import kotlinx.coroutines.asCoroutineDispatcher
-import kotlinx.coroutines.async
 import kotlinx.coroutines.cancelChildren
 import kotlinx.coroutines.channels.Channel
 import kotlinx.coroutines.coroutineScope
@@ -16,7 +13,6 @@ import kotlinx.coroutines.delay
 import kotlinx.coroutines.ensureActive
 import kotlinx.coroutines.launch
 import kotlinx.coroutines.withContext
-import java.util.concurrent.Executors
 import java.util.logging.Logger
 
 internal val log = Logger.getLogger("quorumvault")
@@ -26,14 +22,12 @@ private const val MAX_TOKEN_LENGTH = 64 * 1024
 
 internal val DONE = json("type" to "done")
 
-/** `Dispatchers.IO` has a limit, so blocked work could leave it no thread with which to end a call at its deadline. */
-internal val ownThreads = Executors.newCachedThreadPool(::daemon).asCoroutineDispatcher()
-
 /** What the effects of an account's calls need. */
 internal class Account(val connection: Connection, val store: StateStore, val tokens: suspend (TokenRequest) -> String)
 
 /** One operation. [account] is null for the reminder check, whose only effect is Argon2id. */
 internal class Call(private val account: Account?) {
+    private val threads = CallThreads()
     private val transport = Transport()
     private val storage = account?.let { Storage(it.store) }
 
@@ -41,14 +35,16 @@ internal class Call(private val account: Account?) {
     @Volatile private var tokenFailure: Exception? = null
 
     /** Returns the outcome of the task, or throws its error. */
-    suspend fun run(task: Json): Json = withContext(ownThreads) {
-        try {
-            Handle(core("start", "task" to task)).use { call ->
-                coroutineScope { loop(call).also { coroutineContext.cancelChildren() } }
+    suspend fun run(task: Json): Json = threads.use {
+        withContext(threads.loop) {
+            try {
+                Handle(core("start", "task" to task)).use { call ->
+                    coroutineScope { loop(call).also { coroutineContext.cancelChildren() } }
+                }
+            } finally {
+                transport.close()
+                storage?.close()
             }
-        } finally {
-            transport.close()
-            storage?.close()
         }
     }
 
@@ -85,7 +81,7 @@ internal class Call(private val account: Account?) {
 
     /** The message of the app's exception is left out, because it may quote a secret. */
     private suspend fun token(request: TokenRequest): Json = try {
-        val token = detached(ownThreads) { account!!.tokens(request) }
+        val token = detached(threads.forApp) { account!!.tokens(request) }
         // The core judges the token, but it could not even read a message with one of these.
         if (token.length > MAX_TOKEN_LENGTH || token.any(Char::isSurrogate)) {
             json("type" to "failed", "detail" to "it returned something that is no token")
@@ -104,16 +100,3 @@ internal class Call(private val account: Account?) {
         json("type" to "failed", "detail" to error.message)
     }
 }
-
-/** Runs work that may block. A caller that is cancelled does not wait for it. */
-internal suspend fun <T> detached(threads: CoroutineDispatcher, work: suspend () -> T): T {
-    val result = CoroutineScope(threads).async { work() }
-    try {
-        return result.await()
-    } finally {
-        result.cancel()
-    }
-}
-
-/** A thread that does not keep the process alive if its work hangs. */
-internal fun daemon(work: Runnable): Thread = Thread(work, "quorumvault").apply { isDaemon = true }

@@ -3,12 +3,12 @@
 
 package quorumvault
 
-import kotlinx.coroutines.CompletableDeferred
 import kotlinx.coroutines.NonCancellable
 import kotlinx.coroutines.asCoroutineDispatcher
 import kotlinx.coroutines.currentCoroutineContext
 import kotlinx.coroutines.ensureActive
 import kotlinx.coroutines.isActive
+import kotlinx.coroutines.launch
 import kotlinx.coroutines.withContext
 import kotlinx.coroutines.withTimeoutOrNull
 import java.io.Closeable
@@ -55,13 +55,11 @@ internal class Storage(private val store: StateStore) {
             // the core has already waited
             else -> CANCELLATION_WAIT
         }
-        val released = CompletableDeferred<Unit>()
-        thread.execute {
+        val release = detachedScope(thread.asCoroutineDispatcher()).launch {
             runCatching { lock?.close() }.onFailure { log.warning("cannot unlock the state: ${it.javaClass.name}") }
-            released.complete(Unit)
         }
         thread.shutdown()
-        withContext(NonCancellable) { withTimeoutOrNull(patience) { released.await() } }
+        withContext(NonCancellable) { withTimeoutOrNull(patience) { release.join() } }
     }
 
     private suspend fun locked(operation: () -> Json): Json = try {

@@ -58,6 +58,7 @@ internal fun main() {
     requests()
     races()
     calls()
+    contexts()
     networks()
     runtimes()
     exitProcess(if (failures == 0) 0 else 1)

@@ -70,7 +70,7 @@ internal suspend fun Transport.post(
     return result.get<String?>("cause") ?: "${result.int("status")} ${result.get<String>("body")}"
 }
 
-/** Gives the answers to the requests of each connection in turn, and then closes it. */
+/** Gives the answers to the requests of each connection in turn, and then closes it. `{id}` becomes the request's id. */
 internal class Server(answers: List<String>) : AutoCloseable {
     private val listener = listen()
     val url = "http://localhost:${listener.localPort}/"
@@ -83,9 +83,10 @@ internal class Server(answers: List<String>) : AutoCloseable {
                     listener.accept().use { socket ->
                         val reader = socket.getInputStream().bufferedReader()
                         for (answer in answers) {
-                            while (reader.readLine().isNotEmpty()) continue
+                            val head = generateSequence { reader.readLine().ifEmpty { null } }.toList()
+                            val id = head.find { it.startsWith("X-Request-Id") }.orEmpty().substringAfter(' ')
                             requests.incrementAndGet()
-                            socket.getOutputStream().write(answer.toByteArray())
+                            socket.getOutputStream().write(answer.replace("{id}", id).toByteArray())
                         }
                     }
                 }
