@@ -467,19 +467,26 @@ def test_a_site_opens_the_data_directory_and_the_token_of_0_3(sites):
 
 @pytest.mark.parametrize("release", since("0.4.0"))
 def test_the_folders_of_released_sites_serve_their_key_with_this_image(sites, release):
-    """They run with their own Compose file and renewed certificates, and are then adopted."""
+    """They run with their own Compose file and renewed certificates, and are then upgraded."""
+    has_site_files = release in since("0.5.0")
     unpack = ["tar", "-xpf", HERE / folder_name(release) / "sites.tar.xz", "-C", sites.root]
-    subprocess.run(unpack, check=True)
+    subprocess.run([*unpack, "--exclude=./bin"], check=True)  # an upgrade replaces the command
     key = (sites.files / "key").read_text()
     shutil.move(sites.files / "offline", sites.files / "vault")
     _renew(sites.files / "vault")
     for seat in SEATS:
-        sites.at(seat, f"cp {sites.files}/vault/{{ca.pem,nodes/{seat}/{{cert,key}}.pem}} seat/node")
+        if has_site_files:
+            sites.apply(seat, INSTALL, "--no-start")
+        else:
+            renewed = f"{sites.files}/vault/{{ca.pem,nodes/{seat}/{{cert,key}}.pem}}"
+            sites.at(seat, f"cp {renewed} seat/node")
         sites.at(seat, START)
     sites.wait_until_healthy()
     assert record(sites, "recover") == key
-    sites.coordinator("cp -r config vault/tenants && quorumvault site files vault")
+    if not has_site_files:
+        sites.coordinator("cp -r config vault/tenants && quorumvault site files vault")
     for seat in (1, 2, 3):
-        assert "docker-compose.yml" in upgrade(sites, seat, SECOND_IMAGE)
+        said = upgrade(sites, seat, SECOND_IMAGE)
+        assert ("restart the node" if has_site_files else "docker-compose.yml") in said
     assert "without a restart" in sites.apply(1, INSTALL)
     assert record(sites, "recover") == key
