@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING, cast
 from msgspec import Struct
 
 from quorumvault._files import release_lock, replace_file, take_lock
-from quorumvault._protocol.state import FORMAT, MAX_STATE_BYTES, State, decode_state, encode_state
+from quorumvault._protocol.state import FORMAT, MAX_STATE_BYTES, State
+from quorumvault._protocol.state_format import decode_state, encode_state
 from quorumvault.errors import StateFileError, StateReason, Unfinished
 from quorumvault_engines.api import decode
 from quorumvault_engines.durable_file import remove_file

@@ -6,6 +6,7 @@ Nearly always there is one vault, and a call goes straight to `record`, `recover
 
 from __future__ import annotations
 
+import contextlib
 from typing import TYPE_CHECKING
 
 from quorumvault._protocol import record, recovery, registration, succession
@@ -13,6 +14,8 @@ from quorumvault._protocol.session import log
 from quorumvault.errors import AlreadyRegistered, Conflict, Denied, Superseded
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from quorumvault._protocol.account_name import NameCheck
     from quorumvault._protocol.attempt import Guess
     from quorumvault._protocol.effect import Flow
@@ -21,11 +24,33 @@ if TYPE_CHECKING:
     from quorumvault._protocol.session import Session
 
 
-def recover(session: Session, guess: Guess, *, move: bool = True) -> Flow[bytes]:
-    """The key. With `move`, one that is still in the previous vault also moves to this one."""
+def recover(session: Session, guess: Guess) -> Flow[bytes]:
+    """The key. One that is still in the previous vault also moves to this one."""
+    with _keeping_proofs_until_the_end(session):
+        return (yield from _recover(session, guess, move=True))
+
+
+def _recover(session: Session, guess: Guess, *, move: bool) -> Flow[bytes]:
     if mover := (yield from succession.mover_for(session)):
         return (yield from succession.recover(mover, guess, move=move))
     return (yield from recovery.recover(session, guess))
+
+
+@contextlib.contextmanager
+def _keeping_proofs_until_the_end(session: Session) -> Iterator[None]:
+    """Only the two outcomes that end the user's action allow another signature (I6).
+
+    After any other error, the app may repeat the call by itself. That call sends the saved proof.
+    """
+    sessions = [each for each in (session, session.previous) if each is not None]
+    try:
+        yield
+    except Superseded:
+        for each in sessions:
+            each.state = each.state.with_proofs_superseded()
+        raise
+    for each in sessions:
+        each.state = each.state.without_proofs()
 
 
 def status(session: Session) -> Flow[RecordStatus]:
@@ -91,8 +116,9 @@ def register_named(
 def change_password(session: Session, old: Guess, new: bytes) -> Flow[Registered]:
     """Recover the key, and register it under another password."""
     yield from registration.prepare(session)  # before a guess is used
-    key = yield from recover(session, old, move=False)
-    return (yield from register(session, new, key, only_own=True))
+    with _keeping_proofs_until_the_end(session):
+        key = yield from _recover(session, old, move=False)
+        return (yield from register(session, new, key, only_own=True))
 
 
 def resume(session: Session) -> Flow[Registered | None]:

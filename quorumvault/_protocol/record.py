@@ -11,7 +11,7 @@ from msgspec import UNSET
 from quorumvault._protocol import upload
 from quorumvault._protocol.agreement import confirm_restore
 from quorumvault._protocol.effect import Answer, Flow, Request
-from quorumvault._protocol.failover import GET_RECORD, ask, discover, ready
+from quorumvault._protocol.failover import GET_RECORD, ask, ask_seats, discover, ready
 from quorumvault._protocol.pace import READ_S
 from quorumvault._protocol.round import Round, ask_all
 from quorumvault._protocol.state import Restore
@@ -93,19 +93,20 @@ def status(session: Session) -> Flow[RecordStatus]:
     return describe(session, record)
 
 
-def status_since(session: Session, era: int, ahead: Round) -> Flow[RecordStatus]:
-    """The record in this era or a later one; a read that was sent ahead counts only in this era.
+def status_since(session: Session, era: int, ahead: Round, seats: int) -> Flow[list[RecordStatus]]:
+    """The record at so many data centers, in this era or a later one.
 
-    In one era no other registration can become active.
+    Reads that were sent ahead count only in this era, in which no other registration can become
+    active.
     """
-    with ahead:
-        reply = yield from ahead.next(ready(session))
-    if reply and isinstance(answer := session.record_reply(reply, GET_RECORD), Answer):
-        record = session.check(answer, RecordAnswer, None, ahead.receipts[reply.endpoint]).value
-        if record.era == era:
-            yield from confirm_restore(session)
-            return describe(session, record)
-    return (yield from status(session))
+    for sent in (ahead, None):
+        answers = yield from ask_seats(
+            session, GET_RECORD, RecordAnswer, seats=seats, confirmed_by=2, ahead=sent
+        )
+        if all(each.value.era == era for each in answers):
+            break
+    yield from confirm_restore(session)
+    return [describe(session, each.value) for each in answers]
 
 
 def check_state(session: Session) -> Flow[None]:
@@ -221,5 +222,7 @@ def erase(session: Session, era: int, *, moved: bool = False) -> Flow[int]:
         extend(error, "The key may have been deleted")
         raise
     session.forget_attempts()
-    session.update(registration=None, unconfirmed=None, registered=None, recovered=UNSET)
+    session.update(
+        registration=None, unconfirmed=None, registered=None, recovered=UNSET, recovered_from=UNSET
+    )
     return done.endpoint

@@ -78,7 +78,7 @@ class Device:
         return self.effect("token", lambda: "t")
 
     def interfere(self, call, answer):
-        if call.step in {"vault", "era", "record"}:  # their number depends on which node is faster
+        if call.step in {"vault", "record"}:  # their number depends on which node is faster
             return answer()
         if self.fault in {(len(self.performed), "hang"), (len(self.performed), "cancel")}:
             self.performed.append("send")

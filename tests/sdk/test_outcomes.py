@@ -36,46 +36,12 @@ def test_a_guess_that_a_single_faulty_node_has_spoiled_returns_the_key_later():
     assert story.phone.recover(RIGHT) == KEY
 
 
-@pytest.mark.parametrize("left", [10, 9, 4, 3, 1, 0])
-def test_a_repeated_proof_is_followed_by_a_reset_unless_that_takes_a_last_guess(left, caplog):
+@pytest.mark.parametrize("left", [10, 4, 0])
+def test_a_repeated_proof_returns_the_key_and_leaves_newer_guesses_counted(left):
     story = Story.with_applied_proof(left)
-    assert story.run(Client.recover) == KEY
-    assert story.guesses_left == (10 if left > 3 else left)
-    assert any(call.step == "attempt" for call in story.vault.calls) == (3 < left < 10)
-    assert ("still be counted" in caplog.text) == (left <= 3)
-    assert not story.phone.state.has_open_attempt
-
-
-def test_two_nodes_cannot_make_a_reset_take_the_last_guess():
-    story = Story.with_applied_proof(1)
-    story.vault.interfere = lambda call, answer: (
-        answer().but(guesses_remaining=9) if call.node <= 2 else answer()
-    )
-    assert story.run(Client.recover) == KEY
+    assert (story.run(Client.recover), story.guesses_left) == (KEY, left)
     assert "attempt" not in {call.step for call in story.vault.calls}
-
-
-@pytest.mark.parametrize("step", ["record", "attempt"])
-def test_a_reset_that_fails_does_not_withhold_the_key(step):
-    story = Story.with_applied_proof(5)
-    story.vault.interfere = lambda call, answer: None if call.step == step else answer()
-    began = story.phone.now
-    assert story.phone.recover() == KEY
-    assert story.phone.now - began < 10
-
-
-def test_a_kill_during_a_reset_keeps_the_saved_proof():
-    def kill(call, answer):
-        if call.step == "attempt":
-            raise Killed
-        return answer()
-
-    story = Story.with_applied_proof(5)
-    story.vault.interfere = kill
-    assert isinstance(story.run(Client.recover), Killed)
-    story.vault.interfere = None
-    story.leave_guesses(0)
-    assert story.phone.recover() == KEY
+    assert not story.phone.state.has_open_attempt
 
 
 @pytest.mark.parametrize("has_key", [True, False])

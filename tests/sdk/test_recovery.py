@@ -398,24 +398,6 @@ def test_a_falsified_proof_answer_raises_tampered(vault, phone, lie):
         phone.recover()
 
 
-def test_one_ke1_is_signed_for_one_era_only(vault, tmp_path):
-    """Even if a node names a later era, there is no second signature for the same KE1."""
-    phone = Client(vault, tmp_path / "s", nodes=(5,))  # no second data center
-
-    def later(call, answer):
-        if call.path == "/v1/attempts":
-            return answer().but(era=answer().json()["era"] + 1)
-        return answer()
-
-    vault.interfere = later
-    with pytest.raises(errors.Superseded):
-        phone.recover()
-    signed = {}
-    for call in (c for c in vault.calls if c.path.endswith("/proof")):
-        signed.setdefault(call.body["ke1"], set()).add(call.body["era"])
-    assert all(len(eras) == 1 for eras in signed.values())
-
-
 def test_a_vault_that_shows_another_opaque_key_is_refused_before_a_password_is_used(
     vault, phone, monkeypatch
 ):

@@ -95,6 +95,9 @@ def test_an_attempt_interrupted_before_a_restore_recovers_the_key_and_all_guesse
     backup = phone.vault.record
     interrupt(phone, step, phone.recover)
     restore(phone.vault, backup)
+    if step == "proof":
+        with pytest.raises(errors.Superseded):
+            phone.recover()
     assert phone.recover() == b"k" * 32
     assert (phone.status().guesses_remaining, phone.state.attempt) == (10, None)
 

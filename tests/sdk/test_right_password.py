@@ -69,8 +69,8 @@ def play(start: Story, call: str, mishap: dict, next_step) -> None:
 @pytest.mark.parametrize("call", CALLS)
 def test_the_right_password_returns_the_key(call, guesses_left, pinned, stride, record_property):
     start = Story.with_guesses(guesses_left, new_phone=call.startswith("recover"), pinned=pinned)
-    if call == "recover with a saved proof":  # a reset needs four guesses
-        start = Story.with_applied_proof(min(10, guesses_left + 2), pinned=pinned)
+    if call == "recover with a saved proof":
+        start = Story.with_applied_proof(guesses_left, pinned=pinned)
     undisturbed = start.copy()
     undisturbed.run(CALLS[call])
     effects = undisturbed.phone.performed

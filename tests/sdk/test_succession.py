@@ -491,19 +491,14 @@ def test_the_old_vault_is_told_of_a_move_that_another_device_finishes():
 
 
 @pytest.mark.parametrize("step", ["attempt", "proof"])
-def test_a_kill_during_a_reset_in_the_previous_vault_keeps_the_state_of_the_current_one(step):
-    def kill_in_the_reset(call, answer):
-        if call.step == step and any(each.step == "attempt" for each in story.vault.calls):
-            raise Killed
-        return answer()
-
-    story = Story.with_applied_proof(5)
+def test_a_kill_during_a_login_at_the_previous_vault_keeps_the_state_of_the_current_one(step):
+    story = Story.with_guesses(5, new_phone=True)
     phone = story.phone
     phone.vault, phone.previous = HonestVault(cluster_id=uuid4()), story.vault
     before(phone.vault, "put", die)
     with pytest.raises(Killed):
         phone.register(b"new", KEY)
-    story.vault.interfere = kill_in_the_reset
+    before(story.vault, step, die)
     assert isinstance(story.run(Client.recover), Killed)
     assert phone.state.cluster_id == phone.vault.cluster_id
     assert phone.state.registration is not None

@@ -18,8 +18,6 @@ const QUEUE_PERCENT: u64 = 40;
 const FINISH_MS: Millis = 15_000;
 /// The requests of an admitted call are slow, but will be answered.
 const ADMITTED_PATIENCE_MS: Millis = 5_000;
-/// The least time that the search for a witness leaves for the proof.
-pub(crate) const PROOF_MS: Millis = 8_000;
 
 /// Where one call stands with an overloaded vault.
 #[derive(Default)]

@@ -25,6 +25,8 @@ pub(crate) struct Node {
     pub info: Option<VaultAnswer>,
     /// The id of the node that has answered here last.
     pub answered_as: Option<u64>,
+    /// The seat that the certificate of that node has named.
+    pub certified_seat: Option<u64>,
     pub standing: Standing,
     /// In a row, without those that timed out.
     pub failed_connections: u32,
@@ -44,6 +46,12 @@ impl Node {
     /// The id of the node that has answered here, or else of the expected one.
     pub fn id(&self) -> u64 {
         self.answered_as.unwrap_or(self.endpoint.node)
+    }
+
+    /// Whether it is known to be in the data center that an answer came from.
+    pub fn is_of_seat(&self, source: &Source) -> bool {
+        self.id() == source.node
+            || [Some(self.endpoint.seat), self.certified_seat].contains(&Some(source.seat))
     }
 
     /// The node's name in messages.
@@ -85,6 +93,7 @@ impl Nodes {
             endpoint: endpoint.clone(),
             info: None,
             answered_as: None,
+            certified_seat: None,
             standing: Standing::Untried,
             failed_connections: 0,
             retry_at: 0,
@@ -123,6 +132,11 @@ impl Nodes {
         self.select(|node| node.retry_at <= now)
     }
 
+    /// The trusted nodes that are not known to be in the data center that an answer came from.
+    pub fn other_seats(&self, source: &Source) -> Vec<usize> {
+        self.select(|node| !node.is_of_seat(source))
+    }
+
     /// The trusted nodes that have not answered `GET /v1/vault`.
     pub fn unknown(&self) -> Vec<usize> {
         self.select(|node| node.info.is_none())
@@ -145,16 +159,6 @@ impl Nodes {
         self[endpoint].standing = Standing::Failed;
         self.order.retain(|each| *each != endpoint);
         self.order.push(endpoint);
-    }
-
-    /// Rotates the order, and gives no endpoint a reason to move forward again.
-    pub fn begin_order_at(&mut self, position: usize) {
-        for _ in 0..position {
-            self.ask_last(self.order[0]);
-        }
-        for node in &mut self.all {
-            node.standing = Standing::Answered;
-        }
     }
 
     /// Gives an endpoint a better standing, and asks it after those that have it already.

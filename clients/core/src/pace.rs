@@ -74,11 +74,6 @@ impl Pace {
         })
     }
 
-    /// What a healthy node can need for a read on a new connection.
-    pub fn read(&self) -> Millis {
-        self.scaled(READ_MS).max(2 * self.slowest)
-    }
-
     /// What a healthy node can need for any answer. After that, the connection may be dead.
     pub fn silence(&self) -> Millis {
         SILENCE_MS.max(NEW_CONNECTION_TRIPS * self.round_trip())

@@ -77,8 +77,8 @@ pub(crate) struct Session {
     pub last_node: Option<u64>,
     /// The number of data centers that gave the last refusal.
     pub refused_by: usize,
-    /// The password has not opened one node's answer, and no other has come.
-    pub lacks_second_answer: bool,
+    /// This call has begun its one login at this vault.
+    pub has_tried_password: bool,
     /// A node has shown a higher restore epoch, which is not confirmed yet.
     pub restore_claimed: bool,
     /// A node has answered for another record than that of the state.
@@ -104,7 +104,7 @@ impl Session {
             attempt_has_arrived: false,
             last_node: None,
             refused_by: 0,
-            lacks_second_answer: false,
+            has_tried_password: false,
             restore_claimed: false,
             other_account_claimed: false,
             reason: UnavailableReason::Timeout,
@@ -305,7 +305,7 @@ impl Session {
             seat: response.seat.unwrap_or(node.endpoint.seat),
             certified: response.seat.is_some(),
         };
-        node.answered_as = Some(source.node);
+        (node.answered_as, node.certified_seat) = (Some(source.node), response.seat);
         self.last_node = Some(source.node);
         (node.failed_connections, node.obstacle) = (0, None);
         let Response { status, body, .. } = response;

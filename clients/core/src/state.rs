@@ -3,8 +3,8 @@
 //! The state has all data that must be repeated byte for byte, and all data that must never go back
 //! (the pins and the last receipt). It never holds a password, the proof key's seed, the export key
 //! or the backup key (I11). A thief can test passwords against an open attempt, so a finished one
-//! is removed at once, and all are removed when one password has turned out to be right. A state
-//! with unknown fields is refused, so that none is lost.
+//! is removed when its call ends, and the others are removed when one password has turned out to be
+//! right. A state with unknown fields is refused, so that none is lost.
 
 use std::mem::take;
 
@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::bytes::{ClusterId, Id, Secret, SecretText};
 use crate::connection::{Connection, Vault};
+use crate::crypto;
 use crate::error::{Charged, Result, StateReason};
 use crate::json;
 use crate::wire::{Ke1, Ke2, Receipt};
@@ -42,6 +43,9 @@ pub(crate) struct State {
     /// The digest of the last key of another device that a call with this state recovered.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recovered: Option<Id>,
+    /// The registration of that key, until two data centers have shown it as this account's.
+    #[serde(skip)]
+    pub recovered_from: Option<Id>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restore: Option<Restore>,
     /// The state for the previous vault.
@@ -76,13 +80,21 @@ pub(crate) struct Pins {
 struct SavedReceipt {
     #[serde(flatten)]
     receipt: Receipt,
-    /// [`OpenAttempt::disputed`] of [`State::attempt`].
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    attempt_disputed: bool,
+    #[serde(flatten)]
+    later: LaterFields,
+}
+
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+struct LaterFields {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     earlier_attempts: Vec<OpenAttempt>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     abandoned: Option<Id>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    recovered_from: Option<Id>,
+    /// A saved state has at most one proof for each vault.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    proof: Option<ProofNotes>,
 }
 
 /// The attempt of one typed password, saved before it is first sent.
@@ -93,12 +105,12 @@ pub(crate) struct OpenAttempt {
     pub client_state: Secret,
     pub charged: Charged,
     pub opened: Option<Opened>,
-    /// A witness has named another era, so the attempt is not signed without a confirmation.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub disputed: bool,
+    /// Releases before 0.6.0 noted a disputed era here. It is read, and never used or written.
+    #[serde(default, rename = "disputed", skip_serializing)]
+    pub _disputed: bool,
 }
 
-/// A KE2 that opened, and the signed proof. No other proof is signed for this KE1.
+/// A KE2 that opened, and the proof that was signed for it.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Opened {
@@ -107,6 +119,20 @@ pub(crate) struct Opened {
     pub era: u64,
     pub ke2: Ke2,
     pub proof_body: Secret,
+    #[serde(skip)]
+    pub notes: ProofNotes,
+}
+
+/// What decides whether and where another proof may be signed.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ProofNotes {
+    /// The positions of the nodes whose answers were signed for this KE1, the latest last.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub endpoints: Vec<u8>,
+    /// The app has been told `Superseded` since. If the vault refuses it, another may be signed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_superseded: bool,
 }
 
 /// The saved requests of a registration that may not be active yet.
@@ -187,9 +213,6 @@ impl State {
             )));
         }
         let mut state: Self = json::decode(text.as_bytes()).map_err(|_| damaged())?;
-        if state.has_dispute_without_receipt() {
-            return Err(damaged());
-        }
         state.unpack_receipts();
         Ok(state)
     }
@@ -200,21 +223,16 @@ impl State {
         json::encode(&state)
     }
 
-    /// Such a dispute has no place to be stored, so it would be lost with the next save.
-    fn has_dispute_without_receipt(&self) -> bool {
-        let is_disputed = self.attempt.as_ref().is_some_and(|each| each.disputed);
-        let previous = self.previous.as_deref();
-        (is_disputed && self.receipt.is_none())
-            || previous.is_some_and(Self::has_dispute_without_receipt)
-    }
-
     /// Moves the fields of [`SavedReceipt`] to where they are stored, in both vaults.
     fn pack_receipts(&mut self) {
+        let notes = self.proofs_mut().last().map(|each| each.notes.clone());
         if let Some(receipt) = &mut self.receipt {
-            let attempt = self.attempt.as_mut();
-            receipt.attempt_disputed = attempt.is_some_and(|each| take(&mut each.disputed));
-            receipt.earlier_attempts = take(&mut self.earlier_attempts);
-            receipt.abandoned = self.abandoned;
+            receipt.later = LaterFields {
+                earlier_attempts: take(&mut self.earlier_attempts),
+                abandoned: self.abandoned,
+                recovered_from: self.recovered_from,
+                proof: notes.filter(|notes| *notes != ProofNotes::default()),
+            };
         } else if let Some(registration_id) = self.abandoned {
             self.unconfirmed = Some(Unconfirmed {
                 registration_id,
@@ -231,12 +249,13 @@ impl State {
         let without_seats = self.unconfirmed.take_if(|each| each.seats.is_empty());
         self.abandoned = without_seats.map(|each| each.registration_id);
         if let Some(receipt) = &mut self.receipt {
-            let disputed = take(&mut receipt.attempt_disputed);
-            if let Some(attempt) = &mut self.attempt {
-                attempt.disputed |= disputed;
+            let later = take(&mut receipt.later);
+            self.earlier_attempts = later.earlier_attempts;
+            self.abandoned = later.abandoned.or(self.abandoned);
+            self.recovered_from = later.recovered_from;
+            for each in self.proofs_mut() {
+                each.notes = later.proof.clone().unwrap_or_default();
             }
-            self.earlier_attempts = take(&mut receipt.earlier_attempts);
-            self.abandoned = receipt.abandoned.take().or(self.abandoned);
         }
         if let Some(previous) = &mut self.previous {
             previous.unpack_receipts();
@@ -249,12 +268,8 @@ impl State {
     }
 
     pub fn set_receipt(&mut self, receipt: Receipt) {
-        self.receipt = Some(SavedReceipt {
-            receipt,
-            attempt_disputed: false,
-            earlier_attempts: Vec::new(),
-            abandoned: None,
-        });
+        let later = LaterFields::default();
+        self.receipt = Some(SavedReceipt { receipt, later });
     }
 
     /// All unfinished attempts at this vault, the oldest first.
@@ -279,6 +294,36 @@ impl State {
 
     pub fn forget_attempts(&mut self) {
         (self.attempt, self.earlier_attempts) = (None, Vec::new());
+    }
+
+    fn proofs_mut(&mut self) -> impl Iterator<Item = &mut Opened> {
+        let attempts = self.earlier_attempts.iter_mut().chain(&mut self.attempt);
+        attempts.flat_map(|each| &mut each.opened)
+    }
+
+    /// Notes that the app has been told `Superseded`, in both vaults.
+    pub fn note_proofs_superseded(&mut self) {
+        for each in self.proofs_mut() {
+            each.notes.was_superseded = true;
+        }
+        if let Some(previous) = &mut self.previous {
+            previous.note_proofs_superseded();
+        }
+    }
+
+    /// Drops the signed attempts after the app has been given its result, in both vaults.
+    pub fn forget_proofs(&mut self) {
+        self.attempt.take_if(|each| each.opened.is_some());
+        self.earlier_attempts.retain(|each| each.opened.is_none());
+        if let Some(previous) = &mut self.previous {
+            previous.forget_proofs();
+        }
+    }
+
+    /// Whether this key has come from a recovery that may have heard only one node.
+    pub fn is_unconfirmed_key(&self, key: &[u8]) -> bool {
+        let digest = |source| crypto::key_digest(&source, key).ok();
+        self.recovered.is_some() && self.recovered == self.recovered_from.and_then(digest)
     }
 
     /// Whether an attempt is unfinished, in either vault.

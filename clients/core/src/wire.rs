@@ -280,16 +280,6 @@ impl Message for RecordAnswer {
     }
 }
 
-/// `GET /v1/era`.
-#[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
-pub(crate) struct EraAnswer {
-    #[serde(deserialize_with = "counter")]
-    pub era: u64,
-    pub registration_id: Option<Id>,
-}
-
-impl Message for EraAnswer {}
-
 /// `DELETE /v1/record`.
 #[derive(Deserialize)]
 pub(crate) struct DeletionAnswer {

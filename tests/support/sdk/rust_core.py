@@ -13,7 +13,7 @@ from cluster.transport.certificates import create_authority, issue, node_uri
 from quorumvault import RecordStatus, Registered, errors
 from quorumvault._protocol.effect import Race
 from quorumvault._protocol.session import log
-from quorumvault._protocol.state import decode_state, encode_state
+from quorumvault._protocol.state_format import decode_state, encode_state
 from quorumvault_engines.api import Receipt
 from quorumvault_engines.encoding import b64u_decode, b64u_encode
 from tests.support.sdk.core_library import invoke

@@ -21,7 +21,6 @@ KEY = b"k" * 32
 RIGHT, NEW = b"right", b"new"
 LATEST_S = 5.1
 """A storage that hangs in the last save gets 5 s after the deadline."""
-LAST_GUESSES = 3
 
 
 @dataclass
@@ -131,11 +130,11 @@ class Story:
         if owed:
             assert end == KEY
             has_guessed = any(each.step == "attempt" for each in self.vault.calls)
-            is_too_risky = not has_guessed and self.guesses_left <= LAST_GUESSES
-            assert not self.counted or is_too_risky, "the guesses were not given back"
+            assert not self.counted or not has_guessed, "the guesses were not given back"
             assert not self.phone.state.has_open_attempt
         else:
-            assert isinstance(end, errors.Exhausted)
+            has_guessed = any(each.step == "attempt" for each in self.vault.calls)
+            assert isinstance(end, errors.Exhausted) if has_guessed else end == KEY
 
     def type_a_typo(self, typo: bytes = b"rigth") -> None:
         end = self.run(lambda phone: phone.recover(typo))

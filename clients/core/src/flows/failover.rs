@@ -20,7 +20,7 @@ use crate::session::{Answer, Checked, Objection, Refusal, Session, Verdict, GIVE
 use crate::transport::{Reply, Request};
 use crate::wire::Message;
 
-pub(super) const FIRST_WAIT_MS: Millis = 200;
+const FIRST_WAIT_MS: Millis = 200;
 const LONGEST_WAIT_MS: Millis = 3_000;
 
 /// The waits between rounds of requests.
@@ -278,8 +278,8 @@ impl Refusals {
 
 /// A request for any one node.
 pub(super) struct AnyNode {
-    /// Endpoints that are asked only if there are no others.
-    pub avoid: Vec<usize>,
+    /// Where an earlier answer came from. No further answer of that data center is used.
+    pub besides: Option<Source>,
     /// Endpoints that are asked after the others in each round.
     pub defer: Vec<usize>,
     /// The number of data centers whose refusal ends the round.
@@ -289,7 +289,7 @@ pub(super) struct AnyNode {
 impl AnyNode {
     pub fn new() -> Self {
         Self {
-            avoid: Vec::new(),
+            besides: None,
             defer: Vec::new(),
             confirmed_by: 2,
         }
@@ -324,9 +324,12 @@ impl AnyNode {
         round: &mut Round,
         refusals: &mut Refusals,
     ) -> Result<Option<Answer>> {
-        let candidates = self.candidates(session);
+        let candidates = self.candidates(session)?;
         while let Some(reply) = round.next(session, &candidates, 1, refusals.end()).await? {
+            let endpoint = reply.endpoint;
             match session.judge(reply, &round.request) {
+                // Only the certificate of the reply shows which node is behind an address.
+                _ if self.is_excluded(session, endpoint) => {}
                 Verdict::Answer(answer) => return Ok(Some(answer)),
                 Verdict::Refusal(refusal) if refusal.problem.is_about_the_request() => {
                     return Err(refusal.error)
@@ -338,15 +341,21 @@ impl AnyNode {
         Ok(None)
     }
 
+    fn is_excluded(&self, session: &Session, endpoint: usize) -> bool {
+        self.besides
+            .is_some_and(|source| session.nodes[endpoint].is_of_seat(&source))
+    }
+
     /// The endpoints of the next round, in their order.
-    pub fn candidates(&self, session: &Session) -> Vec<usize> {
-        let (trusted, mut ready) = (session.nodes.select(|_| true), session.ready());
-        if trusted.iter().any(|each| !self.avoid.contains(each)) {
-            ready.retain(|each| !self.avoid.contains(each));
+    fn candidates(&self, session: &Session) -> Result<Vec<usize>> {
+        if (self.besides).is_some_and(|source| session.nodes.other_seats(&source).is_empty()) {
+            return Err(session.unavailable(Some("has no other data center that can be asked")));
         }
+        let mut ready = session.ready();
+        ready.retain(|each| !self.is_excluded(session, *each));
         let (last, first): (Vec<_>, Vec<_>) =
             ready.iter().partition(|each| self.defer.contains(each));
-        [first, last].concat()
+        Ok([first, last].concat())
     }
 }
 

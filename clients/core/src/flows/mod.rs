@@ -3,13 +3,12 @@
 
 mod agreement;
 mod attempt;
-mod era_check;
 mod failover;
 mod mover;
+mod proof;
 mod record;
 mod recovery;
 mod registration;
-mod reset;
 mod round;
 mod sealing;
 mod start;
@@ -68,7 +67,7 @@ async fn perform(host: &Host, task: Task, opened: &mut Option<Account>) -> Resul
         }
         Operation::Recover { password } => {
             let password = Password::new(&password)?;
-            Outcome::Recovered(account.await?.recover(&password, true).await?)
+            Outcome::Recovered(account.await?.recover(&password).await?)
         }
         Operation::ChangePassword {
             password,

@@ -194,7 +194,13 @@ impl Mover<'_> {
             match password.zip(key) {
                 _ if is_copy => self.erase_old(&old, MOVED).await?,
                 Some((password, key)) if self.may_guess(&old) => {
-                    self.erase_if_equal(password, key).await?;
+                    match self.erase_if_equal(password, key).await {
+                        // The next login compares the keys.
+                        Err(error) if error.kind == ErrorKind::Superseded => {
+                            progress = Move::default();
+                        }
+                        result => result?,
+                    }
                 }
                 _ => {
                     self.new.host.warn(LEFT);
@@ -202,13 +208,18 @@ impl Mover<'_> {
                 }
             }
         }
-        self.close_old(progress);
+        self.close_old(progress, password.is_some());
         Ok(())
     }
 
     /// Forgets the attempts there, which no call will finish: they can test passwords offline.
-    pub fn close_old(&mut self, progress: Move) {
-        self.old.state.forget_attempts();
+    ///
+    /// A login keeps its proof, because the call may yet fail and be repeated (I6).
+    pub fn close_old(&mut self, progress: Move, keep_proof: bool) {
+        let state = &mut self.old.state;
+        let signed = state.attempts().find(|each| each.opened.is_some()).cloned();
+        state.forget_attempts();
+        state.attempt = signed.filter(|_| keep_proof);
         self.new.state.previous = Some(Box::new(self.old.state.clone()));
         self.new.state.moving = Some(progress);
     }
@@ -231,7 +242,8 @@ impl Mover<'_> {
     /// Only while no guess is used, so that no number of logins can lock that key.
     fn may_guess(&self, old: &Status) -> bool {
         let interrupted = u64::from(self.old.state.attempt.is_some());
-        old.guesses_remaining >= Some(old.limit.saturating_sub(interrupted).max(2))
+        !self.old.has_tried_password
+            && old.guesses_remaining >= Some(old.limit.saturating_sub(interrupted).max(2))
     }
 
     /// Another device has left a copy, or an old app has registered something else since.

@@ -1,14 +1,14 @@
 //! Reads and deletes the account's record.
 
 use super::agreement::confirm_restore;
-use super::failover::{ask, discover};
+use super::failover::{ask, discover, Seats};
 use super::round::{End, Round};
 use super::upload;
 use crate::bytes::Id;
 use crate::error::{ErrorKind, Result};
 use crate::nodes::Source;
 use crate::pace::READ_MS;
-use crate::session::{Answer, Session, Verdict};
+use crate::session::{Answer, Checked, Session, Verdict};
 use crate::state::{Restore, State};
 use crate::task::Status;
 use crate::transport::Request;
@@ -31,27 +31,28 @@ pub(super) async fn status(session: &mut Session) -> Result<Status> {
     Ok(describe(&session.state, &record))
 }
 
-/// The record in this era or a later one. A read that was sent ahead counts only in this era,
-/// because in one era no other registration can become active.
+/// The record at `count` data centers, in this era or a later one. Reads that were sent ahead count
+/// only in this era, in which no other registration can become active.
 pub(super) async fn status_since(
     session: &mut Session,
     era: u64,
-    mut ahead: Round,
-) -> Result<Status> {
-    let reply = ahead
-        .next(session, &session.ready(), 1, End::Patience)
-        .await?;
-    ahead.close(session);
-    if let Some(reply) = reply {
-        if let Verdict::Answer(answer) = session.judge(reply, &Request::get_record()) {
-            let record: RecordAnswer = session.check(&answer)?.value;
-            if record.era == era {
-                confirm_restore(session).await;
-                return Ok(describe(&session.state, &record));
-            }
+    ahead: Round,
+    count: usize,
+) -> Result<Vec<Status>> {
+    let mut answers: Vec<Checked<RecordAnswer>> = Vec::new();
+    for sent in [Some(ahead), None] {
+        let mut seats = Seats::new(count);
+        (seats.ahead, seats.confirmed_by) = (sent, 2);
+        answers = seats
+            .ask(session, &Request::get_record(), &|_| None)
+            .await?;
+        if answers.iter().all(|each| each.value.era == era) {
+            break;
         }
     }
-    status(session).await
+    confirm_restore(session).await;
+    let records = answers.iter().map(|each| &each.value);
+    Ok(records.map(|each| describe(&session.state, each)).collect())
 }
 
 /// Finds another account's state or a rollback by a read, before a guess would pay for that.
@@ -191,6 +192,6 @@ pub(super) async fn erase(session: &mut Session, era: u64, reason: &str) -> Resu
     let state = &mut session.state;
     state.forget_attempts();
     (state.registration, state.unconfirmed) = (None, None);
-    (state.registered, state.recovered) = (None, None);
+    (state.registered, state.recovered, state.recovered_from) = (None, None, None);
     Ok(answer.source.endpoint)
 }

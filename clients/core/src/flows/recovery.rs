@@ -1,43 +1,49 @@
-//! Recovers the backup key: decides which attempts one typed password may cost.
+//! Recovers the backup key: decides which attempts and proofs one typed password may cost.
 //!
 //! One typed password is one attempt, however often it is sent, and whichever call finishes it
-//! (I5). There are three exceptions. After an attempt has opened, the password is known to be right,
-//! and another attempt follows if a second device was faster with its proof. And a wrong password
-//! is tried once in its other Unicode form. The third is in `reset.rs`.
+//! (I5). The only exception is a wrong password, which is tried once in its other Unicode form.
+//!
+//! One typed password is worth one proof (I6). A recovery runs at most once for each vault in a
+//! call, and signs only in its last step. It does not get there while the state has a proof of this
+//! password, unless the vault refuses that proof and the app has been told so (`proof.rs`).
 //!
 //! The right password must also get the key (I13). So no attempt is sent before the device is known
 //! to be able to finish it, and a saved attempt outlasts calls with other passwords.
 
-use super::agreement::MAJORITY;
-use super::attempt::{self, wrong_password, Finish};
-use super::failover::{connect, discover, Seats};
-use super::record;
-use super::reset::reset_count;
-use crate::crypto::{self, DeviceCheck};
+use super::attempt::{self, wrong_password, RightGuess};
+use super::failover::discover;
+use super::{proof, record};
+use crate::crypto::DeviceCheck;
 use crate::error::{Charged, Error, ErrorKind, Result};
-use crate::host::Millis;
 use crate::password::Password;
 use crate::session::Session;
-use crate::state::{OpenAttempt, Opened};
+use crate::state::OpenAttempt;
 use crate::task::Recovered;
-use crate::transport::Request;
-use crate::wire::RecordAnswer;
 
 /// With fewer guesses left, the other Unicode form is not tried.
-pub(super) const LAST_GUESSES: u64 = 3;
-/// Each time another device wins, so this many others can recover at the same time.
-const MAX_RETRIES: u32 = 12;
-const MAX_BACKOFF_MS: Millis = 3_000;
-/// All guesses may be taken by devices that are about to prove the password.
-const GRACE_WAITS_MS: [Millis; 7] = [250, 500, 1_000, 1_000, 1_000, 2_000, 2_000];
+const LAST_GUESSES: u64 = 3;
 
 /// Returns the backup key.
 pub(super) async fn recover(session: &mut Session, password: &Password) -> Result<Recovered> {
+    if std::mem::replace(&mut session.has_tried_password, true) {
+        return Err(ErrorKind::Internal.error("a call logs in to each vault only once"));
+    }
     let device = DeviceCheck::start(&session.host);
-    connect(session, 2).await?; // the second is for the witness
+    prefer_other_nodes(session);
     discover(session, 1).await?;
     let result = log_in(session, password, device).await;
     result.map_err(|error| explain(session, error))
+}
+
+/// Asks last the nodes for whose answers a saved proof was signed. They may have lied.
+fn prefer_other_nodes(session: &mut Session) {
+    let proofs = session.state.attempts().flat_map(|each| &each.opened);
+    for &endpoint in proofs.flat_map(|proof| &proof.notes.endpoints) {
+        // The app may have had more of them.
+        if usize::from(endpoint) < session.nodes.len() {
+            session.nodes.ask_last(endpoint.into());
+        }
+    }
 }
 
 async fn log_in(
@@ -56,54 +62,63 @@ async fn log_in(
                 .any(|each| attempt::was_made_with(each, form))
         })
         .unwrap_or(&password.first);
-    let before = session.state.clone();
-    if let Some(recovered) = send_saved_proof(session, form).await? {
-        reset_count(session, form, recovered.registration_id, before).await;
+    if let Some(recovered) = proof::send_saved(session, form).await? {
         return Ok(recovered);
     }
     if let Some(saved) = attempt::saved_for(&session.state, form) {
         session.charged = saved.charged;
         session.crowding.owes_attempt = true;
-        if saved.disputed {
-            // The nearest node or its witness has lied, and would end every call again.
-            let first = crypto::random_up_to(session.nodes.len() as u64 - 1)?;
-            session.nodes.begin_order_at(first as usize);
-        }
         if session.charged == Charged::Yes {
             session.admit();
         }
     }
     device.finish(&session.host).await?;
-    attempt::begin(session, form).await?;
-    let other = second.filter(|other| *other != form);
-    let result = try_forms(session, form, other, Some(form) == second).await;
-    result.inspect_err(|error| keep_or_drop_attempts(session, error))
+    let begun = attempt::begin(session, form).await?;
+    let tried = try_forms(session, begun, form, second).await;
+    let right = tried.inspect_err(|error| keep_or_drop_attempts(session, error))?;
+    proof::prove(session, right).await
 }
 
-/// Sends a proof that an earlier call has signed, whatever password was typed now.
-///
-/// That proof gives all guesses back, so it must reach the vault before the grace period ends.
-/// Returns the key if the password is the same. With another password, the attempt stays in the
-/// state: the vault may only have repeated its answer, and other devices may have guessed since.
-async fn send_saved_proof(session: &mut Session, password: &[u8]) -> Result<Option<Recovered>> {
-    let with_proof = |each: &OpenAttempt| Some((each.clone(), each.opened.clone()?));
-    let Some((signed, proof)) = session.state.attempts().find_map(with_proof) else {
-        return Ok(None);
+/// Tries the `form` of the password that has begun, and then the `second` one if guesses remain.
+async fn try_forms(
+    session: &mut Session,
+    mut begun: OpenAttempt,
+    form: &[u8],
+    second: Option<&[u8]>,
+) -> Result<RightGuess> {
+    let Some(second) = second else {
+        return attempt::try_password(session, begun, form).await;
     };
-    let is_same = attempt::was_made_with(&signed, password);
-    session.charged = if is_same { Charged::Yes } else { Charged::No };
-    let sent = attempt::finish_signed(session, &signed, &proof, is_same.then_some(password));
-    let is_over = match sent.await {
-        Ok(Some(recovered)) => return Ok(Some(recovered)),
-        Ok(None) => is_same, // its KE2 no longer opens
-        Err(error) if is_refused_for_good(&error) => is_confirmed(session),
-        Err(error) => return Err(error),
-    };
-    if is_over {
-        session.state.forget(&signed);
+    if form != second {
+        let error = match attempt::try_password(session, begun, form).await {
+            Ok(right) => return Ok(right),
+            Err(error) => error,
+        };
+        let ErrorKind::WrongPassword { remaining, .. } = error.kind else {
+            return Err(error);
+        };
+        let is_in_doubt = session.state.attempt.is_some();
+        if remaining < LAST_GUESSES || is_in_doubt {
+            return Err(error.and(
+                "Its other Unicode form, which an earlier client may have registered, was not \
+                 tried: see docs/apps/passwords.md",
+            ));
+        }
+        begun = attempt::begin(session, second).await?;
     }
-    session.charged = Charged::No;
-    Ok(None)
+    let tried = attempt::try_password(session, begun, second).await;
+    tried.map_err(|error| match error.kind {
+        ErrorKind::WrongPassword {
+            remaining,
+            verified,
+            ..
+        } => wrong_password(remaining, verified, 2),
+        ErrorKind::SignInRequired => error.and(
+            "One Unicode form of the password was wrong and counted; that call tries only the \
+             other form",
+        ),
+        _ => error,
+    })
 }
 
 fn is_refused_for_good(error: &Error) -> bool {
@@ -111,25 +126,10 @@ fn is_refused_for_good(error: &Error) -> bool {
     error.is_lost_race() || matches!(error.kind, Exhausted | Locked | NotRegistered)
 }
 
-/// Whether two data centers gave the last refusal. One node's word must not cost an attempt.
-fn is_confirmed(session: &Session) -> bool {
-    session.refused_by >= session.nodes.len().min(2)
-}
-
 /// After an error, keeps in the state only the attempts that may still return the key.
 fn keep_or_drop_attempts(session: &mut Session, error: &Error) {
-    let is_over = match error.kind {
-        ErrorKind::WrongPassword { .. } if session.lacks_second_answer => false,
-        ErrorKind::WrongPassword { remaining: 1.., .. } => {
-            // A proof that was sent before this guess is no longer needed.
-            let earlier = &mut session.state.earlier_attempts;
-            earlier.retain(|each| each.opened.is_none());
-            true
-        }
-        // A faulty node may have spoiled the last guess, and a further data center could show that.
-        ErrorKind::WrongPassword { verified, .. } => verified,
-        _ => is_refused_for_good(error) && is_confirmed(session),
-    };
+    // One node's word must not cost an attempt.
+    let is_over = is_refused_for_good(error) && session.refused_by >= session.nodes.len().min(2);
     // Browsers repeat a request by themselves if its connection breaks. A refusal that counted no
     // guess may thus hide an earlier request that did.
     let was_never_sent = session.charged == Charged::No && !session.attempt_has_arrived;
@@ -164,117 +164,5 @@ fn explain(session: &Session, error: Error) -> Error {
             )
         }
         _ => error,
-    }
-}
-
-/// Finishes the current attempt, which has this `form`, and tries the `other` if it is wrong.
-async fn try_forms<'a>(
-    session: &mut Session,
-    mut form: &'a [u8],
-    mut other: Option<&'a [u8]>,
-    mut is_second: bool,
-) -> Result<Recovered> {
-    loop {
-        let error = match prove_until_first(session, form).await {
-            Ok(recovered) => return Ok(recovered),
-            Err(error) => error,
-        };
-        match (&error.kind, other.take()) {
-            (
-                &ErrorKind::WrongPassword {
-                    remaining,
-                    verified,
-                    ..
-                },
-                _,
-            ) if is_second => return Err(wrong_password(remaining, verified, 2)),
-            (ErrorKind::SignInRequired, _) if is_second => {
-                return Err(error.and(
-                    "One Unicode form of the password was wrong and counted; that call tries only \
-                     the other form",
-                ))
-            }
-            (
-                ErrorKind::WrongPassword {
-                    remaining: LAST_GUESSES..,
-                    ..
-                },
-                Some(second),
-            ) if !session.lacks_second_answer => {
-                (form, is_second) = (second, true);
-                session.state.attempt = None;
-                attempt::begin(session, form).await?;
-            }
-            (ErrorKind::WrongPassword { .. }, Some(_)) => {
-                return Err(error.and(
-                    "Its other Unicode form, which an earlier client may have registered, was not \
-                     tried: see docs/apps/passwords.md",
-                ))
-            }
-            _ => return Err(error),
-        }
-    }
-}
-
-/// Tries again each time that another device is faster with its proof.
-async fn prove_until_first(session: &mut Session, password: &[u8]) -> Result<Recovered> {
-    for retry in 0..=MAX_RETRIES {
-        let started = session.host.now();
-        let refused_proof = match finish_within_grace(session, password).await {
-            Ok(Finish::Released(recovered)) => return Ok(recovered),
-            Ok(Finish::Overtaken) => None,
-            Err(error) if error.kind == ErrorKind::Superseded && session.refused_by >= MAJORITY => {
-                Some(signed_proof(session).ok_or(error)?)
-            }
-            Err(error) => return Err(error),
-        };
-        let longest = (session.host.now() - started).saturating_mul(2 << retry);
-        let wait = crypto::random_up_to(longest.min(MAX_BACKOFF_MS))?;
-        let has_time = session.host.sleep(wait).await?;
-        match refused_proof {
-            None if has_time => {}
-            None => return Err(session.unavailable(Some("was busy with other devices"))),
-            Some(proof) if has_time && era_has_passed(session, &proof).await? => {
-                // The nearest node may have used the proof, and denied that.
-                session.nodes.ask_last(session.nodes.order[0]);
-                session.state.attempt = None;
-                attempt::begin(session, password).await?;
-            }
-            Some(_) => break,
-        }
-    }
-    Err(ErrorKind::Superseded.error(
-        "other devices proved the password first, or replaced the key, during this call. Next: \
-         type the password again",
-    ))
-}
-
-fn signed_proof(session: &Session) -> Option<Opened> {
-    session.state.attempt.as_ref()?.opened.clone()
-}
-
-/// Whether three data centers are past the era of the proof, with the same registration.
-///
-/// Honest nodes also refuse a proof for a future era, which malicious ones could collect (I6).
-async fn era_has_passed(session: &mut Session, proof: &Opened) -> Result<bool> {
-    let order = session.nodes.order.clone();
-    let records = Seats::new(MAJORITY)
-        .ask::<RecordAnswer>(session, &Request::get_record(), &|_| None)
-        .await?;
-    session.nodes.order = order;
-    Ok(records.iter().all(|record| {
-        record.value.registration_id == Some(proof.registration_id) && record.value.era > proof.era
-    }))
-}
-
-async fn finish_within_grace(session: &mut Session, password: &[u8]) -> Result<Finish> {
-    let mut waits = GRACE_WAITS_MS.into_iter();
-    loop {
-        let result = attempt::finish(session, password).await;
-        let is_exhausted = matches!(&result, Err(error) if error.kind == ErrorKind::Exhausted);
-        match waits.next() {
-            Some(wait) if is_exhausted && session.host.sleep(wait).await? => {}
-            _ => return result,
-        }
     }
 }

@@ -72,7 +72,7 @@ pub(super) async fn finish(
     }
     let (state, registration_id) = (&mut session.state, new.registration_id);
     state.forget_attempts();
-    (state.registration, state.recovered) = (None, None);
+    (state.registration, state.recovered, state.recovered_from) = (None, None, None);
     state.registered = Some(registration_id);
     state.unconfirmed = (!doubts.is_empty()).then(|| Unconfirmed {
         registration_id,

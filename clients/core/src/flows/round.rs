@@ -159,14 +159,6 @@ impl Round {
         Ok(())
     }
 
-    /// Sends a further copy to each of these, and waits for neither reply nor open handshake.
-    pub async fn repeat(&mut self, session: &mut Session, endpoints: &[usize]) -> Result<()> {
-        for &endpoint in endpoints {
-            session.transport.opening.claim(endpoint, Millis::MAX);
-        }
-        self.send_to(session, endpoints, None).await
-    }
-
     async fn send_to(
         &mut self,
         session: &mut Session,

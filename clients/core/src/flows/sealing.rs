@@ -66,9 +66,11 @@ pub(super) fn check_replaceable(
     let is_own = active.mine
         || active.abandoned_is_active
         || state.recovered == Some(crypto::key_digest(&id, key)?);
+    // One node may have answered the recovery with the key of another account.
+    let is_in_doubt = state.is_unconfirmed_key(key) && state.recovered_from != Some(id);
     match replace {
         Replace::Any => Ok(()),
-        Replace::Own if is_own => Ok(()),
+        Replace::Own if is_own && !is_in_doubt => Ok(()),
         _ => Err(already_registered(id)),
     }
 }
@@ -132,8 +134,11 @@ pub(super) async fn seal(
             .error("another device has just registered in the new vault; start the call again"));
     }
     let needs_read = condition.needs_read(&session.state, era);
+    let may_replace_any = condition == Condition::MayReplace(Replace::Any);
+    let readers = 1 + usize::from(session.state.is_unconfirmed_key(key) && !may_replace_any);
     if needs_read {
-        read.send(session, &session.ready(), 1).await?;
+        let candidates = Seats::new(readers).candidates(session);
+        read.send(session, &candidates, readers).await?;
     }
     let no_element = || ErrorKind::Tampered.error("the vault's registration response is malformed");
     let ksf = Ksf::Stretched(match early {
@@ -149,8 +154,10 @@ pub(super) async fn seal(
     let keys = opaque_client::registration_finish(&*blinded.state, password, &response, ksf)
         .map_err(|_| no_element())?;
     if let (true, Condition::MayReplace(replace)) = (needs_read, condition) {
-        let active = record::status_since(session, era, read).await?;
-        check_replaceable(&session.state, &active, key, replace)?;
+        for active in record::status_since(session, era, read, readers).await? {
+            check_replaceable(&session.state, &active, key, replace)?;
+        }
+        session.state.recovered_from.take_if(|_| readers > 1);
     }
     session.pin(start.answer.record_id);
     let id = start.answer.registration_id;

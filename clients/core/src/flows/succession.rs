@@ -74,7 +74,26 @@ impl Account {
     }
 
     /// The key. It is returned even if it cannot be moved now.
-    pub async fn recover(&mut self, password: &Password, may_move: bool) -> Result<Recovered> {
+    pub async fn recover(&mut self, password: &Password) -> Result<Recovered> {
+        let result = self.log_in(password, true).await;
+        self.settle_proofs(result)
+    }
+
+    /// Only the two outcomes that end the user's action allow another signature (I6).
+    ///
+    /// After any other error, the app may repeat the call by itself. That call sends the saved proof.
+    fn settle_proofs<T>(&mut self, result: Result<T>) -> Result<T> {
+        match &result {
+            Ok(_) => self.new.state.forget_proofs(),
+            Err(error) if error.kind == ErrorKind::Superseded => {
+                self.new.state.note_proofs_superseded();
+            }
+            Err(_) => {}
+        }
+        result
+    }
+
+    async fn log_in(&mut self, password: &Password, may_move: bool) -> Result<Recovered> {
         let Some(mut mover) = self.mover().await? else {
             return recovery::recover(&mut self.new, password).await;
         };
@@ -167,9 +186,11 @@ impl Account {
         // These two would fail later as well, after a guess was used.
         sealing::refuse_unfinished(&self.new.state)?;
         discover(&mut self.new, MAJORITY).await?;
-        let recovered = self.recover(old, false).await?;
-        self.register(new, &recovered.backup_key, Replace::Own)
-            .await
+        let result = match self.log_in(old, false).await {
+            Ok(found) => self.register(new, &found.backup_key, Replace::Own).await,
+            Err(error) => Err(error),
+        };
+        self.settle_proofs(result)
     }
 
     /// Finishes an interrupted registration in the vault where it began, if there is one.
@@ -228,7 +249,7 @@ impl Account {
             mover.erase_old(&old, "").await?;
         }
         record::erase(mover.new, new.era, "").await?;
-        mover.close_old(Move::default());
+        mover.close_old(Move::default(), false);
         Ok(())
     }
 

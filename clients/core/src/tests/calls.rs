@@ -104,26 +104,6 @@ fn a_refused_attempt_is_kept_because_the_platform_may_have_sent_it_twice() {
 }
 
 #[test]
-fn a_node_that_answers_the_attempt_does_not_hide_slower_witnesses() {
-    let mut host = interrupted();
-    let mut witnesses = 0;
-    let error = host.run(&recover(), |effect| match effect["url"].as_str()? {
-        "https://node2/v1/attempts" => {
-            let mut lie = vector_call(effect)["answer"].clone();
-            lie["era"] = 6.into();
-            Some(answer(200, &lie))
-        }
-        url if url.ends_with("/v1/era") && witnesses < 4 => {
-            witnesses += 1;
-            None
-        }
-        url => (!url.ends_with("/v1/vault")).then(|| no_answer("lost")),
-    });
-    assert_eq!(error["kind"], "unavailable");
-    assert_eq!(saved(&host)["attempt"]["opened"], Value::Null);
-}
-
-#[test]
 fn a_device_without_a_network_learns_that_soon() {
     for cause in ["not-connected", "network"] {
         let mut host = FakeHost::new();

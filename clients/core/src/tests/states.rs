@@ -36,26 +36,11 @@ fn a_state_of_python_is_written_again_byte_for_byte() {
 }
 
 #[test]
-fn a_dispute_ends_with_its_attempt() {
-    let mut state = full();
-    assert!(state.attempt.take().unwrap().disputed);
-    let written: Value = serde_json::from_str(&state.encode().unwrap()).unwrap();
-    assert_eq!(written["receipt"].get("attempt_disputed"), None);
-    assert_eq!(written["previous"]["receipt"]["attempt_disputed"], true);
-}
-
-#[test]
-fn a_disputed_attempt_without_a_receipt_is_refused_because_saving_would_lose_the_dispute() {
-    for vault in ["", "/previous"] {
-        let mut fields: Value = serde_json::from_str(FULL).unwrap();
-        let damaged = fields.pointer_mut(vault).unwrap();
-        damaged["receipt"] = Value::Null;
-        assert!(State::decode(&fields.to_string()).is_ok());
-
-        fields.pointer_mut(vault).unwrap()["attempt"]["disputed"] = true.into();
-        let error = State::decode(&fields.to_string()).err().unwrap();
-        assert!(error.message.contains("damaged"), "{error}");
-    }
+fn the_disputes_of_earlier_releases_are_read_and_not_written() {
+    let disputed = FULL
+        .replace(r#""shard""#, r#""attempt_disputed":true,"shard""#)
+        .replace(r#""charged""#, r#""disputed":true,"charged""#);
+    assert_eq!(&*State::decode(&disputed).unwrap().encode().unwrap(), FULL);
 }
 
 #[test]

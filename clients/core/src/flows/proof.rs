@@ -1,0 +1,190 @@
+//! The proof of the right password: signs it, saves it, and exchanges it for the key.
+//!
+//! Each signature lets a lying node empty the list of attempts once, at a time of its choice. So
+//! this is the only place that signs, and a recovery comes here at most once (I6). The signature is
+//! in the state before it is sent, and later calls send the saved one.
+
+use quorumvault_protocol::opaque_client::Opened as Keys;
+use quorumvault_protocol::sign;
+
+use super::agreement::MAJORITY;
+use super::attempt::{open_ke2, was_made_with, RightGuess};
+use super::failover::AnyNode;
+use crate::bytes::{base64url, Bytes};
+use crate::crypto::{self, PROOF_BOX, WRAPPED_KEY};
+use crate::error::{Charged, ErrorKind, Result};
+use crate::json;
+use crate::nodes::Source;
+use crate::session::{Checked, Session};
+use crate::state::{OpenAttempt, Opened, ProofNotes};
+use crate::task::Recovered;
+use crate::transport::{Request, Stage};
+use crate::wire::{AttemptAnswer, ProofAnswer, ProofBody};
+
+/// Signs the proof, and returns the key. If the vault refuses the proof, it stays in the state.
+pub(super) async fn prove(session: &mut Session, right: RightGuess) -> Result<Recovered> {
+    let mut attempt = right.attempt.clone();
+    attempt.charged = Charged::Yes;
+    session.state.attempt = Some(attempt.clone());
+    let proof = sign_proof(session, &right)?;
+    session.pin(right.answer.value.record_id);
+    attempt.opened = Some(proof.clone());
+    let mut state = session.state.clone();
+    state.forget_attempts(); // this password is right, so the others are wrong
+    state.attempt = Some(attempt.clone());
+    let otherwise = "The password is right, and its guess was counted. Call again when the state \
+                     can be written: that finishes the same attempt";
+    session.save(state, otherwise).await?;
+    let released = send(session, &proof, None).await?;
+    let recovered = open_key(session, attempt, &released, &right.keys)?;
+    confirm_registration(session, &right.answer.source);
+    Ok(recovered)
+}
+
+/// Sends a proof that an earlier call has signed, whatever password was typed now.
+///
+/// That proof gives all guesses back, so it must reach the vault before the grace period ends.
+/// Returns the key if the password is the same, and none if the call may go on to sign.
+///
+/// It fails if the proof of this password is refused, and the app has not been told yet. The app
+/// may be repeating the call by itself, which must not bring another signature.
+pub(super) async fn send_saved(
+    session: &mut Session,
+    password: &[u8],
+) -> Result<Option<Recovered>> {
+    let with_proof = |each: &OpenAttempt| Some((each.clone(), each.opened.clone()?));
+    let Some((signed, proof)) = session.state.attempts().find_map(with_proof) else {
+        return Ok(None);
+    };
+    let is_same = was_made_with(&signed, password);
+    session.charged = if is_same { Charged::Yes } else { Charged::No };
+    let mut sent = send(session, &proof, None).await;
+    if let (Ok(Checked { source, .. }), false) = (&sent, is_same) {
+        // The answer cannot be opened, so one node could pretend that it has reset the count.
+        if !session.nodes.other_seats(source).is_empty() {
+            sent = send(session, &proof, Some(*source)).await;
+        }
+    }
+    let may_go_on = !is_same || proof.notes.was_superseded;
+    let released = match sent {
+        Ok(_) if !is_same => return Ok(None),
+        Err(error) if error.kind == ErrorKind::Superseded && may_go_on => return Ok(None),
+        result => result?,
+    };
+    if let Some(keys) = open_ke2(session, &signed, &proof.ke2, password).await? {
+        return open_key(session, signed, &released, &keys).map(Some);
+    }
+    session.state.forget(&signed); // it is damaged
+    session.charged = Charged::No;
+    Ok(None)
+}
+
+/// Signs for the era of the answer that the password has opened.
+fn sign_proof(session: &Session, right: &RightGuess) -> Result<Opened> {
+    let (attempt, keys) = (&right.attempt, &right.keys);
+    let (answer, source) = (&right.answer.value, &right.answer.source);
+    let AttemptAnswer {
+        registration_id,
+        attempt_id,
+        era,
+        ke2,
+        ..
+    } = *answer;
+    if Some(Bytes(keys.server_public_key)) != session.opaque_public_key() {
+        let what = "has another OPAQUE public key than the one in this record";
+        return Err(session.tampered(source, what));
+    }
+    let seed = PROOF_BOX
+        .open(&keys.export_key, &registration_id, &answer.proof_box)
+        .ok_or_else(|| session.tampered(source, "gave a proof box that does not open"))?;
+    let message = crypto::proof_message(session.cluster_id(), &registration_id, era, &attempt_id)?;
+    let proof = ProofBody {
+        ke1: attempt.ke1,
+        era,
+        signature: Bytes(sign::sign(&seed, &message)?),
+    };
+    let earlier = attempt.opened.iter().flat_map(|each| &each.notes.endpoints);
+    let latest = u8::try_from(source.endpoint).unwrap_or(u8::MAX);
+    let others = earlier.copied().filter(|each| *each != latest);
+    let notes = ProofNotes {
+        endpoints: others.chain([latest]).collect(),
+        was_superseded: false,
+    };
+    Ok(Opened {
+        registration_id,
+        attempt_id,
+        era,
+        ke2,
+        proof_body: json::encode(&proof)?.as_bytes().into(),
+        notes,
+    })
+}
+
+/// Sends a proof until a node returns the wrapped key. Two lying nodes cannot prevent that.
+async fn send(
+    session: &mut Session,
+    proof: &Opened,
+    besides: Option<Source>,
+) -> Result<Checked<ProofAnswer>> {
+    let path = format!("/v1/attempts/{}/proof", base64url(&proof.attempt_id));
+    let mut request = Request::new("POST", path).with_body(&proof.proof_body);
+    request.stage = Stage::Finishes;
+    let any_node = AnyNode {
+        besides,
+        confirmed_by: MAJORITY,
+        ..AnyNode::new()
+    };
+    let answer = any_node.ask(session, &request).await.map_err(|error| {
+        use ErrorKind::{Conflict, Exhausted, Locked, NotRegistered, Tampered};
+        match error.kind {
+            // A bad signature means that a node has answered with another account's registration.
+            Conflict | Exhausted | Locked | NotRegistered | Tampered => ErrorKind::Superseded
+                .error("the vault has refused the proof. Next: type the password again"),
+            _ => error,
+        }
+    })?;
+    session.check_with(&answer, &|answer: &ProofAnswer| {
+        (answer.registration_id != proof.registration_id)
+            .then_some("released another registration's key")
+    })
+}
+
+/// Decrypts the key. The proof stays in the state until the app has the result of the call.
+fn open_key(
+    session: &mut Session,
+    signed: OpenAttempt,
+    released: &Checked<ProofAnswer>,
+    keys: &Keys,
+) -> Result<Recovered> {
+    let registration_id = released.value.registration_id;
+    let backup_key = WRAPPED_KEY
+        .open(
+            &keys.export_key,
+            &registration_id,
+            &released.value.wrapped_key,
+        )
+        .ok_or_else(|| {
+            session.tampered(
+                &released.source,
+                "released a wrapped key that does not open",
+            )
+        })?;
+    let is_own = session.state.registered == Some(registration_id);
+    let digest = crypto::key_digest(&registration_id, &backup_key)?;
+    session.state.recovered = (!is_own).then_some(digest);
+    session.state.recovered_from = (!is_own).then_some(registration_id);
+    session.state.forget_attempts();
+    session.state.attempt = Some(signed);
+    Ok(Recovered {
+        backup_key,
+        registration_id,
+    })
+}
+
+/// A login that worked through a further data center confirms a registration.
+fn confirm_registration(session: &mut Session, source: &Source) {
+    let is_certain =
+        source.certified || session.nodes[source.endpoint].endpoint.node == source.node;
+    let unconfirmed = &mut session.state.unconfirmed;
+    unconfirmed.take_if(|each| is_certain && !each.seats.contains(&source.seat));
+}

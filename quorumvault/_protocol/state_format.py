@@ -1,0 +1,80 @@
+"""The stored form of the state, which all releases and both clients can read.
+
+Earlier releases refuse unknown fields everywhere except in the receipt. So the fields that were
+added to the state later are stored there. Only an abandoned registration can be in a state without
+a receipt. It is then stored as an unconfirmed one without seats.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import Any, Final
+
+from quorumvault._protocol.state import State
+from quorumvault_engines.api import decode, encode
+
+_LATER_FIELDS: Final = ("earlier_attempts", "abandoned", "recovered_from")
+_LATER_FIELDS_OF_PROOF: Final = ("endpoints", "was_superseded")
+"""They are stored under `proof`. A saved state has at most one proof for each vault."""
+
+
+def encode_state(state: State) -> bytes:
+    """The bytes to store."""
+    fields = decode(dict[str, Any], encode(state))
+    for each in _vaults(fields):
+        _pack(each)
+    return json.dumps(fields, separators=(",", ":")).encode()
+
+
+def decode_state(text: bytes) -> State:
+    """The reverse of `encode_state`; raises ValueError."""
+    fields = decode(dict[str, Any], text)
+    try:
+        for each in _vaults(fields):
+            _unpack(each)
+    except (AttributeError, KeyError, TypeError) as error:
+        raise ValueError("a field of the state has the wrong type") from error
+    return decode(State, json.dumps(fields).encode())
+
+
+def _vaults(fields: dict[str, Any]) -> list[dict[str, Any]]:
+    return [fields, *(_vaults(fields["previous"]) if "previous" in fields else [])]
+
+
+def _attempts(fields: dict[str, Any]) -> list[dict[str, Any]]:
+    return [each for each in (*fields.get("earlier_attempts", ()), fields.get("attempt")) if each]
+
+
+def _proofs(fields: dict[str, Any]) -> list[dict[str, Any]]:
+    return [each["opened"] for each in _attempts(fields) if each.get("opened")]
+
+
+def _take(fields: dict[str, Any], names: tuple[str, ...]) -> dict[str, Any]:
+    """Remove these fields, and return those that are not empty."""
+    return {name: value for name in names if (value := fields.pop(name, None))}
+
+
+def _pack(fields: dict[str, Any]) -> None:
+    notes = [_take(each, _LATER_FIELDS_OF_PROOF) for each in _proofs(fields)]
+    later = _take(fields, _LATER_FIELDS)
+    if notes and notes[-1]:
+        later["proof"] = notes[-1]
+    if fields["receipt"]:
+        fields["receipt"] |= later
+    elif "abandoned" in later:
+        fields["unconfirmed"] = {"registration_id": later["abandoned"], "seats": []}
+
+
+def _unpack(fields: dict[str, Any]) -> None:
+    if any(name in fields for name in _LATER_FIELDS):
+        raise ValueError("a field of the receipt is outside it")
+    unconfirmed, receipt = fields.get("unconfirmed"), fields.get("receipt") or {}
+    if unconfirmed and unconfirmed["seats"] == []:
+        fields["abandoned"] = fields.pop("unconfirmed")["registration_id"]
+    fields |= {name: receipt[name] for name in _LATER_FIELDS if receipt.get(name) is not None}
+    for each in _proofs(fields):
+        if any(name in each for name in _LATER_FIELDS_OF_PROOF):
+            raise ValueError("a field of the receipt is outside it")
+        each.update(receipt.get("proof") or {})
+    for each in _attempts(fields):
+        each.pop("disputed", None)  # releases before 0.6.0 noted a disputed era here
