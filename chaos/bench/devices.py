@@ -43,19 +43,16 @@ class Outcome(Struct, frozen=True):
     failures: dict[str, int]
     late_s: float
     waits_s: list[float]
-    unwitnessed_s: list[float] | None
     guesses_given_back: int
 
     def __add__(self, other: Outcome) -> Outcome:
         """The outcome of two processes that have made their calls at the same time."""
-        ours, theirs = self.unwitnessed_s, other.unwitnessed_s
         return Outcome(
             started=self.started + other.started,
             ended_s=self.ended_s + other.ended_s,
             failures=dict(Counter(self.failures) + Counter(other.failures)),
             late_s=max(self.late_s, other.late_s),
             waits_s=self.waits_s + other.waits_s,
-            unwitnessed_s=None if ours is None or theirs is None else ours + theirs,
             guesses_given_back=self.guesses_given_back + other.guesses_given_back,
         )
 

@@ -66,8 +66,9 @@ class OverloadRun(Struct, frozen=True):
     completed_in_second_half: float | None
     """By then, the calls that wait have piled up."""
     median_wait_s: float | None
-    unwitnessed_percent: float | None
-    """Both are of the calls that succeeded in the second half."""
+    """Of the calls that succeeded in the second half."""
+    unwitnessed_percent: None
+    """Clients no longer check the era. The key stays for the readers of earlier reports."""
     requests_per_call: float | None
     """That the nodes answered, for each call that began."""
     failures: dict[str, int]
@@ -108,8 +109,6 @@ class _SlowVault:
         calls = zip(outcome.ended_s, outcome.waits_s, strict=True)
         judged = {ended: wait for ended, wait in calls if seconds / 2 < ended <= seconds}
         behind = f"a process of the devices fell behind by {outcome.late_s:.1f} s"
-        alone_s = outcome.unwitnessed_s
-        unwitnessed = None if alone_s is None else sum(each in judged for each in alone_s)
         still_used = sum(asyncio.run(self._used_guesses(group)) for group in accounts)
         return OverloadRun(
             title=title,
@@ -118,7 +117,7 @@ class _SlowVault:
             completed=ratio(sum(each <= seconds for each in outcome.ended_s), seconds),
             completed_in_second_half=ratio(len(judged), seconds / 2),
             median_wait_s=round(statistics.median(judged.values()), 2) if judged else None,
-            unwitnessed_percent=ratio(unwitnessed, len(judged), 100),
+            unwitnessed_percent=None,
             requests_per_call=ratio(usage.grown("requests_total"), outcome.started),
             failures=outcome.failures,
             lost_guesses=outcome.guesses_given_back + still_used,
@@ -207,7 +206,7 @@ def _capacity(builds: Iterable[Build], plan: Plan, kind: Bottleneck, folder: Pat
 def rows(runs: Iterable[OverloadRun]) -> list[list[str]]:
     """The table of these runs, with its head."""
     head = ["bottleneck and load", "capacity (calls/s)", "completed, of the capacity"]
-    head += ["median wait (s)", "failed calls that cost a guess", "proofs without a witness"]
+    head += ["median wait (s)", "failed calls that cost a guess"]
     return [head] + [
         [
             run.title + (", invalid" if run.invalid_because else ""),
@@ -215,7 +214,6 @@ def rows(runs: Iterable[OverloadRun]) -> list[list[str]]:
             f"{100 * (run.completed_in_second_half or 0) / run.capacity:.0f} %",
             f"{run.median_wait_s or '-'}",
             f"{run.lost_guesses} of {sum(run.failures.values())}",
-            "-" if run.unwitnessed_percent is None else f"{run.unwitnessed_percent:.1f} %",
         ]
         for run in runs
     ]
