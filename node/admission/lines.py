@@ -47,9 +47,6 @@ class Lines(Generic[T]):
         self._tenants: OrderedDict[str, OrderedDict[bytes, dict[T, None]]] = OrderedDict()
         self._counts: Counter[str] = Counter()
 
-    def __len__(self) -> int:
-        return self._counts.total()
-
     def __contains__(self, tenant: object) -> bool:
         return tenant in self._tenants
 

@@ -82,6 +82,7 @@ class CallQueue:
 
     Attributes:
         most: how many requests may run and wait together (`limits.concurrent_requests`).
+        waiting: the number of requests that wait for their turn.
         on_finished: is told for each request that has run whether it began a call.
 
     """
@@ -90,7 +91,7 @@ class CallQueue:
         self.most = most
         self.refusals = Refusals()
         self.on_finished: Callable[[bool], None] = lambda _began_a_call: None
-        self.running = 0
+        self.running = self.waiting = 0
         self._new, self._continuing = _Kind(), _Kind(CONTINUING_FACTOR)
         self._arrivals = Arrivals()
         self._forwarded = 0
@@ -98,11 +99,6 @@ class CallQueue:
         """The accounts of which a request with priority runs or waits; each has one at most."""
         self._idle = asyncio.Event()
         self._idle.set()
-
-    @property
-    def waiting(self) -> int:
-        """The number of requests that wait for their turn."""
-        return len(self._new.waiting) + len(self._continuing.waiting)
 
     def tick(self, late_s: float) -> None:
         """Note by how much the event loop has delayed a tick."""
@@ -138,8 +134,16 @@ class CallQueue:
         try:
             self._admit()
             await self._wait(request)
-            with self._measured(request, loop.time):
+            kind = self._kind_of(request)
+            began, taken_before = loop.time(), kind.taken
+            _current.set(request)
+            try:
                 yield
+            finally:
+                _current.set(None)
+                running = (taken_before + kind.taken) / 2
+                kind.limit.learn(running, loop.time() - began, request.log_s, request.places)
+                self.on_finished(not request.has_priority)
         finally:
             self._leave(request)
 
@@ -168,7 +172,7 @@ class CallQueue:
 
     def reconsider(self, account: bytes) -> None:
         """Give priority to the account's waiting request, if its call has begun meanwhile."""
-        request = self._new.waiting.first_of(account)
+        request = self._new.waiting.first_of(account) if self.waiting else None
         if request is not None and self._deserves_priority(request):
             self._stop_waiting(request)
             self._enter(request, priority=True)
@@ -197,22 +201,31 @@ class CallQueue:
         return self._continuing if request.has_priority else self._new
 
     def _enter(self, request: _Request, *, priority: bool) -> None:
-        request.has_priority, request.is_waiting = priority, True
+        request.has_priority = priority
         if priority:
             request.places = 1
             self._with_priority.add(request.account)
         now = asyncio.get_running_loop().time()
         first = not priority and self._arrivals.is_newcomer(request.account, now)
-        self._kind_of(request).waiting.add(request.tenant, request.account, request, first=first)
         self._idle.clear()
+        kind = self._kind_of(request)
+        if kind.has_a_place and not self.waiting:
+            self._decide(request, admitted=True)
+        else:
+            request.is_waiting = True
+            self.waiting += 1
+            kind.waiting.add(request.tenant, request.account, request, first=first)
 
     def _stop_waiting(self, request: _Request) -> None:
         if request.is_waiting:
             request.is_waiting = False
+            self.waiting -= 1
             self._kind_of(request).waiting.remove(request.tenant, request.account, request)
 
     def _admit(self) -> None:
         """Fill the free places. A tenant begins no call while a call of its own waits to go on."""
+        if not self.waiting:
+            return
         for kind, skipped in ((self._continuing, ()), (self._new, self._continuing.waiting)):
             while kind.has_a_place and (request := kind.waiting.take_turn(skipped)):
                 self._decide(request, admitted=True)
@@ -243,19 +256,6 @@ class CallQueue:
                 retry_after_s=0 if request.has_priority else RETRY_AFTER_S,
                 overloaded=True,
             )
-
-    @contextmanager
-    def _measured(self, request: _Request, clock: Callable[[], float]) -> Iterator[None]:
-        kind = self._kind_of(request)
-        began, taken_before = clock(), kind.taken
-        _current.set(request)
-        try:
-            yield
-        finally:
-            _current.set(None)
-            running = (taken_before + kind.taken) / 2
-            kind.limit.learn(running, clock() - began, request.log_s, request.places)
-            self.on_finished(not request.has_priority)
 
     def _leave(self, request: _Request) -> None:
         self._stop_waiting(request)

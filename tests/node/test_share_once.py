@@ -96,6 +96,7 @@ async def test_a_computation_ends_with_its_last_asker(leaving, finished):
     async def compute():
         await pass_time(2)
         results.append(b"share")
+        return b"share"
 
     askers = [asyncio.create_task(shares.get(b"record", b"name", compute)) for _ in range(2)]
     await pass_time(1)
