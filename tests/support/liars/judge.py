@@ -54,7 +54,7 @@ class Judge:
         self._unfinished: set[bytes] = set()
         self._impostors: set[int] = set()
         self._unopened: list[tuple[float, tuple[UUID, int] | None]] = []
-        self._has_cost = False
+        self._has_cost = self._got_a_key = False
         self._superseded_in_a_row = 0
 
     def require(self, holds: bool, rule: str, detail: object = "") -> None:
@@ -121,12 +121,13 @@ class Judge:
 
     def begins(self) -> None:
         self.now = replace(self.now, call=self.now.call + 1)
-        self._has_cost = False
+        self._has_cost = self._got_a_key = False
         self._unopened.clear()
 
     def sees(self, vault: LedgerVault, call: Call, reply: Reply | None, now: float) -> None:
         if call.step == "attempt":
             self._sees_attempt(vault, call, reply, now)
+        self._got_a_key |= call.step == "proof" and reply is not None and reply.status == 200
         if call.step == "proof" and call.body["signature"] not in self._signatures:
             self._signatures.add(call.body["signature"])
             signed = self._sent[call.path_id]  # a kill may have delayed it until this call
@@ -176,7 +177,7 @@ class Judge:
         died_with_it = isinstance(end, Killed) and last_effect == "save"
         if has_result or died_with_it or isinstance(end, errors.Superseded):
             self._permit()
-        if has_result:
+        if has_result or (died_with_it and self._got_a_key):  # even another account's (I13)
             self._unfinished.clear()
 
     def _check_key(self, end: object) -> None:

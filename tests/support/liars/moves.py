@@ -222,32 +222,26 @@ REFUSALS = (
     (401, "token"),
     (503, "no-quorum"),
 )
-MOVES = {
-    "lie": [
-        _each(refuse, *REFUSALS),
-        [partial(be_silent), partial(hang_up)],
-        _each(be_late, 1.0, 1.7, 5.0, 11.0, 17.0, 28.9),
-        _each(claim_overload, 0, 0, 1, 20),
-        _each(name_another_era, -1, 1, 1, 2, 9),
-        _each(repeat_an_old_answer, True, False),
-        [partial(skip_the_log)],
-        [partial(guess_the_password)],
-        [partial(show_another_account)],
-    ],
-    "deed": [
-        _each(guess, 0, 1, 1, 5),
-        [partial(use_a_kept_proof)],
-        [partial(log_in_elsewhere)],
-        [partial(cut_the_link)],
-    ],
-    "forgery": [
-        _each(forge_an_era, -1, 0, 1, 1),
-        [partial(forge_with_kept_proofs)],
-        [*_each(forge_guesses, 0, 1, 1), partial(forge_a_full_list)],
-    ],
-    "mishap": [[partial(be_silent), partial(hang_up), partial(refuse, 503, "no-quorum")]],
-}
-"""For each kind, the moves with their variants. A forgery is a deed that needs a forged log."""
+MOVES = [
+    ("lie", 2, _each(refuse, *REFUSALS)),
+    ("lie", 1, [partial(be_silent), partial(hang_up)]),
+    ("lie", 1, _each(be_late, 1.0, 1.7, 5.0, 11.0, 17.0, 28.9)),
+    ("lie", 1, _each(claim_overload, 0, 0, 1, 20)),
+    ("lie", 4, _each(name_another_era, -1, 1, 1, 2, 9)),
+    ("lie", 1, _each(repeat_an_old_answer, True, False)),
+    ("lie", 1, [partial(skip_the_log)]),
+    ("lie", 2, [partial(guess_the_password)]),
+    ("lie", 3, [partial(show_another_account)]),
+    ("deed", 2, _each(guess, 0, 1, 1, 5)),
+    ("deed", 2, [partial(use_a_kept_proof)]),
+    ("deed", 1, [partial(log_in_elsewhere)]),
+    ("deed", 1, [partial(cut_the_link)]),
+    ("forgery", 4, _each(forge_an_era, -1, 0, 1, 1)),
+    ("forgery", 4, [partial(forge_with_kept_proofs)]),
+    ("forgery", 3, [*_each(forge_guesses, 0, 1, 1), partial(forge_a_full_list)]),
+    ("mishap", 1, [partial(be_silent), partial(hang_up), partial(refuse, 503, "no-quorum")]),
+]
+"""The kind, weight and variants of each move. A forgery is a deed that needs a forged log."""
 
 
 @dataclass(frozen=True)
@@ -277,12 +271,11 @@ class Habit:
 
 def draw_habits(draw: random.Random, *, forges: bool) -> list[Habit]:
     """A few habits that are mostly kept reach deeper than all moves at even odds."""
-    moves = [(kind, each) for kind in MOVES for each in MOVES[kind] if forges or kind != "forgery"]
-    weights = [2 if kind == "forgery" else 1 for kind, _ in moves]
+    weights = [weight * (forges or kind != "forgery") for kind, weight, _ in MOVES]
     habits = []
-    for kind, variants in draw.choices(moves, weights, k=draw.randint(2, 7)):
+    for kind, _, variants in draw.choices(MOVES, weights, k=draw.randint(1, 6)):
         some = tuple(step for step in STEPS if draw.random() < 0.4)
-        steps = draw.choice([("attempt",), ("proof",), STEPS[:3], some, STEPS])
-        shares = draw.choice([0.5, 1]), draw.choice([0.3, 0.7, 1, 1, 1])
+        steps = draw.choice([("attempt",), ("proof",), STEPS[:3], STEPS[:3], some, STEPS])
+        shares = draw.choice([0.5, 0.8, 1, 1]), draw.choice([0.3, 0.7, 1, 1, 1])
         habits.append(Habit(kind, draw.choice(variants), steps, *shares, draw.random() < 0.5))
     return habits
