@@ -44,7 +44,7 @@ PASSWORDS = {
 """As it is typed on the first device, and on the second. The last one is used as it was typed."""
 
 KILLS = (
-    "after-start after-era",
+    "after-start after-attempt",
     "before-put before-attempt",
     "after-put after-attempt",
     "before-activation before-proof",

@@ -50,12 +50,11 @@ def trial(request, tmp_path):
 
 
 @pytest.mark.parametrize(("round_trip_s", "dead_nodes"), [(2, 0), (0.8, 2)])
-def test_a_slow_link_gives_the_key_with_a_witness(trial, round_trip_s, dead_nodes):
+def test_a_slow_link_gives_the_key_with_one_proof(trial, round_trip_s, dead_nodes):
     trial.relays.round_trip_s, trial.relays.kbit_per_s = round_trip_s, 50
     trial.relays.fault = dict([(1, "hang"), (2, "break")][:dead_nodes]).get
     trial.task("recover", "ok")
-    before_proof = trial.calls[: trial.calls.index(trial.sent("proof")[0])]
-    assert len({call.node for call in before_proof if call.step != "vault"}) >= 2
+    assert len({str(call.body) for call in trial.sent("proof")}) == 1
 
 
 @pytest.mark.parametrize(

@@ -121,7 +121,7 @@ def test_a_client_that_pins_the_authority_sends_only_what_it_needs(
 ):
     with far_away() as far_url:
         calls = leanest_calls(vault, request.getfixturevalue(language), tmp_path, far_url)
-    assert calls == {"register": (6, 3), "recover": (3, 2)}
+    assert calls == {"register": (6, 3), "recover": (2, 1)}
 
 
 @pytest.mark.parametrize("language", ["swift", "chromium"])
@@ -129,4 +129,4 @@ def test_a_client_that_cannot_pin_sends_no_more_than_its_limit(request, vault, t
     """It asks all nodes and takes the first answers, so the count depends on their order."""
     calls = leanest_calls(vault, request.getfixturevalue(language), tmp_path)
     assert calls["register"][0] <= 19
-    assert calls["recover"][0] <= 11
+    assert calls["recover"][0] <= 7

@@ -30,7 +30,7 @@ STORAGE_WAIT_MS = 5_000
 
 SITES = {
     "recover": (
-        *("lock 1", "load 1", "worker 1", "vault", "save 1", "token 1", "attempt", "era"),
+        *("lock 1", "load 1", "worker 1", "vault", "save 1", "token 1", "attempt"),
         *("worker 2", "save 2", "proof", "save 3", "unlock 1"),
     ),
     "register": (
@@ -170,7 +170,7 @@ def expected_end(operation, site, fault):
         return "AbortError", None, ""
     if site in PATHS and fault == "nonsense":
         return "TamperedError", None, "malformed"
-    if site in {SITES[operation][-2], "era"}:  # The last save and the witnesses are not needed.
+    if site == SITES[operation][-2]:  # The last save is not needed.
         return success
     if site in PATHS:
         return "UnavailableError", "unreachable" if fault == "fail" else "timeout", "https://"

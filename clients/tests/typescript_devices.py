@@ -25,7 +25,6 @@ FOR_EVER_S = 3_600
 PATHS = {
     "vault": "/v1/vault$",
     "record": "/v1/record$",
-    "era": "/v1/era$",
     "attempt": "/v1/attempts$",
     "proof": "/proof$",
     "start": "/v1/registrations$",
