@@ -23,6 +23,7 @@ FEATURES = [
     "ranges",
     "saved-attempts",
     "signed-shares",
+    "one-proof",
 ]
 OUTCOMES = {
     errors.AlreadyRegistered: "already-registered",

@@ -30,6 +30,8 @@ Outcome = Literal[
     "error",
 ]
 
+ONE_PROOF: Final = "one-proof"
+"""The feature whose rules hold in every scenario."""
 REQUIRED_FEATURES: Final = ("token-renewal", "sign-in", "password-change", "failing-state")
 OPTIONAL_FEATURES: Final = (
     "second-form",
@@ -40,6 +42,7 @@ OPTIONAL_FEATURES: Final = (
     "ranges",
     "saved-attempts",
     "signed-shares",
+    ONE_PROOF,
 )
 """A client gets the tasks of a feature only if it declares it, so it never gets unknown ones."""
 FIRST_FEATURES: Final = ("second-form",)

@@ -4,12 +4,20 @@ from __future__ import annotations
 
 import itertools
 import os
+from collections import Counter
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
 from msgspec import Struct, structs
 
-from quorumvault.conformance.contract import REQUIRED_FEATURES, Access, Endpoint, Mistake, Task
+from quorumvault.conformance.contract import (
+    ONE_PROOF,
+    REQUIRED_FEATURES,
+    Access,
+    Endpoint,
+    Mistake,
+    Task,
+)
 from quorumvault.conformance.other_device import OtherDevice
 from quorumvault.conformance.vault import PREVIOUS_CLUSTER, HonestVault
 from quorumvault_engines.encoding import b64u_encode
@@ -98,17 +106,21 @@ class Trial:
         self._previous: Access | None = None
         self._device = f"{scenario.name}-{os.urandom(4).hex()}"
         self._trace: list[str] = []
+        self._declared: Callable[[], Collection[str]] = tuple
+        self._signed_with: dict[bool, str] = {}
+        """The password of each vault's proof in the last task, if that ended as `unavailable`."""
 
     def run(self, declared: Callable[[], Collection[str]], *, skip: bool = False) -> Verdict:
         """Play the scenario, up to the client's first mistake.
 
-        `declared` returns the client's features; it is called only if the scenario needs one.
+        `declared` returns the client's features; it is called only if the verdict depends on them.
         """
+        self._declared = declared
         scenario, feature = self._scenario, self._scenario.feature
         rule, see, what = scenario.rule, scenario.see, None
         result: Literal["passed", "failed", "skipped"] = "skipped"
         try:
-            if not skip and (feature is None or feature in declared()):
+            if not skip and (feature is None or self.declares(feature)):
                 scenario.play(self)
                 result = "passed"
             elif not skip:
@@ -122,6 +134,16 @@ class Trial:
             rule, see = mistake.rule or rule, mistake.see or see
         name, situation, trace = scenario.name, scenario.situation, tuple(self._trace)
         return Verdict(name, result, situation, rule, f"docs/{see}", what, trace, feature)
+
+    def declares(self, feature: str) -> bool:
+        """Whether the client has this feature. That may take a task, so ask between two tasks."""
+        return feature in self._declared()
+
+    def another_account(self) -> tuple[HonestVault, OtherDevice]:
+        """A record that a lying node can pass off as this account's, and a device of its owner."""
+        vault = HonestVault(key_seed=KEY_SEED)
+        vault.record_id = self.vault.record_id
+        return vault, OtherDevice(vault, hazmat_identity_ksf=self._ksf)
 
     def given_previous_vault(self) -> tuple[HonestVault, OtherDevice]:
         """All further tasks name a previous vault; returns it, and a device that knows only it."""
@@ -205,11 +227,13 @@ class Trial:
 
         """
         earlier = {call.body.get("ke1") for call in self.vault.calls}
+        earlier_proofs = _proofs(self.vault.calls)
         result = self._perform(structs.replace(self._task(operation, password), **fields))
         _check_requests(self.calls)
         if forbidden := self.sent(never):
             raise Mistake(f"it went on to this request: {forbidden[0]}")
-        _check_signatures(self.vault.calls)
+        _check_signatures(self.calls)
+        self._count_proofs(earlier_proofs, password, result.outcome)
         new = len({call.body["ke1"] for call in self.sent("attempt")} - earlier)
         allowed = guesses if operation in {"recover", "change-password"} else 0
         require(new <= allowed, f"it sent {new} new KE1, each a guess; allowed: {allowed}")
@@ -229,6 +253,19 @@ class Trial:
             f"`guesses_remaining` is {result.guesses_remaining}, expected {remaining}",
         )
         return result
+
+    def _count_proofs(self, earlier: set[tuple[bool, str]], password: str, end: Outcome) -> None:
+        """Check how many proofs the last task has signed for each vault."""
+        sent = _proofs(self.calls)
+        for vault, count in Counter(vault for vault, _ in sent - earlier).items():
+            allowed = 0 if self._signed_with.get(vault) == password else 1
+            if count > allowed and self.declares(ONE_PROOF):
+                raise Mistake(
+                    f"it sent {count} new proofs to one vault; allowed: {allowed}",
+                    "Sign one proof in an operation, and none when the app repeats it.",
+                    "protocol/client.md#recovery",
+                )
+        self._signed_with = {vault: password for vault, _ in sent if end == "unavailable"}
 
     def _perform(self, task: Task) -> Result:
         self.listeners.vault, first = self.vault, len(self.vault.calls)
@@ -298,7 +335,6 @@ def _check_requests(calls: list[Call]) -> None:
 
 
 def _check_signatures(calls: list[Call]) -> None:
-    signed: dict[str, int] = {}
     for call in calls:
         if call.reply and call.reply.json().get("code") == "proof-rejected":
             raise Mistake(
@@ -306,12 +342,8 @@ def _check_signatures(calls: list[Call]) -> None:
                 "Sign `activation_message` and `prove_message` as in the worked vector.",
                 "protocol/client.md#a-worked-vector",
             )
-        ke1, era = call.body.get("ke1", ""), call.body.get("era")
-        if ke1 in signed and era != signed[ke1]:
-            raise Mistake(
-                f"it used a KE1 again that it had signed: {call}",
-                "Once a KE1 is signed, send only the saved proof.",
-                "protocol/client.md#recovery",
-            )
-        if call.step == "proof":
-            signed[ke1] = call.body["era"]
+
+
+def _proofs(calls: list[Call]) -> set[tuple[bool, str]]:
+    """The distinct proofs: whether each is for the previous vault, and its signature."""
+    return {(call.at_previous, call.body["signature"]) for call in calls if call.step == "proof"}

@@ -48,25 +48,6 @@ def other_evaluation(text: str) -> bytes:
 
 
 @SCENARIOS.add(
-    "lying-era",
-    "One node names a later era, to get a signature that resets the guesses in future.",
-    "Ask another data center for the era; if it has a smaller one, sign nothing.",
-    "recovery",
-)
-def _lying_era(trial: Trial) -> None:
-    trial.given_key()
-    liars: list[int] = []
-
-    def lie(call: Call, answer: Answer) -> Reply:
-        if call.step == "attempt":
-            liars.append(call.node)
-        return answer().but(era=trial.vault.era + 1) if call.node in liars[:1] else answer()
-
-    trial.vault.interfere = lie
-    trial.task("recover", "tampered", never="proof")
-
-
-@SCENARIOS.add(
     "substituted-registration",
     "One node stores another `wrapped_key`, and itself reports the client's `content`.",
     "Compare `content` at three data centers; if one differs, do not activate.",
@@ -129,8 +110,8 @@ def _lying_locked(trial: Trial) -> None:
 @SCENARIOS.add(
     "lying-superseded",
     "Two nodes keep the proof and say `superseded`, to get another one.",
-    "Send the same proof to a third data center before you make a new attempt.",
-    "other-devices",
+    "Send the same proof to a third data center before you believe the refusal.",
+    "a-refused-proof",
 )
 def _lying_superseded(trial: Trial) -> None:
     trial.given_key()

@@ -171,12 +171,12 @@ def _overtaken_start(trial: Trial) -> None:
 @SCENARIOS.add(
     "overtaken-attempt",
     "Another device proves the password just after the client's attempt.",
-    "If the witness has a greater era and the same registration, send the same KE1 again.",
-    "other-devices",
+    "Sign for the era of the answer that has opened. A late proof gets the key.",
+    "recovery",
 )
 def _overtaken_attempt(trial: Trial) -> None:
     trial.given_key()
-    trial.vault.old_nodes = set(SEATS)  # so the witness is asked after the attempt
+    trial.vault.old_nodes = set(SEATS)  # a client with an era check makes it after the attempt
     trial.after("attempt", lambda: trial.other.prove(trial.other.guess()))
     trial.task("recover", "ok")
 
@@ -184,8 +184,8 @@ def _overtaken_attempt(trial: Trial) -> None:
 @SCENARIOS.add(
     "overtaken-proof",
     "Another device proves the password just before the client does.",
-    "If three data centers answer the proof with `superseded`, make a new attempt.",
-    "other-devices",
+    "A late proof gets the key. Sign no other, although it has reset nothing.",
+    "recovery",
 )
 def _overtaken_proof(trial: Trial) -> None:
     trial.given_key()
@@ -203,7 +203,7 @@ def _overtaken_proof(trial: Trial) -> None:
     "grace",
     "Other devices have taken all guesses, and one is about to prove the password.",
     "After `exhausted`, repeat the same KE1 for a few seconds.",
-    "other-devices",
+    "recovery",
 )
 def _grace(trial: Trial) -> None:
     trial.given_key()

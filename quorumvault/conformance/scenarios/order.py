@@ -1,6 +1,6 @@
 """Checks that a client must keep when it overlaps requests to save round trips.
 
-A client that sends one request after the other, and never asks `GET /v1/era`, passes too.
+A client that sends one request after the other passes too.
 """
 
 from __future__ import annotations
@@ -11,9 +11,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from quorumvault.conformance.scenarios.dishonest import other_evaluation
 from quorumvault.conformance.scenarios.group import Group
-from quorumvault.conformance.scenarios.unreliable import AWAY
 from quorumvault.conformance.trial import OTHER_PASSWORD, Trial
 from quorumvault.conformance.vault import SEATS
 
@@ -21,120 +19,10 @@ if TYPE_CHECKING:
     from quorumvault.conformance.trial import Answer
     from quorumvault.conformance.wire import Call, Reply
 
-SCENARIOS: Final = Group("recovery")
+SCENARIOS: Final = Group()
 
-READS: Final = ("era", "record")
-HELD_S: Final = 0.2
-"""An answer is held back for so long, so that the requests which overlap it arrive first."""
 START_HELD_S: Final = 2.0
-"""The same for the start, which a client may send before it has connected to all nodes."""
-
-
-def _witnesses(trial: Trial) -> list[Call]:
-    """The reads of all tasks so far, except a status that the client asked before its attempt."""
-    calls = trial.vault.calls
-    first = next((i for i, call in enumerate(calls) if call.step in {"attempt", "era"}), len(calls))
-    return [call for call in calls[first:] if call.step in READS]
-
-
-def _later_era(trial: Trial, answer: Answer) -> Reply:
-    return answer().but(era=trial.vault.era + 1)
-
-
-@SCENARIOS.add(
-    "witness-behind",
-    "The other nodes have not yet applied the last proof when they are asked for the era.",
-    "If GET /v1/era differs, let GET /v1/record decide.",
-)
-def _behind(trial: Trial) -> None:
-    trial.given_key()
-    trial.other.prove(trial.other.guess())
-    trial.fault("era", lambda _, answer: answer().but(era=trial.vault.era - 1), nodes=len(SEATS))
-    trial.task("recover", "ok")
-
-
-@SCENARIOS.add(
-    "witness-old-nodes",
-    "The nodes are of a release without GET /v1/era. In the end one names a later era.",
-    "If a node refuses GET /v1/era, or its answer has no `content`, ask GET /v1/record.",
-)
-def _old_nodes(trial: Trial) -> None:
-    trial.vault.old_nodes = set(SEATS)
-    trial.register()
-    trial.task("recover", "ok")
-    trial.fault("attempt", lambda _, answer: _later_era(trial, answer))
-    trial.task("recover", "tampered", never="proof")
-
-
-@SCENARIOS.add(
-    "witness-away",
-    "No node answers a read during a recovery.",
-    "Sign if no witness has answered: one data center is enough to get the key.",
-)
-def _away(trial: Trial) -> None:
-    trial.given_key()
-    trial.vault.interfere = lambda call, answer: AWAY if call in _witnesses(trial) else answer()
-    trial.task("recover", "ok")
-
-
-@SCENARIOS.add(
-    "witness-falls-silent",
-    "One node names a later era. After a witness has differed, no node answers a read.",
-    "Once a witness has differed, silence does not permit signing; keep the attempt.",
-)
-def _falls_silent(trial: Trial) -> None:
-    def lie(call: Call, answer: Answer, *, era_answers: bool) -> Reply:
-        if call.step == "attempt":
-            return _later_era(trial, answer)
-        is_first = all(each is call for each in _witnesses(trial)[:1])
-        answers = call.step not in READS or is_first or (call.step == "era" and era_answers)
-        return answer() if answers else AWAY
-
-    trial.given_key()
-    for era_answers in (True, False):  # the difference must be saved with the attempt
-        trial.vault.interfere = partial(lie, era_answers=era_answers)
-        trial.task("recover", "unavailable", "tampered", never="proof")
-    trial.task("recover", "ok", guesses=0)
-
-
-def _own_witness(trial: Trial, *, verify: bool) -> None:
-    """The attempt is driven to the node that was asked for the era, which lies in all answers."""
-    first: dict[str, int] = {}
-
-    def lie(call: Call, answer: Answer) -> Reply:
-        if call.step == "attempt" and first.setdefault("attempt", call.node) == call.node:
-            reply = answer()
-            broken = reply.but(ke2=other_evaluation(reply.json()["ke2"])) if verify else AWAY
-            return replace(broken, delay_s=HELD_S)
-        if call.step in {"attempt", "era"} and first.setdefault("liar", call.node) == call.node:
-            return _later_era(trial, answer)
-        return AWAY if call.step == "attempt" else answer()
-
-    trial.given_key()
-    trial.vault.interfere = lie
-    trial.task("recover", "tampered", "unavailable", never="proof")
-
-
-for _name, _cause in (("failover", "refuses the attempt"), ("verify", "evaluates it wrongly")):
-    SCENARIOS.add(
-        f"witness-after-{_name}",
-        f"The first node {_cause}. The witness then answers the attempt, and lies about the era.",
-        "The witness must be in another data center than the node whose KE2 opened.",
-    )(partial(_own_witness, verify=_name == "verify"))
-
-
-@SCENARIOS.add(
-    "witness-other-registration",
-    "The other nodes have the era of the attempt, but another registration.",
-    "Sign only if the witness has the same `era` and the same `registration_id`.",
-)
-def _other_registration(trial: Trial) -> None:
-    def differ(call: Call, answer: Answer) -> Reply:
-        return answer().but(registration_id=bytes(32)) if call.step in READS else answer()
-
-    trial.given_key()
-    trial.vault.interfere = differ
-    trial.task("recover", "tampered", never="proof")
+"""The start's answers are held back for so long, so that overlapping requests arrive first."""
 
 
 @SCENARIOS.add(

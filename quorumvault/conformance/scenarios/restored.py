@@ -37,14 +37,15 @@ def _restored(trial: Trial) -> None:
 @SCENARIOS.add(
     "restored-midway",
     "The vault is restored while a proof is saved, and again while a registration is.",
-    "Drop a saved proof that is `superseded`, and a saved registration that is `stale`.",
+    "Replace a saved proof that is `superseded`, and drop a saved registration that is `stale`.",
 )
 def _restored_midway(trial: Trial) -> None:
     trial.given_key()
     backup = trial.vault.record
     kill_at(trial, "proof", "recover")
     trial.vault.restore(backup)
-    trial.task("recover", "ok")
+    if trial.task("recover", "superseded", "ok").outcome == "superseded":
+        trial.task("recover", "ok")
     kill_at(trial, "put", "register", OTHER_PASSWORD)
     trial.vault.restore(backup)
     trial.task("resume", "conflict", "superseded")

@@ -6,6 +6,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from quorumvault.conformance.contract import ONE_PROOF
 from quorumvault.conformance.scenarios.group import Group
 from quorumvault.conformance.trial import OTHER_PASSWORD, PASSWORD, Trial, require
 from quorumvault.conformance.vault import SEATS
@@ -105,6 +106,8 @@ def _lost(step: str, operation: Operation, trial: Trial) -> None:
         trial.given_key()
     elif operation == "delete":
         trial.register()
+    if (step, operation) == ("record", "recover") and trial.declares(ONE_PROOF):
+        trial.task("status", "ok")  # such a client reads the record only to check a saved receipt
     if step == "record":  # a client needs it only with nodes of an earlier release
         trial.vault.old_nodes = set(SEATS)
     elif step == "activation":

@@ -13,6 +13,7 @@ const FEATURES = [
   "ranges",
   "saved-attempts",
   "signed-shares",
+  "one-proof",
 ];
 
 const OUTCOMES = {
