@@ -90,7 +90,7 @@ class NotRegistered(VaultError):
 
 
 class Superseded(VaultError):
-    """Another device proved the password, or registered another key, during this call."""
+    """Another device has changed the account, or the vault has refused the proof."""
 
 
 class Conflict(VaultError):

@@ -378,7 +378,7 @@ class AsyncVault:
         Raises:
             WrongPassword, SignInRequired, LastGuesses, DeviceError.
             Exhausted, Locked, NotRegistered: no guess is possible.
-            Superseded: other devices kept changing the record; ask for the password again.
+            Superseded: ask for the password again, and never repeat the call unasked.
             Unavailable: `charged` tells whether a guess was counted. Repeating the call with the
                 same password costs no second guess. Without a state file, this holds only within
                 the same process.

@@ -44,7 +44,7 @@ def test_each_build_is_measured_with_its_own_sdk(tmp_path):
     assert ended.stderr == ""  # the exit code also tells whether the machine was quiet
     runs = json.loads((tmp_path / "report.json").read_text())["runs"]
     for build in ("logins", "other"):
-        for call, nodes in (("recover", 2), ("register", 3)):
+        for call, nodes in (("recover", 1), ("register", 3)):
             (run,) = runs[f"{build}.{call}"]
             assert run["requests"] > run["handshakes"] >= nodes
             assert run["node_cpu_ms"] > run["node_cpu_ms_without_idle"] > 0

@@ -61,7 +61,7 @@ export class NotRegisteredError extends VaultError {
   override name = "NotRegisteredError";
 }
 
-/** Another device proved the password, or registered another key, during this call. */
+/** Another device has changed the account, or the vault has refused the proof. */
 export class SupersededError extends VaultError {
   override name = "SupersededError";
 }

@@ -23,7 +23,7 @@ public struct VaultError: LocalizedError, CustomStringConvertible, Sendable {
         case locked
         /// The vault keeps no key for this account.
         case notRegistered
-        /// Another device proved the password, or registered another key, during this call.
+        /// Another device has changed the account, or the vault has refused the proof.
         case superseded
         /// The record changed during the call. The call itself has changed nothing.
         case conflict
