@@ -141,7 +141,7 @@ class Trial:
 
     def another_account(self) -> tuple[HonestVault, OtherDevice]:
         """A record that a lying node can pass off as this account's, and a device of its owner."""
-        vault = HonestVault(key_seed=KEY_SEED)
+        vault = HonestVault(tokens=self.vault.tokens, key_seed=KEY_SEED)
         vault.record_id = self.vault.record_id
         return vault, OtherDevice(vault, hazmat_identity_ksf=self._ksf)
 

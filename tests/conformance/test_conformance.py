@@ -85,7 +85,7 @@ def use_virtual_time(monkeypatch, listeners):
     monkeypatch.setattr(
         HonestVault,
         "serve",
-        lambda vault, *call: serve(vault, *call, f"Bearer {vault.tokens[0]}"),
+        lambda vault, *call: serve(vault, *call[:4], f"Bearer {vault.tokens[0]}"),
     )
 
 

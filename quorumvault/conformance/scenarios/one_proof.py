@@ -149,7 +149,7 @@ for _name, (_liar, _lies) in _BEFORE_THE_LIAR.items():
     "a-refused-proof",
 )
 def _falls_silent(trial: Trial) -> None:
-    def lie(call: Call, answer: Answer) -> Reply:
+    def lie(call: Call, answer: Answer) -> Reply | None:
         return AWAY if call.step == "proof" else liar(call, answer)
 
     trial.given_key()

@@ -68,9 +68,46 @@ IGNORES_FAILED_SAVE = (
     "extend(error, otherwise)",
     "return self.update(**changes)",
 )
-REPEATS_UNSAVED = ("_protocol.attempt.begin", "    earlier = ", "    else: return\n    earlier = ")
-ONE_ATTEMPT = ("_protocol.retries.Retries.follow_other_device", "> MAX_RETRIES", "> 0")
-SAME_NODE = ("_protocol.attempt._guess", "avoid=avoid", "avoid=()")
+REPEATS_UNSAVED = (
+    "_protocol.attempt.begin",
+    "    earlier = ",
+    "    else: return attempt\n    earlier = ",
+)
+SAME_NODE = ("_protocol.attempt.try_password", "attempt, first)", "attempt, None)")
+SIGNS_AGAIN = (
+    "_protocol.recovery.recover",
+    "return (yield from proof.prove(session, right))",
+    (
+        "try: return (yield from proof.prove(session, right))\n"
+        "        except proof.Superseded: session.forget_attempts()\n"
+        "        begun = yield from attempt.begin(session, password)\n"
+        "        right = yield from _try_forms(session, guess, begun, password)\n"
+        "        return (yield from proof.prove(session, right))"
+    ),
+)
+CHECKS_ERA = (
+    "_protocol.recovery.recover",
+    "return (yield from proof.prove(",
+    (
+        "if (yield from record.status(session)).era != right.answer.value.era:"
+        " raise proof.Superseded('overtaken')\n"
+        "        return (yield from proof.prove("
+    ),
+)
+RESETS_AFTER_LATE_PROOF = (
+    "_protocol.recovery.recover",
+    "return (yield from proof.prove(",
+    (
+        "yield from proof.prove(session, right)\n"
+        "        right = yield from _try_forms(session, guess, right.attempt, password)\n"
+        "        return (yield from proof.prove("
+    ),
+)
+ASKS_THE_LIAR_AGAIN = (
+    "_protocol.saved_attempts.prefer_other_nodes",
+    "session.state.attempts",
+    "()",
+)
 NO_TAG = (
     "_protocol.sealing._open",
     "decrypt(nonce, sealed, aad)",
@@ -89,11 +126,6 @@ COMPARES_AT_ONE = (
 NO_CONTENT_CHECK = never("_protocol.registration._confirm", "each.value.content != new.content")
 IGNORES_KEYS = ("_protocol.start.start", "session.signing_keys is None", "True")
 IGNORES_FLAWS = never("_protocol.start._SignedShares._check_share", "flaw is not None")
-OWN_WITNESS = (
-    ("_protocol.era_check.EraCheck._applied", "others = ", "others = sorted(session.order)  # "),
-    ("_protocol.era_check.EraCheck._compare", "answer.node == attempted.node", "False"),
-    ("_protocol.session.Checked.is_independent_of", "return known", "return True or known"),
-)
 LOST = (
     "vault",
     "start",
@@ -154,17 +186,17 @@ MISTAKES = [
     (
         "recover",
         "does not verify",
-        ("_protocol.attempt._sign", "seed, message", "seed, message[1:]"),
+        ("_protocol.proof._sign", "seed, message", "seed, message[1:]"),
     ),
     (
         "recover",
         "`backup_key` is",
-        ("_protocol.attempt._open_key", "return key", "return key[::-1]"),
+        ("_protocol.proof._open_key", "return key", "return key[::-1]"),
     ),
     (
         "recover",
         "without a new proof",
-        ("_protocol.attempt._open_key", "session.forget_attempts()", ""),
+        ("_protocol.state.State.without_proofs", "return ", "return self or "),
     ),
     ("wrong-password", "no second data center", SAME_NODE),
     ("delete", "`conflict`", ("_protocol.record.delete", "now.era", "0")),
@@ -173,9 +205,9 @@ MISTAKES = [
     ("key-of-another-device", "PUT", never("_protocol.registration.seal", "read is not None")),
     ("unknown-fields", "`unavailable`", gives_up("b'newer' in reply.body")),
     ("overtaken-start", "`tampered`", ("_protocol.start._compared", "each.value.era", "0")),
-    ("overtaken-attempt", "`superseded`", ONE_ATTEMPT),
-    ("overtaken-proof", "`superseded`", ONE_ATTEMPT),
-    ("grace", "`exhausted`", ("_protocol.retries.Retries._begin_try", "list(GRACE_WAITS_S)", "[]")),
+    ("overtaken-attempt", "`superseded`", CHECKS_ERA),
+    ("overtaken-proof", "2 new proofs", RESETS_AFTER_LATE_PROOF),
+    ("grace", "`exhausted`", ("_protocol.attempt._send", "list(OTHER_DEVICE_WAITS_S)", "[]")),
     ("password-nfc", "password bytes", prepares("password")),
     ("password-spaces", "password bytes", prepares("unicodedata.normalize('NFC', password)")),
     ("password-unchanged", "password bytes", prepares("unicodedata.normalize('NFKC', password)")),
@@ -188,12 +220,12 @@ MISTAKES = [
     (
         "password-second-form",
         "`wrong-password`",
-        ("_protocol.retries.Retries.turn_to_other_form", "< LAST", "<= LAST"),
+        ("_protocol.recovery._try_forms", "< LAST", "<= LAST"),
     ),
     (
         "password-last-guesses",
         "2 new KE1",
-        ("_protocol.retries.Retries.turn_to_other_form", "LAST_GUESSES", "2"),
+        ("_protocol.recovery._try_forms", "LAST_GUESSES", "2"),
     ),
     ("two-down", "`unavailable`", ("_protocol.start._compared", "THRESHOLD_SEATS", "4")),
     (
@@ -210,12 +242,12 @@ MISTAKES = [
     (
         "killed-at-proof",
         "POST /v1/attempts",
-        ("_protocol.attempt.finish", "opened=opened", "opened=None"),
+        ("_protocol.proof.prove", "opened=proof", "opened=None"),
     ),
     (
         "killed-with-typo",
         "`wrong-password`",
-        ("_protocol.attempt.was_made_with", "return opaque", "return True or opaque"),
+        ("_protocol.saved_attempts.was_made_with", "return opaque", "return True or opaque"),
     ),
     (
         "typo-after-attempt",
@@ -232,20 +264,16 @@ MISTAKES = [
         "`exhausted`",
         (
             "_protocol.recovery.recover",
-            "in saved_attempts.signed_attempts(session):",
-            (
-                "in [each for each in saved_attempts.signed_attempts(session)"
-                " if attempt.was_made_with(each[0], password)]:"
-            ),
+            "signed.opened is not None",
+            "signed.opened and saved_attempts.was_made_with(signed, password)",
         ),
     ),
     (
         "typo-after-pretended-proof",
         "`exhausted`",
-        ("_protocol.attempt.finish_signed", "avoid=_same_seat(session, released)", ""),
+        ("_protocol.proof.send_saved", "besides=released", ""),
     ),
     ("unsaved-repetition", "POST /v1/attempts ", REPEATS_UNSAVED),
-    ("lying-era", "/proof", ("_protocol.era_check._agree", "return ", "return True or ")),
     (
         "substituted-registration",
         "/activation",
@@ -257,10 +285,8 @@ MISTAKES = [
     ("lying-locked", "`locked`", ("_protocol.failover.ask", ">= confirmed_by", ">= 1")),
     (
         "lying-superseded",
-        "new KE1",
-        ("_protocol.attempt._send_proof", "OVERTAKEN_SEATS", "2"),
-        ("_protocol.retries.Retries.follow_other_device", "attempt.OVERTAKEN_SEATS", "2"),
-        ("_protocol.retries._era_has_passed", "era > signed.era", "era >= signed.era"),
+        "`superseded`",
+        ("_protocol.proof._send", "confirmed_by=MAJORITY", "confirmed_by=2"),
     ),
     (
         "changed-registration-id",
@@ -272,7 +298,7 @@ MISTAKES = [
         "changed-server-mac",
         "/proof",
         (
-            "_protocol.attempt._opener",
+            "_protocol.attempt.open_ke2",
             "password, ke2,",
             "password, ke2[:-1] + bytes([ke2[-1] ^ 1]),",
         ),
@@ -280,7 +306,7 @@ MISTAKES = [
     (
         "changed-attempt-id",
         "attempt_id",
-        ("_protocol.attempt._guess", "answer.attempt_id !=", "not"),
+        ("_protocol.attempt._send", "answer.attempt_id !=", "not"),
     ),
     ("changed-proof-box", "/proof", NO_TAG),
     ("changed-wrapped-key", "expected `tampered`", NO_TAG),
@@ -459,44 +485,39 @@ MISTAKES = [
         "2 new KE1",
         ("_protocol.password.other_form", "if nfd_guess or", "if True or"),
     ),
+    ("one-proof-refused", "2 new proofs", SIGNS_AGAIN),
     (
-        "witness-behind",
-        "`tampered`",
-        ("_protocol.era_check.EraCheck._compare", "self._ask_first = ", "return witness  # "),
+        "one-proof-change",
+        "allowed: 0",
+        ("_protocol.proof._open_key", "attempt=signed,", ""),
     ),
+    ("one-try-others-away", "/proof", SAME_NODE),
+    (
+        "one-try-others-refuse",
+        "/proof",
+        ("_protocol.attempt._send", "is_own_doing = ", "unopened = None; is_own_doing = "),
+    ),
+    *(
+        (name, "`superseded`, expected `ok`", ASKS_THE_LIAR_AGAIN)
+        for name in ("lying-era", "witness-after-failover", "witness-after-verify")
+    ),
+    (
+        "witness-falls-silent",
+        "allowed: 0",
+        never("_protocol.proof.send_saved", "is_same and not proof.was_superseded"),
+    ),
+    ("witness-behind", "`superseded`", CHECKS_ERA),
+    ("witness-old-nodes", "2 new proofs", SIGNS_AGAIN),
     (
         "witness-old-nodes",
-        "/proof",
-        ("_protocol.era_check.EraCheck.confirm", "(yield from self._read(attempted))", "None"),
+        "`superseded`, expected `ok`",
+        ("_protocol.proof.send_saved", "not proof.was_superseded", "True"),
     ),
-    (
-        "witness-away",
-        "`unavailable`",
-        ("_protocol.era_check.EraCheck.confirm", "self._disputed", "True"),
-    ),
-    (
-        "witness-falls-silent",
-        "/proof",
-        never("_protocol.era_check.EraCheck.confirm", "self._disputed"),
-    ),
-    (
-        "witness-falls-silent",
-        "/proof",
-        (
-            "_protocol.session.Session.begin",
-            "self.state = ",
-            (
-                "state = msgspec.structs.replace(state, attempt=state.attempt and"
-                " msgspec.structs.replace(state.attempt, disputed=msgspec.UNSET)); self.state = "
-            ),
-        ),
-    ),
-    ("witness-after-failover", "/proof", *OWN_WITNESS),
-    ("witness-after-verify", "/proof", *OWN_WITNESS),
+    ("witness-away", "`unavailable`", CHECKS_ERA),
     (
         "witness-other-registration",
-        "/proof",
-        ("_protocol.era_check._agree", "theirs.reg", "ours.reg"),
+        "PUT",
+        ("_protocol.state.State.is_unconfirmed_key", "return ", "return False and "),
     ),
     (
         "overtaken-status",
@@ -504,9 +525,9 @@ MISTAKES = [
         (
             "_protocol.registration._start",
             "answer = ",
-            "yield from read.send(ready(session), 1); answer = None  # ",
+            "yield from read.send(one_per_seat(session), 1); answer = None  # ",
         ),
-        ("_protocol.record.status_since", "record.era == era", "True"),
+        ("_protocol.record.status_since", "each.value.era == era", "True"),
     ),
     (
         "content-of-one-node",
