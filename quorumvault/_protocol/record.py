@@ -14,7 +14,7 @@ from quorumvault._protocol.effect import Answer, Flow, Request
 from quorumvault._protocol.failover import GET_RECORD, ask, ask_seats, discover, ready
 from quorumvault._protocol.pace import READ_S
 from quorumvault._protocol.round import Round, ask_all
-from quorumvault._protocol.state import Restore
+from quorumvault._protocol.state import Restore, State
 from quorumvault.errors import Conflict, Refused, Unavailable, VaultError, extend
 from quorumvault_engines.api import MOVED, DeletionAnswer, RecordAnswer
 
@@ -87,7 +87,19 @@ def was_used(era: int) -> bool:
 def status(session: Session) -> Flow[RecordStatus]:
     """Read the record at the nearest node."""
     yield from discover(session, 1)
-    record = (yield from ask(session, GET_RECORD, RecordAnswer)).value
+    for _ in session.endpoints:
+        answer = yield from ask(session, GET_RECORD, RecordAnswer)
+        record = answer.value
+        # Only the content shows whether the password of an unfinished registration is valid.
+        if record.content is not UNSET or not any(_unfinished_ones(session.state, record)):
+            break
+        session.ask_last(answer.endpoint)
+    else:
+        raise Unavailable(
+            "no node can show what the vault keeps, because their HSMs are away. Try again",
+            reason="hsm-unavailable",
+            charged="no",
+        )
     session.has_read_record = True
     yield from confirm_restore(session)
     return describe(session, record)
@@ -161,10 +173,27 @@ def _read_quickly(session: Session, endpoint: int) -> Flow[Answer | None]:
     return answer if isinstance(answer, Answer) else None
 
 
+def _unfinished_ones(state: State, record: RecordAnswer) -> tuple[bool, bool]:
+    """Whether the open registration is active, and whether the abandoned one is.
+
+    A lying node may have stored other data under such an id, because nobody has compared it.
+    """
+
+    def is_active(registration_id: object, content: object) -> bool:
+        is_other = UNSET not in {content, record.content} and content != record.content
+        return bool(registration_id) and registration_id == record.registration_id and not is_other
+
+    saved = state.registration
+    return (
+        saved is not None and is_active(saved.registration_id, saved.content),
+        is_active(state.abandoned, state.abandoned_content),
+    )
+
+
 def describe(session: Session, record: RecordAnswer) -> RecordStatus:
     """What a record means to this client."""
     state = session.state
-    own = {state.registered, state.registration and state.registration.registration_id}
+    open_is_active, abandoned_is_active = _unfinished_ones(state, record)
     source = state.move.source if state.move and state.move.copy == record.registration_id else None
     return RecordStatus(
         state=record.state.value,
@@ -174,11 +203,11 @@ def describe(session: Session, record: RecordAnswer) -> RecordStatus:
         guesses_remaining=None if record.guesses_remaining is UNSET else record.guesses_remaining,
         limit=record.limit,
         receipt=record.receipt,
-        mine=record.registration_id in own,
+        mine=open_is_active or record.registration_id == state.registered,
         restored=state.restore == Restore(record.registration_id or None),
         moved_from=None if source is None else bytes(source),
         unfinished_registration=state.has_open_registration,
-        abandoned_is_active=bool(state.abandoned) and state.abandoned == record.registration_id,
+        abandoned_is_active=abandoned_is_active,
     )
 
 

@@ -2,7 +2,7 @@
 
 Earlier releases refuse unknown fields everywhere except in the receipt. So the fields that were
 added to the state later are stored there. Only an abandoned registration can be in a state without
-a receipt. It is then stored as an unconfirmed one without seats.
+a receipt. It is then stored as an unconfirmed one without seats, with its content in `recovered`.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Any, Final
 from quorumvault._protocol.state import State
 from quorumvault_engines.api import decode, encode
 
-_LATER_FIELDS: Final = ("earlier_attempts", "abandoned", "recovered_from")
+_LATER_FIELDS: Final = ("earlier_attempts", "abandoned", "abandoned_content", "recovered_from")
 _LATER_FIELDS_OF_PROOF: Final = ("endpoints", "was_superseded")
 """They are stored under `proof`. A saved state has at most one proof for each vault."""
 
@@ -59,18 +59,26 @@ def _pack(fields: dict[str, Any]) -> None:
     later = _take(fields, _LATER_FIELDS)
     if notes and notes[-1]:
         later["proof"] = notes[-1]
+    if (era := fields.get("move", {}).pop("source_era", None)) is not None:
+        later["source_era"] = era
     if fields["receipt"]:
         fields["receipt"] |= later
     elif "abandoned" in later:
         fields["unconfirmed"] = {"registration_id": later["abandoned"], "seats": []}
+        if "abandoned_content" in later:
+            fields["recovered"] = later["abandoned_content"]
 
 
 def _unpack(fields: dict[str, Any]) -> None:
-    if any(name in fields for name in _LATER_FIELDS):
+    if any(name in fields for name in _LATER_FIELDS) or "source_era" in fields.get("move", ()):
         raise ValueError("a field of the receipt is outside it")
     unconfirmed, receipt = fields.get("unconfirmed"), fields.get("receipt") or {}
     if unconfirmed and unconfirmed["seats"] == []:
         fields["abandoned"] = fields.pop("unconfirmed")["registration_id"]
+        if not receipt and "recovered" in fields:
+            fields["abandoned_content"] = fields.pop("recovered")
+    if "move" in fields and receipt.get("source_era") is not None:
+        fields["move"]["source_era"] = receipt["source_era"]
     fields |= {name: receipt[name] for name in _LATER_FIELDS if receipt.get(name) is not None}
     for each in _proofs(fields):
         if any(name in each for name in _LATER_FIELDS_OF_PROOF):

@@ -10,6 +10,8 @@ from __future__ import annotations
 import dataclasses
 from typing import TYPE_CHECKING
 
+from msgspec import structs
+
 from quorumvault._protocol import record, recovery, registration
 from quorumvault._protocol.effect import Flow, within
 from quorumvault._protocol.mover import CLEAN_UP_S, Mover, or_warn
@@ -95,9 +97,8 @@ def register(
         saved, key, _ = yield from registration.seal(
             session, password, key, Consent(replace=True), first=True
         )
-        yield from session.save(
-            "Nothing was registered", registration=saved, move=Move.of(old.registration_id)
-        )
+        move = structs.replace(Move.of(old.registration_id), source_era=old.era)
+        yield from session.save("Nothing was registered", registration=saved, move=move)
         registered = yield from mover.activate(saved, key)
     yield from mover.clean_up(registered.registration_id, registered.backup_key)
     return registered
@@ -113,8 +114,10 @@ def resume(mover: Mover) -> Flow[Registered | None]:
                 "another device has moved the account to the new vault; register again"
             )
         return (yield from mover.at_old(registration.resume(mover.old)))
-    finish = registration.finish(session, saved, None) if used else mover.activate(saved, None)
-    registered = yield from finish
+    if used:
+        registered = yield from registration.finish(session, saved, None, is_resumed=True)
+    else:
+        registered = yield from mover.activate(saved, None)
     yield from mover.clean_up(registered.registration_id, None)
     return registered
 

@@ -37,6 +37,9 @@ pub(crate) struct State {
     /// The registration that was abandoned last. The vault may have activated it all the same.
     #[serde(skip)]
     pub abandoned: Option<Id>,
+    /// Its `content`, unless a release before 0.6.0 has abandoned it.
+    #[serde(skip)]
+    pub abandoned_content: Option<Id>,
     pub unconfirmed: Option<Unconfirmed>,
     /// The last registration that a call with this state completed.
     pub registered: Option<Id>,
@@ -75,7 +78,8 @@ pub(crate) struct Pins {
 
 /// The stored receipt also carries the fields that were added to the state later, because earlier
 /// releases refuse unknown fields everywhere else. Only an abandoned registration can be in a state
-/// without a receipt. It is then stored as an unconfirmed one without seats.
+/// without a receipt. It is then stored as an unconfirmed one without seats, with its content in
+/// `recovered`.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 struct SavedReceipt {
     #[serde(flatten)]
@@ -91,10 +95,14 @@ struct LaterFields {
     #[serde(skip_serializing_if = "Option::is_none")]
     abandoned: Option<Id>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    abandoned_content: Option<Id>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     recovered_from: Option<Id>,
     /// A saved state has at most one proof for each vault.
     #[serde(skip_serializing_if = "Option::is_none")]
     proof: Option<ProofNotes>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    source_era: Option<u64>,
 }
 
 /// The attempt of one typed password, saved before it is first sent.
@@ -174,6 +182,9 @@ pub(crate) struct Move {
     pub copy: Option<Id>,
     /// This device has nothing left to do in the previous vault.
     pub done: bool,
+    /// The era there when the user asked for the state's open registration.
+    #[serde(skip)]
+    pub source_era: Option<u64>,
 }
 
 impl Move {
@@ -183,7 +194,7 @@ impl Move {
             source,
             copy: registration.as_ref().map(|each| each.registration_id),
             registration,
-            done: false,
+            ..Self::default()
         }
     }
 }
@@ -230,6 +241,8 @@ impl State {
             receipt.later = LaterFields {
                 earlier_attempts: take(&mut self.earlier_attempts),
                 abandoned: self.abandoned,
+                abandoned_content: self.abandoned_content,
+                source_era: self.moving.as_ref().and_then(|each| each.source_era),
                 recovered_from: self.recovered_from,
                 proof: notes.filter(|notes| *notes != ProofNotes::default()),
             };
@@ -238,6 +251,7 @@ impl State {
                 registration_id,
                 seats: Vec::new(),
             });
+            self.recovered = self.abandoned_content;
         }
         if let Some(previous) = &mut self.previous {
             previous.pack_receipts();
@@ -252,10 +266,16 @@ impl State {
             let later = take(&mut receipt.later);
             self.earlier_attempts = later.earlier_attempts;
             self.abandoned = later.abandoned.or(self.abandoned);
+            self.abandoned_content = later.abandoned_content;
             self.recovered_from = later.recovered_from;
+            if let Some(moving) = &mut self.moving {
+                moving.source_era = later.source_era;
+            }
             for each in self.proofs_mut() {
                 each.notes = later.proof.clone().unwrap_or_default();
             }
+        } else if self.abandoned.is_some() {
+            self.abandoned_content = self.recovered.take();
         }
         if let Some(previous) = &mut self.previous {
             previous.unpack_receipts();
@@ -317,6 +337,14 @@ impl State {
         self.earlier_attempts.retain(|each| each.opened.is_none());
         if let Some(previous) = &mut self.previous {
             previous.forget_proofs();
+        }
+    }
+
+    /// Drops the open registration, which may yet become active.
+    pub fn abandon_registration(&mut self) {
+        if let Some(dropped) = self.registration.take() {
+            self.abandoned = Some(dropped.registration_id);
+            self.abandoned_content = Some(dropped.content);
         }
     }
 

@@ -9,6 +9,7 @@
 use subtle::ConstantTimeEq;
 
 use super::agreement::{agreed_record, MAJORITY};
+use super::registration::{Origin, USED_SINCE};
 use super::sealing::{self, Condition};
 use super::upload;
 use super::{end, record, recovery, registration};
@@ -141,18 +142,22 @@ impl Mover<'_> {
     pub async fn activate(&mut self, saved: &OpenRegistration) -> Result<Registered> {
         let stored = self.store_if_source_is_unchanged(saved).await;
         stored.map_err(|error| registration::interrupted(self.new, error))?;
-        registration::finish(self.new, saved, &[]).await
+        registration::finish(self.new, saved, Origin::Sealed(&[])).await
     }
 
     async fn store_if_source_is_unchanged(&mut self, saved: &OpenRegistration) -> Result<()> {
         upload::store(self.new, saved).await?;
-        if self.read_old().await?.registration_id == self.progress().source {
-            return Ok(());
+        let (old, progress) = (self.read_old().await?, self.progress());
+        if old.registration_id != progress.source {
+            return Err(ErrorKind::Superseded.error(
+                "the key in the previous vault was replaced or removed meanwhile; nothing was \
+                 registered. Look at the record's status and start the call again",
+            ));
         }
-        Err(ErrorKind::Superseded.error(
-            "the key in the previous vault was replaced or removed meanwhile; nothing was \
-             registered. Look at the record's status and start the call again",
-        ))
+        if progress.source_era.is_some_and(|era| era != old.era) {
+            return Err(ErrorKind::Superseded.error(USED_SINCE));
+        }
+        Ok(())
     }
 
     /// Deletes the previous vault's copy. If that fails, the next login tries again.

@@ -5,7 +5,7 @@ use super::failover::{ask, discover, Seats};
 use super::round::{End, Round};
 use super::upload;
 use crate::bytes::Id;
-use crate::error::{ErrorKind, Result};
+use crate::error::{ErrorKind, Result, UnavailableReason};
 use crate::nodes::Source;
 use crate::pace::READ_MS;
 use crate::session::{Answer, Checked, Session, Verdict};
@@ -25,10 +25,21 @@ pub(super) fn was_used(era: u64) -> bool {
 /// Reads the record at the nearest node.
 pub(super) async fn status(session: &mut Session) -> Result<Status> {
     discover(session, 1).await?;
-    let answer = ask(session, &Request::get_record()).await?;
-    let record = session.check(&answer)?.value;
-    confirm_restore(session).await;
-    Ok(describe(&session.state, &record))
+    for _ in 0..session.nodes.len() {
+        let answer = ask(session, &Request::get_record()).await?;
+        let record: RecordAnswer = session.check(&answer)?.value;
+        // Only the content shows whether the password of an unfinished registration is valid.
+        if record.content.is_some() || unfinished_ones(&session.state, &record) == (false, false) {
+            confirm_restore(session).await;
+            return Ok(describe(&session.state, &record));
+        }
+        session.nodes.ask_last(answer.source.endpoint);
+    }
+    let kind = ErrorKind::Unavailable {
+        reason: UnavailableReason::HsmUnavailable,
+        retry_after_ms: None,
+    };
+    Err(kind.error("no node can show what the vault keeps, because their HSMs are away. Try again"))
 }
 
 /// The record at `count` data centers, in this era or a later one. Reads that were sent ahead count
@@ -114,11 +125,28 @@ async fn read_quickly(session: &mut Session, endpoint: usize) -> Result<Option<A
     })
 }
 
+/// Whether the open registration is active, and whether the abandoned one is.
+///
+/// A lying node may have stored other data under such an id, because nobody has compared it.
+fn unfinished_ones(state: &State, record: &RecordAnswer) -> (bool, bool) {
+    let is_active = |id: Option<Id>, content: Option<Id>| {
+        let is_other = content
+            .zip(record.content)
+            .is_some_and(|(ours, kept)| ours != kept);
+        id.is_some() && id == record.registration_id && !is_other
+    };
+    let saved = state.registration.as_ref();
+    (
+        saved.is_some_and(|each| is_active(Some(each.registration_id), Some(each.content))),
+        is_active(state.abandoned, state.abandoned_content),
+    )
+}
+
 /// What a record means to the client with this state.
 pub(super) fn describe(state: &State, record: &RecordAnswer) -> Status {
     let registration_id = record.registration_id;
     let is_active = |id: Option<Id>| id.is_some() && id == registration_id;
-    let interrupted = state.registration.as_ref().map(|each| each.registration_id);
+    let (open_is_active, abandoned_is_active) = unfinished_ones(state, record);
     let moved = state.moving.as_ref().filter(|each| is_active(each.copy));
     Status {
         state: record.state,
@@ -128,12 +156,12 @@ pub(super) fn describe(state: &State, record: &RecordAnswer) -> Status {
         guesses_remaining: record.guesses_remaining,
         limit: record.limit,
         receipt: record.receipt,
-        mine: is_active(state.registered) || is_active(interrupted),
+        mine: is_active(state.registered) || open_is_active,
         restored: state.restore == Some(Restore { registration_id }),
         moving: None,
         moved_from: moved.and_then(|each| each.source),
         unfinished_registration: state.has_open_registration(),
-        abandoned_is_active: is_active(state.abandoned),
+        abandoned_is_active,
     }
 }
 

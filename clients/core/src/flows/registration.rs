@@ -28,25 +28,37 @@ const COMPARE_ROUNDS: u32 = 3;
 /// Data centers that must confirm the new registration before it is activated or relied on.
 const MIN_COMPARED_SEATS: usize = 2;
 
+pub(super) const USED_SINCE: &str = "the account has been used since this registration was \
+    interrupted, so it was dropped. Ask the user whether to register again";
+
+/// Which call has made a registration.
+#[derive(Clone, Copy)]
+pub(super) enum Origin<'a> {
+    /// The running one. These endpoints get the activation with the PUT.
+    Sealed(&'a [usize]),
+    /// An earlier one, perhaps years ago. It is activated only in the era in which it was made.
+    Resumed,
+}
+
 /// Finishes the registration in the state, if there is one.
 pub(super) async fn resume(session: &mut Session) -> Result<Option<Registered>> {
     let Some(saved) = session.state.registration.clone() else {
         return Ok(None);
     };
     discover(session, MAJORITY).await?;
-    finish(session, &saved, &[]).await.map(Some)
+    finish(session, &saved, Origin::Resumed).await.map(Some)
 }
 
 /// Forgets an interrupted registration; true if there was one.
 ///
 /// It may be active already, or become so when a delayed request arrives, even if the record is
-/// empty now. So its id is kept for the status.
+/// empty now. So its id and content are kept for the status.
 pub(super) async fn abandon(session: &mut Session) -> Result<bool> {
-    let mut state = session.state.clone();
-    let Some(abandoned) = state.registration.take() else {
+    if session.state.registration.is_none() {
         return Ok(false);
-    };
-    state.abandoned = Some(abandoned.registration_id);
+    }
+    let mut state = session.state.clone();
+    state.abandon_registration();
     session
         .save(state, "The registration is still unfinished")
         .await?;
@@ -54,14 +66,12 @@ pub(super) async fn abandon(session: &mut Session) -> Result<bool> {
 }
 
 /// Stores, compares, activates and compares a saved registration. The result has no key.
-///
-/// Only the call that has sealed it may name `activators`, which get the activation with the PUT.
 pub(super) async fn finish(
     session: &mut Session,
     new: &OpenRegistration,
-    activators: &[usize],
+    origin: Origin<'_>,
 ) -> Result<Registered> {
-    let result = store_and_activate(session, new, activators).await;
+    let result = store_and_activate(session, new, origin).await;
     let mut doubts = result.map_err(|error| interrupted(session, error))?;
     if !new.verified {
         doubts.push(
@@ -88,7 +98,9 @@ pub(super) async fn finish(
 
 /// After an error, drops the saved registration or tells the user to resume it.
 pub(super) fn interrupted(session: &mut Session, error: Error) -> Error {
-    if error.is_lost_race() {
+    if error.kind == ErrorKind::Superseded {
+        session.state.abandon_registration(); // an activation that was sent earlier may still arrive
+    } else if error.kind == ErrorKind::Conflict {
         // Two data centers have refused it, so the registration can never become active.
         session.state.registration = None;
     } else if error.is_temporary() && session.state.registration.is_some() {
@@ -102,9 +114,13 @@ pub(super) fn interrupted(session: &mut Session, error: Error) -> Error {
 async fn store_and_activate(
     session: &mut Session,
     new: &OpenRegistration,
-    activators: &[usize],
+    origin: Origin<'_>,
 ) -> Result<Vec<String>> {
     use RegistrationState::{Active, Pending};
+    let activators = match origin {
+        Origin::Sealed(activators) => activators,
+        Origin::Resumed => &[],
+    };
     let ahead = begin_put(session, new, activators).await?;
     let answers = send_to_three(session, new, Pending, Some(ahead)).await?;
     // The PUT or an earlier run may have activated it.
@@ -113,7 +129,17 @@ async fn store_and_activate(
         confirm_restore(session).await; // while the restored registration is still the active one
     }
     let reached = if is_pending { Pending } else { Active };
-    let doubts = confirm(session, new, &answers, reached, MIN_COMPARED_SEATS).await?;
+    // Only a read shows the era.
+    let era = match origin {
+        Origin::Resumed if is_pending => {
+            Some(json::from_json::<RegistrationBody>(&new.put_body)?.era)
+        }
+        _ => None,
+    };
+    let mut doubts = Vec::new();
+    if !is_shown_by_three(session, new, &answers, reached)? || era.is_some() {
+        doubts = compare(session, new, reached, MIN_COMPARED_SEATS, era).await?;
+    }
     if doubts.len() > MAJORITY - MIN_COMPARED_SEATS {
         let kind = ErrorKind::Unavailable {
             reason: UnavailableReason::Unreachable,
@@ -128,7 +154,10 @@ async fn store_and_activate(
         return Ok(doubts);
     }
     let answers = send_to_three(session, new, Active, None).await?;
-    confirm(session, new, &answers, Active, 0).await
+    if is_shown_by_three(session, new, &answers, Active)? {
+        return Ok(Vec::new());
+    }
+    compare(session, new, Active, 0, None).await
 }
 
 /// The answers of one to three data centers.
@@ -154,14 +183,13 @@ async fn send_to_three(
     Ok(answers)
 }
 
-/// As `compare`, which is not needed if three answers show the content.
-async fn confirm(
-    session: &mut Session,
+/// Whether three answers show the content. It fails if one shows another.
+fn is_shown_by_three(
+    session: &Session,
     new: &OpenRegistration,
     answers: &[Checked<StoredAnswer>],
     reached: RegistrationState,
-    needed: usize,
-) -> Result<Vec<String>> {
+) -> Result<bool> {
     let mut shown = 0;
     for answer in answers {
         match answer.value.content {
@@ -170,10 +198,7 @@ async fn confirm(
             None => {}
         }
     }
-    if shown >= MAJORITY {
-        return Ok(Vec::new());
-    }
-    compare(session, new, reached, needed).await
+    Ok(shown >= MAJORITY)
 }
 
 fn other_data(
@@ -197,12 +222,14 @@ fn other_data(
 
 /// Asks three data centers what they keep; returns a doubt for each that gave no answer.
 ///
-/// The call fails without `needed` answers, so it seeks those until its deadline (I14).
+/// The call fails without `needed` answers, so it seeks those until its deadline (I14). With `era`,
+/// a pending registration counts only in that era.
 async fn compare(
     session: &mut Session,
     new: &OpenRegistration,
     reached: RegistrationState,
     needed: usize,
+    era: Option<u64>,
 ) -> Result<Vec<String>> {
     let mut seats = Seats::new(MAJORITY);
     seats.rounds = Some(COMPARE_ROUNDS);
@@ -219,7 +246,7 @@ async fn compare(
     }
     if matches!(&polled, Err(error) if matches!(error.kind, ErrorKind::Unavailable { .. })) {
         // The silence of the others must not hide a difference.
-        doubts_in(session, new, &answers, reached)?;
+        doubts_in(session, new, &answers, reached, era)?;
     }
     match polled {
         Err(error) if error.is_lost_race() => {
@@ -229,7 +256,7 @@ async fn compare(
         }
         result => result?,
     };
-    doubts_in(session, new, &answers, reached)
+    doubts_in(session, new, &answers, reached, era)
 }
 
 /// Judges the answers of `compare`.
@@ -238,6 +265,7 @@ fn doubts_in(
     new: &OpenRegistration,
     answers: &[Checked<RecordAnswer>],
     reached: RegistrationState,
+    era: Option<u64>,
 ) -> Result<Vec<String>> {
     let (mut doubts, mut others) = (Vec::new(), Vec::new());
     for Checked {
@@ -246,9 +274,9 @@ fn doubts_in(
     } in answers
     {
         let who = session.name_of(source);
-        let pending = record
-            .pending
-            .filter(|_| reached == RegistrationState::Pending);
+        let pending = record.pending.filter(|_| {
+            reached == RegistrationState::Pending && era.is_none_or(|era| era == record.era)
+        });
         let content = match pending {
             _ if record.registration_id == Some(new.registration_id) => record.content,
             Some(pending) if pending.registration_id == new.registration_id => pending.content,
@@ -266,6 +294,9 @@ fn doubts_in(
             }
             Some(_) => {}
         }
+    }
+    if others.len() > 1 && era.is_some() {
+        return Err(ErrorKind::Superseded.error(USED_SINCE));
     }
     refuse_other_registration(&others)?;
     doubts.extend((answers.len()..MAJORITY).map(|_| "a data center could not be asked".into()));

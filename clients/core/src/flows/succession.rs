@@ -8,6 +8,7 @@ use super::agreement::MAJORITY;
 use super::failover::discover;
 use super::mover::{Mover, CLEAN_UP_MS};
 use super::record::{self, was_used};
+use super::registration::Origin;
 use super::sealing::{self, Condition};
 use super::{recovery, registration};
 use crate::bytes::{Id, Secret};
@@ -171,7 +172,10 @@ impl Account {
             let (saved, _) = sealing::seal(mover.new, password, key, Condition::NeverUsed).await?;
             let mut state = mover.new.state.clone();
             state.registration = Some(saved.clone());
-            state.moving = Some(Move::of(old.registration_id, None));
+            state.moving = Some(Move {
+                source_era: Some(old.era),
+                ..Move::of(old.registration_id, None)
+            });
             mover.new.save(state, NOT_SAVED).await?;
             mover.activate(&saved).await?
         };
@@ -203,7 +207,9 @@ impl Account {
         };
         let is_used = was_used(mover.read_new().await?.era);
         let registered = match mover.new.state.registration.clone() {
-            Some(saved) if is_used => registration::finish(mover.new, &saved, &[]).await?,
+            Some(saved) if is_used => {
+                registration::finish(mover.new, &saved, Origin::Resumed).await?
+            }
             Some(saved) => mover.activate(&saved).await?,
             None if is_used => {
                 return Err(ErrorKind::Superseded.error(
@@ -289,5 +295,5 @@ async fn register_in(
     state.registration = Some(saved.clone());
     session.save(state, NOT_SAVED).await?;
     let activators = if has_previous { &[] } else { &activators[..] };
-    registration::finish(session, &saved, activators).await
+    registration::finish(session, &saved, Origin::Sealed(activators)).await
 }

@@ -1,0 +1,136 @@
+"""A saved registration does not override what the user has done since, nor is a false one valid."""
+
+from __future__ import annotations
+
+import pytest
+
+from quorumvault import errors
+from quorumvault.conformance.vault import PREVIOUS_CLUSTER, HonestVault
+from tests.support.sdk.client import Client, Killed
+
+KEY = b"k" * 32
+INTENTIONS = {
+    "password change": lambda phone: phone.change_password(b"right", b"new"),
+    "new key": lambda phone: phone.register(b"new", b"another key"),
+}
+SINCE = {
+    "login": Client.recover,
+    "password change": lambda phone: phone.change_password(b"right", b"third"),
+    "deletion": Client.delete,
+}
+
+
+def kill(phone, call, step, *, after=False):
+    """Kill a call at the first request of this step, before or after the vault performs it."""
+
+    def interfere(request, answer):
+        if request.step != step:
+            return answer()
+        if after:
+            answer()
+        raise Killed
+
+    phone.vault.interfere = interfere
+    with pytest.raises(Killed):
+        call(phone)
+    phone.vault.interfere = None
+
+
+def old_phone(path, *, is_moving):
+    """The phone, and the vault that has its key."""
+    vault = HonestVault(cluster_id=PREVIOUS_CLUSTER) if is_moving else HonestVault()
+    Client(vault, None).register(b"right", KEY)
+    return Client(HonestVault(), path, previous=vault) if is_moving else Client(vault, path), vault
+
+
+@pytest.mark.parametrize("is_moving", [False, True], ids=["one vault", "two vaults"])
+@pytest.mark.parametrize("since", SINCE)
+@pytest.mark.parametrize("step", ["put", "activation"])
+@pytest.mark.parametrize("intention", INTENTIONS)
+def test_resuming_changes_nothing_after_the_account_was_used(
+    tmp_path, intention, step, since, is_moving
+):
+    phone, vault = old_phone(tmp_path / "state", is_moving=is_moving)
+    kill(phone, INTENTIONS[intention], step)
+    SINCE[since](Client(vault, None))
+    before = vault.active, phone.vault.active
+    with pytest.raises((errors.Superseded, errors.Conflict)):
+        phone.resume()
+    assert (vault.active, phone.vault.active) == before
+    assert (phone.resume(), phone.status().abandoned_is_active) == (None, False)
+    assert phone.register(b"said again", KEY).confirmed
+
+
+@pytest.mark.parametrize("is_moving", [False, True], ids=["one vault", "two vaults"])
+@pytest.mark.parametrize("step", ["put", "activation"])
+def test_a_typo_elsewhere_does_not_end_a_saved_registration(tmp_path, step, is_moving):
+    phone, vault = old_phone(tmp_path / "state", is_moving=is_moving)
+    kill(phone, INTENTIONS["password change"], step)
+    with pytest.raises(errors.WrongPassword):
+        Client(vault, None).recover(b"new")
+    assert phone.resume().confirmed
+    assert Client(phone.vault, None).recover(b"new") == KEY
+
+
+def test_a_registration_that_took_effect_is_finished_after_logins_with_its_password(tmp_path):
+    phone, vault = old_phone(tmp_path / "state", is_moving=False)
+    kill(phone, INTENTIONS["password change"], "activation", after=True)
+    Client(vault, None).recover(b"new")
+    assert phone.resume().confirmed
+
+
+@pytest.mark.parametrize("liars", [{1}, {2}, {1, 2}], ids=str)
+def test_two_nodes_cannot_hide_a_login(tmp_path, liars):
+    phone, vault = old_phone(tmp_path / "state", is_moving=False)
+    kill(phone, INTENTIONS["password change"], "activation")
+    era, active = vault.era, vault.active
+    Client(vault, None).recover()
+    vault.interfere = lambda call, answer: (
+        answer().but(era=era) if call.node in liars and call.step == "record" else answer()
+    )
+    with pytest.raises((errors.Superseded, errors.Tampered)):
+        phone.resume()
+    assert vault.active == active
+
+
+def test_a_late_activation_of_a_registration_that_was_not_resumed_is_reported(tmp_path):
+    phone, vault = old_phone(tmp_path / "state", is_moving=False)
+    kill(phone, INTENTIONS["password change"], "activation")
+    delayed = phone.state.registration.activation_body, vault.calls[-1].path
+    Client(vault, None).recover()
+    with pytest.raises(errors.Superseded, match="has been used"):
+        phone.resume()
+    vault.serve(1, "POST", delayed[1], delayed[0])
+    assert phone.status().abandoned_is_active
+
+
+@pytest.mark.parametrize("hsm_away", [set(), {1}, {1, 2}], ids=str)
+@pytest.mark.parametrize("is_true", [True, False], ids=["true record", "false record"])
+@pytest.mark.parametrize("has_receipt", [True, False])
+def test_a_password_is_valid_only_if_the_vault_holds_what_was_sent(
+    tmp_path, has_receipt, is_true, hsm_away
+):
+    def store(call, answer):
+        if call.step != "put":
+            return answer()
+        if not is_true:
+            call.body["wrapped_key"] = "A" * 82
+        answer()
+        raise Killed
+
+    vault = HonestVault()
+    phone = Client(vault, tmp_path / "state")
+    if has_receipt:
+        phone.status()
+    vault.interfere = store
+    with pytest.raises(Killed):
+        phone.register(b"new", KEY)
+    assert vault.active
+    vault.interfere, vault.hsm_away = None, hsm_away
+    if has_receipt:
+        assert phone.status().mine == is_true
+    phone.abandon()
+    assert phone.status().abandoned_is_active == is_true
+    vault.hsm_away = {1, 2, 3, 4, 5}
+    with pytest.raises(errors.Unavailable):
+        phone.status()
