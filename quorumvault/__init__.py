@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING, Final
 from quorumvault import _old_pickles
 
 if TYPE_CHECKING:
+    from quorumvault._protocol.nodes import Endpoint
     from quorumvault._protocol.record import RecordStatus
     from quorumvault._protocol.registration import Registered
-    from quorumvault._protocol.session import Endpoint
     from quorumvault.connection import ConnectionFileError
     from quorumvault.errors import (
         AlreadyRegistered,
@@ -80,7 +80,7 @@ __all__ = [
 ]
 
 _HOMES: Final = {
-    "quorumvault._protocol.session": ("Endpoint",),
+    "quorumvault._protocol.nodes": ("Endpoint",),
     "quorumvault._protocol.record": ("RecordStatus",),
     "quorumvault._protocol.registration": ("Registered",),
     "quorumvault.connection": ("ConnectionFileError",),

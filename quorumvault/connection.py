@@ -20,7 +20,8 @@ from msgspec import Meta, Struct
 
 from quorumvault import _arguments, _pin_names
 from quorumvault._io.token import NamedToken
-from quorumvault._protocol.session import Endpoint, log
+from quorumvault._protocol.nodes import Endpoint
+from quorumvault._protocol.session import log
 from quorumvault.errors import VaultError
 from quorumvault.previous import PreviousVault, RetiredVault
 from quorumvault_engines._engines import signed_share_check_keys

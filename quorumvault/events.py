@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
     from uuid import UUID
 
-    from quorumvault._protocol.session import Endpoint
+    from quorumvault._protocol.nodes import Endpoint
     from quorumvault.errors import UnavailableReason
 
 __all__ = ["Event", "EventPage", "EventReader", "InvalidWebhook", "account_hash", "verify_webhook"]

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from uuid import UUID
 
     from quorumvault._io.token import Token
-    from quorumvault._protocol.session import Endpoint
+    from quorumvault._protocol.nodes import Endpoint
 
 
 @dataclass(frozen=True, slots=True)

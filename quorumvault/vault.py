@@ -22,9 +22,9 @@ from quorumvault._io.transport import Transport
 from quorumvault._protocol import operations, recovery
 from quorumvault._protocol.account_name import NameCheck
 from quorumvault._protocol.attempt import Guess
+from quorumvault._protocol.nodes import Endpoint
 from quorumvault._protocol.password import other_form, password_bytes
 from quorumvault._protocol.sealing import MAX_BACKUP_KEY_BYTES
-from quorumvault._protocol.session import Endpoint
 from quorumvault.connection import SignedToken, VaultMap
 from quorumvault.errors import VaultError
 from quorumvault.previous import PreviousVault, RetiredVault

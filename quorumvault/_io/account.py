@@ -18,7 +18,7 @@ from quorumvault._io.token import NamedToken
 from quorumvault._protocol import open_attempts
 from quorumvault._protocol.account_name import NameCheck
 from quorumvault._protocol.call import run_call
-from quorumvault._protocol.session import Session, Standing, log
+from quorumvault._protocol.session import Session, log
 from quorumvault._protocol.state import State
 from quorumvault.errors import StateFileError, Tampered, Unavailable, Unfinished, VaultError
 
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from quorumvault._io.token import Token
     from quorumvault._io.transport import Transport
     from quorumvault._protocol.effect import Answer, Flow
-    from quorumvault._protocol.session import Endpoint
+    from quorumvault._protocol.nodes import Endpoint, Standing
     from quorumvault.state_store import StateStore
     from quorumvault_engines.api import Bytes32
 
@@ -46,8 +46,7 @@ class _Knowledge:
     """What the calls since one moment have learned about the nodes."""
 
     since: float = field(default_factory=time.monotonic)
-    order: list[int] = field(default_factory=list)
-    standings: dict[int, Standing] = field(default_factory=dict)
+    ranking: dict[int, Standing] = field(default_factory=dict)
     infos: dict[int, Answer] = field(default_factory=dict)
     quickest_s: float = 0.0
 
@@ -233,31 +232,20 @@ class _Access:
         finally:
             if quickest_s := session.pace.quickest_s:
                 known.quickest_s = min(known.quickest_s or quickest_s, quickest_s)
-            known.order = list(session.order)
-            known.standings = dict(enumerate(each.standing for each in session.endpoints))
-        answers = filter(None, (each.info_answer for each in session.endpoints))
+            known.ranking = session.nodes.ranking
+        answers = filter(None, (each.info_answer for each in session.nodes))
         known.infos.update((answer.endpoint, answer) for answer in answers)
 
     def _learn_from(self, known: _Knowledge) -> None:
         session = self.session
         session.pace.expect(known.quickest_s)
-        session.order = list(known.order or range(len(session.endpoints)))
-        for each in session.endpoints:
+        session.nodes.take_over(known.ranking)
+        for each in session.nodes:
             if each.info_answer is not None and each.info_answer.now < known.since:
                 each.info = each.info_answer = None
         for endpoint, answer in known.infos.items():
-            if session.endpoints[endpoint].info is None:
+            if session.nodes[endpoint].info is None:
                 session.learn(answer)
-        was_reached = any(each.info for each in session.endpoints) or (
-            session.pins_digest and Standing.ANSWERED in known.standings.values()
-        )
-        standings = known.standings if was_reached else {}
-        for endpoint, each in enumerate(session.endpoints):
-            each.standing = standings.get(endpoint, Standing.UNTRIED)
-            # A node that has failed stays last, but must not race in every later call: a request
-            # that finds an open connection cannot lose a race, so all those nodes would get it.
-            if each.standing is Standing.FAILED:
-                each.standing = Standing.CONNECTED
 
     def _pinned(self, state: State) -> State:
         """The state with the pins from the constructor."""

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 from typing import Final
 
+from quorumvault._protocol.discovery import discover
 from quorumvault._protocol.effect import Flow, within
-from quorumvault._protocol.failover import GET_RECORD, MAJORITY, ask_seats, discover
+from quorumvault._protocol.failover import GET_RECORD, MAJORITY, ask_seats
 from quorumvault._protocol.session import Session, log
 from quorumvault._protocol.state import Restore
 from quorumvault.errors import VaultError
@@ -29,7 +30,7 @@ def agreed_record(session: Session, seats: int = MAJORITY) -> Flow[RecordAnswer]
 
     """
     yield from discover(session, seats)
-    for asked, rounds in [(seats, None), *[(len(session.endpoints), 2)] * REPEATS]:
+    for asked, rounds in [(seats, None), *[(len(session.nodes), 2)] * REPEATS]:
         answers = yield from ask_seats(
             session, GET_RECORD, RecordAnswer, seats=asked, rounds=rounds, confirmed_by=seats
         )
@@ -45,7 +46,7 @@ def confirm_restore(session: Session) -> Flow[None]:
     """Ask the other data centers if a node has shown a higher restore epoch during this call."""
     if not session.restore_claimed:
         return
-    seats = min(MAJORITY, len(session.endpoints))
+    seats = min(MAJORITY, len(session.nodes))
     try:
         deadline = session.now + session.pace.scaled(CONFIRM_S)
         yield from within(deadline, agreed_record(session, seats))

@@ -17,7 +17,7 @@ T = TypeVar("T")
 
 def run_call(session: Session, flow: Flow[T]) -> Flow[T]:
     """Run a whole call; save its last receipt, and record in its error if a guess was counted."""
-    session.crowding.limit_s = session.crowding.limit_s or (yield from session.time_left())
+    session.limit_s = session.limit_s or (yield from session.time_left())
     try:
         result = yield from _naming_other_account(session, flow)
     except VaultError as error:

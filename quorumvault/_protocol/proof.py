@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from quorumvault._protocol import sealing
 from quorumvault._protocol.attempt import open_ke2
 from quorumvault._protocol.effect import Flow, Request, Stage
-from quorumvault._protocol.failover import MAJORITY, ask, other_seats
+from quorumvault._protocol.failover import MAJORITY, ask_any
 from quorumvault._protocol.saved_attempts import was_made_with
 from quorumvault._protocol.state import Opened, key_digest
 from quorumvault.errors import Conflict, Exhausted, Locked, NotRegistered, Superseded, Tampered
@@ -26,7 +26,8 @@ from quorumvault_engines.identifiers import prove_message
 
 if TYPE_CHECKING:
     from quorumvault._protocol.attempt import Attempted, Keys, RightGuess
-    from quorumvault._protocol.session import Checked, Session
+    from quorumvault._protocol.nodes import Checked
+    from quorumvault._protocol.session import Session
     from quorumvault._protocol.state import OpenAttempt
 
 
@@ -73,7 +74,7 @@ def send_saved(
         released = yield from _send(session, proof)
         if not is_same:
             # The answer cannot be opened, so one node could pretend that it has reset the count.
-            if other_seats(session, released):
+            if session.nodes.other_seats(released):
                 yield from _send(session, proof, besides=released)
             return None
     except Superseded:
@@ -127,18 +128,13 @@ def _send(
     path = f"/v1/attempts/{b64u_encode(proof.attempt_id)}/proof"
     request = Request("POST", path, bytes(proof.proof_body), stage=Stage.FINISHES)
     try:
-        return (
-            yield from ask(
-                session, request, ProofAnswer, check, besides=besides, confirmed_by=MAJORITY
-            )
-        )
+        answer = yield from ask_any(session, request, besides=besides, confirmed_by=MAJORITY)
     except (Conflict, Exhausted, Locked, NotRegistered, Tampered) as error:
-        if isinstance(error, Tampered) and not session.refused_by:
-            raise
         # A bad signature means that a node has answered with another account's registration.
         raise Superseded(
             "the vault has refused the proof. Next: type the password again", charged=error.charged
         ) from error
+    return session.check(answer, ProofAnswer, check)
 
 
 def _open_key(
@@ -166,6 +162,6 @@ def _open_key(
 
 def _confirms_registration(session: Session, answer: Attempted) -> bool:
     """Whether the login has worked in a data center that did not start the registration."""
-    unconfirmed, pinned = session.state.unconfirmed, session.endpoints[answer.endpoint].endpoint
+    unconfirmed, pinned = session.state.unconfirmed, session.nodes[answer.endpoint].endpoint
     is_certain = answer.certified or (pinned.node, pinned.seat) == (answer.node, answer.seat)
     return unconfirmed is not None and is_certain and answer.seat not in {None, *unconfirmed.seats}

@@ -8,18 +8,19 @@ from typing import TYPE_CHECKING, Any, Final, Literal
 
 from msgspec import UNSET
 
-from quorumvault._protocol import upload
+from quorumvault._protocol import discovery, upload
 from quorumvault._protocol.agreement import confirm_restore
 from quorumvault._protocol.effect import Answer, Flow, Request
-from quorumvault._protocol.failover import GET_RECORD, ask, ask_seats, discover, ready
-from quorumvault._protocol.pace import READ_S
-from quorumvault._protocol.round import Round, ask_all
+from quorumvault._protocol.failover import GET_RECORD, ask, ask_seats
+from quorumvault._protocol.phase import Phase
+from quorumvault._protocol.round import Round
 from quorumvault._protocol.state import Restore, State
 from quorumvault.errors import Conflict, Refused, Unavailable, VaultError, extend
 from quorumvault_engines.api import MOVED, DeletionAnswer, RecordAnswer
 
 if TYPE_CHECKING:
-    from quorumvault._protocol.session import Checked, Session
+    from quorumvault._protocol.nodes import Checked
+    from quorumvault._protocol.session import Session
     from quorumvault_engines.api import Receipt
 
 ERAS_PER_EPOCH: Final = 2**40
@@ -86,14 +87,14 @@ def was_used(era: int) -> bool:
 
 def status(session: Session) -> Flow[RecordStatus]:
     """Read the record at the nearest node."""
-    yield from discover(session, 1)
-    for _ in session.endpoints:
+    yield from discovery.discover(session, 1)
+    for _ in session.nodes:
         answer = yield from ask(session, GET_RECORD, RecordAnswer)
         record = answer.value
         # Only the content shows whether the password of an unfinished registration is valid.
         if record.content is not UNSET or not any(_unfinished_ones(session.state, record)):
             break
-        session.ask_last(answer.endpoint)
+        session.nodes.ask_last(answer.endpoint)
     else:
         raise Unavailable(
             "no node can show what the vault keeps, because their HSMs are away. Try again",
@@ -129,14 +130,11 @@ def check_state(session: Session) -> Flow[None]:
     pinned, receipt = session.state.pins.record_id, session.state.receipt
     if not (pinned or (receipt and not session.has_read_record)):
         return
-    for endpoint in ready(session)[:2]:
-        if session.crowding.is_waiting:
-            break
-        if (answer := (yield from _read_quickly(session, endpoint))) is not None:
-            session.check(answer, RecordAnswer, None, receipt)
-            return
-    # Under overload the read must queue. A saved attempt must not wait behind it.
-    if session.crowding.is_waiting and not session.state.attempts:
+    answer = yield from _read_quickly(session, session.nodes.ready(session.now)[:2])
+    if answer is not None:
+        session.check(answer, RecordAnswer)
+    elif _is_waiting(session) and not session.state.attempts:
+        # Under overload the read must queue. A saved attempt must not wait behind it.
         yield from ask(session, GET_RECORD, RecordAnswer)
 
 
@@ -146,31 +144,41 @@ def is_of_other_account(session: Session) -> Flow[bool]:
     An app may remove the state of another account, so one node's word is not enough.
     """
     first: Checked[None] | None = None
-    for endpoint in ready(session):
+    for endpoint in session.nodes.ready(session.now):
         session.other_account_claimed, answer = False, None
         with contextlib.suppress(VaultError):
-            if (answer := (yield from _read_quickly(session, endpoint))) is not None:
-                session.check(answer, RecordAnswer, None, session.state.receipt)
+            if (answer := (yield from _read_quickly(session, [endpoint]))) is not None:
+                session.check(answer, RecordAnswer)
         if answer is None:
             continue
         if not session.other_account_claimed:
             return False
         source = session.from_node(None, answer)
         first = first or source
-        if len(session.endpoints) == 1 or first.is_independent_of(source):
+        if len(session.nodes) == 1 or first.is_independent_of(source):
             return True
     return False
 
 
-def _read_quickly(session: Session, endpoint: int) -> Flow[Answer | None]:
-    """The record at one node, which gets little time. A refusal counts as no answer."""
-    left_s = yield from session.time_left()
-    wait_s = min(session.pace.scaled(min(READ_S, left_s / 10)), left_s / 3)
-    replies = yield from ask_all(session, GET_RECORD, [endpoint], wait_s)
-    if not replies:  # an overloaded vault has turned the call away
+def _read_quickly(session: Session, endpoints: list[int]) -> Flow[Answer | None]:
+    """The record at one of these nodes, within one round and a third of the call's time."""
+    if _is_waiting(session):
         return None
-    answer = session.record_reply(replies[0], GET_RECORD)
-    return answer if isinstance(answer, Answer) else None
+    with Round(session, GET_RECORD) as requests:
+        yield from requests.send(endpoints, 1)  # the wait for the token does not count
+        left_s = yield from session.time_left()
+        until = session.now + left_s / 3
+        while verdict := (yield from requests.next(endpoints, until=until)):
+            if isinstance(verdict, Answer):
+                return verdict
+            yield from discovery.describe(session, 1)  # if the node has refused the pins
+            if _is_waiting(session):
+                break
+    return None
+
+
+def _is_waiting(session: Session) -> bool:
+    return session.phase is Phase.WAITING
 
 
 def _unfinished_ones(state: State, record: RecordAnswer) -> tuple[bool, bool]:

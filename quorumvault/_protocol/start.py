@@ -15,7 +15,8 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 from msgspec import UNSET
 
 from quorumvault._protocol.failover import SeatPoll, ask_seats
-from quorumvault._protocol.session import Checked, log
+from quorumvault._protocol.nodes import Checked
+from quorumvault._protocol.session import log
 from quorumvault._protocol.wire import decode_answer
 from quorumvault.errors import Conflict, Tampered
 from quorumvault_engines._engines import signed_share_flaw, signed_shares_agreeing
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
     from quorumvault._protocol.effect import Answer, Flow, Request
     from quorumvault._protocol.round import Round
     from quorumvault._protocol.session import Session
-    from quorumvault_engines.api import Receipt, RegistrationStartBody
+    from quorumvault_engines.api import RegistrationStartBody
 
 THRESHOLD_SEATS: Final = 3
 """Data centers that start and compare a registration: one honest one exposes two that lie."""
@@ -64,8 +65,6 @@ def preview(
     session: Session, body: RegistrationStartBody, answer: Answer
 ) -> RegistrationStartAnswer | None:
     """One node's answer, if it is plausible. It may decide only which work begins early."""
-    if answer.status != 200:
-        return None
     who = session.name_of(answer.endpoint)
     try:
         value = decode_answer(RegistrationStartAnswer, answer.body, who)
@@ -109,14 +108,14 @@ def _signed(
 ) -> Flow[list[Start] | None]:
     """Ask three seats, and then others, until three agree. None if the eras differ."""
     poll = SeatPoll(session, request, shares.read, confirmed_by=2, ahead=ahead)
-    retry_times = [each.retry_at for each in session.endpoints]
+    retry_times = [each.retry_at for each in session.nodes]
     answered = len((yield from poll.ask(THRESHOLD_SEATS)))
     while (agreeing := shares.agreeing()) is None and answered < len(shares.keys):
         wanted = answered + 1
         answered = len((yield from poll.ask(wanted, rounds=FURTHER_ROUNDS)))
         if answered < wanted:
             # A node that was busy may yet answer, so it is worth the rest of the call's time.
-            was_any_busy = retry_times != [each.retry_at for each in session.endpoints]
+            was_any_busy = retry_times != [each.retry_at for each in session.nodes]
             if shares.eras_differ() or not was_any_busy:
                 break
             answered = len((yield from poll.ask(wanted)))
@@ -148,11 +147,11 @@ class _SignedShares:
     starts: list[Start] = field(default_factory=list)
     flaws: list[str] = field(default_factory=list)
 
-    def read(self, answer: Answer, receipt: Receipt | None) -> None:
+    def read(self, answer: Answer) -> None:
         """Add an answer to `starts`, or what is wrong with it to `flaws`."""
         check = partial(_check, self.session, self.body)
         try:
-            start = self.session.check(answer, RegistrationStartAnswer, check, receipt)
+            start = self.session.check(answer, RegistrationStartAnswer, check)
             self._check_share(start)
         except Tampered as error:
             self.leave_out(answer.endpoint, str(error))
@@ -163,7 +162,7 @@ class _SignedShares:
         """Report what is wrong with a node's answer, and ask that node last from now on."""
         log.warning("%s", flaw)
         self.flaws.append(flaw)
-        self.session.ask_last(endpoint)
+        self.session.nodes.ask_last(endpoint)
 
     def eras_differ(self) -> bool:
         """Whether enough answers count, and the record has changed between them."""

@@ -71,5 +71,5 @@ def begin_put(session: Session, new: OpenRegistration, activators: Sequence[int]
             signature=decode(ActivationBody, new.activation_body).signature,
             confirm=position > 0,
         )
-        yield from requests.send_variant(endpoint, replace(plain, body=encode(body), repeat=plain))
+        yield from requests.send_to(endpoint, replace(plain, body=encode(body), repeat=plain))
     return requests

@@ -15,7 +15,8 @@ from node.listeners import Listeners
 from quorumvault import Denied
 from quorumvault._io.token import get_token
 from quorumvault._protocol.effect import Answer, Request
-from quorumvault._protocol.session import Endpoint, Session
+from quorumvault._protocol.nodes import Endpoint
+from quorumvault._protocol.session import Session
 from quorumvault._protocol.state import State
 
 

@@ -8,7 +8,8 @@ import msgspec
 import pytest
 
 from quorumvault._protocol.effect import Answer, Request
-from quorumvault._protocol.session import Endpoint, Session
+from quorumvault._protocol.nodes import Endpoint
+from quorumvault._protocol.session import Session
 from quorumvault._protocol.state import State
 
 GET = Request("GET", "/v1/record")

@@ -15,9 +15,7 @@ use sha2::{Digest, Sha256, Sha512};
 use zeroize::Zeroizing;
 
 use crate::bytes::{Bytes, ClusterId, Id, Secret};
-use crate::effect::{Effect, EffectResult};
 use crate::error::{ErrorKind, Result};
-use crate::host::{failure, Host, Running};
 use crate::wire::{RegistrationBody, StartBody, KSF, SUITE};
 
 const BOX_VERSION: u8 = 1;
@@ -42,7 +40,7 @@ pub(crate) fn random_up_to(most: u64) -> Result<u64> {
 }
 
 /// Argon2id with the vault's parameters, from 64 bytes to 64 bytes: the work of
-/// [`Effect::Stretch`]. It takes 64 MiB, and blocks for about 0.3 s.
+/// [`crate::Effect::Stretch`]. It takes 64 MiB, and blocks for about 0.3 s.
 ///
 /// With an empty input it only claims the memory, and returns an empty output. A call asks for that
 /// before it spends a guess.
@@ -65,54 +63,6 @@ pub fn stretch(input: &[u8]) -> Result<Secret> {
             .error("Argon2id cannot get 64 MiB of memory; close other apps, and try again"));
     }
     Ok(output[..input.len()].into())
-}
-
-/// Has the host call [`stretch`].
-pub(crate) async fn stretch_in(host: &Host, input: &Hash) -> Result<Hash> {
-    EarlyStretch::start(host, input).finish(host).await
-}
-
-/// Argon2id, begun before its input is certain.
-pub(crate) struct EarlyStretch(Running);
-
-impl EarlyStretch {
-    pub fn start(host: &Host, input: &Hash) -> Self {
-        let input = input[..].into();
-        Self(host.start(Effect::Stretch { input }))
-    }
-
-    pub async fn finish(self, host: &Host) -> Result<Hash> {
-        stretched(host, self.0).await
-    }
-
-    /// Waits for its end, because two runs at once would need twice the memory.
-    pub async fn discard(self, host: &Host) -> Result<()> {
-        host.wait_in_time(self.0, "Argon2id").await.map(drop)
-    }
-}
-
-/// Finds out whether the device can run Argon2id, while the call does other work.
-pub(crate) struct DeviceCheck(Running);
-
-impl DeviceCheck {
-    pub fn start(host: &Host) -> Self {
-        let input = Vec::new().into();
-        Self(host.start(Effect::Stretch { input }))
-    }
-
-    pub async fn finish(self, host: &Host) -> Result<()> {
-        stretched::<0>(host, self.0).await.map(drop)
-    }
-}
-
-async fn stretched<const N: usize>(host: &Host, running: Running) -> Result<Zeroizing<[u8; N]>> {
-    match host.wait_in_time(running, "Argon2id").await? {
-        EffectResult::Stretched { output } => match output[..].try_into() {
-            Ok(output) => Ok(Zeroizing::new(output)),
-            Err(_) => Err(ErrorKind::Device.error("Argon2id gave an output of the wrong length")),
-        },
-        other => Err(failure(ErrorKind::Device, "Argon2id failed", &other)),
-    }
 }
 
 fn hash(label: &str, fields: &[&[u8]]) -> Result<Id> {

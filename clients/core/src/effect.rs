@@ -199,20 +199,6 @@ pub enum EffectResult {
     },
 }
 
-impl EffectResult {
-    /// Whether a request has left an open connection for the next one.
-    pub(crate) fn has_connection(&self) -> bool {
-        matches!(
-            self,
-            Self::Answer { .. }
-                | Self::NoAnswer {
-                    cause: NoAnswerCause::Connected,
-                    ..
-                }
-        )
-    }
-}
-
 /// A failure of the storage that will not pass by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 
 use crate::crypto;
-use crate::effect::{Effect, EffectId, EffectResult, HttpRequest, Started, Step};
+use crate::effect::{Effect, EffectId, EffectResult, Started, Step};
 use crate::error::{excerpt, Error, ErrorKind, Result, UnavailableReason};
 
 /// Milliseconds since the first step of the call, or a span of them.
@@ -30,38 +30,13 @@ pub(crate) struct Mailbox {
     pub finished: Vec<Finished>,
     /// An operation of the storage has not ended in time, and may still be running.
     pub storage_hangs: bool,
-    queued: Vec<Queued>,
     last_id: EffectId,
 }
 
-/// A request that waits for the effect that opens its connection.
-struct Queued {
-    id: EffectId,
-    after: EffectId,
-    since: Millis,
-    request: HttpRequest,
-}
-
 impl Mailbox {
-    /// Keeps a result for the flow. A request that has waited for it leaves, or shares its failure.
+    /// Keeps a result for the flow.
     pub fn finish(&mut self, id: EffectId, result: EffectResult) {
         let at = self.now;
-        if let Some(position) = self.queued.iter().position(|each| each.after == id) {
-            let Queued {
-                id,
-                since,
-                mut request,
-                ..
-            } = self.queued.remove(position);
-            if result.has_connection() {
-                request.timeout_ms = request.timeout_ms.saturating_sub(at - since).max(1);
-                request.connect_timeout_ms = request.timeout_ms;
-                self.start(id, Effect::Send(request));
-            } else {
-                let result = result.clone();
-                self.finished.push(Finished { id, at, result });
-            }
-        }
         self.finished.push(Finished { id, at, result });
     }
 
@@ -137,24 +112,6 @@ impl Host {
         }
     }
 
-    /// Sends a request, but not while the effect `after` is still opening its connection.
-    pub fn send(&self, request: HttpRequest, after: Option<EffectId>) -> Running {
-        let Some(after) = after.filter(|id| self.mailbox().open.contains(id)) else {
-            return self.start(Effect::Send(request));
-        };
-        let (id, since) = (self.new_id(), self.now());
-        self.mailbox().queued.push(Queued {
-            id,
-            after,
-            since,
-            request,
-        });
-        Running {
-            id,
-            host: self.clone(),
-        }
-    }
-
     /// Waits for the first of these effects to finish.
     pub async fn first_of(&self, ids: &[EffectId]) -> Finished {
         poll_fn(|_| self.mailbox().take(ids).map_or(Poll::Pending, Poll::Ready)).await
@@ -219,7 +176,6 @@ impl Drop for Running {
             step.cancel.push(self.id);
         }
         mailbox.open.retain(|id| *id != self.id);
-        mailbox.queued.retain(|each| each.id != self.id);
         mailbox.finished.retain(|each| each.id != self.id);
     }
 }

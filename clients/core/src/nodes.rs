@@ -1,11 +1,24 @@
-//! What one call has learned about the nodes of a vault, and in which order it asks them.
+//! What a client has learned about the nodes of one vault, and the order in which it asks them.
+//!
+//! Only this file changes that order. Nodes that have answered come first, so that a call stays on its
+//! connections, and nodes that have failed come last.
 
 use std::ops::{Index, IndexMut};
 
 use crate::connection::Endpoint;
+use crate::effect::NoAnswerCause;
 use crate::error::Obstacle;
 use crate::host::Millis;
+use crate::transport::Silence;
 use crate::wire::VaultAnswer;
+
+/// Of five data centers two may lie, so among three there is an honest one.
+pub(crate) const MAJORITY: usize = 3;
+/// Failed connections in a row, which take about 2 s. If the call has reached no node by then,
+/// an obstacle is final, and other failures mean that there is no network.
+const GIVE_UP_AFTER: u32 = 4;
+/// A connection that fails later may have reached an overloaded node, which holds it for 10 s.
+const QUICK_FAILURE_MS: Millis = 3_000;
 
 /// What a call has seen of an endpoint. It asks the endpoints in this order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,7 +41,7 @@ pub(crate) struct Node {
     /// The seat that the certificate of that node has named.
     pub certified_seat: Option<u64>,
     pub standing: Standing,
-    /// In a row, without those that timed out.
+    /// In a row, without those that took long.
     pub failed_connections: u32,
     /// The time from its `Retry-After` header.
     pub retry_at: Millis,
@@ -40,6 +53,10 @@ pub(crate) struct Node {
     pub distrusted: bool,
     /// That of its last error.
     pub obstacle: Option<Obstacle>,
+    /// It has refused this call as overloaded.
+    has_turned_away: bool,
+    /// When this call began to stand in its queue, if it has.
+    pub queued_at: Option<Millis>,
 }
 
 impl Node {
@@ -84,7 +101,9 @@ impl Source {
 pub(crate) struct Nodes {
     all: Vec<Node>,
     /// All positions, the nearest first.
-    pub order: Vec<usize>,
+    order: Vec<usize>,
+    /// Whether a node has accepted the pins of this call; none until one has replied.
+    pub accept_pins: Option<bool>,
 }
 
 impl Nodes {
@@ -101,10 +120,13 @@ impl Nodes {
             refused_token: false,
             distrusted: false,
             obstacle: None,
+            has_turned_away: false,
+            queued_at: None,
         };
         Self {
             all: endpoints.iter().map(node).collect(),
             order: (0..endpoints.len()).collect(),
+            accept_pins: None,
         }
     }
 
@@ -137,6 +159,20 @@ impl Nodes {
         self.select(|node| !node.is_of_seat(source))
     }
 
+    /// The ready nodes outside the seats that have answered; further addresses come last.
+    pub fn one_per_seat(&self, now: Millis, answered: &[Source]) -> Vec<usize> {
+        let (mut first, mut further): (Vec<usize>, _) = (Vec::new(), Vec::new());
+        for endpoint in self.ready(now) {
+            let seat = self[endpoint].endpoint.seat;
+            if first.iter().any(|each| self[*each].endpoint.seat == seat) {
+                further.push(endpoint);
+            } else if answered.iter().all(|each| each.seat != seat) {
+                first.push(endpoint);
+            }
+        }
+        [first, further].concat()
+    }
+
     /// The trusted nodes that have not answered `GET /v1/vault`.
     pub fn unknown(&self) -> Vec<usize> {
         self.select(|node| node.info.is_none())
@@ -154,7 +190,7 @@ impl Nodes {
         seats.len()
     }
 
-    /// Asks this endpoint after all others from now on.
+    /// Asks this endpoint after all others, until it answers.
     pub fn ask_last(&mut self, endpoint: usize) {
         self[endpoint].standing = Standing::Failed;
         self.order.retain(|each| *each != endpoint);
@@ -162,7 +198,7 @@ impl Nodes {
     }
 
     /// Gives an endpoint a better standing, and asks it after those that have it already.
-    pub fn place(&mut self, endpoint: usize, standing: Standing) {
+    fn promote(&mut self, endpoint: usize, standing: Standing) {
         if self[endpoint].standing > standing {
             self[endpoint].standing = standing;
             self.order.retain(|each| *each != endpoint);
@@ -172,6 +208,87 @@ impl Nodes {
                 .take_while(|each| self[**each].standing <= standing);
             self.order.insert(better.count(), endpoint);
         }
+    }
+
+    /// It has lost a race, and so is nearer than those that have not connected yet.
+    pub fn note_outrun(&mut self, endpoint: usize) {
+        if self[endpoint].standing == Standing::Untried {
+            self.promote(endpoint, Standing::Connected);
+        }
+    }
+
+    /// It has completed a handshake or responded. `is_usable` is false for any status but 200.
+    pub fn note_reached(&mut self, endpoint: usize, is_usable: bool) {
+        let node = &mut self[endpoint];
+        (node.failed_connections, node.obstacle) = (0, None);
+        node.answered_as = Some(node.id());
+        if is_usable {
+            (node.last_error, node.refused_token) = (None, false);
+            self.promote(endpoint, Standing::Answered);
+        }
+    }
+
+    /// No response has come.
+    pub fn note_silence(
+        &mut self,
+        endpoint: usize,
+        silence: Silence,
+        took: Millis,
+        was_any_reached: bool,
+    ) {
+        use NoAnswerCause::{Network, NotConnected};
+        let (node, obstacle) = (&mut self[endpoint], silence.cause.obstacle());
+        // The deadline must not hide the cause.
+        if !silence.cause.is_timeout() || node.last_error.is_none() {
+            (node.last_error, node.refused_token) = (Some(silence.description), false);
+            node.obstacle = obstacle;
+        }
+        let has_failed = matches!(silence.cause, NotConnected | Network) || obstacle.is_some();
+        node.failed_connections = if has_failed && took < QUICK_FAILURE_MS {
+            node.failed_connections + 1
+        } else {
+            0
+        };
+        // A hotel's sign-in page, for example, shows its own certificate only for a while.
+        node.distrusted |=
+            obstacle.is_some() && !was_any_reached && node.failed_connections >= GIVE_UP_AFTER;
+        self.ask_last(endpoint);
+    }
+
+    /// It has given a temporary refusal.
+    pub fn note_busy(&mut self, endpoint: usize, retry_at: Millis, is_overloaded: bool) {
+        self[endpoint].retry_at = retry_at;
+        self.ask_last(endpoint);
+        if is_overloaded {
+            self[endpoint].has_turned_away = true;
+            self.promote(endpoint, Standing::Answered); // a new connection costs it more
+        }
+    }
+
+    /// A waiting call has sent it a request that must stand in line.
+    pub fn note_queued(&mut self, endpoint: usize, now: Millis) {
+        self[endpoint].queued_at.get_or_insert(now);
+    }
+
+    /// An admitted call has priority, also at the nodes that have turned it away.
+    pub fn forget_overload(&mut self) {
+        for node in self.all.iter_mut().filter(|node| node.has_turned_away) {
+            (node.has_turned_away, node.retry_at) = (false, 0);
+        }
+    }
+
+    /// Whether two data centers, or all endpoints, have refused the call as overloaded.
+    pub fn have_turned_away(&self) -> bool {
+        let refusing = self.iter().filter(|node| node.has_turned_away);
+        let mut seats = refusing.map(|node| node.certified_seat.unwrap_or(node.endpoint.seat));
+        let first = seats.next();
+        seats.any(|seat| Some(seat) != first) || self.iter().all(|node| node.has_turned_away)
+    }
+
+    /// Whether every connection keeps failing at once, as it does without a network.
+    pub fn are_out_of_reach(&self) -> bool {
+        self.trusted()
+            .all(|node| node.failed_connections >= GIVE_UP_AFTER)
     }
 
     /// The obstacle that most nodes have.

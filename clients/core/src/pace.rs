@@ -5,16 +5,16 @@
 //! least value for an ordinary link, and grows with the times that the call has seen.
 
 use crate::host::Millis;
-use crate::opening::SAME_MOMENT_MS;
 
+pub(crate) const SAME_MOMENT_MS: Millis = 15;
 /// The least values suit a link on which the quickest answer takes no longer.
 const ORDINARY_ANSWER_MS: Millis = 400;
 /// Enough for a new connection and a commit over 300 ms of round trip.
 const PATIENCE_MS: Millis = 1_500;
 /// So a call with the default time limit reaches the fifth node, and has time left to use it.
 const MAX_DOUBLED_MS: Millis = 6_000;
-/// TLS and a linearizable read over 300 ms of round trip take 1.5 s.
-pub(crate) const READ_MS: Millis = 2_000;
+/// An overloaded vault answers the requests of an admitted call, but slowly.
+const OVERLOADED_PATIENCE_MS: Millis = 5_000;
 /// A node waits up to 8 s for key shares, and the link adds some.
 const SILENCE_MS: Millis = 12_000;
 /// TCP, TLS and the request take a round trip each. One more is for bytes or a preflight.
@@ -27,6 +27,8 @@ pub(crate) struct Pace {
     quickest: Option<Millis>,
     /// The time of the slowest answer.
     slowest: Millis,
+    /// A node has said so.
+    pub is_overloaded: bool,
     expected: Option<Millis>,
     doubled: Millis,
 }
@@ -52,7 +54,7 @@ impl Pace {
     }
 
     /// Doubles the patience, because an overloaded vault looks like a silent node.
-    pub fn note_extra_copy(&mut self) {
+    pub fn note_overdue(&mut self) {
         self.doubled = MAX_DOUBLED_MS.min(2 * self.patience());
     }
 
@@ -61,17 +63,18 @@ impl Pace {
         self.quickest.or(self.expected).unwrap_or(0)
     }
 
-    /// What the link alone needs for an answer on a new connection.
-    pub fn connection(&self) -> Millis {
-        (NEW_CONNECTION_TRIPS * self.expected.unwrap_or(0)).clamp(PATIENCE_MS, SILENCE_MS)
-    }
-
     /// The wait for a node before the same request also goes to another one.
     pub fn patience(&self) -> Millis {
-        self.doubled.max(match self.quickest {
-            Some(_) => (2 * self.slowest).clamp(PATIENCE_MS, SILENCE_MS),
-            None => self.connection(),
-        })
+        let link = match self.quickest {
+            Some(_) => 2 * self.slowest,
+            None => NEW_CONNECTION_TRIPS * self.expected.unwrap_or(0),
+        };
+        let least = if self.is_overloaded {
+            OVERLOADED_PATIENCE_MS
+        } else {
+            PATIENCE_MS
+        };
+        self.doubled.max(link.clamp(least, SILENCE_MS))
     }
 
     /// What a healthy node can need for any answer. After that, the connection may be dead.

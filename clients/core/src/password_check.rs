@@ -12,6 +12,7 @@ use zeroize::Zeroizing;
 
 use crate::bytes::Secret;
 use crate::crypto;
+use crate::device;
 use crate::error::{ErrorKind, Result};
 use crate::host::Host;
 use crate::password::Password;
@@ -49,6 +50,6 @@ async fn mac(host: &Host, password: &Password, key: &[u8], salt: &[u8]) -> Resul
     // The vault's Argon2id has a fixed salt, so this one goes into its input.
     let salted = Zeroizing::new(enc("password-check-input", &[salt, &password.first])?);
     let input = into_wiped(Sha512::digest(&*salted));
-    let stretched = crypto::stretch_in(host, &input).await?;
+    let stretched = device::stretch_in(host, &input).await?;
     crypto::hmac(key, &Zeroizing::new(enc("password-check", &[&*stretched])?))
 }

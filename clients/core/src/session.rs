@@ -3,30 +3,27 @@
 //! A session has the nodes, the state, and what the call has cost so far. It checks every answer
 //! against the pins and against the newest receipt, which must never go back.
 
-use crate::bytes::{ClusterId, Id, SecretText};
-use crate::crowding::Crowding;
+use crate::bytes::{base64url, ClusterId, Id, SecretText};
+use crate::crypto;
 use crate::effect::NoAnswerCause;
 use crate::error::{excerpt, Charged, Error, ErrorKind, Result, UnavailableReason};
-use crate::host::Host;
+use crate::host::{Host, Millis};
 use crate::json;
-use crate::nodes::{Node, Nodes, Source, Standing};
+use crate::nodes::{Node, Nodes, Source};
 use crate::pace::Pace;
+use crate::phase::Phase;
 use crate::state::State;
 use crate::storage;
-use crate::transport::{Reply, Request, Response, Silence, Transport};
+use crate::transport::{Reply, Request, Response, Silence, Stage, Transport};
 use crate::wire::{Message, Problem, Receipt, VaultAnswer, KSF, SUITE};
 
 const OTHER_ACCOUNT: &str = "the state belongs to another account, or the token does; check the \
     token, and use a separate state for each account";
 
-/// Failed connections in a row, which take about 2 s. If the call has reached no node by then,
-/// an obstacle is final, and other failures mean that there is no network.
-pub(crate) const GIVE_UP_AFTER: u32 = 4;
-
 /// A response of status 200 that has not been decoded.
 pub(crate) struct Answer {
     pub source: Source,
-    body: SecretText,
+    pub body: SecretText,
     known: Option<Receipt>,
 }
 
@@ -43,6 +40,12 @@ pub(crate) enum Verdict {
     Refusal(Refusal),
     /// Another try may help.
     Temporary,
+    /// It was only to open a connection, and has done so.
+    Connected,
+    /// It has lost a race after this time, and sent nothing.
+    Outrun(Millis),
+    /// The node has only responded to the pins.
+    AboutPins,
 }
 
 /// An answer that has passed the checks.
@@ -60,18 +63,16 @@ pub(crate) struct Session {
     pub transport: Transport,
     pub nodes: Nodes,
     pub pace: Pace,
-    pub crowding: Crowding,
-    /// This call has gone on without a description of the vault.
-    pub relies_on_pins: bool,
-    /// Every request of this call has failed quickly.
-    pub may_be_offline: bool,
+    phase: Phase,
+    /// The time limit of this call.
+    pub limit: Millis,
     /// Changes are saved by `save`, or at the end of the call.
     pub state: State,
     saved: State,
     /// In the session of the previous vault: the state inside which this one is saved.
     pub outer: Option<State>,
     pub charged: Charged,
-    /// A node has responded to an attempt, if only with a refusal.
+    /// A node has refused an attempt, which has thus left the device.
     pub attempt_has_arrived: bool,
     /// The last node that answered.
     pub last_node: Option<u64>,
@@ -90,13 +91,12 @@ impl Session {
     pub fn new(host: Host, transport: Transport, mut state: State) -> Result<Self> {
         state.pin_to(&transport.vault)?;
         Ok(Self {
-            crowding: Crowding::new(transport.vault.endpoints.len(), host.time_left()),
+            phase: Phase::Unreached,
+            limit: host.time_left(),
             host,
             nodes: Nodes::new(&transport.vault.endpoints),
             transport,
             pace: Pace::default(),
-            relies_on_pins: false,
-            may_be_offline: true,
             saved: state.clone(),
             state,
             outer: None,
@@ -127,9 +127,36 @@ impl Session {
 
     /// The number of data centers that are known to be behind the endpoints.
     pub fn known_seats(&self) -> usize {
-        let is_described = self.nodes.iter().any(|node| node.info.is_some());
+        let has_key =
+            self.state.pins.opaque_public_key.is_some() && self.nodes.accept_pins != Some(false);
         self.nodes
-            .known_seats(self.relies_on_pins || (self.is_pinned() && is_described))
+            .known_seats(self.is_pinned() && (has_key || self.is_described()))
+    }
+
+    fn is_described(&self) -> bool {
+        self.nodes.iter().any(|node| node.info.is_some())
+    }
+
+    /// The parameter `pins`, until a node has accepted it or has described the vault.
+    pub fn pins_to_send(&self) -> Result<Option<String>> {
+        let is_checked = self.nodes.accept_pins == Some(true) || self.is_described();
+        let key = self.state.pins.opaque_public_key;
+        key.filter(|_| self.is_pinned() && !is_checked)
+            .map(|key| Ok(base64url(&crypto::pins_digest(self.cluster_id(), &key)?)))
+            .transpose()
+    }
+
+    /// How far this call has come.
+    pub fn phase(&self) -> Phase {
+        self.phase
+    }
+
+    /// Goes on to this phase, unless the call is past it.
+    pub fn advance(&mut self, phase: Phase) {
+        self.phase = self.phase.max(phase);
+        if self.phase == Phase::Admitted {
+            self.nodes.forget_overload();
+        }
     }
 
     /// Whether clients of version 0.1.0 may have registered in this vault.
@@ -171,12 +198,9 @@ impl Session {
 
     /// The error of a call that gives up; the vault `what`.
     pub fn unavailable(&self, what: Option<&str>) -> Error {
-        let mut reason = self.reason;
-        if self.crowding.is_crowded {
-            reason = reason.max(UnavailableReason::Busy);
-        }
+        let reason = self.reason;
         let what = what.unwrap_or(match reason {
-            UnavailableReason::Busy if self.crowding.is_crowded => "is overloaded",
+            UnavailableReason::Busy if self.pace.is_overloaded => "is overloaded",
             UnavailableReason::NoQuorum => "is down",
             UnavailableReason::IssuerUnavailable => "cannot check the token",
             _ => "could not answer in time",
@@ -204,6 +228,25 @@ impl Session {
         }
     }
 
+    /// The error when all endpoints have been asked, and too few data centers are known.
+    pub fn nobody_left(&self, seats: usize) -> Error {
+        if self.nodes.iter().any(|node| node.obstacle.is_some()) {
+            return self.unavailable(Some("has too few nodes that can be reached"));
+        }
+        let Some(node) = self.nodes.iter().find(|node| node.distrusted) else {
+            return too_few_seats(self.known_seats(), seats);
+        };
+        let url = &node.endpoint.url;
+        if url.matches('/').count() > 2 {
+            return ErrorKind::Refused
+                .error(format!("no node answers at {url}; check the URL's path"));
+        }
+        ErrorKind::Tampered.error(format!(
+            "{url}: {}; check the connection file, and ask the vault's operator",
+            node.last_error.as_deref().unwrap_or_default()
+        ))
+    }
+
     /// Saves a changed state, before a step that needs it to be durable.
     ///
     /// If that fails, the session keeps its state, and `otherwise` says what it means for the call.
@@ -226,78 +269,19 @@ impl Session {
         self.state != self.saved
     }
 
-    /// Records what a reply shows about the node and the guess.
+    /// Records what a reply shows about the node, the link, the phase and the guess.
     pub fn judge(&mut self, reply: Reply, request: &Request) -> Verdict {
-        self.attempt_has_arrived |= request.charges && reply.response.is_ok();
-        let (charged, verdict) = match reply.response {
-            Ok(response) => self.judge_response(reply.endpoint, response, reply.known),
-            Err(silence) => (
-                self.judge_silence(reply.endpoint, silence),
-                Verdict::Temporary,
-            ),
+        let Reply {
+            endpoint,
+            known,
+            took,
+            had_pins,
+            ..
+        } = reply;
+        let response = match reply.response {
+            Ok(response) => response,
+            Err(silence) => return self.judge_silence(endpoint, silence, took, request),
         };
-        if request.charges {
-            self.charged = self.charged.max(charged);
-            self.crowding.owes_attempt &= !self.attempt_has_arrived;
-            if charged != Charged::No {
-                self.admit();
-            }
-        }
-        verdict
-    }
-
-    /// The call's requests have priority from now on, also at nodes that have refused it.
-    pub fn admit(&mut self) {
-        self.crowding.is_admitted = true;
-        for source in self.crowding.refused.drain(..) {
-            self.nodes[source.endpoint].retry_at = self.host.now();
-        }
-    }
-
-    fn note_overload(&mut self, source: Source) {
-        self.crowding.is_crowded = true;
-        // A new connection would cost the vault more.
-        self.nodes.place(source.endpoint, Standing::Answered);
-        if self.crowding.is_admitted {
-            self.nodes[source.endpoint].retry_at = self.host.now();
-        } else {
-            self.crowding.refused.push(source);
-        }
-    }
-
-    fn judge_silence(&mut self, endpoint: usize, silence: Silence) -> Charged {
-        use NoAnswerCause::{Network, NotConnected};
-        let node = &mut self.nodes[endpoint];
-        let (is_timeout, obstacle) = (silence.cause.is_timeout(), silence.cause.obstacle());
-        // The deadline must not hide the cause.
-        if !is_timeout || node.last_error.is_none() {
-            (node.last_error, node.refused_token) = (Some(silence.description), false);
-            node.obstacle = obstacle;
-        }
-        node.failed_connections = match (silence.cause, obstacle) {
-            (NotConnected | Network, _) | (_, Some(_)) => node.failed_connections + 1,
-            _ => 0,
-        };
-        let was_reached = self.last_node.is_some() || self.transport.opening.places > 0;
-        // A hotel's sign-in page, for example, shows its own certificate only for a while.
-        node.distrusted |=
-            obstacle.is_some() && !was_reached && node.failed_connections >= GIVE_UP_AFTER;
-        if !is_timeout {
-            self.reason = self.reason.max(UnavailableReason::Unreachable);
-        }
-        self.nodes.ask_last(endpoint);
-        if silence.cause.sent_nothing() {
-            return Charged::No;
-        }
-        Charged::Unknown
-    }
-
-    fn judge_response(
-        &mut self,
-        endpoint: usize,
-        response: Response,
-        known: Option<Receipt>,
-    ) -> (Charged, Verdict) {
         let node = &mut self.nodes[endpoint];
         let source = Source {
             endpoint,
@@ -307,41 +291,115 @@ impl Session {
         };
         (node.answered_as, node.certified_seat) = (Some(source.node), response.seat);
         self.last_node = Some(source.node);
-        (node.failed_connections, node.obstacle) = (0, None);
-        let Response { status, body, .. } = response;
-        if status == 200 {
-            (node.last_error, node.refused_token) = (None, false);
-            let answer = Answer {
-                source,
-                body,
-                known,
-            };
-            return (Charged::Yes, Verdict::Answer(answer));
+        self.pace.note_answer(took);
+        self.nodes.note_reached(endpoint, response.status == 200);
+        self.advance(Phase::Reached);
+        if response.status != 200 {
+            return self.judge_problem(source, &response, had_pins, request);
         }
-        let problem = Problem::decode(&body);
-        let charged = problem.charged.unwrap_or(Charged::Unknown);
+        self.note_charge(request, Charged::Yes);
+        if request.stage == Stage::Begins {
+            self.advance(Phase::Admitted);
+        }
+        if had_pins {
+            self.nodes.accept_pins = Some(true);
+        }
+        Verdict::Answer(Answer {
+            source,
+            body: response.body,
+            known,
+        })
+    }
+
+    fn judge_silence(
+        &mut self,
+        endpoint: usize,
+        silence: Silence,
+        took: Millis,
+        request: &Request,
+    ) -> Verdict {
+        match silence.cause {
+            NoAnswerCause::Connected => {
+                self.pace.note_connection(took);
+                self.nodes.note_reached(endpoint, true);
+                self.advance(Phase::Reached);
+                Verdict::Connected
+            }
+            NoAnswerCause::Outrun => {
+                self.pace.expect(took);
+                self.nodes.note_outrun(endpoint);
+                Verdict::Outrun(took)
+            }
+            cause => {
+                let was_any_reached = self.phase > Phase::Unreached;
+                self.nodes
+                    .note_silence(endpoint, silence, took, was_any_reached);
+                if !cause.sent_nothing() {
+                    self.note_charge(request, Charged::Unknown);
+                }
+                if !cause.is_timeout() {
+                    self.reason = self.reason.max(UnavailableReason::Unreachable);
+                }
+                Verdict::Temporary
+            }
+        }
+    }
+
+    fn judge_problem(
+        &mut self,
+        source: Source,
+        response: &Response,
+        had_pins: bool,
+        request: &Request,
+    ) -> Verdict {
+        let (problem, status) = (Problem::decode(&response.body), response.status);
+        self.note_charge(request, problem.charged.unwrap_or(Charged::Unknown));
+        let is_warning = status == 429 && problem.overloaded && response.invites_retry;
+        let is_refused = matches!(status, 400 | 404) && problem.code != "not-registered";
+        if had_pins && (is_warning || is_refused) {
+            self.nodes.accept_pins = Some(is_warning);
+            if is_warning {
+                self.note_overload();
+            }
+            return Verdict::AboutPins;
+        }
+        self.attempt_has_arrived |= request.charges;
+        let node = &mut self.nodes[source.endpoint];
         node.last_error = Some(problem.summary(status));
         node.refused_token = problem.is_about_the_token();
         if status == 429 || status >= 500 {
-            node.retry_at = response.retry_at;
+            self.nodes
+                .note_busy(source.endpoint, response.retry_at, problem.overloaded);
             self.reason = self.reason.max(problem.reason());
-            self.nodes.ask_last(endpoint);
             if problem.overloaded {
-                self.note_overload(source);
+                self.note_overload();
             }
-            return (charged, Verdict::Temporary);
+            return Verdict::Temporary;
         }
         if problem.is_about_the_token() {
-            self.nodes.ask_last(endpoint); // perhaps its clock is wrong
+            self.nodes.ask_last(source.endpoint); // perhaps its clock is wrong
         }
         let mut error = problem.error(status, &self.name_of(&source));
         error.node = Some(source.node);
-        let refusal = Refusal {
+        Verdict::Refusal(Refusal {
             source,
             problem,
             error,
-        };
-        (charged, Verdict::Refusal(refusal))
+        })
+    }
+
+    fn note_charge(&mut self, request: &Request, charged: Charged) {
+        if request.charges && charged != Charged::No {
+            self.charged = self.charged.max(charged);
+            self.advance(Phase::Admitted);
+        }
+    }
+
+    /// A node has said that the vault is overloaded.
+    fn note_overload(&mut self) {
+        self.pace.is_overloaded = true;
+        self.reason = self.reason.max(UnavailableReason::Busy);
+        self.advance(Phase::Waiting);
     }
 
     /// Decodes an answer, and checks it against the state.
@@ -421,7 +479,9 @@ impl Session {
                  type a password until the operator explains it",
             ));
         } else {
-            self.crowding.is_crowded |= info.overloaded;
+            if info.overloaded {
+                self.note_overload();
+            }
             self.nodes[source.endpoint].info = Some(info);
         }
         Ok(())
@@ -446,6 +506,13 @@ impl Session {
             None
         }
     }
+}
+
+pub(crate) fn too_few_seats(found: usize, needed: usize) -> Error {
+    ErrorKind::Refused.error(format!(
+        "this call needs {needed} data centers, and the endpoints lead to {found}: add endpoints \
+         of other data centers"
+    ))
 }
 
 /// Compares a receipt with one that was known before the request left.

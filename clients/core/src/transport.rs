@@ -9,7 +9,6 @@ use crate::effect::{
 };
 use crate::error::{excerpt, ErrorKind, Result};
 use crate::host::{failure, Finished, Host, Millis, Running};
-use crate::opening::Opening;
 use crate::wire::Receipt;
 
 const MAX_RETRY_AFTER_S: u64 = 3_600;
@@ -37,11 +36,10 @@ pub(crate) struct Request {
     pub needs_token: bool,
     /// The node may count a guess.
     pub charges: bool,
-    /// It is cheap enough to send to all nodes while the nearest ones are not known.
-    pub races: bool,
+    /// It is an earlier call's attempt, which may be the only way to the key. It is sent until a
+    /// node responds, even if the vault is overloaded (I13).
+    pub is_owed: bool,
     pub stage: Stage,
-    /// Only a request that the call can do without ends before the deadline.
-    pub limit: Option<Millis>,
     /// The host opens a connection and keeps it, in place of sending this request.
     pub connect_only: bool,
 }
@@ -54,9 +52,8 @@ impl Request {
             body: None,
             needs_token: true,
             charges: false,
-            races: false,
+            is_owed: false,
             stage: Stage::Other,
-            limit: None,
             connect_only: false,
         }
     }
@@ -88,10 +85,6 @@ pub(crate) struct Reply {
 }
 
 impl Reply {
-    pub fn cause(&self) -> Option<NoAnswerCause> {
-        self.response.as_ref().err().map(|silence| silence.cause)
-    }
-
     pub fn status(&self) -> Option<u16> {
         self.response.as_ref().ok().map(|response| response.status)
     }
@@ -156,17 +149,19 @@ impl Silence {
 pub(crate) struct Sending {
     pub endpoint: usize,
     pub began: Millis,
-    pub ends: Millis,
+    /// It has used up the patience.
+    pub is_overdue: bool,
     known: Option<Receipt>,
     request_id: String,
     /// None if no time was left.
     running: Option<Running>,
     has_first_token: bool,
-    has_pins: bool,
+    /// The parameter `pins` that it has.
+    pub pins: Option<String>,
 }
 
 impl Sending {
-    pub fn id(&self) -> Option<EffectId> {
+    fn id(&self) -> Option<EffectId> {
         self.running.as_ref().map(|running| running.id)
     }
 }
@@ -178,9 +173,6 @@ pub(crate) struct Transport {
     role: VaultRole,
     pub request_id: String,
     pub name_check: NameCheck,
-    pub opening: Opening,
-    /// The parameter `pins`, until a node has accepted it or described the vault.
-    pub pins: Option<String>,
     token: Option<SecretText>,
     renewed: bool,
 }
@@ -193,15 +185,13 @@ impl Transport {
             role,
             request_id,
             name_check: NameCheck::default(),
-            opening: Opening::default(),
-            pins: None,
             token: None,
             renewed: false,
         }
     }
 
     /// Asks the app for the token, if the request needs it and the call has none.
-    pub async fn get_token(&mut self, request: &Request) -> Result<()> {
+    async fn get_token(&mut self, request: &Request) -> Result<()> {
         if request.needs_token && self.token.is_none() && self.host.time_left() > 0 {
             let token = self.ask_for_token().await?;
             self.name_check.check(&self.host, &token)?;
@@ -217,27 +207,25 @@ impl Transport {
         endpoint: usize,
         race: Option<Race>,
         known: Option<Receipt>,
+        pins: Option<String>,
     ) -> Result<Sending> {
         self.get_token(request).await?;
-        let left = self.host.time_left();
-        let timeout_ms = request.limit.unwrap_or(left).min(left);
+        let timeout_ms = self.host.time_left();
         let can_send = timeout_ms > 0 && (self.token.is_some() || !request.needs_token);
         let mut http = self.http_request(request, endpoint, timeout_ms, race);
-        let pins = self.pins.as_ref().filter(|_| request.takes_pins());
-        if let Some(pins) = pins {
+        let pins = pins.filter(|_| request.takes_pins());
+        if let Some(pins) = &pins {
             let separator = if request.path.contains('?') { '&' } else { '?' };
             http.url = format!("{}{separator}pins={pins}", http.url);
         }
-        let ends = self.host.now() + timeout_ms;
-        let after = self.opening.claim(endpoint, ends);
         Ok(Sending {
             endpoint,
             began: self.host.now(),
             known,
-            ends,
-            has_pins: pins.is_some(),
+            is_overdue: false,
+            pins,
             request_id: http.headers.request_id.clone(),
-            running: can_send.then(|| self.host.send(http, after)),
+            running: can_send.then(|| self.host.start(Effect::Send(http))),
             has_first_token: request.needs_token && !self.renewed,
         })
     }
@@ -250,20 +238,21 @@ impl Transport {
         request: &Request,
         open: &mut Vec<Sending>,
         endpoints: &[usize],
-        until: Option<Millis>,
+        until: Millis,
     ) -> Result<Option<Reply>> {
         loop {
             let Some((position, reply)) = self.first_to_end(open, endpoints, until).await else {
                 return Ok(None);
             };
-            if !open.remove(position).has_first_token || reply.status() != Some(401) {
+            let ended = open.remove(position);
+            if !ended.has_first_token || reply.status() != Some(401) {
                 return Ok(Some(reply));
             }
             if !self.renewed {
                 (self.token, self.renewed) = (None, true); // it may have expired during this call
             }
             open.push(
-                self.begin(request, reply.endpoint, None, reply.known)
+                self.begin(request, reply.endpoint, None, reply.known, ended.pins)
                     .await?,
             );
         }
@@ -273,13 +262,13 @@ impl Transport {
         &self,
         open: &[Sending],
         endpoints: &[usize],
-        until: Option<Millis>,
+        until: Millis,
     ) -> Option<(usize, Reply)> {
         let reply = |sending: &Sending, at: Millis, response| Reply {
             endpoint: sending.endpoint,
             known: sending.known,
             took: at - sending.began,
-            had_pins: sending.has_pins,
+            had_pins: sending.pins.is_some(),
             response,
         };
         let mut ids = Vec::new();
@@ -294,9 +283,9 @@ impl Transport {
                 }
             }
         }
-        let ms = until.map(|until| until.saturating_sub(self.host.now()));
-        let timer = ms.map(|ms| self.host.start(Effect::Sleep { ms }));
-        ids.extend(timer.as_ref().map(|timer| timer.id));
+        let ms = until.saturating_sub(self.host.now());
+        let timer = self.host.start(Effect::Sleep { ms });
+        ids.push(timer.id);
         let finished = self.host.first_of(&ids).await;
         let has_ended = |each: &Sending| each.id() == Some(finished.id);
         let position = open.iter().position(has_ended)?;

@@ -25,7 +25,7 @@ from quorumvault.errors import VaultError
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from quorumvault._protocol.session import Endpoint
+    from quorumvault._protocol.nodes import Endpoint
     from quorumvault.admin.probe.rounds import Probe, ProbeResult
     from quorumvault.connection import ConnectionFile
 

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
     from pathlib import Path
 
-    from quorumvault._protocol.session import Endpoint
+    from quorumvault._protocol.nodes import Endpoint
 
 PREFIX: Final = "probe-"
 """The account's name must begin with this, because a probe must never delete a person's key."""

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, ClassVar, Literal
 
 from cluster.state_machine.restore import restored
 from quorumvault._io.state_file import StateFile
-from quorumvault._protocol.session import Endpoint
+from quorumvault._protocol.nodes import Endpoint
 from quorumvault._protocol.state import State
 from quorumvault.conformance.vault import SEATS, HonestVault
 from quorumvault.conformance.wire import Reply

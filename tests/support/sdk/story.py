@@ -169,7 +169,7 @@ class Story:
         """Whatever `resume` says about the new password must be true."""
         before = self.password
         end = self.run(Client.resume)
-        if end is None or isinstance(end, errors.Conflict):
+        if end is None or isinstance(end, errors.Conflict | errors.Superseded):
             assert self.password == before
             assert end is None or before == RIGHT
         else:

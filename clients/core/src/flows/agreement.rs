@@ -3,16 +3,16 @@
 //! One such decision is that the vault was restored. A client that has saved a receipt of a higher
 //! restore epoch refuses all nodes with a lower one, so one false receipt would cut it off.
 
-use super::failover::{discover, Seats};
+use super::discovery::discover;
+use super::failover::Seats;
 use crate::error::Result;
 use crate::host::Millis;
+use crate::nodes::MAJORITY;
 use crate::session::Session;
 use crate::state::Restore;
 use crate::transport::Request;
 use crate::wire::RecordAnswer;
 
-/// Of five data centers two may lie, so among three there is an honest one.
-pub(super) const MAJORITY: usize = 3;
 /// Honest nodes disagree, too, if the record changes between their answers.
 const REPEATS: u32 = 3;
 /// On an ordinary link, a call that has its result waits no longer to confirm a restore.

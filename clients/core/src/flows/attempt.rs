@@ -14,6 +14,7 @@ use super::failover::AnyNode;
 use super::record;
 use crate::bytes::Bytes;
 use crate::crypto;
+use crate::device;
 use crate::error::{Charged, Error, ErrorKind, Result};
 use crate::host::Millis;
 use crate::json;
@@ -171,11 +172,14 @@ async fn send(
     attempt: &OpenAttempt,
     unopened: Option<Source>,
 ) -> Result<Attempted> {
-    let (nodes, mut any_node) = (&session.nodes, AnyNode::new());
+    let mut any_node = AnyNode::new();
     any_node.besides = unopened;
+    let nodes = &mut session.nodes;
     if let Some(unconfirmed) = &session.state.unconfirmed {
         // A login in any other data center confirms the registration.
-        any_node.defer = nodes.select(|node| unconfirmed.seats.contains(&node.endpoint.seat));
+        for endpoint in nodes.select(|node| unconfirmed.seats.contains(&node.endpoint.seat)) {
+            nodes.ask_last(endpoint);
+        }
     }
     let is_only_try = nodes.known_seats(true) == 1;
     let verify = unopened.is_some() || session.state.unconfirmed.is_some() || is_only_try;
@@ -183,6 +187,7 @@ async fn send(
     let body = json::encode(&AttemptBody { ke1, verify })?;
     let mut request = Request::new("POST", "/v1/attempts").with_body(body.as_bytes());
     (request.charges, request.stage) = (true, Stage::Begins);
+    request.is_owed = session.charged != Charged::No;
     let mut waits = OTHER_DEVICE_WAITS_MS.into_iter();
     let answer = loop {
         let result = any_node.ask(session, &request).await;
@@ -210,6 +215,6 @@ pub(super) async fn open_ke2(
     let Ok(input) = opaque_client::oprf_output(&attempt.client_state, password, ke2) else {
         return Ok(None); // not even a group element
     };
-    let ksf = Ksf::Stretched(crypto::stretch_in(&session.host, &input).await?);
+    let ksf = Ksf::Stretched(device::stretch_in(&session.host, &input).await?);
     Ok(opaque_client::login_finish(&attempt.client_state, password, ke2, ksf).ok())
 }

@@ -3,6 +3,8 @@
 
 mod agreement;
 mod attempt;
+mod discovery;
+mod ending;
 mod failover;
 mod mover;
 mod proof;
@@ -28,6 +30,7 @@ use crate::session::Session;
 use crate::storage;
 use crate::task::{Operation, Outcome, Registered, Replace, Task};
 use crate::transport::Transport;
+use ending::end;
 use succession::Account;
 
 /// Twice the time of a leader election between continents.
@@ -173,28 +176,4 @@ async fn open(host: &Host, connection: Option<Connection>) -> Result<Account> {
         old: old.transpose()?,
         new: session(connection.current, VaultRole::Current, state)?,
     })
-}
-
-/// Ends the work at one vault: saves what was learned, and says in the error what the call cost.
-async fn end<T>(session: &mut Session, mut result: Result<T>) -> Result<T> {
-    if let Err(error) = &mut result {
-        error.charged = error.charged.max(session.charged);
-        error.node = error.node.or(session.last_node);
-        error.request_id = Some(session.request_id().into());
-        if matches!(error.kind, ErrorKind::State { .. }) {
-            return result;
-        }
-        if error.kind == ErrorKind::Tampered && session.other_account_claimed {
-            error.other_account = record::is_of_other_account(session).await;
-        }
-    }
-    agreement::confirm_restore(session).await;
-    if session.has_unsaved_changes() {
-        // A failure here must not hide the outcome; the next call can go on from the older state.
-        let otherwise = "The result of the call holds; the state does not know it yet";
-        if let Err(error) = session.save(session.state.clone(), otherwise).await {
-            session.host.warn(&error.message);
-        }
-    }
-    result
 }

@@ -8,15 +8,17 @@
 
 use subtle::ConstantTimeEq;
 
-use super::agreement::{agreed_record, MAJORITY};
+use super::agreement::agreed_record;
+use super::ending::end;
 use super::registration::{Origin, USED_SINCE};
 use super::sealing::{self, Condition};
 use super::upload;
-use super::{end, record, recovery, registration};
+use super::{record, recovery, registration};
 use crate::bytes::Id;
 use crate::crypto::key_digest;
 use crate::error::{ErrorKind, Result};
 use crate::host::Millis;
+use crate::nodes::MAJORITY;
 use crate::password::Password;
 use crate::session::Session;
 use crate::state::{Move, OpenRegistration};

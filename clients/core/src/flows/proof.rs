@@ -7,14 +7,13 @@
 use quorumvault_protocol::opaque_client::Opened as Keys;
 use quorumvault_protocol::sign;
 
-use super::agreement::MAJORITY;
 use super::attempt::{open_ke2, was_made_with, RightGuess};
 use super::failover::AnyNode;
 use crate::bytes::{base64url, Bytes};
 use crate::crypto::{self, PROOF_BOX, WRAPPED_KEY};
 use crate::error::{Charged, ErrorKind, Result};
 use crate::json;
-use crate::nodes::Source;
+use crate::nodes::{Source, MAJORITY};
 use crate::session::{Checked, Session};
 use crate::state::{OpenAttempt, Opened, ProofNotes};
 use crate::task::Recovered;

@@ -1,13 +1,14 @@
 //! Reads and deletes the account's record.
 
 use super::agreement::confirm_restore;
-use super::failover::{ask, discover, Seats};
+use super::discovery::{self, discover};
+use super::failover::{ask, Seats};
 use super::round::{End, Round};
 use super::upload;
 use crate::bytes::Id;
 use crate::error::{ErrorKind, Result, UnavailableReason};
 use crate::nodes::Source;
-use crate::pace::READ_MS;
+use crate::phase::Phase;
 use crate::session::{Answer, Checked, Session, Verdict};
 use crate::state::{Restore, State};
 use crate::task::Status;
@@ -73,16 +74,13 @@ pub(super) async fn check_state(session: &mut Session) -> Result<()> {
     if session.state.pins.record_id.is_none() && session.state.receipt().is_none() {
         return Ok(());
     }
-    for endpoint in session.ready().into_iter().take(2) {
-        if session.crowding.is_waiting() {
-            break;
-        }
-        if let Some(answer) = read_quickly(session, endpoint).await? {
-            return session.check::<RecordAnswer>(&answer).map(drop);
-        }
+    let mut nearest = session.ready();
+    nearest.truncate(2);
+    if let Some(answer) = read_quickly(session, &nearest).await? {
+        return session.check::<RecordAnswer>(&answer).map(drop);
     }
     // Under overload the read must queue. A saved attempt must not wait behind it.
-    if session.crowding.is_waiting() && session.state.attempts().next().is_none() {
+    if session.phase() == Phase::Waiting && session.state.attempts().next().is_none() {
         let answer = ask(session, &Request::get_record()).await?;
         session.check::<RecordAnswer>(&answer)?;
     }
@@ -95,7 +93,7 @@ pub(super) async fn check_state(session: &mut Session) -> Result<()> {
 pub(super) async fn is_of_other_account(session: &mut Session) -> bool {
     let mut first: Option<Source> = None;
     for endpoint in session.ready() {
-        let Ok(Some(answer)) = read_quickly(session, endpoint).await else {
+        let Ok(Some(answer)) = read_quickly(session, &[endpoint]).await else {
             continue;
         };
         session.other_account_claimed = false;
@@ -110,19 +108,25 @@ pub(super) async fn is_of_other_account(session: &mut Session) -> bool {
     false
 }
 
-/// The record at one node, which gets little time. A refusal counts as no answer.
-async fn read_quickly(session: &mut Session, endpoint: usize) -> Result<Option<Answer>> {
-    let mut request = Request::get_record();
-    let left = session.host.time_left();
-    let time = session.pace.scaled(READ_MS.min(left / 10)).min(left / 3);
-    request.limit = Some(time);
-    let reply = Round::new(&request)
-        .next(session, &[endpoint], 1, End::Deadline)
-        .await?;
-    Ok(match reply.map(|reply| session.judge(reply, &request)) {
-        Some(Verdict::Answer(answer)) => Some(answer),
-        _ => None,
-    })
+/// The record at one of these nodes, within one round and a third of the call's time.
+async fn read_quickly(session: &mut Session, endpoints: &[usize]) -> Result<Option<Answer>> {
+    if session.phase() == Phase::Waiting {
+        return Ok(None);
+    }
+    let mut round = Round::new(session, &Request::get_record());
+    round.send(session, endpoints, 1).await?; // the wait for the token does not count
+    let end = End::By(session.host.now() + session.host.time_left() / 3);
+    let answer = loop {
+        match round.next(session, endpoints, 1, end).await? {
+            Some(Verdict::Answer(answer)) => break Some(answer),
+            Some(_) if session.phase() != Phase::Waiting => {
+                discovery::describe(session, 1).await?; // if the node has refused the pins
+            }
+            _ => break None,
+        }
+    };
+    round.close(session);
+    Ok(answer)
 }
 
 /// Whether the open registration is active, and whether the abandoned one is.

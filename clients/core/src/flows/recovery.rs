@@ -11,11 +11,12 @@
 //! to be able to finish it, and a saved attempt outlasts calls with other passwords.
 
 use super::attempt::{self, wrong_password, RightGuess};
-use super::failover::discover;
+use super::discovery::discover;
 use super::{proof, record};
-use crate::crypto::DeviceCheck;
+use crate::device::DeviceCheck;
 use crate::error::{Charged, Error, ErrorKind, Result};
 use crate::password::Password;
+use crate::phase::Phase;
 use crate::session::Session;
 use crate::state::OpenAttempt;
 use crate::task::Recovered;
@@ -67,9 +68,8 @@ async fn log_in(
     }
     if let Some(saved) = attempt::saved_for(&session.state, form) {
         session.charged = saved.charged;
-        session.crowding.owes_attempt = true;
         if session.charged == Charged::Yes {
-            session.admit();
+            session.advance(Phase::Admitted);
         }
     }
     device.finish(&session.host).await?;

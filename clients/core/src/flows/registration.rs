@@ -9,14 +9,15 @@
 //!
 //! An account that never had a key has none to lose, so both steps share one request (`upload`).
 
-use super::agreement::{confirm_restore, MAJORITY};
-use super::failover::{ask, discover, Seats};
+use super::agreement::confirm_restore;
+use super::discovery::discover;
+use super::failover::{ask, Seats};
 use super::record::was_used;
 use super::round::Round;
 use super::upload::{begin_put, objection, request_for};
 use crate::error::{Error, ErrorKind, Result, UnavailableReason};
 use crate::json;
-use crate::nodes::Source;
+use crate::nodes::{Source, MAJORITY};
 use crate::session::{Answer, Checked, Session};
 use crate::state::{OpenRegistration, Unconfirmed};
 use crate::task::Registered;

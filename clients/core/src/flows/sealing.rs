@@ -7,16 +7,18 @@
 use quorumvault_protocol::opaque_client::{self, Ksf};
 use quorumvault_protocol::sign::{self, SEED_BYTES};
 
-use super::agreement::MAJORITY;
-use super::failover::{connect, discover, Seats};
+use super::discovery::discover;
+use super::failover::{next_response, Seats};
 use super::record;
-use super::round::Round;
+use super::round::{End, Round};
 use super::start::{preview, start};
 use crate::bytes::{Bytes, Id};
-use crate::crypto::{self, EarlyStretch, PROOF_BOX, WRAPPED_KEY};
+use crate::crypto::{self, PROOF_BOX, WRAPPED_KEY};
+use crate::device::{self, EarlyStretch};
 use crate::error::{Error, ErrorKind, Result};
 use crate::json;
-use crate::session::Session;
+use crate::nodes::MAJORITY;
+use crate::session::{Session, Verdict};
 use crate::state::{OpenRegistration, State};
 use crate::task::{Replace, Status};
 use crate::transport::{Request, Stage};
@@ -100,31 +102,27 @@ pub(super) async fn seal(
     };
     let mut request =
         Request::new("POST", "/v1/registrations").with_body(json::encode(&body)?.as_bytes());
-    (request.races, request.stage) = (true, Stage::Begins);
-    let (mut seats, mut starts) = (Seats::new(MAJORITY), Round::new(&request));
-    if session.nodes.len() >= MAJORITY {
-        // The start is sent as soon as one node is connected, or has described the vault.
-        connect(session, MAJORITY).await?;
-        discover(session, 1).await?;
-        starts
-            .send(session, &seats.candidates(session), MAJORITY)
-            .await?;
-    }
+    request.stage = Stage::Begins;
     discover(session, MAJORITY).await?;
-    let mut read = Round::new(&Request::get_record());
+    let mut starts = Round::new(session, &request);
+    let mut read = Round::new(session, &Request::get_record());
     // Argon2id and the read begin at the first answer.
     let oprf_output =
         |response: &[u8]| opaque_client::oprf_output(&*blinded.state, password, response);
-    let (candidates, mut early) = (seats.candidates(session), None);
-    if let Some(reply) = starts.first_answer(session, &candidates, MAJORITY).await? {
-        if let Some(StartAnswer { era, response, .. }) = preview(session, &body, reply) {
+    let candidates = |session: &Session| session.nodes.one_per_seat(session.host.now(), &[]);
+    let first = next_response(session, &mut starts, &candidates, MAJORITY, End::Patience).await?;
+    let mut early = None;
+    if let Some(Verdict::Answer(answer)) = &first {
+        if let Some(StartAnswer { era, response, .. }) = preview(session, &body, answer) {
             if condition.needs_read(&session.state, era) {
-                read.send(session, &[reply.endpoint], 1).await?;
+                read.send(session, &[answer.source.endpoint], 1).await?;
             }
             let input = oprf_output(&response).ok();
             early = input.map(|input| (response, EarlyStretch::start(&session.host, &input)));
         }
     }
+    starts.put_back(first);
+    let mut seats = Seats::new(MAJORITY);
     seats.ahead = Some(starts);
     let start = start(session, &body, &request, seats).await?;
     // The start has fixed the era, so a key that is activated after these checks makes ours stale.
@@ -137,8 +135,7 @@ pub(super) async fn seal(
     let may_replace_any = condition == Condition::MayReplace(Replace::Any);
     let readers = 1 + usize::from(session.state.is_unconfirmed_key(key) && !may_replace_any);
     if needs_read {
-        let candidates = Seats::new(readers).candidates(session);
-        read.send(session, &candidates, readers).await?;
+        read.send(session, &candidates(session), readers).await?;
     }
     let no_element = || ErrorKind::Tampered.error("the vault's registration response is malformed");
     let ksf = Ksf::Stretched(match early {
@@ -148,7 +145,7 @@ pub(super) async fn seal(
                 run.discard(&session.host).await?;
             }
             let input = oprf_output(&response).map_err(|_| no_element())?;
-            crypto::stretch_in(&session.host, &input).await?
+            device::stretch_in(&session.host, &input).await?
         }
     });
     let keys = opaque_client::registration_finish(&*blinded.state, password, &response, ksf)

@@ -8,15 +8,14 @@
 use quorumvault_protocol::dleq::{Binding, Proven};
 use quorumvault_protocol::signed_share;
 
-use super::agreement::MAJORITY;
 use super::failover::Seats;
 use crate::bytes::Id;
 use crate::crypto;
 use crate::error::{Error, ErrorKind, Result};
 use crate::json;
-use crate::nodes::Source;
+use crate::nodes::{Source, MAJORITY};
 use crate::session::{Answer, Checked, Objection, Session};
-use crate::transport::{Reply, Request};
+use crate::transport::Request;
 use crate::wire::{StartAnswer, StartBody};
 
 /// Rounds in which a further data center is sought.
@@ -74,13 +73,8 @@ pub(super) async fn start(
 }
 
 /// One node's answer, if it is plausible. It may decide only which work begins early.
-pub(super) fn preview(session: &Session, body: &StartBody, reply: &Reply) -> Option<StartAnswer> {
-    let response = reply
-        .response
-        .as_ref()
-        .ok()
-        .filter(|each| each.status == 200)?;
-    let answer = json::decode(response.body.as_bytes()).ok()?;
+pub(super) fn preview(session: &Session, body: &StartBody, answer: &Answer) -> Option<StartAnswer> {
+    let answer = json::decode(answer.body.as_bytes()).ok()?;
     objection(body, session.opaque_public_key(), &answer)
         .is_none()
         .then_some(answer)

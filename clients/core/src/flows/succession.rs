@@ -4,8 +4,7 @@
 //! or locked. Until then the previous vault answers, and a login moves the key. New keys always go
 //! to the current vault. Without a previous vault, each method is the plain operation.
 
-use super::agreement::MAJORITY;
-use super::failover::discover;
+use super::discovery::discover;
 use super::mover::{Mover, CLEAN_UP_MS};
 use super::record::{self, was_used};
 use super::registration::Origin;
@@ -13,6 +12,7 @@ use super::sealing::{self, Condition};
 use super::{recovery, registration};
 use crate::bytes::{Id, Secret};
 use crate::error::{Charged, ErrorKind, Result};
+use crate::nodes::MAJORITY;
 use crate::password::Password;
 use crate::session::Session;
 use crate::state::Move;

@@ -52,13 +52,18 @@ pub(super) async fn begin_put(
     new: &OpenRegistration,
     activators: &[usize],
 ) -> Result<Round> {
-    let mut round = Round::new(&request_for(new, RegistrationState::Pending));
+    let mut round = Round::new(session, &request_for(new, RegistrationState::Pending));
     for (position, &endpoint) in activators.iter().enumerate() {
         let ActivationBody { signature } = json::from_json(&new.activation_body)?;
         let mut body: RegistrationBody = json::from_json(&new.put_body)?;
         (body.signature, body.confirm) = (Some(signature), position > 0);
         round
-            .send_variant(session, endpoint, json::encode(&body)?.as_bytes())
+            .send_to(
+                session,
+                endpoint,
+                Some(json::encode(&body)?.as_bytes()),
+                None,
+            )
             .await?;
     }
     Ok(round)

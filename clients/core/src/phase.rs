@@ -1,0 +1,37 @@
+//! How far a call has come with one vault, and what that means if the vault is overloaded (I14).
+//!
+//! An overloaded vault lets new calls wait, uncharged, and serves first the calls that it has admitted.
+//! So a call that is *waiting* must cost it little: it asks one node at a time, takes the refusal of
+//! two data centers as final, and begins nothing that it has no time to finish. A call that is
+//! *admitted* may have spent a guess, so it insists until its deadline.
+
+use crate::host::Millis;
+
+/// The patience of a waiting call. Nodes refuse in 10 s.
+const QUEUE_MS: Millis = 12_000;
+/// The largest part of the time limit that this patience takes.
+const QUEUE_PERCENT: u64 = 40;
+/// An attempt or a start is sent only with this much time left, or half of the time limit.
+const FINISH_MS: Millis = 15_000;
+
+/// A call only moves down this list, and may skip phases.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Phase {
+    /// No node has been reached. Only such a call gives up early, if it has no network.
+    Unreached,
+    Reached,
+    /// A node has said that the vault is overloaded.
+    Waiting,
+    /// The vault has begun the call's work, or may have.
+    Admitted,
+}
+
+/// How long a waiting call with this time limit stands in the queue of one node.
+pub(crate) fn queue_patience(limit: Millis) -> Millis {
+    QUEUE_MS.min(limit * QUEUE_PERCENT / 100)
+}
+
+/// Whether a waiting call may still send an attempt, or the start of a registration.
+pub(crate) fn has_time_to_begin(limit: Millis, left: Millis) -> bool {
+    left >= FINISH_MS.min(limit / 2)
+}

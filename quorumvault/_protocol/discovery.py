@@ -1,0 +1,144 @@
+"""The first step of a call: finds the nearest nodes, and learns who they are.
+
+**The race.** A new device does not know which nodes are near. Asking all five would cost the vault
+five TLS handshakes, which is most of what a call costs. So a client with pins opens a TCP
+connection to each node, and goes on with TLS only on the first ones. The order in which the others
+connect tells it whom to ask next. A client without pins asks all nodes for `GET /v1/vault`.
+
+**Behind a TCP proxy** every connection is accepted at once, and the race is a tie. Only TLS reaches
+the nodes. If the winners' handshakes then take longer than that short distance explains, the call
+begins handshakes with the losers too, and uses the quickest.
+
+**The pins.** A client that knows all that `GET /v1/vault` would tell it skips that request, and
+sends a digest of its pins along. A node with other values, or of an earlier release, refuses the
+digest before it counts a guess. The vault must then be described after all.
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
+
+from quorumvault._protocol.effect import Answer, NoAnswer, Request
+from quorumvault._protocol.nodes import Standing
+from quorumvault._protocol.pace import SAME_MOMENT_S
+from quorumvault._protocol.phase import Phase
+from quorumvault._protocol.round import Round
+from quorumvault._protocol.session import Refusal
+from quorumvault.errors import Refused
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from quorumvault._protocol.effect import Flow
+    from quorumvault._protocol.session import Session, Verdict
+
+GET_INFO: Final = Request("GET", "/v1/vault", token=False)
+CONNECT: Final = replace(GET_INFO, connect_only=True)
+
+FARTHEST_PROXY_S: Final = 0.15
+"""Behind a proxy that is farther away, a second race would come too late to gain anything."""
+HANDSHAKE_WORK_S: Final = 0.075
+"""What both ends of a TLS handshake may need beside the round trip."""
+
+
+def discover(session: Session, seats: int) -> Flow[None]:
+    """Connect to so many of the nearest nodes, and make sure that so many data centers are known.
+
+    Raises:
+        Refused: the endpoint list has too few data centers.
+        Tampered: a node contradicts its certificate, a pin or the others.
+        Unavailable: too few answered before the deadline.
+
+    """
+    nodes = session.nodes
+    if len(nodes) < seats:
+        raise Refused(
+            f"this call needs endpoints in {seats} data centers, the list has {len(nodes)}: add"
+            " endpoints of other data centers"
+        )
+    has_connection = any(each.standing is Standing.ANSWERED for each in nodes)
+    if session.pinned and session.phase is Phase.UNREACHED and not has_connection:
+        with Round(session, CONNECT) as requests:
+            while not (yield from _race(session, requests, seats)):
+                yield from requests.pause()
+    yield from describe(session, seats)
+
+
+def _race(session: Session, requests: Round, places: int) -> Flow[int]:
+    """One round of connecting; returns the number of connections that are ready."""
+    nodes = session.nodes
+    entrants = yield from requests.send_to_untried(nodes.trusted(), places)
+    yield from session.time_left()
+    began, wanted, tie_ends = session.now, places, math.inf
+    connected, losers_s = 0, []
+    while connected < places:
+        verdict = yield from requests.next(nodes.trusted(), wanted - connected, until=tie_ends)
+        if verdict is None:
+            if tie_ends == math.inf:
+                break
+            wanted, tie_ends = len(nodes), math.inf
+        elif isinstance(verdict, NoAnswer) and verdict.outrun:
+            losers_s.append(verdict.now - began)
+            if len(losers_s) == entrants - places:
+                tie_ends = began + _tie_ends_s(losers_s)
+        elif _learn(session, verdict):
+            connected += 1
+        else:
+            entrants -= 1
+    return connected
+
+
+def _tie_ends_s(losers_s: Sequence[float]) -> float:
+    """If these times of TCP handshakes are a tie, the time in which TLS would end without proxy."""
+    if len(losers_s) < 2 or max(losers_s) > min(FARTHEST_PROXY_S, min(losers_s) + SAME_MOMENT_S):
+        return math.inf
+    return 2 * max(losers_s) + HANDSHAKE_WORK_S
+
+
+def describe(session: Session, seats: int) -> Flow[None]:
+    """Ask the endpoints which nodes they are, until nodes of `seats` data centers are known."""
+    nodes = session.nodes
+    if session.known_seats >= seats:
+        return
+    with Round(session, GET_INFO) as requests:
+        while True:
+            if not session.pinned and not session.pace.is_overloaded:
+                yield from requests.send_to_untried(nodes.unknown(), None)
+            while (missing := seats - session.known_seats) > 0:
+                wanted = 1 if session.pinned else missing
+                if (verdict := (yield from requests.next(nodes.unknown(), wanted))) is None:
+                    break
+                _learn(session, verdict)
+            if session.known_seats >= seats:
+                return
+            if not nodes.unknown():
+                raise session.nobody_left(seats)
+            yield from requests.pause()
+
+
+def is_identified(session: Session, answer: Answer) -> Flow[bool]:
+    """Whether it is known which node has answered. Unless the pins prove that, it has to say so."""
+    each = session.nodes[answer.endpoint]
+    if session.pinned and answer.seat in {None, each.seat}:
+        return True
+    if each.info is None and not each.distrusted:
+        with Round(session, GET_INFO) as requests:
+            if verdict := (yield from requests.next([answer.endpoint])):
+                _learn(session, verdict)
+    return each.info is not None
+
+
+def _learn(session: Session, verdict: Verdict) -> bool:
+    """Take in a new connection, or a reply to `GET /v1/vault`; true if the node can be used."""
+    if isinstance(verdict, NoAnswer):
+        return verdict.connected
+    if isinstance(verdict, Refusal):
+        session.nodes.distrust(verdict.answer.endpoint)
+        return False
+    session.learn(verdict)
+    node = session.nodes[verdict.endpoint]
+    if node.info and node.info.overloaded:
+        session.record_overload()
+    return not node.distrusted

@@ -1,0 +1,40 @@
+"""How far a call has come with one vault, and what that means if the vault is overloaded (I14).
+
+An overloaded vault lets new calls wait, uncharged, and serves first the calls that it has admitted.
+So a call that is *waiting* must cost it little: it asks one node at a time, takes the refusal of
+two data centers as final, and begins nothing that it has no time to finish. A call that is
+*admitted* may have spent a guess, so it insists until its deadline.
+"""
+
+from __future__ import annotations
+
+import enum
+from typing import Final
+
+QUEUE_S: Final = 12.0
+QUEUE_PART: Final = 0.4
+"""The patience of a waiting call, and its largest part of the time limit. Nodes refuse in 10 s."""
+FINISH_S: Final = 15.0
+"""An attempt or a start is sent only with this much time left, or half of the time limit."""
+
+
+class Phase(enum.IntEnum):
+    """A call only moves down this list, and may skip phases."""
+
+    UNREACHED = enum.auto()
+    """No node has been reached. Only such a call gives up early, if it has no network."""
+    REACHED = enum.auto()
+    WAITING = enum.auto()
+    """A node has said that the vault is overloaded."""
+    ADMITTED = enum.auto()
+    """The vault has begun the call's work, or may have."""
+
+
+def queue_patience_s(limit_s: float) -> float:
+    """How long a waiting call with this time limit stands in the queue of one node."""
+    return min(QUEUE_S, limit_s * QUEUE_PART)
+
+
+def has_time_to_begin(limit_s: float, left_s: float) -> bool:
+    """Whether a waiting call may still send an attempt, or the start of a registration."""
+    return left_s >= min(FINISH_S, limit_s / 2)
