@@ -319,10 +319,11 @@ def test_the_sign_in_limits_outlast_a_replacement_and_a_restore_on_new_machines(
         assert record(sites, "recover") == key
         app = connection.load(sites.files / "app.json")
         token = app.token("alice", auth_time=int(time.time()) - 86_400)
+        headers = {"Authorization": f"Bearer {token}"}
         trust = ssl.create_default_context(cafile=sites.files / "vault/ca.pem")
         for seat in SEATS:
             with closing(HTTPSConnection(f"{NET}.{seat}", 8443, context=trust)) as node:
-                node.request("DELETE", "/v1/record", headers={"Authorization": f"Bearer {token}"})
+                node.request("DELETE", "/v1/record?era=1", headers=headers)
                 assert b"the sign-in is too old" in node.getresponse().read(), seat
 
     create(sites)
