@@ -21,9 +21,8 @@ from quorumvault._io.account import Account, Pool
 from quorumvault._io.transport import Transport
 from quorumvault._protocol import operations, recovery
 from quorumvault._protocol.account_name import NameCheck
-from quorumvault._protocol.attempt import Guess
 from quorumvault._protocol.nodes import Endpoint
-from quorumvault._protocol.password import other_form, password_bytes
+from quorumvault._protocol.password import Guess, other_form, password_bytes
 from quorumvault._protocol.sealing import MAX_BACKUP_KEY_BYTES
 from quorumvault.connection import SignedToken, VaultMap
 from quorumvault.errors import VaultError

@@ -17,8 +17,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from quorumvault._protocol.account_name import NameCheck
-    from quorumvault._protocol.attempt import Guess
     from quorumvault._protocol.effect import Flow
+    from quorumvault._protocol.password import Guess
     from quorumvault._protocol.record import RecordStatus
     from quorumvault._protocol.registration import Registered
     from quorumvault._protocol.session import Session

@@ -10,6 +10,7 @@ from __future__ import annotations
 import functools
 import re
 import unicodedata
+from dataclasses import dataclass, field
 from importlib import resources
 from types import SimpleNamespace
 from typing import Any, Final
@@ -17,6 +18,17 @@ from typing import Any, Final
 from quorumvault import _arguments
 
 MAX_PASSWORD_BYTES: Final = 4096
+
+
+@dataclass(frozen=True, slots=True)
+class Guess:
+    """A typed password in its forms."""
+
+    password: bytes = field(repr=False)
+    other_form: bytes | None = field(default=None, repr=False)
+    has_short_limit: bool = False
+    """The call's time limit is below `recovery.SHORT_LIMIT_S`."""
+    other_is_nfd_guess: bool = False
 
 
 def password_bytes(password: str | bytes) -> bytes:

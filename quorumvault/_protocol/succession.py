@@ -21,7 +21,7 @@ from quorumvault._protocol.state import Move
 from quorumvault.errors import NotRegistered, Superseded
 
 if TYPE_CHECKING:
-    from quorumvault._protocol.attempt import Guess
+    from quorumvault._protocol.password import Guess
     from quorumvault._protocol.registration import Registered
     from quorumvault._protocol.session import Session
 

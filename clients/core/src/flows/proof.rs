@@ -131,7 +131,6 @@ async fn send(
     let any_node = AnyNode {
         besides,
         confirmed_by: MAJORITY,
-        ..AnyNode::new()
     };
     let answer = any_node.ask(session, &request).await.map_err(|error| {
         use ErrorKind::{Conflict, Exhausted, Locked, NotRegistered, Tampered};

@@ -227,23 +227,6 @@ fn answer_with(request: &Value, fields: &Value) -> Value {
 }
 
 #[test]
-fn a_nearest_node_that_names_a_wrong_era_does_not_block_every_later_call() {
-    let receipt = &vector_call(&json!({"url": "/v1/attempts"}))["answer"]["receipt"];
-    let lie = |effect: &Value| match effect["url"].as_str()? {
-        "https://node1/v1/attempts" => Some(answer_with(effect, &json!({"era": 6}))),
-        url if url.ends_with("/v1/record") => {
-            Some(answer_with(effect, &json!({"receipt": receipt})))
-        }
-        _ => None,
-    };
-    let mut host = interrupted();
-    assert_eq!(host.run(&recover(), lie)["kind"], "tampered");
-    // A call begins at that node with a probability of one fifth.
-    let recovers = (0..15).any(|_| host.run(&recover(), lie)["type"] == "recovered");
-    assert!(recovers);
-}
-
-#[test]
 fn under_public_certificates_a_node_cannot_exclude_another_by_claiming_its_id() {
     let mut host = interrupted();
     let outcome = host.run(&recover(), |effect| match effect["url"].as_str()? {
@@ -251,13 +234,13 @@ fn under_public_certificates_a_node_cannot_exclude_another_by_claiming_its_id() 
             let claim = json!({"node": 2, "nodes": [{"id": 2, "seat": 1}]});
             Some(answer_with(effect, &claim))
         }
-        "https://node1/v1/attempts" => Some(answer_with(effect, &json!({"era": 6}))),
+        "https://node1/v1/attempts" => {
+            Some(answer_with(effect, &json!({"ke2": base64url(&[0; 320])})))
+        }
         url if url.starts_with("https://node2/") || url.starts_with("https://node1/") => None,
         _ => Some(no_answer("network")),
     });
-    let requests = host.effects_of("send");
-    let signed = |request: &&Value| request["url"].as_str().unwrap().ends_with("/proof");
-    assert!(!requests.iter().any(signed), "{outcome}");
+    assert_eq!(outcome["type"], "recovered", "{outcome}");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The state is that of the Python SDK.
 
-use serde_json::{json, Value};
+use serde_json::json;
 
 use super::fake_host::vault;
 use crate::state::State;
