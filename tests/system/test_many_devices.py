@@ -8,8 +8,34 @@ import pytest
 from chaos.process.clock import SOURCE, WallClock
 from chaos.process.disk_shim import build
 from quorumvault import AsyncVault
+from quorumvault._io.transport import Transport
 
 pytestmark = pytest.mark.system
+
+
+async def test_each_device_gets_the_key_with_one_attempt_and_one_proof(
+    shared_vault, tmp_path, monkeypatch
+):
+    """With -s, it prints the number of requests. A busy machine adds copies of them."""
+    requests, send = [], Transport.send
+
+    async def recording(transport, endpoint, request, *others):
+        requests.extend([] if request.connect_only else [request])
+        return await send(transport, endpoint, request, *others)
+
+    async def call(number, operation):
+        state_file = tmp_path / f"{number}.json"
+        async with AsyncVault.from_connection(
+            shared_vault.connection_file, "twelve-healthy", state_file=state_file, timeout_s=120
+        ) as phone:
+            return await operation(phone, "right")
+
+    key = (await call("first", AsyncVault.register)).backup_key
+    monkeypatch.setattr(Transport, "send", recording)
+    assert await asyncio.gather(*(call(n, AsyncVault.recover) for n in range(12))) == [key] * 12
+    print(f"\n{len(requests)} requests")  # noqa: T201
+    assert len({each.body for each in requests if each.path == "/v1/attempts"}) == 12
+    assert len({each.body for each in requests if each.path.endswith("/proof")}) == 12
 
 
 @pytest.fixture
