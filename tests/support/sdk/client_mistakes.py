@@ -121,9 +121,11 @@ ANY_URI = (
 COMPARES_AT_ONE = (
     ("_protocol.registration._send_to_three", "THRESHOLD_SEATS", "1"),
     ("_protocol.registration._compare", "THRESHOLD_SEATS", "1"),
-    ("_protocol.registration._confirm", "THRESHOLD_SEATS", "1"),
+    ("_protocol.registration._is_shown_by_three", "THRESHOLD_SEATS", "1"),
 )
-NO_CONTENT_CHECK = never("_protocol.registration._confirm", "each.value.content != new.content")
+NO_CONTENT_CHECK = never(
+    "_protocol.registration._is_shown_by_three", "each.value.content != new.content"
+)
 IGNORES_KEYS = ("_protocol.start.start", "session.signing_keys is None", "True")
 IGNORES_FLAWS = never("_protocol.start._SignedShares._check_share", "flaw is not None")
 LOST = (
@@ -149,7 +151,6 @@ MISTAKES = [
         "register",
         "start to 2 of",
         ("_protocol.start._compared", "THRESHOLD_SEATS", "2"),
-        ("_protocol.registration._send_start", "(session), THRESHOLD_SEATS", "(session), 2"),
         ("_protocol.registration._start", "THRESHOLD_SEATS", "2"),
     ),
     ("register", "pending registration at 1", *COMPARES_AT_ONE),
@@ -203,7 +204,7 @@ MISTAKES = [
     ("locked", "expected `locked`", misreads("locked", "NotRegistered")),
     ("new-password", "`already-registered`", forgets("registered")),
     ("key-of-another-device", "PUT", never("_protocol.registration.seal", "read is not None")),
-    ("unknown-fields", "`unavailable`", gives_up("b'newer' in reply.body")),
+    ("unknown-fields", "`unavailable`", gives_up("b'newer' in getattr(reply, 'body', b'')")),
     ("overtaken-start", "`tampered`", ("_protocol.start._compared", "each.value.era", "0")),
     ("overtaken-attempt", "`superseded`", CHECKS_ERA),
     ("overtaken-proof", "2 new proofs", RESETS_AFTER_LATE_PROOF),
@@ -282,7 +283,7 @@ MISTAKES = [
     ("substituted-registration", "/activation", *COMPARES_AT_ONE),
     ("substituted-evaluation", "PUT", ("_protocol.start._compared", "each.value.response", "0")),
     ("lying-evaluation", "`wrong-password`", SAME_NODE),
-    ("lying-locked", "`locked`", ("_protocol.failover.ask", ">= confirmed_by", ">= 1")),
+    ("lying-locked", "`locked`", ("_protocol.failover.ask_any", ">= confirmed_by", ">= 1")),
     (
         "lying-superseded",
         "`superseded`",
@@ -322,7 +323,7 @@ MISTAKES = [
         "slow-body",
         "`unavailable`",
         # With an extra copy to the next node, the client would never reach the timeout.
-        never("_protocol.round.Round.next", "bool(self._fresh(candidates))"),
+        never("_protocol.round.Round.send", "int(all_are_overdue)"),
         gives_up("isinstance(reply, NoAnswer) and reply.timeout"),
     ),
     ("unsaved-registration", "PUT", IGNORES_FAILED_SAVE),
@@ -338,8 +339,8 @@ MISTAKES = [
         "1 new KE1",
         (
             "_protocol.session.Session._record_problem",
-            "combined(self.charged, problem.charged)",
-            "problem.charged",
+            "self._record_charge(request, problem.charged)",
+            "self.charged = problem.charged",
         ),
     ),
     ("token-renewal", "`token`", ("_io.runner.FlowRunner.__init__", "callable(token)", "False")),
@@ -525,14 +526,17 @@ MISTAKES = [
         (
             "_protocol.registration._start",
             "answer = ",
-            "yield from read.send(one_per_seat(session), 1); answer = None  # ",
+            (
+                "yield from ahead.send(candidates(), 3); yield from read.send(candidates(), 1)"
+                "; answer = None  # "
+            ),
         ),
         ("_protocol.record.status_since", "each.value.era == era", "True"),
     ),
     (
         "content-of-one-node",
         "/activation",
-        ("_protocol.registration._confirm", "len(shown)", "len(answers)"),
+        ("_protocol.registration._is_shown_by_three", "len(shown)", "len(answers)"),
     ),
     (
         "first-key-only-stored",
@@ -543,7 +547,7 @@ MISTAKES = [
     (
         "first-key-resumed",
         "later copy",
-        ("_protocol.registration.resume", "registration, None)", "registration, None, (0, 1, 2))"),
+        ("_protocol.registration.resume", "registration, None,", "registration, None, (0, 1, 2),"),
     ),
     ("first-key-deleted", "delayed PUT", never("_protocol.record.erase", "not was_used(era)")),
     (
