@@ -135,7 +135,11 @@ def _show(plan: Plan, given: str | None) -> None:
     if plan.fingerprint:
         print_message(f"The file's fingerprint is {plan.fingerprint}")
     if given is not None and not plan.fingerprint:
-        raise Failure("--fingerprint needs the machine's newest site file too", Exit.USAGE)
+        raise Failure(
+            "this machine has recorded no fingerprint to compare, so nothing was changed: give its "
+            "newest site file too, or leave out --fingerprint",
+            Exit.USAGE,
+        )
     if given is not None and not same_fingerprint(given, plan.fingerprint):
         raise _not_given(plan.fingerprint, "the coordinator")
 
@@ -179,28 +183,29 @@ def _seat(label: str) -> int:
 def confirm_requests(received: Sequence[Received], given: Sequence[str]) -> None:
     """End the command unless each request is from the machine that it names.
 
-    The signer says whose it is with `MACHINE=` before its fingerprint, or else by the file's name.
+    The signer says whose it is with `MACHINE=` before its fingerprint, or else the machine vouches
+    for it. The sender chooses the file's name, so that is enough only if no voucher is due.
     """
     from quorumvault.admin.site.site_file import machine_name, same_fingerprint
 
     parts = (each.rpartition("=") for each in given)
     told = [(_seat(label) if sign else None, typed) for label, sign, typed in parts]
-    for _, request, _ in received:
-        print_message(f"{request.fingerprint}  {request.identity}")
+    for each in received:
+        print_message(f"{each.request.fingerprint}  {each.request.identity}")
     must_ask = not given
-    for path, request, is_vouched_for in received:
+    for path, request, is_vouched_for, needs_voucher in received:
         seats = {seat for seat, typed in told if same_fingerprint(typed, request.fingerprint)}
         if given and not seats:
             raise _not_given(request.fingerprint, "each machine's operator")
-        senders = {seat for seat in seats if seat is not None}
-        senders = senders or set(map(_seat, re.findall(_NAME_OF_A_REQUEST, path.name)))
-        for sender in senders - {request.identity.seat}:
+        labelled = {seat for seat in seats if seat is not None}
+        named = set(map(_seat, re.findall(_NAME_OF_A_REQUEST, path.name)))
+        for sender in (labelled or named) - {request.identity.seat}:
             raise Failure(
                 f"you gave {path} as the request of {machine_name(sender)}, but it asks for the "
                 f"certificate of {request.identity}, so nothing was signed: ask its sender why",
                 Exit.DENIED,
             )
-        must_ask |= not (senders or is_vouched_for)
+        must_ask |= not (labelled or is_vouched_for or (named and not needs_voucher))
     if must_ask:
         _ask(
             "Did each fingerprint come from the operator of the machine beside it, through another "
@@ -240,8 +245,9 @@ def apply(
     """Install or update this machine: its node, or the backup service and the probe.
 
     It says what will change, and never erases a seat. If it is interrupted, run it again. The exit
-    code is 8 for a file that is outdated or another machine's, 5 if a restart would cost the
-    quorum, and 4 if the node does not become ready.
+    code is 8 for a file that is outdated or another machine's, and for tenants that were edited
+    here. It is 6 for a wrong fingerprint, 5 if a restart would cost the quorum, and 4 if the node
+    does not become ready.
     """
     from quorumvault.admin.directory import exclusive
     from quorumvault.admin.site import debian

@@ -190,6 +190,11 @@ class Apply:
             self._require_given_up(survey)
             plan.steps.append(("stop_node",))
         plan.steps.append(_write_step(found))
+        if found and not (found.file.is_for_founder or self._node.settings.exists()):
+            plan.add(
+                "warning: the new node.toml has no [[subscriptions]], [[sinks]] or [clients]. If "
+                "the vault uses them, add them before the node starts; --no-start lets you do that"
+            )
         if not self._options.start:
             return
         self._require_tenants(found)
@@ -225,11 +230,6 @@ class Apply:
         )
         if not self._node.settings.exists():
             plan.add("keep those keys in SoftHSM. For a real HSM, begin with --no-start")
-            if cluster.epoch or not is_founder:
-                plan.add(
-                    "warning: the new node.toml has no [[subscriptions]], [[sinks]] or [clients]. "
-                    "If the vault uses them, begin with --no-start and add them"
-                )
         if source:
             plan.add("load the backup", ("instead_of_node", "restore", *source))
         elif is_founder:

@@ -6,10 +6,15 @@
 from __future__ import annotations
 
 import json
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Literal
 
-from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
+from cryptography.hazmat.primitives.serialization import (
+    Encoding,
+    load_pem_private_key,
+    load_pem_public_key,
+)
 from msgspec.structs import replace
 
 from cluster.membership import cluster_file
@@ -29,6 +34,7 @@ from quorumvault.admin.site.installed import Identity, Record
 from quorumvault.admin.site.layout import content
 from quorumvault.admin.site.site_file import SERVICES, machine_name
 from quorumvault_engines.durable_file import remove_file, sync_directory
+from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.files import read_bytes
 from quorumvault_engines.inputs.keys import (
     certificate_file,
@@ -36,6 +42,7 @@ from quorumvault_engines.inputs.keys import (
     private_pem,
     read_certificates,
     read_private_key,
+    read_public_key,
 )
 
 if TYPE_CHECKING:
@@ -76,8 +83,8 @@ class Changes:
             return True
         if before.fingerprint:
             return before.fingerprint != file.fingerprint
-        # With release 0.5.0, the record and the public files have what was confirmed.
-        return (before.tenants, before.tables) != (file.tenants, file.tables)
+        # Release 0.5.0 recorded no fingerprint, but the keys that were confirmed. It had no tables.
+        return bool(file.tables) or before.tenants != file.tenants
 
     @property
     def kept_keys(self) -> list[Path]:
@@ -137,7 +144,8 @@ def compare(host: Host, file: SiteFile, name: Path, package: Path | None) -> Cha
     if file.entry and (is_new or package or file.package):
         data = read_bytes(package, "--package") if package else _package(file, name, layout)
         check_package(data, file.cluster.cluster_id, seat_of(file.cluster, file.entry.id))
-        secret[layout.home / host.package_name(file.seat)] = data
+        if is_new or package:  # Nothing vouches for the file's, and a repack may have outdated it.
+            secret[layout.home / host.package_name(file.seat)] = data
     public, secret = (
         {path: data for path, data in files.items() if is_new or content(path) != data}
         for files in (_public_files(file, name, layout, before), secret)
@@ -150,10 +158,9 @@ def compare(host: Host, file: SiteFile, name: Path, package: Path | None) -> Cha
 
 
 def _tables(host: Host, file: SiteFile, layout: Layout, before: Record | None) -> list[Table]:
-    """Only the first day makes up a tenant's settings, because then the vault has none yet."""
+    """Return the tables to write. They are made up only for a new vault, which has none yet."""
     if not file.tables:
-        identity, cluster = Identity.of(file.cluster, file.seat), file.cluster
-        is_first_day = before is None and not cluster.epoch and identity.node in cluster.founders()
+        is_first_day = before is None and file.is_for_founder
         needs_some = isinstance(host, RunningHost) and not tenant_tables.read(layout.settings)
         return tenant_tables.first(file.tenants) if is_first_day and needs_some else []
     own = tenant_tables.read(layout.settings)
@@ -161,7 +168,8 @@ def _tables(host: Host, file: SiteFile, layout: Layout, before: Record | None) -
         return []
     if own and not (before and tenant_tables.are_equal(own, before.tables)):
         raise _own_tenants(f"the [[tenants]] in {layout.settings}")
-    tenant_tables.replaced(layout.settings, file.tables, are_shared=True)  # It may refuse.
+    # If node.toml cannot be edited, this refuses the file before anything is written.
+    tenant_tables.replaced(layout.settings, file.tables, are_shared=True)
     return file.tables
 
 
@@ -209,7 +217,16 @@ def _is_overtaken_key(file: SiteFile, layout: Layout, before: Record | None) -> 
 def _other_keys(keys: dict[str, str], layout: Layout) -> list[Path]:
     """The files of these tenants' keys that are missing, or have another key."""
     paths = {layout.config / f"{name}.pem": key for name, key in keys.items()}
-    return [path for path, key in paths.items() if content(path).split() != key.encode().split()]
+    return [path for path, key in paths.items() if not _has_key(path, key)]
+
+
+def _has_key(path: Path, pem: str) -> bool:
+    """Whether the file has this key or CA, in any form that a node reads."""
+    with suppress(InputError, ValueError):
+        if "BEGIN CERTIFICATE" in pem:
+            return read_certificates(path, "CA") == parse_certificates(pem.encode(), "CA")
+        return read_public_key(path, "key") == load_pem_public_key(pem.encode())
+    return False
 
 
 def _public_files(
@@ -220,7 +237,7 @@ def _public_files(
         path, last = layout.config / f"{tenant}.pem", before.tenants if before else {}
         if path.exists() and before and last.get(tenant, key) == key:
             continue  # The operator may have put a newer key there.
-        is_known = content(path) in (b"", key.encode(), last.get(tenant, "").encode())
+        is_known = not path.exists() or _has_key(path, key) or _has_key(path, last.get(tenant, ""))
         if not is_known and b"PUBLIC KEY" not in content(path).replace(b"\0", b""):
             raise refusal(f"{name} has a tenant {tenant}, but {path} is no public key", "rename it")
         files[path] = key.encode()

@@ -24,7 +24,7 @@ from quorumvault.admin.certs import key_pair
 from quorumvault.admin.create import issue_for_node, issue_for_operator
 from quorumvault.admin.directory import FILE_ERRORS, exclusive, load
 from quorumvault.admin.errors import ConflictError, InvalidInputError, translating
-from quorumvault.admin.site import hand_out, site_file
+from quorumvault.admin.site import hand_out, site_file, tenant_tables
 from quorumvault.admin.site.installed import Identity
 from quorumvault.admin.site.site_file import SERVICES
 from quorumvault_engines.inputs import InputError
@@ -61,6 +61,8 @@ class Received(NamedTuple):
     request: Request
     is_vouched_for: bool
     """By the key of the last certificate that was sent to the machine which it names."""
+    needs_voucher: bool
+    """False if that key is unknown, or the machine may have release 0.5.0, which cannot vouch."""
 
 
 def _voucher_subject(request: Request) -> x509.Name:
@@ -122,8 +124,10 @@ def _parse(text: str, path: Path, cluster: ClusterFile) -> Request:
 
 def _is_vouched_for(text: str, request: Request, certificate: str) -> bool:
     try:
-        voucher = x509.load_pem_x509_csr(text.partition(_END)[2].encode())
         known = parse_certificates(certificate.encode(), "certificate")[0].public_key()
+        if known == request.key:  # The request has been answered before.
+            return True
+        voucher = x509.load_pem_x509_csr(text.partition(_END)[2].encode())
         has = (voucher.is_signature_valid, voucher.subject, voucher.public_key())
     except (InputError, ValueError, UnsupportedAlgorithm, x509.InvalidVersion):
         return False
@@ -146,11 +150,13 @@ def sign(
         cluster = load(directory)
         requests: dict[int, Request] = {}
         received = []
+        has_tables = (directory / tenant_tables.SOURCE).exists()  # Release 0.5.0 cannot read them.
         for path in paths:
             text = read_text(path, "request")
             request = _parse(text, path, cluster)
             last = hand_out.last_certificate(directory, request.identity.seat)
-            received.append(Received(path, request, _is_vouched_for(text, request, last)))
+            is_vouched_for = _is_vouched_for(text, request, last)
+            received.append(Received(path, request, is_vouched_for, has_tables and bool(last)))
             if requests.setdefault(request.identity.seat, request) != request:
                 raise ConflictError(
                     f"{path} is a second request of {request.identity}, so nothing was signed: "

@@ -87,6 +87,12 @@ class SiteFile(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, di
         return next((each for each in self.cluster.nodes if each.seat == self.seat), None)
 
     @property
+    def is_for_founder(self) -> bool:
+        """Whether its node is one of the five with which the vault was created."""
+        entry, cluster = self.entry, self.cluster
+        return entry is not None and not cluster.epoch and entry.id in cluster.founders()
+
+    @property
     def fingerprint(self) -> str:
         """Covers all that the machines of a vault share, so it is the same in their six files."""
         shared = [self.cluster_json, self.ca, self.tenants, self.connection]

@@ -84,6 +84,17 @@ def test_a_changed_field_is_refused_or_needs_another_fingerprint(seat, is_instal
                     assert plan.fingerprint != file.fingerprint, name
 
 
+def test_no_file_replaces_the_seat_package_of_an_installed_node():
+    """Only a package's header can be checked, and `hsm repack` outdates the first file's."""
+    file, given = install(1)
+    repacked = file.package[:-1] + bytes([file.package[-1] ^ 1])
+    Path("new.package").write_bytes(repacked)
+    assert unpack(file_of(1), "--package=new.package")[0] == 0
+    Path("copy.site").write_bytes(site_file.encode(file))
+    assert unpack("copy.site", given)[0] == 0
+    assert Path("site/seat.package").read_bytes() == repacked
+
+
 @pytest.mark.parametrize("name", ["../ca.pem", "/etc/passwd", "cert.pem", "my-app"])
 @pytest.mark.parametrize("setting", ["public_key_file", "jwks_file", "jwks_ca_file"])
 def test_a_table_names_only_the_keys_in_its_file(setting, name):
@@ -150,12 +161,11 @@ def test_no_field_of_a_request_can_be_changed(field, ceremonies):
     if field == "key":
         Path("site/pending-key.pem").unlink()
     before = files(VAULT)
-    for name in ("prod-seat1.request", "other.request", "prod-seat2.request"):
-        path, true = request_of_seat_1(identity, name)
+    for name in ("seat1", "other", "seat2", "services"):
+        path, true = request_of_seat_1(identity, f"prod-{name}.request")
         options = [(), (f"--fingerprint={told}",), (f"--fingerprint=seat1={told}",)]
         if field != "key":  # The sender itself lies, and tells the true fingerprint.
-            options.append((f"--fingerprint=seat1={true}",))
-            options += [(f"--fingerprint={true}",)] * (name != "prod-seat2.request")
+            options += [(f"--fingerprint=seat1={true}",), (f"--fingerprint={true}",)]
         for each in options:
             assert command(*SIGN, path, *each)[0] != 0, (name, each)
     assert files(VAULT) == before
@@ -164,7 +174,8 @@ def test_no_field_of_a_request_can_be_changed(field, ceremonies):
 @pytest.mark.parametrize(
     ("name", "label", "with_voucher", "code"),
     [
-        ("prod-seat1.request", "", False, 0),
+        ("prod-seat1.request", "", True, 0),
+        ("prod-seat1.request", "", False, USAGE),
         ("renamed", "", True, 0),
         ("renamed", "", False, USAGE),
         ("prod-seat2.request", "seat1=", False, 0),
@@ -177,6 +188,20 @@ def test_an_honest_request_is_signed_once_its_sender_is_known(name, label, with_
     path, told = request_of_seat_1(Identity.of(load(VAULT), 1), name, with_voucher=with_voucher)
     assert command(*SIGN, path, f"--fingerprint={label}{told}")[0] == code
     assert file_of(1, 2).exists() == (code == 0)
+
+
+def test_the_files_name_is_enough_while_the_machines_may_have_release_0_5():
+    install(1)
+    (VAULT / "tenants/tenants.toml").unlink()
+    own = Identity.of(load(VAULT), 1)
+    path, told = request_of_seat_1(own, "prod-seat1.request", with_voucher=False)
+    assert command(*SIGN, path, f"--fingerprint={told}")[0] == 0
+
+
+def test_a_request_is_signed_again_if_its_answer_was_lost():
+    install(1)
+    path, told = request_of_seat_1(Identity.of(load(VAULT), 1), "renamed")
+    assert [command(*SIGN, path, f"--fingerprint={told}")[0] for _ in range(2)] == [0, 0]
 
 
 def test_a_voucher_fits_no_other_request_so_a_person_is_asked(monkeypatch):

@@ -12,6 +12,7 @@ from node.config.tenants import SignInLimits, TenantTable, resolve_tenants
 from quorumvault.admin.errors import AdminError, InvalidInputError
 from quorumvault.admin.site import hand_out, site_file, tenant_tables
 from quorumvault.admin.site.apply import Apply, Options
+from quorumvault_engines.inputs.keys import read_public_key
 from tests.support.deploy.site_folders import (
     VAULT,
     command,
@@ -185,6 +186,34 @@ def test_a_site_keeps_its_own_tenants_until_the_coordinator_has_the_same(machine
     hand_out.write(VAULT)
     machine.apply(newest())
     assert tenants(settings(machine))["my-app"].limits == SignInLimits(300, 3)
+
+
+@pytest.mark.parametrize(
+    "form",
+    [(Encoding.DER, PublicFormat.SubjectPublicKeyInfo), (Encoding.OpenSSH, PublicFormat.OpenSSH)],
+)
+def test_the_coordinators_key_may_have_another_form_at_the_site(machine, form):
+    machine.apply(file_of(1))
+    path = settings(machine).with_name("my-app.pem")
+    path.write_bytes(read_public_key(path, "key").public_bytes(*form))
+    for file in (None, hand_out_limits()):
+        assert machine.apply(file) == ["validate", "reload"]
+    shutil.copy(SOURCE.with_name("probe.pem"), SOURCE.with_name(path.name))
+    hand_out.write(VAULT)
+    machine.apply(newest())
+    assert tenants(settings(machine)) == tenants(SOURCE)
+
+
+@pytest.mark.parametrize("start", [True, False])
+@new_nodes
+def test_a_new_machine_is_told_of_the_settings_that_do_not_travel(machine, task, start):
+    def warns(file):
+        plan = Apply(machine.host, Options(file=file, start=start, **NEW_MACHINE), print).plan()
+        return any("[[subscriptions]]" in line for line in plan.lines)
+
+    assert not warns(file_of(1))
+    task()
+    assert warns(newest())
 
 
 def test_tables_that_cannot_be_cut_out_of_node_toml_are_refused(machine):
