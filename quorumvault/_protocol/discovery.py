@@ -22,7 +22,6 @@ from typing import TYPE_CHECKING, Final
 
 from quorumvault._protocol.effect import Answer, NoAnswer, Request
 from quorumvault._protocol.nodes import Standing
-from quorumvault._protocol.pace import SAME_MOMENT_S
 from quorumvault._protocol.phase import Phase
 from quorumvault._protocol.round import Round
 from quorumvault._protocol.session import Refusal
@@ -37,6 +36,7 @@ if TYPE_CHECKING:
 GET_INFO: Final = Request("GET", "/v1/vault", token=False)
 CONNECT: Final = replace(GET_INFO, connect_only=True)
 
+SAME_MOMENT_S: Final = 0.015
 FARTHEST_PROXY_S: Final = 0.15
 """Behind a proxy that is farther away, a second race would come too late to gain anything."""
 HANDSHAKE_WORK_S: Final = 0.075
@@ -104,7 +104,7 @@ def describe(session: Session, seats: int) -> Flow[None]:
         return
     with Round(session, GET_INFO) as requests:
         while True:
-            if not session.pinned and not session.pace.is_overloaded:
+            if not session.pinned:
                 yield from requests.send_to_untried(nodes.unknown(), None)
             while (missing := seats - session.known_seats) > 0:
                 wanted = 1 if session.pinned else missing

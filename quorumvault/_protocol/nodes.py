@@ -19,8 +19,8 @@ if TYPE_CHECKING:
     from quorumvault_engines.api import VaultAnswer
 
 GIVE_UP_AFTER: Final = 4
-"""Failed connections in a row, which take about 2 s. If the call has reached no node by then,
-an obstacle is final, and other failures mean that there is no network."""
+"""Failed connections in a row, which take about 2 s. If all endpoints have had so many, and the
+call has reached no node, the network is missing or has an obstacle."""
 QUICK_FAILURE_S: Final = 3.0
 """A connection that fails later may have reached an overloaded node, which holds it for 10 s."""
 
@@ -216,16 +216,13 @@ class Nodes:
             each.last_error = ""
             self._promote(endpoint, Standing.ANSWERED)
 
-    def note_silence(self, reply: NoAnswer, took_s: float, *, was_any_reached: bool) -> None:
+    def note_silence(self, reply: NoAnswer, took_s: float) -> None:
         """No response has come."""
         each = self[reply.endpoint]
         if not (reply.timeout and each.last_error):  # the deadline must not hide the cause
             each.last_error, each.obstacle = reply.detail, reply.obstacle
         may_have_arrived = reply.sent or reply.timeout or took_s >= QUICK_FAILURE_S
         each.failed_connections = 0 if may_have_arrived else each.failed_connections + 1
-        # A hotel's sign-in page, for example, shows its own certificate only for a while.
-        if reply.obstacle and not was_any_reached and each.failed_connections >= GIVE_UP_AFTER:
-            each.distrusted = True
         self.ask_last(reply.endpoint)
 
     def note_busy(self, answer: Answer, *, is_overloaded: bool) -> None:

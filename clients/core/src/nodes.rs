@@ -14,8 +14,8 @@ use crate::wire::VaultAnswer;
 
 /// Of five data centers two may lie, so among three there is an honest one.
 pub(crate) const MAJORITY: usize = 3;
-/// Failed connections in a row, which take about 2 s. If the call has reached no node by then,
-/// an obstacle is final, and other failures mean that there is no network.
+/// Failed connections in a row, which take about 2 s. If all endpoints have had so many, and the
+/// call has reached no node, the network is missing or has an obstacle.
 const GIVE_UP_AFTER: u32 = 4;
 /// A connection that fails later may have reached an overloaded node, which holds it for 10 s.
 const QUICK_FAILURE_MS: Millis = 3_000;
@@ -229,13 +229,7 @@ impl Nodes {
     }
 
     /// No response has come.
-    pub fn note_silence(
-        &mut self,
-        endpoint: usize,
-        silence: Silence,
-        took: Millis,
-        was_any_reached: bool,
-    ) {
+    pub fn note_silence(&mut self, endpoint: usize, silence: Silence, took: Millis) {
         use NoAnswerCause::{Network, NotConnected};
         let (node, obstacle) = (&mut self[endpoint], silence.cause.obstacle());
         // The deadline must not hide the cause.
@@ -249,9 +243,6 @@ impl Nodes {
         } else {
             0
         };
-        // A hotel's sign-in page, for example, shows its own certificate only for a while.
-        node.distrusted |=
-            obstacle.is_some() && !was_any_reached && node.failed_connections >= GIVE_UP_AFTER;
         self.ask_last(endpoint);
     }
 

@@ -6,7 +6,6 @@
 
 use crate::host::Millis;
 
-pub(crate) const SAME_MOMENT_MS: Millis = 15;
 /// The least values suit a link on which the quickest answer takes no longer.
 const ORDINARY_ANSWER_MS: Millis = 400;
 /// Enough for a new connection and a commit over 300 ms of round trip.
@@ -43,14 +42,6 @@ impl Pace {
     pub fn note_answer(&mut self, took: Millis) {
         self.quickest = Some(self.quickest.unwrap_or(took).min(took));
         self.slowest = self.slowest.max(took);
-    }
-
-    /// TCP and TLS are two of the three round trips of an answer on a new connection.
-    pub fn note_connection(&mut self, took: Millis) {
-        // A quicker one may have been open already.
-        if took > SAME_MOMENT_MS {
-            self.note_answer(took * 3 / 2);
-        }
     }
 
     /// Doubles the patience, because an overloaded vault looks like a silent node.

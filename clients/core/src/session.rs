@@ -230,9 +230,6 @@ impl Session {
 
     /// The error when all endpoints have been asked, and too few data centers are known.
     pub fn nobody_left(&self, seats: usize) -> Error {
-        if self.nodes.iter().any(|node| node.obstacle.is_some()) {
-            return self.unavailable(Some("has too few nodes that can be reached"));
-        }
         let Some(node) = self.nodes.iter().find(|node| node.distrusted) else {
             return too_few_seats(self.known_seats(), seats);
         };
@@ -320,7 +317,6 @@ impl Session {
     ) -> Verdict {
         match silence.cause {
             NoAnswerCause::Connected => {
-                self.pace.note_connection(took);
                 self.nodes.note_reached(endpoint, true);
                 self.advance(Phase::Reached);
                 Verdict::Connected
@@ -331,9 +327,7 @@ impl Session {
                 Verdict::Outrun(took)
             }
             cause => {
-                let was_any_reached = self.phase > Phase::Unreached;
-                self.nodes
-                    .note_silence(endpoint, silence, took, was_any_reached);
+                self.nodes.note_silence(endpoint, silence, took);
                 if !cause.sent_nothing() {
                     self.note_charge(request, Charged::Unknown);
                 }

@@ -17,11 +17,11 @@ use super::round::{End, Round};
 use crate::error::Result;
 use crate::host::Millis;
 use crate::nodes::Source;
-use crate::pace::SAME_MOMENT_MS;
 use crate::phase::Phase;
 use crate::session::{too_few_seats, Session, Verdict};
 use crate::transport::Request;
 
+const SAME_MOMENT_MS: Millis = 15;
 /// Behind a proxy that is farther away, a second race would come too late to gain anything.
 const FARTHEST_PROXY_MS: Millis = 150;
 /// What both ends of a TLS handshake may need beside the round trip.
@@ -99,7 +99,7 @@ pub(super) async fn describe(session: &mut Session, seats: usize) -> Result<()> 
     }
     let mut round = Round::new(session, &get_info());
     loop {
-        if !session.is_pinned() && !session.pace.is_overloaded {
+        if !session.is_pinned() {
             round
                 .send_to_untried(session, &session.nodes.unknown(), None)
                 .await?;

@@ -74,19 +74,14 @@ impl Round {
 
     /// Cancels the open requests, and records what that means for the guess and for silent nodes.
     pub fn close(&mut self, session: &mut Session) {
-        while let Some(copy) = self.open.first() {
+        for copy in self.open.drain(..) {
             if copy.is_overdue {
                 session.nodes.ask_last(copy.endpoint);
             }
-            self.cancel(session, 0);
-        }
-    }
-
-    fn cancel(&mut self, session: &mut Session, position: usize) {
-        self.open.remove(position);
-        if self.request.charges {
-            // The node may count it whatever the others have said (I12).
-            session.charged = session.charged.max(Charged::Unknown);
+            if self.request.charges {
+                // The node may count it whatever the others have said (I12).
+                session.charged = session.charged.max(Charged::Unknown);
+            }
         }
     }
 
@@ -175,11 +170,6 @@ impl Round {
         body: Option<&[u8]>,
         race: Option<Race>,
     ) -> Result<()> {
-        // The oldest and the two newest copies stay open.
-        let mut copies = (0..self.open.len()).filter(|&at| self.open[at].endpoint == endpoint);
-        if let (Some(position), Some(_)) = (copies.nth(1), copies.next()) {
-            self.cancel(session, position);
-        }
         self.asked.push(endpoint);
         let variant = body.map(|body| self.request.clone().with_body(body));
         let request = variant.as_ref().unwrap_or(&self.request);
