@@ -317,6 +317,7 @@ class AsyncVault:
             backup_key: 1 to 995 bytes; by default 32 random bytes.
             replace: allow replacing a key that was not registered with this state file. A client
                 without a state file replaces any key even without this flag, and logs a warning.
+                But a key that it has just recovered replaces only the registration that it is from.
             if_absent: never replace a key, even if another device registers at the same time.
 
         Raises:

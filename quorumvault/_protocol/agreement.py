@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from msgspec import UNSET
+
 from quorumvault._protocol.discovery import discover
 from quorumvault._protocol.effect import Flow, within
 from quorumvault._protocol.failover import GET_RECORD, MAJORITY, ask_seats
@@ -36,7 +38,7 @@ def agreed_record(session: Session, seats: int = MAJORITY) -> Flow[RecordAnswer]
         )
         records = sorted((each.value for each in answers), key=lambda each: each.receipt.index)
         for record in records:
-            if sum(_facts(each) == _facts(record) for each in records) >= seats:
+            if sum(_confirms(each, record) for each in records) >= seats:
                 _accept_restore(session, record)
                 return record
     raise session.unavailable("gave answers that disagree")
@@ -53,6 +55,11 @@ def confirm_restore(session: Session) -> Flow[None]:
     except VaultError as error:  # the next call asks again
         log.debug("a restore of the vault is not confirmed: %s", error)
     session.restore_claimed = False
+
+
+def _confirms(other: RecordAnswer, record: RecordAnswer) -> bool:
+    """A node whose HSM is away shows no content, and so contradicts none."""
+    return _facts(other) == _facts(record) and other.content in {UNSET, record.content}
 
 
 def _facts(record: RecordAnswer) -> tuple[object, ...]:

@@ -27,7 +27,11 @@ if TYPE_CHECKING:
 def recover(session: Session, guess: Guess) -> Flow[bytes]:
     """The key. One that is still in the previous vault also moves to this one."""
     with _keeping_proofs_until_the_end(session):
-        return (yield from _recover(session, guess, move=True))
+        key = yield from _recover(session, guess, move=True)
+    # A saved proof may leave the era as it is, so `resume` would not notice this login.
+    if any(each and each.has_used_saved_proof for each in (session, session.previous)):
+        session.state = session.state.with_registration_abandoned()
+    return key
 
 
 def _recover(session: Session, guess: Guess, *, move: bool) -> Flow[bytes]:

@@ -82,7 +82,9 @@ def send_saved(
             raise
         return None
     if keys := (yield from open_ke2(session, signed, proof.ke2, password)):
-        return _open_key(session, signed, released, keys)
+        key = _open_key(session, signed, released, keys)
+        session.has_used_saved_proof = True
+        return key
     session.state, session.charged = session.state.without(signed), "no"  # it is damaged
     return None
 

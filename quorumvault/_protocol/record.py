@@ -88,22 +88,32 @@ def was_used(era: int) -> bool:
 def status(session: Session) -> Flow[RecordStatus]:
     """Read the record at the nearest node."""
     yield from discovery.discover(session, 1)
-    for _ in session.nodes:
-        answer = yield from ask(session, GET_RECORD, RecordAnswer)
-        record = answer.value
-        # Only the content shows whether the password of an unfinished registration is valid.
-        if record.content is not UNSET or not any(_unfinished_ones(session.state, record)):
-            break
-        session.nodes.ask_last(answer.endpoint)
-    else:
-        raise Unavailable(
-            "no node can show what the vault keeps, because their HSMs are away. Try again",
-            reason="hsm-unavailable",
-            charged="no",
-        )
+    record = (yield from ask(session, GET_RECORD, RecordAnswer)).value
+    if any(_unfinished_ones(session.state, record)):
+        record = yield from _compare_content(session)
     session.has_read_record = True
     yield from confirm_restore(session)
     return describe(session, record)
+
+
+def _compare_content(session: Session) -> Flow[RecordAnswer]:
+    """A record without our unfinished registration, or one whose content two data centers show."""
+    needed = min(2, len(session.nodes))
+    for seats in range(needed, len(session.nodes) + 1):
+        answers = yield from ask_seats(
+            session, GET_RECORD, RecordAnswer, seats=seats, confirmed_by=needed
+        )
+        for each in answers:
+            if not any(_unfinished_ones(session.state, each.value)):
+                return each.value
+        shown = [each.value for each in answers if each.value.content is not UNSET]
+        if len(shown) >= needed:
+            return shown[0]
+    raise Unavailable(
+        "too few nodes can show what the vault keeps, because their HSMs are away. Try again",
+        reason="hsm-unavailable",
+        charged="no",
+    )
 
 
 def status_since(session: Session, era: int, ahead: Round, seats: int) -> Flow[list[RecordStatus]]:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 
 from quorumvault import errors
@@ -70,6 +72,45 @@ def test_a_typo_elsewhere_does_not_end_a_saved_registration(tmp_path, step, is_m
         Client(vault, None).recover(b"new")
     assert phone.resume().confirmed
     assert Client(phone.vault, None).recover(b"new") == KEY
+
+
+@pytest.mark.parametrize("is_moving", [False, True], ids=["one vault", "two vaults"])
+def test_a_login_on_the_same_phone_counts_too(tmp_path, is_moving):
+    phone, _ = old_phone(tmp_path / "state", is_moving=is_moving)
+    phone.vault.interfere = lambda call, answer: None if call.step == "activation" else answer()
+    with pytest.raises(errors.Unavailable):
+        INTENTIONS["password change"](phone)
+    phone.vault.interfere = None
+    assert phone.recover() == KEY
+    assert phone.resume() is None
+    assert Client(phone.vault, None, previous=phone.previous).recover() == KEY
+
+
+@pytest.mark.parametrize("is_moving", [False, True], ids=["one vault", "two vaults"])
+@pytest.mark.parametrize("liar", [1, 2])
+def test_one_node_cannot_show_a_false_record_as_the_one_that_was_sent(tmp_path, liar, is_moving):
+    def falsify(call, answer):
+        if call.step == "put":
+            call.body["wrapped_key"] = "A" * 82
+            call.body["signature"] = json.loads(saved().activation_body)["signature"]
+            answer()
+            raise Killed
+        is_lie = call.node == liar and call.step == "record" and phone.vault.active
+        return answer().but(content=content) if is_lie else answer()
+
+    def saved():
+        return phone.state.registration
+
+    previous = HonestVault(cluster_id=PREVIOUS_CLUSTER) if is_moving else None
+    phone = Client(HonestVault(), tmp_path / "state", previous=previous)
+    phone.vault.interfere = falsify
+    with pytest.raises(Killed):
+        phone.register(b"new", KEY)
+    content = saved().content
+    assert phone.vault.active
+    assert not phone.status().mine
+    phone.abandon()
+    assert not phone.status().abandoned_is_active
 
 
 def test_a_registration_that_took_effect_is_finished_after_logins_with_its_password(tmp_path):

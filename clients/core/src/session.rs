@@ -80,6 +80,8 @@ pub(crate) struct Session {
     pub refused_by: usize,
     /// This call has begun its one login at this vault.
     pub has_tried_password: bool,
+    /// That login has got the key with the proof of an earlier call.
+    pub has_used_saved_proof: bool,
     /// A node has shown a higher restore epoch, which is not confirmed yet.
     pub restore_claimed: bool,
     /// A node has answered for another record than that of the state.
@@ -105,6 +107,7 @@ impl Session {
             last_node: None,
             refused_by: 0,
             has_tried_password: false,
+            has_used_saved_proof: false,
             restore_claimed: false,
             other_account_claimed: false,
             reason: UnavailableReason::Timeout,

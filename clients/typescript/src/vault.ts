@@ -120,7 +120,7 @@ export class Vault {
    *
    * @throws `WrongPasswordError`, with the number of guesses that remain.
    * @throws `NotRegisteredError`, `ExhaustedError` or `LockedError` if no guess is possible.
-   * @throws `SupersededError` if other devices were faster for too long.
+   * @throws `SupersededError` if the user must type the password again. Never repeat the call unasked.
    */
   async recover(password: string, options: CallOptions = {}): Promise<Recovered> {
     const operation = { type: "recover", password: requireString(password, "password") };

@@ -49,7 +49,7 @@ def by_password(backup: Backup) -> bool:
             print(f"Type the same password again later: {away}")
             return False
         except Superseded:
-            print("Another device used the account at the same time. Type it again.")
+            print("The vault could not finish the login. Type the password again.")
         except (Exhausted, Locked) as gone:
             print(gone)
             return False

@@ -36,10 +36,10 @@ from quorumvault.backup.key.lock_state import held_now
 from quorumvault.backup.key.verifier import make_verifier
 from quorumvault.backup.messages import Message, Remedy
 from quorumvault.backup.series import erase_series
-from quorumvault.errors import Conflict, Superseded, Tampered, VaultError
+from quorumvault.errors import AlreadyRegistered, Conflict, Superseded, Tampered, VaultError
 
 if TYPE_CHECKING:
-    from quorumvault._protocol.record import RecordStatus
+    from quorumvault._protocol.record import RecordStatus, Registered
     from quorumvault.backup.key.changes import Change
     from quorumvault.backup.key.copies import Copies
     from quorumvault.backup.key.device_profile import DeviceProfile
@@ -138,7 +138,7 @@ class KeySteps:
             case Disable():
                 self.end_disable(change)
             case SwitchToDigits():
-                self._end_password(profile)
+                self._end_password(profile, is_resumed=True)
             case Enable() | NewKey() if not needs_vault(change):
                 self._complete(profile, change.registered)
             case Enable() | ChangePassword() | NewKey():
@@ -195,9 +195,7 @@ class KeySteps:
         key = self.key(profile) if isinstance(change, ChangePassword) else self.next_key(change)
         profile = self._save(profile, change=change)
         try:
-            # `active_registration` has checked whose key this replaces, or that there is none.
-            first = change.before is None
-            done = self._vault.open().register(password, key, replace=not first, if_absent=first)
+            done = self._register(password, key, change)
         except (VaultError, ValueError):
             if not self._vault.has_pending_registration():  # the vault stored nothing
                 self._undo(profile)
@@ -206,12 +204,27 @@ class KeySteps:
         self.update(verifier=make_verifier(key, password, done.registration_id.hex()))
         return done.doubts
 
+    def _register(
+        self, password: bytes, key: bytes, change: Enable | ChangePassword | NewKey
+    ) -> Registered:
+        """`active_registration` has checked whose key this replaces, or that there is none."""
+        vault = self._vault.open()
+        if change.before is None:
+            return vault.register(password, key, if_absent=True)
+        if isinstance(change, ChangePassword):
+            # That check has heard one node, and so has a recovery. The SDK asks a second one.
+            try:
+                return vault.register(password, key)
+            except AlreadyRegistered as error:
+                if _hex(error.registration_id) != change.before:
+                    raise
+        return vault.register(password, key, replace=True)
+
     def _is_ours(self, profile: Profile, status: RecordStatus, *, or_former: bool = False) -> bool:
         """Whether the vault's registration locks our key, whichever device made it."""
         active = status.registration_id
         return active is not None and (
-            status.mine
-            or profile.registration in {active.hex(), (status.moved_from or active).hex()}
+            _is_known(profile, status)
             or self._copies.names_registration(profile, active, or_former=or_former)
         )
 
@@ -284,14 +297,22 @@ class KeySteps:
             self._save(profile, change=None)
             self._store.erase("next")
 
-    def _end_password(self, profile: Profile) -> Literal["deleted", "none", "others"]:
+    def _end_password(
+        self, profile: Profile, *, is_resumed: bool = False
+    ) -> Literal["deleted", "none", "others"]:
         """Delete the vault's record, because the digits lock the key now."""
-        result = self._delete_record(profile.registration)
+        result = self._delete_record(profile.registration, is_resumed=is_resumed)
         self._save(profile, registration=None, change=None)
         return result
 
-    def _delete_record(self, registration: str | None) -> Literal["deleted", "none", "others"]:
-        """Delete the vault's record if it is ours; returns what was found."""
+    def _delete_record(
+        self, registration: str | None, *, is_resumed: bool = False
+    ) -> Literal["deleted", "none", "others"]:
+        """Delete the vault's record if it is ours; returns what was found.
+
+        A deletion that `is_resumed` may be years old. It spares a password that another device has
+        set, because the user may have done that since.
+        """
         vault = self._vault.open()
         if self._vault.has_pending_registration():  # it could become active after the deletion
             try:
@@ -301,7 +322,8 @@ class KeySteps:
         status = vault.status()
         if status.registration_id is None:
             return "none"
-        if not self._is_ours(replace(self._device.load(), registration=registration), status):
+        profile = replace(self._device.load(), registration=registration)
+        if not (_is_known(profile, status) if is_resumed else self._is_ours(profile, status)):
             return "others"
         vault.delete(only=status.registration_id)
         return "deleted"
@@ -342,6 +364,12 @@ def folders_to_delete(profile: Profile, new_key_id: str) -> tuple[str, ...]:
     if linked or profile.key_id in {None, new_key_id}:
         return profile.old_folders
     return (*profile.old_folders, KeyFolder(str(profile.key_id), 1).name)
+
+
+def _is_known(profile: Profile, status: RecordStatus) -> bool:
+    """Whether this device has made, recovered or moved the vault's registration."""
+    known = {each.hex() for each in (status.registration_id, status.moved_from) if each}
+    return status.mine or profile.registration in known
 
 
 def _hex(value: bytes | None) -> str | None:

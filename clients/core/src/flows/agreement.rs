@@ -67,7 +67,8 @@ fn agree(one: &RecordAnswer, other: &RecordAnswer) -> bool {
             record.receipt.version,
         )
     };
-    facts(one) == facts(other)
+    // A node whose HSM is away shows no content, and so contradicts none.
+    facts(one) == facts(other) && (other.content.is_none() || other.content == one.content)
 }
 
 fn accept_restore(session: &mut Session, record: &RecordAnswer) {

@@ -47,6 +47,17 @@ pub(super) fn saved_for(state: &State, password: &[u8]) -> Option<OpenAttempt> {
     attempts.find(|each| was_made_with(each, password)).cloned()
 }
 
+/// Asks last the nodes for whose answers a saved proof was signed. They may have lied.
+pub(super) fn prefer_other_nodes(session: &mut Session) {
+    let proofs = session.state.attempts().flat_map(|each| &each.opened);
+    for &endpoint in proofs.flat_map(|proof| &proof.notes.endpoints) {
+        // The app may have had more of them.
+        if usize::from(endpoint) < session.nodes.len() {
+            session.nodes.ask_last(endpoint.into());
+        }
+    }
+}
+
 /// Makes this password's attempt the current one: the saved attempt, or else a new one.
 ///
 /// The attempts of other passwords stay in the state, because one of them may be the right one. The
@@ -182,6 +193,7 @@ async fn send(
         }
     }
     let is_only_try = nodes.known_seats(true) == 1;
+    prefer_other_nodes(session); // this matters more
     let verify = unopened.is_some() || session.state.unconfirmed.is_some() || is_only_try;
     let ke1 = attempt.ke1;
     let body = json::encode(&AttemptBody { ke1, verify })?;

@@ -71,7 +71,9 @@ pub(super) async fn send_saved(
         result => result?,
     };
     if let Some(keys) = open_ke2(session, &signed, &proof.ke2, password).await? {
-        return open_key(session, signed, &released, &keys).map(Some);
+        let recovered = open_key(session, signed, &released, &keys)?;
+        session.has_used_saved_proof = true;
+        return Ok(Some(recovered));
     }
     session.state.forget(&signed); // it is damaged
     session.charged = Charged::No;

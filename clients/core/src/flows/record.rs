@@ -26,21 +26,39 @@ pub(super) fn was_used(era: u64) -> bool {
 /// Reads the record at the nearest node.
 pub(super) async fn status(session: &mut Session) -> Result<Status> {
     discover(session, 1).await?;
-    for _ in 0..session.nodes.len() {
-        let answer = ask(session, &Request::get_record()).await?;
-        let record: RecordAnswer = session.check(&answer)?.value;
-        // Only the content shows whether the password of an unfinished registration is valid.
-        if record.content.is_some() || unfinished_ones(&session.state, &record) == (false, false) {
-            confirm_restore(session).await;
-            return Ok(describe(&session.state, &record));
+    let answer = ask(session, &Request::get_record()).await?;
+    let mut record: RecordAnswer = session.check(&answer)?.value;
+    if unfinished_ones(&session.state, &record) != (false, false) {
+        record = compare_content(session).await?;
+    }
+    confirm_restore(session).await;
+    Ok(describe(&session.state, &record))
+}
+
+/// A record without our unfinished registration, or one whose content two data centers show.
+async fn compare_content(session: &mut Session) -> Result<RecordAnswer> {
+    let needed = session.nodes.len().min(2);
+    for count in needed..=session.nodes.len() {
+        let mut seats = Seats::new(count);
+        seats.confirmed_by = needed;
+        let request = Request::get_record();
+        let answers = seats
+            .ask::<RecordAnswer>(session, &request, &|_| None)
+            .await?;
+        let records = || answers.iter().map(|each| each.value);
+        let other = records().find(|each| unfinished_ones(&session.state, each) == (false, false));
+        let mut shown = records().filter(|each| each.content.is_some());
+        if let Some(record) = other.or(shown.nth(needed - 1)) {
+            return Ok(record);
         }
-        session.nodes.ask_last(answer.source.endpoint);
     }
     let kind = ErrorKind::Unavailable {
         reason: UnavailableReason::HsmUnavailable,
         retry_after_ms: None,
     };
-    Err(kind.error("no node can show what the vault keeps, because their HSMs are away. Try again"))
+    Err(kind.error(
+        "too few nodes can show what the vault keeps, because their HSMs are away. Try again",
+    ))
 }
 
 /// The record at `count` data centers, in this era or a later one. Reads that were sent ahead count

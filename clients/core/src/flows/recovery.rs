@@ -30,21 +30,10 @@ pub(super) async fn recover(session: &mut Session, password: &Password) -> Resul
         return Err(ErrorKind::Internal.error("a call logs in to each vault only once"));
     }
     let device = DeviceCheck::start(&session.host);
-    prefer_other_nodes(session);
+    attempt::prefer_other_nodes(session);
     discover(session, 1).await?;
     let result = log_in(session, password, device).await;
     result.map_err(|error| explain(session, error))
-}
-
-/// Asks last the nodes for whose answers a saved proof was signed. They may have lied.
-fn prefer_other_nodes(session: &mut Session) {
-    let proofs = session.state.attempts().flat_map(|each| &each.opened);
-    for &endpoint in proofs.flat_map(|proof| &proof.notes.endpoints) {
-        // The app may have had more of them.
-        if usize::from(endpoint) < session.nodes.len() {
-            session.nodes.ask_last(endpoint.into());
-        }
-    }
 }
 
 async fn log_in(

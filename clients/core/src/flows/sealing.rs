@@ -154,7 +154,9 @@ pub(super) async fn seal(
         for active in record::status_since(session, era, read, readers).await? {
             check_replaceable(&session.state, &active, key, replace)?;
         }
-        session.state.recovered_from.take_if(|_| readers > 1);
+    }
+    if session.state.is_unconfirmed_key(key) {
+        session.state.recovered_from = None; // it is confirmed, or may replace any key
     }
     session.pin(start.answer.record_id);
     let id = start.answer.registration_id;

@@ -77,6 +77,11 @@ impl Account {
     /// The key. It is returned even if it cannot be moved now.
     pub async fn recover(&mut self, password: &Password) -> Result<Recovered> {
         let result = self.log_in(password, true).await;
+        // A saved proof may leave the era as it is, so `resume` would not notice this login.
+        let mut sessions = std::iter::once(&self.new).chain(&self.old);
+        if sessions.any(|each| each.has_used_saved_proof) {
+            self.new.state.abandon_registration();
+        }
         self.settle_proofs(result)
     }
 
