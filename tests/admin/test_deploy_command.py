@@ -33,7 +33,7 @@ from quorumvault.admin.errors import (
     InvalidInputError,
     UnreachableError,
 )
-from quorumvault.admin.site import hand_out
+from quorumvault.admin.site import hand_out, tenant_tables
 from quorumvault.cli import app
 from quorumvault.conformance.wire import problem
 from quorumvault_engines.inputs import InputError
@@ -43,6 +43,7 @@ from tests.support.node.five_reports import changed, five
 from tests.support.sdk.served_vault import skip_pauses
 
 UNPACK, CONFIGURATION, OF_SITE = blocks("docs/reference/deploy.md")["The files"]
+TENANTS = tenant_tables.first(("my-app", "probe"))
 SEATS = range(1, 6)
 INVENTORY, NODE = Path("inventory.toml"), Path("config/node.toml")
 
@@ -55,7 +56,8 @@ def template(tmp_path_factory):
     assert done.exit_code == 0
     (folder / "config").mkdir()
     of_site = OF_SITE.replace("quorumvault.deb", "quorumvault_2_amd64.deb")
-    files = {NODE: CONFIGURATION, "site.toml": of_site}
+    as_unpacked = tenant_tables.replaced(folder / NODE, TENANTS, are_shared=True).decode()
+    files = {NODE: as_unpacked + CONFIGURATION, "site.toml": of_site}
     settings = of_site.partition("machines")[0].replace("site/", "").replace("site", "vault")
     settings += 'probe_key = "probe.key"\n'
     machines = "".join(f'{{ seat = {seat}, ssh = "admin@127.0.0.1{seat}" }},\n' for seat in SEATS)
@@ -116,14 +118,15 @@ def running_machines(**fields):
         (INVENTORY, '"config"', '"confg"', "config confg: No such file"),
         (INVENTORY, "probe.key", "my-app.key", "the public key of my-app.key"),
         (NODE, "token_label", "token_lable", "config/node.toml: Object contains unknown field"),
-        (NODE, "[hsm]", "node_id = 1\n[hsm]", "remove node_id"),
-        (NODE, "[hsm]", 'log.file = "node.log"\n[hsm]', "set log.file"),
+        (NODE, "", "node_id = 1\n", "remove node_id"),
+        (NODE, "", 'log.file = "node.log"\n', "set log.file"),
         (NODE, plan.PIN_FILE, "pin", "set hsm.pin_file"),
         (NODE, "my-app.pem", "app.pem", "config/app.pem"),
     ],
 )
 def test_a_mistake_in_a_file_is_named(file, old, new, message):
-    file.write_text(file.read_text().replace(old, new))
+    text = file.read_text()
+    file.write_text(text.replace(old, new) if old else new + text)
     with pytest.raises((InputError, InvalidInputError), match=re.escape(message)):
         planned(new_machines())
 
@@ -293,11 +296,13 @@ def test_a_run_with_root_on_three_machines_warns(options, warned_of):
 def unpacked():
     """A site's own folder, which has no operator's key."""
     shutil.copytree("config", "vault/tenants")
+    Path("vault", tenant_tables.SOURCE).write_text(tenant_tables.as_toml(TENANTS))
     path, file = hand_out.write(Path("vault"))[0]
     path.rename(path.name)
     done = CliRunner().invoke(app, [*UNPACK.split()[1:], f"--fingerprint={file.fingerprint}"])
     assert done.exit_code == 0, done.exception
-    shutil.copy(NODE, "site/config")
+    with Path("site", NODE).open("a") as settings:
+        settings.write(CONFIGURATION)
     shutil.rmtree("vault")
 
 
