@@ -141,7 +141,8 @@ pub enum ErrorKind {
     Locked,
     /// The vault keeps no key for this account.
     NotRegistered,
-    /// Another device proved the password, or registered another key, during this call.
+    /// The account has changed, or the vault has refused the proof. Ask the user to type the
+    /// password again, and never repeat the call unasked.
     Superseded,
     /// The record changed during the call. The call itself has changed nothing.
     Conflict,
