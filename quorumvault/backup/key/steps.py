@@ -39,7 +39,8 @@ from quorumvault.backup.series import erase_series
 from quorumvault.errors import AlreadyRegistered, Conflict, Superseded, Tampered, VaultError
 
 if TYPE_CHECKING:
-    from quorumvault._protocol.record import RecordStatus, Registered
+    from quorumvault._protocol.record import RecordStatus
+    from quorumvault._protocol.registration import Registered
     from quorumvault.backup.key.changes import Change
     from quorumvault.backup.key.copies import Copies
     from quorumvault.backup.key.device_profile import DeviceProfile
