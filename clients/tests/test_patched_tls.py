@@ -71,7 +71,7 @@ def client(request, tmp_path_factory):
     folder = tmp_path_factory.mktemp("host")
     if request.param == "jvm":
         path = f"{KOTLIN_BUILD}/*:{KOTLIN_BUILD}/lib/*:{folder}"
-        source = ROOT / "clients/tests/java/TrustingEverything.java"
+        source = ROOT / "clients/tests/java/drivers/TrustingEverything.java"
         command = ["javac", "-cp", path, "-d", folder, source]
         subprocess.check_call(command)
         return Driver(*JAVA, "-cp", path, source.stem)
