@@ -119,7 +119,7 @@ def test_one_proof_sent_to_all_nodes_at_once_resets_once(account: Account) -> No
     assert account.seen().era == guess.answer["era"] + 1
 
 
-def test_a_proof_of_an_earlier_era_resets_nothing_and_releases_nothing(account: Account) -> None:
+def test_a_proof_of_an_earlier_era_releases_the_key_and_resets_nothing(account: Account) -> None:
     account.register(1, RIGHT, b"first")
     first = account.guess(1, RIGHT)
     assert account.key_in(first, account.prove(1, first)) == b"first"
@@ -133,7 +133,7 @@ def test_a_proof_of_an_earlier_era_resets_nothing_and_releases_nothing(account: 
     other_path = f"/v1/attempts/{wrong.answer['attempt_id']}/proof"
     for node in account.nodes:
         url = account.url(node)
-        assert account.prove(node, first).code == "superseded"
+        assert account.key_in(first, account.prove(node, first)) == b"first"
         assert account.client.ask(url, "POST", path, moved).code == "superseded"
         assert account.client.ask(url, "POST", other_path, onto).code == "proof-rejected"
     assert account.seen() == before
