@@ -43,8 +43,10 @@ HANDSHAKE_WORK_S: Final = 0.075
 """What both ends of a TLS handshake may need beside the round trip."""
 
 
-def discover(session: Session, seats: int) -> Flow[None]:
+def discover(session: Session, seats: int, first: Round | None = None) -> Flow[None]:
     """Connect to so many of the nearest nodes, and make sure that so many data centers are known.
+
+    One copy of the request `first` leaves as soon as one connection is ready.
 
     Raises:
         Refused: the endpoint list has too few data centers.
@@ -61,12 +63,12 @@ def discover(session: Session, seats: int) -> Flow[None]:
     has_connection = any(each.standing is Standing.ANSWERED for each in nodes)
     if session.pinned and session.phase is Phase.UNREACHED and not has_connection:
         with Round(session, CONNECT) as requests:
-            while not (yield from _race(session, requests, seats)):
+            while not (yield from _race(session, requests, seats, first)):
                 yield from requests.pause()
     yield from describe(session, seats)
 
 
-def _race(session: Session, requests: Round, places: int) -> Flow[int]:
+def _race(session: Session, requests: Round, places: int, first: Round | None) -> Flow[int]:
     """One round of connecting; returns the number of connections that are ready."""
     nodes = session.nodes
     entrants = yield from requests.send_to_untried(nodes.trusted(), places)
@@ -85,6 +87,8 @@ def _race(session: Session, requests: Round, places: int) -> Flow[int]:
                 tie_ends = began + _tie_ends_s(losers_s)
         elif _learn(session, verdict):
             connected += 1
+            if first is not None:
+                yield from first.send(nodes.trusted(), 1)
         else:
             entrants -= 1
     return connected

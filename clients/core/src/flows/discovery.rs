@@ -35,6 +35,15 @@ fn get_info() -> Request {
 
 /// Connects to so many of the nearest nodes, and makes sure that so many data centers are known.
 pub(super) async fn discover(session: &mut Session, seats: usize) -> Result<()> {
+    discover_and_send(session, seats, None).await
+}
+
+/// As `discover`. One copy of the request `first` leaves as soon as one connection is ready.
+pub(super) async fn discover_and_send(
+    session: &mut Session,
+    seats: usize,
+    mut first: Option<&mut Round>,
+) -> Result<()> {
     if session.nodes.len() < seats {
         return Err(too_few_seats(session.nodes.len(), seats));
     }
@@ -42,7 +51,7 @@ pub(super) async fn discover(session: &mut Session, seats: usize) -> Result<()> 
         let mut connect = get_info();
         connect.connect_only = true;
         let mut round = Round::new(session, &connect);
-        while race(session, &mut round, seats).await? == 0 {
+        while race(session, &mut round, seats, first.as_deref_mut()).await? == 0 {
             round.pause(session).await?;
         }
         round.close(session);
@@ -51,7 +60,12 @@ pub(super) async fn discover(session: &mut Session, seats: usize) -> Result<()> 
 }
 
 /// One round of connecting; returns the number of connections that are ready.
-async fn race(session: &mut Session, round: &mut Round, places: usize) -> Result<usize> {
+async fn race(
+    session: &mut Session,
+    round: &mut Round,
+    places: usize,
+    mut first: Option<&mut Round>,
+) -> Result<usize> {
     let trusted = |session: &Session| session.nodes.select(|_| true);
     let began = session.host.now();
     let mut entrants = round
@@ -75,6 +89,9 @@ async fn race(session: &mut Session, round: &mut Round, places: usize) -> Result
             Some(verdict) => {
                 if learn(session, verdict)? {
                     connected += 1;
+                    if let Some(first) = &mut first {
+                        first.send(session, &trusted(session), 1).await?;
+                    }
                 } else {
                     entrants = entrants.saturating_sub(1);
                 }

@@ -7,7 +7,7 @@
 use quorumvault_protocol::opaque_client::{self, Ksf};
 use quorumvault_protocol::sign::{self, SEED_BYTES};
 
-use super::discovery::discover;
+use super::discovery::discover_and_send;
 use super::failover::{next_response, Seats};
 use super::record;
 use super::round::{End, Round};
@@ -103,8 +103,8 @@ pub(super) async fn seal(
     let mut request =
         Request::new("POST", "/v1/registrations").with_body(json::encode(&body)?.as_bytes());
     request.stage = Stage::Begins;
-    discover(session, MAJORITY).await?;
     let mut starts = Round::new(session, &request);
+    discover_and_send(session, MAJORITY, Some(&mut starts)).await?;
     let mut read = Round::new(session, &Request::get_record());
     // Argon2id and the read begin at the first answer.
     let oprf_output =
