@@ -14,7 +14,8 @@ if TYPE_CHECKING:
 
 _PREFLIGHT: Final = {
     "Access-Control-Allow-Methods": "GET, POST, PUT, DELETE",
-    "Access-Control-Allow-Headers": "Authorization, Content-Type, X-Request-Id",
+    # A page's monitoring may add any header. The wildcard does not cover Authorization.
+    "Access-Control-Allow-Headers": "Authorization, Content-Type, X-Request-Id, *",
     "Access-Control-Max-Age": "600",
 }
 _ANSWER: Final = {

@@ -582,7 +582,8 @@ async def test_cors_allows_only_the_configured_origins_also_for_errors(edge):
     )
     assert (status, headers["Access-Control-Allow-Origin"]) == (200, "https://app.test")
     assert "DELETE" in headers["Access-Control-Allow-Methods"]
-    assert headers["Access-Control-Allow-Headers"] == "Authorization, Content-Type, X-Request-Id"
+    assert {"Authorization", "*"} <= set(headers["Access-Control-Allow-Headers"].split(", "))
+    assert "Access-Control-Allow-Credentials" not in headers
     status, _, headers = await edge.ask("GET", "/v1/record", headers=page)
     assert (status, headers["Access-Control-Allow-Origin"]) == (503, "https://app.test")
     exposed = set(headers["Access-Control-Expose-Headers"].split(", "))
