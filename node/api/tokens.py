@@ -268,7 +268,10 @@ class Tokens:
         claim = ".".join(rules.audience)
         if not any(each in names for each in rules.audiences or (self._audience,)):
             wanted = "an audience of this tenant" if rules.audiences else "the name of this vault"
-            step = repair("operator", _CORRECT_AUDIENCE)
+            if rules.grant or _named_scopes(claims, rules):
+                step = repair("operator", _CORRECT_AUDIENCE)
+            else:  # an issuer may add the audience only together with the vault's scopes
+                step = renew_or_repair(_CORRECT_AUDIENCE)
             raise _refused(claim, f"must be {wanted}", step)
         if not all(isinstance(name, str) for name in names):
             raise _refused(claim, "must list only strings", _FIX_ISSUER)
@@ -391,19 +394,21 @@ def _scope_names(rules: ClaimRules) -> dict[Scope, str]:
     }
 
 
+def _named_scopes(claims: Mapping[str, object], rules: ClaimRules) -> frozenset[str]:
+    """The vault's scopes that the token itself has."""
+    value = _claim(claims, rules.scope or ("scope",))
+    held = value.split(" ") if isinstance(value, str) else value if isinstance(value, list) else []
+    return frozenset(scope for scope, name in _scope_names(rules).items() if name in held)
+
+
 def _scopes(claims: Mapping[str, object], rules: ClaimRules) -> frozenset[str]:
     path = rules.scope or ("scope",)
-    if rules.grant:
-        value = _claim(claims, path)
-    else:
+    if not rules.grant:
         value = _needed_claim(claims, path, "scope_claim", _forbidden)
-    held = value.split(" ") if isinstance(value, str) else value
-    if not isinstance(held, list):
-        if rules.grant:
-            return rules.grant
-        step = repair("app", "request the vault's scopes, or the operator must correct scope_claim")
-        raise _forbidden(".".join(path), "is missing, or is neither a string nor a list", step)
-    return rules.grant | {scope for scope, name in _scope_names(rules).items() if name in held}
+        if not isinstance(value, str | list):
+            step = renew_or_repair("correct scope_claim")
+            raise _forbidden(".".join(path), "is missing, or is neither a string nor a list", step)
+    return rules.grant | _named_scopes(claims, rules)
 
 
 def _account(claims: Mapping[str, object], rules: ClaimRules) -> str:

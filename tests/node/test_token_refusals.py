@@ -69,6 +69,15 @@ MISTAKES = {
     "future sign-in": ({"auth_time": 50}, 401, "auth_time: ", "app"),
     "issuer": ({"iss": "app/"}, 401, "iss: .*add this issuer", "operator"),
     "audience": ({"aud": "other"}, 401, "aud: .*correct audience", "operator"),
+    **{
+        f"audience without {name}": (
+            {"aud": aud, "scope": scope},
+            401,
+            f"aud: .*; {RENEW}.*correct audience",
+            "app",
+        )
+        for name, aud, scope in (("our scopes", "account", "openid"), ("any scope", None, None))
+    },
     "odd audience": ({"aud": ["vault", 7]}, 401, "aud: must list only strings", "app"),
     "no account": ({"sub": None}, 401, "sub: .*account_claim", "app"),
     "numbered account": ({"sub": 7}, 401, "sub: .*integer_account", "operator"),
@@ -77,7 +86,7 @@ MISTAKES = {
     "large": ({"pad": "x" * 4096}, 401, "token: .*max_token_bytes", "operator"),
     "no device": ({"device": None}, 403, "device: is missing.*any_device", "operator"),
     "second device": ({"device": "tablet"}, 403, "device: .*primary device", "user"),
-    "no scope": ({"scope": None}, 403, "scope: .*scope_claim", "app"),
+    "no scope": ({"scope": None}, 403, f"scope: .*; {RENEW}.*scope_claim", "app"),
     "listed scope": ({"scope": ["openid"]}, 403, f"scope: .*vault:restore; {RENEW}", "app"),
     "other scope": ({"scope": "openid"}, 403, f"scope: .*vault:restore; {RENEW}", "app"),
     "critical": ({"header": {"crit": ["b64"], "b64": True}}, 401, "crit: ", "app"),
