@@ -104,3 +104,8 @@ def __getattr__(name: str) -> object:
 def __dir__() -> list[str]:
     """All public names, imported or not."""
     return sorted({*globals(), *__all__})
+
+
+def _for_bundlers() -> None:
+    """Never called. A bundler follows this statement, but cannot follow `__getattr__`."""
+    import quorumvault.vault  # noqa: F401, PLC0415

@@ -11,11 +11,11 @@ import functools
 import re
 import unicodedata
 from dataclasses import dataclass, field
-from importlib import resources
 from types import SimpleNamespace
 from typing import Any, Final
 
 from quorumvault import _arguments
+from quorumvault._protocol.unicode_14 import UNASSIGNED
 
 MAX_PASSWORD_BYTES: Final = 4096
 
@@ -66,8 +66,7 @@ def other_form(password: str | bytes, *, nfd_guess: bool = True) -> bytes | None
 @functools.cache
 def _unassigned() -> re.Pattern[str]:
     """Matches a code point that Unicode 14.0 does not have."""
-    table = resources.files("quorumvault").joinpath("unicode-14-unassigned.txt").read_text("ascii")
-    ranges = re.findall(r"([0-9A-F]{4,6})\.\.([0-9A-F]{4,6})", table)
+    ranges = re.findall(r"([0-9A-F]{4,6})\.\.([0-9A-F]{4,6})", UNASSIGNED)
     return re.compile(f"[{''.join(f'{chr(int(a, 16))}-{chr(int(b, 16))}' for a, b in ranges)}]")
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import re
 import unicodedata
 from uuid import uuid4
 
@@ -11,6 +12,7 @@ import pytest
 
 from quorumvault import Vault, errors
 from quorumvault._protocol.password import password_bytes
+from quorumvault._protocol.unicode_14 import UNASSIGNED
 from quorumvault.admin import create, directory
 from quorumvault.conformance.vault import HonestVault
 from tests.support import ROOT
@@ -28,8 +30,12 @@ def test_a_newer_runtime_gives_the_same_bytes(monkeypatch):
 
 
 def test_the_table_of_unicode_14_never_changes():
-    table = (ROOT / "quorumvault/unicode-14-unassigned.txt").read_bytes()
-    assert hashlib.sha256(table).hexdigest().startswith("a623a2f1617ee0ef")
+    assert hashlib.sha256(UNASSIGNED.encode()).hexdigest().startswith("a623a2f1617ee0ef")
+
+
+def test_the_rust_core_finds_the_same_ranges_in_the_tables_file():
+    words = (ROOT / "quorumvault/_protocol/unicode_14.py").read_text().split()
+    assert [word for word in words if ".." in word] == re.findall(r"\w+\.\.\w+", UNASSIGNED)
 
 
 @pytest.mark.parametrize("registered", [NFC + HEART, NFD + HEART])

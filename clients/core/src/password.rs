@@ -129,7 +129,7 @@ impl Tables {
             let mut sections = include_str!("password-tables.txt").split("\n\n");
             CodePoints::read(sections.find(|each| each.starts_with(name)).unwrap_or(""))
         };
-        let unassigned = include_str!("../../../quorumvault/unicode-14-unassigned.txt");
+        let unassigned = include_str!("../../../quorumvault/_protocol/unicode_14.py");
         Self {
             unassigned: CodePoints::read(unassigned),
             refused: section("[refused]"),

@@ -224,3 +224,9 @@ def _open_s3(url: str, options: dict[str, Any], traffic: Traffic) -> tuple[Abstr
     fs, root = _open_url(url, options | {"config_kwargs": config})
     fs.retries = 1
     return fs, root
+
+
+def _for_bundlers() -> None:
+    """Never called. fsspec imports these optional packages by name, which no bundler follows."""
+    import s3fs  # type: ignore[import-untyped] # noqa: F401, PLC0415
+    import webdav4.fsspec  # type: ignore[import-untyped] # noqa: F401, PLC0415
