@@ -10,9 +10,9 @@ import threading
 from datetime import datetime
 from typing import TYPE_CHECKING, Literal, Self
 
-from quorumvault import _arguments
+from quorumvault import _arguments, _platform
 from quorumvault._protocol.password import password_bytes
-from quorumvault.backup.errors import AlreadyEnabled, NotEnabled
+from quorumvault.backup.errors import AlreadyEnabled, BackupError, NotEnabled
 from quorumvault.backup.key.copies import Copies
 from quorumvault.backup.key.device_profile import DeviceProfile
 from quorumvault.backup.key.digits import show_digits
@@ -74,6 +74,9 @@ class Backup:
         storage_options: JSON-compatible options for fsspec; None uses the saved ones.
         device_name: the name that `list` shows; defaults to the saved name, else the host name.
 
+    Raises:
+        BackupError: the system is Windows, where file backups are not supported.
+
     """
 
     def __init__(
@@ -86,6 +89,11 @@ class Backup:
         storage_options: Mapping[str, object] | None = None,
         device_name: str | None = None,
     ) -> None:
+        if not _platform.HAS_DIR_FD:
+            raise BackupError(
+                "file backups work on Linux and macOS only. On Windows, keep the key with Vault,"
+                " and encrypt single files with quorumvault.file_encryption"
+            )
         name = (
             None
             if device_name is None

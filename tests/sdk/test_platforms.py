@@ -95,27 +95,17 @@ except quorumvault.StateFileError as error:
     assert "Access is denied" in str(error)
 """
 
-KEEP_A_PROFILE = """
-from quorumvault.backup import Backup, BackupError
-from quorumvault.backup.restorer.safe_moves import open_target
-from quorumvault.backup.storage import Storage
+OPEN_A_BACKUP = r"""
+from quorumvault.backup import AsyncBackup, Backup, BackupError
 
-folder = Path(sys.argv[1])
-(folder / "photos").mkdir()
-with Backup("memory://copies", folder / "profile") as backup:
-    backup.enable_with_digits(backup.make_digits())
-    assert backup.status().mode == "digits"
-    for call in (
-        lambda: backup.create([folder / "photos"]),
-        lambda: open_target(folder),
-        lambda: Storage(str(folder / "copies")),
-    ):
+for kind in (Backup, AsyncBackup):
+    for storage in (r"C:\copies", r"\\server\copies", "copies", "memory://copies", None):
         try:
-            call()
+            kind(storage, Path(sys.argv[1], "profile"))
         except BackupError as error:
             assert "Linux and macOS only" in str(error), error
         else:
-            raise AssertionError("no openat, and no error")
+            raise AssertionError(f"no error for {storage}")
 """
 
 
@@ -160,9 +150,10 @@ def test_windows_imports_everything_and_keeps_a_state_file(tmp_path):
 
 
 @pytest.mark.slow
-def test_windows_keeps_a_backup_profile_and_says_what_it_cannot_do(tmp_path):
-    done = run(WINDOWS + IMPORT_ALL + KEEP_A_PROFILE, tmp_path)
+def test_windows_refuses_file_backups_at_the_first_call(tmp_path):
+    done = run(WINDOWS + IMPORT_ALL + OPEN_A_BACKUP, tmp_path)
     assert done.returncode == 0, done.stderr
+    assert not list(tmp_path.iterdir())
 
 
 @pytest.fixture

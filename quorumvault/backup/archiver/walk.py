@@ -103,8 +103,6 @@ class Walk:
         problems: Problems,
         stop: threading.Event,
     ) -> None:
-        if not _platform.HAS_DIR_FD:
-            raise SourceRefused("files can be backed up on Linux and macOS only")
         self._sources = {source.name: source for source in sources}
         self._exclude = exclude
         self._left_out = left_out

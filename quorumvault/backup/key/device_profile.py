@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import sys
 from typing import TYPE_CHECKING, Final, Literal
 
 import msgspec
@@ -165,8 +164,6 @@ class DeviceProfile:
 
     def _check_private(self) -> None:
         """Refuse a folder that others can write to: they could insert a key that they know."""
-        if sys.platform == "win32":
-            return  # Windows has access lists instead of modes, and os.stat does not show them
         try:
             status = self.folder.stat()
         except OSError:

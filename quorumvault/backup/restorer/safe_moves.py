@@ -88,8 +88,6 @@ def open_target(target: Path) -> tuple[int, int]:
             created folders were removed.
 
     """
-    if not _platform.HAS_DIR_FD:
-        raise TargetRefused("files can be restored on Linux and macOS only")
     names = [*target.parts[1:], "."] if target.anchor else [*target.parts, "."]
     may_create = ".." not in names
     created = 0

@@ -33,7 +33,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Final
 
 from quorumvault import _files, _platform
-from quorumvault.backup.errors import Damaged, NotThere, StorageError, StorageUnreachable
+from quorumvault.backup.errors import Damaged, NotThere, StorageUnreachable
 from quorumvault.backup.format.keys import KeyFolder
 from quorumvault.backup.format.objects import raise_damaged
 from quorumvault.backup.messages import Message, Remedy
@@ -72,10 +72,6 @@ class FolderStore:
     """The objects in one folder (mode 0700), each a file (mode 0600)."""
 
     def __init__(self, location: StorageUrl) -> None:
-        if not _platform.HAS_DIR_FD:
-            raise StorageError(
-                "a folder can be the storage on Linux and macOS only; give a URL such as s3://…"
-            )
         self._location = location
         self._root = location.address
         self._lock = threading.Lock()  # guards the three sets below
