@@ -1,7 +1,7 @@
-"""Asks a site's own node how the vault is, so that no site needs an operator's key.
+"""Decides whether a node may be restarted, for `site apply` and for `cluster deploy`.
 
-The answer is that of /console/state.json. Only a few fields are read, because the node may run
-another release.
+A site's own node tells how the vault is, so no site needs an operator's key. Its answer is that of
+/console/state.json. Only a few fields are read, because the node may run another release.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from node.monitoring.status_report import StatusReport
 from quorumvault.admin import local_node
-from quorumvault.admin.errors import UnreachableError
+from quorumvault.admin.errors import DegradedError, UnreachableError
 from quorumvault_engines.text import printable
 
 if TYPE_CHECKING:
@@ -55,6 +55,11 @@ class NodeState(Struct):
         return self.state == "ready"
 
     @property
+    def is_broken(self) -> bool:
+        """Whether it says that it has a fault. A silent or drained node may be working."""
+        return self.reachable and self.state not in ("ready", "drained")
+
+    @property
     def has_lost_files(self) -> bool:
         """Whether its process has the only copy of its data. Nodes before 0.3.0 cannot tell."""
         files = self.view.status.checks.get("files") if self.view else None
@@ -78,13 +83,35 @@ class Survey(Struct):
         """The node that was asked."""
         return next(each for each in self.nodes if each.node == self.asked_by)
 
-    def why_needed(self) -> str:
-        """Say why the vault cannot do without the node that was asked; empty if it can."""
-        others = [each for each in self.nodes if each.node != self.asked_by]
-        is_last_voter = self.own.is_ready and self.failures_tolerated < 1
-        if sum(each.is_ready for each in others) >= self.threshold and not is_last_voter:
+
+def restart_obstacle(survey: Survey | None, *, force: bool) -> str:
+    """Say why the running node that was asked must not be restarted now; empty if it may be.
+
+    A node that works is restarted only while all others are ready. A broken one is also restarted
+    while the ready ones are a quorum, because that may repair it. Settings that differ between the
+    nodes do not count.
+
+    Raises:
+        DegradedError: the node's process has the only copy of its data. `force` does not help.
+
+    """
+    if survey and survey.own.has_lost_files:
+        raise DegradedError(
+            f"node {survey.own.node} was not restarted, because files that it keeps open are gone "
+            "and their data would be lost. Follow docs/runbooks/FilesGone.md first"
+        )
+    if force:
+        return ""
+    if survey is None:
+        reason = "it runs, but does not say how the other nodes are"
+    else:
+        others = [each for each in survey.nodes if each is not survey.own]
+        reason = "; ".join(str(each) for each in others if not each.is_ready)
+        if survey.own.is_broken and sum(each.is_ready for each in others) >= survey.threshold:
             return ""
-        return "; ".join(str(each) for each in others if not each.is_ready) or "no node may fail"
+        if not reason and survey.own.is_ready and survey.failures_tolerated < 1:
+            reason = "the vault has no quorum without it"
+    return reason and f"{reason}. Repair that first, or accept a possible outage with --force"
 
 
 def parse(data: bytes) -> Survey | None:

@@ -235,7 +235,7 @@ def apply(
         bool, typer.Option("--dry-run", help="Only show what would change.")
     ] = False,
     force: Annotated[
-        bool, typer.Option("--force", help="Stop the node even if the vault needs it.")
+        bool, typer.Option("--force", help="Stop the node even if another one is down.")
     ] = False,
     yes: Annotated[
         bool, typer.Option("--yes", help="The custodians have agreed to the restore; do not ask.")
@@ -246,8 +246,8 @@ def apply(
 
     It says what will change, and never erases a seat. If it is interrupted, run it again. The exit
     code is 8 for a file that is outdated or another machine's, and for tenants that were edited
-    here. It is 6 for a wrong fingerprint, 5 if a restart would cost the quorum, and 4 if the node
-    does not become ready.
+    here. It is 6 for a wrong fingerprint, 5 if the vault cannot spare the node now, and 4 if the
+    node does not become ready.
     """
     from quorumvault.admin.directory import exclusive
     from quorumvault.admin.site import debian

@@ -21,6 +21,7 @@ from typer.testing import CliRunner
 
 from cluster.transport import certificates
 from node.monitoring.status_report import CheckReport
+from node.monitoring.verdict import Silent
 from quorumvault.admin import quorum
 from quorumvault.admin.client import AdminClient
 from quorumvault.admin.create import issue_for_node
@@ -38,6 +39,7 @@ from quorumvault.cli import app
 from quorumvault.conformance.wire import problem
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.keys import private_pem
+from tests.support.deploy import restart_cases
 from tests.support.docs.pages import blocks
 from tests.support.node.five_reports import changed, five
 from tests.support.sdk.served_vault import skip_pauses
@@ -227,7 +229,7 @@ def test_a_rollout_activates_the_nodes_in_order_and_stops_at_a_failure(
         for line in lines:
             line.ready = line.reachable and len(up) >= 3
             line.state = "ready" if line.ready else "not ready"
-        return SimpleNamespace(nodes=lines), {}
+        return SimpleNamespace(nodes=lines, failures_tolerated=len(up) - 3), {}
 
     monkeypatch.setattr(AdminClient, "overview", overview)
     monkeypatch.setattr(ssh, "prepare", lambda _: None)
@@ -239,13 +241,27 @@ def test_a_rollout_activates_the_nodes_in_order_and_stops_at_a_failure(
     assert activated == order
 
 
+@pytest.mark.parametrize("case", restart_cases.CASES)
+def test_a_node_is_restarted_by_the_rule_that_site_apply_has(activated, monkeypatch, case):
+    change, is_allowed = restart_cases.CASES[case]
+    change(reports := five())
+    monkeypatch.setattr(AdminClient, "statuses", lambda _: reports)
+    monkeypatch.setattr(Rollout, "_verify", lambda *_: None)
+    changes = planned(running_machines(running="1"))[:1]
+    with nullcontext() if is_allowed else pytest.raises(DegradedError, match="--force"):
+        Rollout(inventory.load(INVENTORY), 0, force=False, report=print).run(changes)
+    assert len(activated) == is_allowed
+    Rollout(inventory.load(INVENTORY), 0, force=True, report=print).run(changes)
+    assert len(activated) == is_allowed + 1
+
+
 def test_not_even_force_restarts_a_node_whose_files_are_gone(monkeypatch):
     reports = five()
     gone = reports[2].checks | {"files": CheckReport(ok=False, detail="")}
     reports[2] = changed(reports[2], ready=False, checks=gone)
     monkeypatch.setattr(AdminClient, "statuses", lambda _: reports)
     monkeypatch.setattr(ssh, "prepare", lambda _: pytest.fail("the machine was changed"))
-    with pytest.raises(DegradedError, match=r"seat 2 .* was not restarted.*FilesGone"):
+    with pytest.raises(DegradedError, match=r"node 2 was not restarted.*FilesGone"):
         Rollout(inventory.load(INVENTORY), 0, force=True, report=print).run(
             planned(running_machines(running="1"))
         )
@@ -258,7 +274,8 @@ def activated(monkeypatch):
     monkeypatch.setattr(ssh, "_inspect", lambda machine: facts[machine.entry.seat - 1])
     monkeypatch.setattr(ssh, "prepare", lambda _: None)
     monkeypatch.setattr(ssh, "activate", changes.append)
-    monkeypatch.setattr(AdminClient, "overview", lambda _: (SimpleNamespace(nodes=[]), {}))
+    silent = dict.fromkeys(SEATS, Silent("refused"))
+    monkeypatch.setattr(AdminClient, "statuses", lambda _: silent)
     return changes
 
 

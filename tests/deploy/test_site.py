@@ -155,7 +155,7 @@ def survive_down_v(sites: Sites, key: str) -> None:
         sites.at(seat, "docker compose down -v")
     assert record(sites, "recover") == key
     running = sites.container(4)
-    assert "may have no quorum" in upgrade(sites, 4, SECOND_IMAGE, succeeds=False)
+    assert "node 1 (frankfurt) is not ready" in upgrade(sites, 4, SECOND_IMAGE, succeeds=False)
     assert sites.container(4) == running
     beside, apart = "docker compose exec node quorumvault-local doctor", DOCTOR_APART
     for found in (sites.at(3, beside, succeeds=None), sites.at(1, apart, succeeds=None)):

@@ -14,7 +14,7 @@ from quorumvault.admin.deploy import inventory, plan, ssh
 from quorumvault.admin.directory import exclusive
 from quorumvault.admin.errors import DegradedError, InvalidInputError
 from quorumvault.admin.probe.rounds import Probe, account_name, load_connection
-from quorumvault.admin.quorum import NodeState
+from quorumvault.admin.quorum import NodeState, Survey, restart_obstacle
 from quorumvault.errors import VaultError
 
 if TYPE_CHECKING:
@@ -119,62 +119,44 @@ class Rollout:
                 text = f"runs, but serves no client until {cluster.threshold} do"
                 self._report(change.machine, text)
 
-    def _nodes(self, *machines: Machine) -> list[NodeState]:
-        """The state of all nodes. Without an operator's key, a machine's own node reports it."""
+    def _survey(self, machine: Machine) -> Survey | None:
+        """The state of all nodes. Without an operator's key, the machine's own node reports it."""
         if self._admin is None:
-            survey = next(filter(None, map(ssh.survey, machines)), None)
-            return survey.nodes if survey else []
+            return ssh.survey(machine)
         overview, statuses = self._admin.overview()
-        return [NodeState.of(each, statuses.get(each.node)) for each in overview.nodes]
+        nodes = [NodeState.of(each, statuses.get(each.node)) for each in overview.nodes]
+        threshold = self._inventory.cluster.threshold
+        return Survey(machine.entry.id, threshold, overview.failures_tolerated, nodes)
+
+    def _nodes(self, *machines: Machine) -> list[NodeState]:
+        survey = next(filter(None, map(self._survey, machines)), None)
+        return survey.nodes if survey else []
 
     def _apply(self, change: Change) -> None:
         if not (change.package or change.files or change.action in ("start", "restart")):
             return
-        self._require_files(change)
-        self._require_others(change)
+        self._require_restartable(change)
         self._report(
             change.machine, "installing and validating" if change.package else "validating"
         )
         ssh.prepare(change)
         # Check again, because the installation may have taken minutes.
-        self._require_others(change)
-        self._require_files(change)
+        self._require_restartable(change)
         ssh.activate(change)
 
-    def _require_files(self, change: Change) -> None:
-        """Refuse to restart a node whose open files were deleted, even with `force`.
-
-        The running process then holds the only copy of the data in those files.
-        """
-        if change.action != "restart":
-            return
-        machine = change.machine
-        if any(
-            each.has_lost_files for each in self._nodes(machine) if each.node == machine.entry.id
+    def _require_restartable(self, change: Change) -> None:
+        if change.action == "restart" and (
+            obstacle := _wait(
+                lambda: restart_obstacle(self._survey(change.machine), force=self._force),
+                min(SETTLE_S, self._wait_s),
+            )
         ):
-            raise DegradedError(
-                f"{change.machine} was not restarted, because files that it keeps open are "
-                "gone and their data would be lost. Follow docs/runbooks/FilesGone.md first"
-            )
-
-    def _require_others(self, change: Change) -> None:
-        """Refuse to restart a node while another one is not ready."""
-        if change.action != "restart" or self._force:
-            return
-        others = {int(each.id) for each in self._inventory.cluster.nodes}
-        others.remove(change.machine.entry.id)
-        if problem := _wait(lambda: self._not_ready(change, others), min(SETTLE_S, self._wait_s)):
-            raise DegradedError(
-                f"{change.machine} was not restarted, because {problem}. Repair that first, or "
-                "accept a possible outage with --force"
-            )
+            raise DegradedError(f"{change.machine} was not restarted, because {obstacle}")
 
     def _verify(self, change: Change) -> None:
         """Wait until the node is ready and has served the probe."""
         node = change.machine.entry.id
-        if problem := _wait(
-            lambda: self._not_ready(change, {node}) or self._probe(node), self._wait_s
-        ):
+        if problem := _wait(lambda: self._not_ready(change) or self._probe(node), self._wait_s):
             raise DegradedError(
                 f"{change.machine} serves no client after {self._wait_s} s: {problem}. No further "
                 "machine was changed; see 'journalctl -u quorumvault' there"
@@ -189,10 +171,10 @@ class Rollout:
         served = ", and served a client" if self._inventory.probe_key else ""
         self._report(change.machine, f"ready{served}")
 
-    def _not_ready(self, change: Change, nodes: set[int]) -> str:
-        if not (found := self._nodes(change.machine)):
+    def _not_ready(self, change: Change) -> str:
+        if (survey := self._survey(change.machine)) is None:
             return "its node does not answer"
-        return "; ".join(str(each) for each in found if each.node in nodes and not each.is_ready)
+        return "" if survey.own.is_ready else str(survey.own)
 
     def _probe(self, node: int) -> str:
         """Use the vault as a client through this node. Return the problem, or an empty string."""

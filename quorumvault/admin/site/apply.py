@@ -337,17 +337,8 @@ class Apply:
             )
 
     def _require_dispensable(self, survey: quorum.Survey | None) -> None:
-        if survey and survey.own.has_lost_files:
-            raise DegradedError(
-                "the node was not restarted, because files that it keeps open are gone and their "
-                "data would be lost. Follow docs/runbooks/FilesGone.md first"
-            )
-        reason = survey.why_needed() if survey else "it runs, but does not say how the others are"
-        if reason and not self._options.force:
-            raise NoQuorumError(
-                f"the node was not restarted, because the vault may have no quorum without it: "
-                f"{reason}. Repair that first, or accept an outage with --force"
-            )
+        if obstacle := quorum.restart_obstacle(survey, force=self._options.force):
+            raise NoQuorumError(f"the node was not restarted, because {obstacle}")
 
     def _require_given_up(self, survey: quorum.Survey | None) -> None:
         if survey and survey.own.is_ready and not self._options.force:

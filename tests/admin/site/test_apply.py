@@ -15,6 +15,7 @@ from quorumvault.admin.site import debian, hand_out, installed, requests, site_f
 from quorumvault.admin.site.apply import Apply, Options
 from quorumvault.admin.site.erase import erase
 from tests.support.abilities import needs_root
+from tests.support.deploy import restart_cases
 from tests.support.deploy.site_folders import (
     CA_KEY,
     VAULT,
@@ -174,15 +175,16 @@ def test_the_first_days_file_does_not_found_a_second_vault(machine, ceremonies):
     refused(machine, "has lost its files", file_of(1))
 
 
-@pytest.mark.parametrize("down", [(), (5,), (4, 5), (3, 4, 5)])
-def test_a_restart_that_would_cost_the_quorum_needs_force(machine, reports, down):
+@pytest.mark.parametrize("case", restart_cases.CASES)
+def test_a_node_is_restarted_by_the_rule_that_cluster_deploy_has(machine, reports, case):
     machine.apply(file_of(1))
-    reports |= {node: Silent("refused") for node in down}
-    assert machine.apply() == RELOAD
+    change, is_allowed = restart_cases.CASES[case]
+    change(reports)
+    assert machine.apply(stop_before="finish") == RELOAD
     machine.host = compose_host("quorumvault:2")
-    if len(down) > 1:
-        refused(machine, r"node 5 \(dc5\) is not ready", kind=NoQuorumError)
-    assert machine.apply(force=len(down) > 1) == RESTART
+    if not is_allowed:
+        refused(machine, "not restarted, because .* --force", kind=NoQuorumError)
+    assert machine.apply(force=not is_allowed, stop_before="finish") == RESTART
 
 
 def test_not_even_force_restarts_a_node_whose_files_are_gone(machine, reports):

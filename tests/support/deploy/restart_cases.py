@@ -1,0 +1,41 @@
+"""States of a vault, and whether `site apply` and `cluster deploy` then restart node 1."""
+
+from node.monitoring.verdict import Silent
+from tests.support.node.five_reports import changed, cut_off, failing, led_by, with_groups
+
+
+def _vault(*, down=(), broken=(), drained=(), different=(), cut=(), learning=()):
+    def change(reports):
+        led_by(reports, 2)
+        if cut:
+            cut_off(reports, *cut)
+        for node in reports:
+            settings = {"sign-in limits": "new" if node in different else "old"}
+            reports[node] = changed(reports[node], settings=settings)
+        for node in broken:
+            reports[node] = failing(reports[node], "client-listener", "refused")
+        for node in drained:
+            reports[node] = changed(reports[node], draining=True, ready=False)
+        for node in learning:
+            reports[node] = with_groups(reports[node], ledger_complete=False)
+        reports |= dict.fromkeys(down, Silent("refused"))
+
+    return change
+
+
+CASES = {
+    "all ready": (_vault(), True),
+    "its settings differ": (_vault(different=[1]), True),
+    "the settings of two others differ": (_vault(different=[4, 5]), True),
+    "one down": (_vault(down=[5]), False),
+    "one broken": (_vault(broken=[5]), False),
+    "one drained": (_vault(drained=[5]), False),
+    "one cut off": (_vault(cut=[5]), False),
+    "two down": (_vault(down=[4, 5]), False),
+    "two ready, but without their ledgers": (_vault(learning=[4, 5]), False),
+    "drained": (_vault(drained=[1]), True),
+    "drained, and one down": (_vault(drained=[1], down=[5]), False),
+    "broken": (_vault(broken=[1]), True),
+    "broken, and one down": (_vault(broken=[1], down=[5]), True),
+    "broken, and two down": (_vault(broken=[1], down=[4, 5]), False),
+}
