@@ -75,7 +75,7 @@ MISTAKES = {
     ),
     "signs anew at the same node": (
         "typing again gets past one liar",
-        ("_protocol.saved_attempts.prefer_other_nodes", "session.ask_last(endpoint)", "pass"),
+        ("_protocol.saved_attempts.prefer_other_nodes", "session.nodes.ask_last(endpoint)", "pass"),
     ),
     "confirms a recovered key at one seat": (
         "the true key is kept",
