@@ -103,9 +103,8 @@ class RustCore:
         handle, finished = invoke("start", task=task)[0]["handle"], {}
         try:
             while True:
-                step, _ = invoke(
-                    "step", handle=handle, input={"now_ms": client.now * 1000, **finished}
-                )
+                now_ms = round(client.now * 1000, 3)
+                step, _ = invoke("step", handle=handle, input={"now_ms": now_ms, **finished})
                 for warning in step["warnings"]:
                     log.warning("%s", warning)
                 if step["error"]:

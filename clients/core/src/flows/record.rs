@@ -137,10 +137,11 @@ async fn read_quickly(session: &mut Session, endpoints: &[usize]) -> Result<Opti
     let answer = loop {
         match round.next(session, endpoints, 1, end).await? {
             Some(Verdict::Answer(answer)) => break Some(answer),
-            Some(_) if session.phase() != Phase::Waiting => {
-                discovery::describe(session, 1).await?; // if the node has refused the pins
-            }
-            _ => break None,
+            Some(_) => discovery::describe(session, 1).await?, // if the node has refused the pins
+            None => break None,
+        }
+        if session.phase() == Phase::Waiting {
+            break None;
         }
     };
     round.close(session);
