@@ -194,7 +194,7 @@ def _open_sftp(
     from quorumvault.backup.storage.sftp import open_sftp  # noqa: PLC0415 - paramiko is optional
 
     limits = dict.fromkeys(("timeout", "banner_timeout", "auth_timeout"), CONNECT_S)
-    return Traffic().watch(lambda: open_sftp(location, limits | options, call_s), LOGIN_S)
+    return Traffic().watch(lambda: open_sftp(location, limits | options, LOGIN_S, call_s), LOGIN_S)
 
 
 def _open_s3(url: str, options: dict[str, Any], traffic: Traffic) -> tuple[AbstractFileSystem, str]:

@@ -1,20 +1,23 @@
-"""Connects to an SFTP server, and finds the folder that a URL means."""
+"""Connects to an SFTP server, and finds the folder that a URL means.
+
+OpenSSH's `ssh` does the login wherever it can. Elsewhere a small built-in login does it, which
+refuses the settings that it cannot follow.
+"""
 
 from __future__ import annotations
 
 import contextlib
 import os
-import socket
-import subprocess
-import threading
 from typing import TYPE_CHECKING, Any
-from urllib.parse import unquote
+from urllib.parse import unquote, urlsplit
 
+import paramiko  # type: ignore[import-untyped]
 from fsspec.implementations.sftp import SFTPFileSystem  # type: ignore[import-untyped]
 from fsspec.utils import infer_storage_options  # type: ignore[import-untyped]
 
 from quorumvault.backup.errors import StorageError
-from quorumvault.backup.storage import ssh_config
+from quorumvault.backup.storage import ssh_program
+from quorumvault.backup.storage.ssh_command import NotWithSshError
 from quorumvault.backup.storage.ssh_login import Login
 
 if TYPE_CHECKING:
@@ -24,36 +27,40 @@ if TYPE_CHECKING:
 
 
 def open_sftp(
-    location: StorageUrl, options: dict[str, Any], call_s: float
+    location: StorageUrl, options: dict[str, Any], login_s: float, call_s: float
 ) -> tuple[AbstractFileSystem, str]:
     """Log in, and return the file system and the storage's path in it.
 
     Raises:
-        StorageError: the settings are wrong, the host key is refused, or the server accepts no
-            credential. Other failures raise the exceptions of paramiko.
+        StorageError: the login will fail until somebody acts. A failure of the network raises
+            OSError or an exception of paramiko.
 
     """
     url = infer_storage_options(location.address)
+    if url["host"].startswith("["):  # fsspec cuts an IPv6 address at its last colon
+        url["host"] = urlsplit(location.address).hostname
     if "username" in url:
         url["username"] = unquote(url["username"])
     login = {name: url[name] for name in ("username", "password", "port") if name in url} | options
-    host = ssh_config.look_up(
-        url["host"], login.get("username"), login.get("port"), login.pop("ssh_config", None)
-    )
-    keys = _key_files(location, login)
-    steps = Login(location.safe_url, host, login | {"key_filename": keys})
-    login |= {"username": host.user, "port": host.port}
-    login |= {"transport_factory": steps.transport, "auth_strategy": steps}
+    login["key_filename"] = _key_files(location, login)
+    names, port = f"{url['host']}{login.get('username')}", str(login.get("port") or 22)
+    if not names.isprintable() or not port.isdecimal() or int(port) > 0xFFFF:
+        raise StorageError("the host, user name or port of the SFTP server is invalid: correct it")
+    fs = _FileSystem(url["host"], **login)
+    login = {name: login[name] for name in login.keys() - {"skip_instance_cache", "temppath"}}
     with contextlib.ExitStack() as on_failure:
-        if host.proxy and "sock" not in login:
-            login["sock"] = on_failure.enter_context(_through(host.proxy))
-        fs = _FileSystem(host.name, **login)
-        fs.dircache.use_listings_cache = False
-        on_failure.callback(fs.client.close)
+        advice = ""
+        try:
+            fs.ftp = ssh_program.log_in(location, fs.host, login, login_s)
+            fs.client = on_failure.enter_context(fs.ftp)
+        except NotWithSshError as why:
+            advice = str(why)  # so that it is not taken for the cause of a later error
+        if advice:
+            # OpenSSH drops new connections while ten wait for their login, so ours is closed.
+            fs.client = on_failure.enter_context(paramiko.SSHClient())
+            fs.client.set_missing_host_key_policy(fs.host_key_policy)
+            fs.ftp = Login(location.safe_url, fs.host, fs.ssh_kwargs, advice).open(fs.client)
         fs.ftp.get_channel().settimeout(call_s)  # for each piece of 32 KiB
-        # Without TCP_NODELAY, each piece waits for the server's delayed ACK.
-        with contextlib.suppress(AttributeError, OSError):  # a proxy's socket is not TCP
-            fs.client.get_transport().sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         root = _from_home(fs, url["path"])
         on_failure.pop_all()
     return fs, root
@@ -70,27 +77,13 @@ def _key_files(location: StorageUrl, options: dict[str, Any]) -> list[str]:
             f"{location.safe_url}: the option key_filename names no file. Give the path of the"
             " private key, without @ in front, and not the key itself"
         )
-    return files
-
-
-def _through(command: str) -> socket.socket:
-    """A socket to the stdin and stdout of a shell command, which ends when the socket is closed."""
-    ours, theirs = socket.socketpair()
-    with theirs:
-        process = subprocess.Popen(  # noqa: S602 - the user's own setting, which ssh runs too
-            command, shell=True, stdin=theirs.fileno(), stdout=theirs.fileno()
-        )
-    threading.Thread(target=process.wait, daemon=True, name="ssh proxy").start()
-    return ours
+    return [each.removesuffix("-cert.pub").removesuffix(".pub") for each in files]
 
 
 class _FileSystem(SFTPFileSystem):  # type: ignore[misc] # fsspec has no types
     def _connect(self) -> None:
-        try:
-            super()._connect()
-        except BaseException:
-            self.client.close()  # OpenSSH drops new connections while ten wait for their login
-            raise
+        """Leave the login to `open_sftp`."""
+        self.dircache.use_listings_cache = False
 
 
 def _from_home(fs: AbstractFileSystem, path: str) -> str:

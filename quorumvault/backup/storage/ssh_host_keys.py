@@ -1,7 +1,7 @@
-"""Checks the key of an SSH server against OpenSSH's `known_hosts` files (see sshd(8)).
+"""Finds a host in `known_hosts` files (see sshd(8)), and remembers its key at the first use.
 
-A nightly job cannot ask about an unknown host, so its key is remembered at the first use. That
-happens in a file of our own, because `ssh` must not come to trust a key that nobody has confirmed.
+A nightly job cannot ask about an unknown host, so it trusts the first key that it sees. That key
+goes into a file of our own, because `ssh` must not come to trust a key that nobody has confirmed.
 paramiko's reader of these files knows neither patterns nor markers.
 """
 
@@ -10,39 +10,34 @@ from __future__ import annotations
 import base64
 import contextlib
 import fnmatch
+import hashlib
 import hmac
+import logging
 import os
 import re
 import shlex
-import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
-from cryptography.hazmat.primitives import serialization
-
 from quorumvault import _files, _platform
-from quorumvault.backup.errors import StorageDenied
-from quorumvault.backup.storage.ssh_config import log
-from quorumvault.backup.storage.urls import is_loopback
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Iterable
 
-    import paramiko  # type: ignore[import-untyped]
-
-    from quorumvault.backup.storage.ssh_config import Host
-
-USER_FILES: Final = "~/.ssh/known_hosts ~/.ssh/known_hosts2"
-SYSTEM_FILES: Final = "/etc/ssh/ssh_known_hosts /etc/ssh/ssh_known_hosts2"
-_CERTIFICATE: Final = "-cert-v01@openssh.com"
 _LINE: Final = re.compile(r"\s*(?:@(\S+)\s+)?([^#\s]\S*)\s+(\S+)\s+(AAAA[\w+/=]+)")
+UNKNOWN: Final = (
+    "is not confirmed by a known_hosts file, and the SSH settings do not let it be trusted at its"
+    " first use. Ask the server's administrator for the key, and add it there"
+)
 
+log: Final = logging.getLogger("quorumvault.sftp")
 _unsaved: Final[dict[Path, str]] = {}
 """The lines that could not be added to a file. They hold until the process ends."""
 
 
-class _Entry(NamedTuple):
+class Entry(NamedTuple):
+    """A line of a `known_hosts` file. The marker is "", "cert-authority" or "revoked"."""
+
     marker: str
     kind: str
     key: str  # in base64
@@ -50,134 +45,50 @@ class _Entry(NamedTuple):
     line: int
 
 
-class HostKeys:
-    """What this device knows about the keys of one host."""
-
-    def __init__(self, host: Host) -> None:
-        self._host = host
-        alias = host.settings.get("hostkeyalias")
-        self._bare_name = (alias or host.name).lower()
-        has_port = not alias and host.port != 22
-        self._name = f"[{self._bare_name}]:{host.port}" if has_port else self._bare_name
-        self._strict = host.switch("stricthostkeychecking")
-        of_user = host.paths("userknownhostsfile", USER_FILES)
-        files = [*map(Path, of_user + host.paths("globalknownhostsfile", SYSTEM_FILES))]
-        self._remembers = not self._strict and bool({*of_user} - {os.devnull})
-        self._entries = [*_entries(files, self._name)]
-        self._without_port: list[_Entry] = []  # such an entry can confirm a key, but not refute it
-        if not self._plain_keys():
-            self._without_port += _entries(files, self._bare_name)
-            self._entries += _entries([_own_file()] if self._remembers else [], self._name)
-
-    def algorithms(self, supported: Sequence[str]) -> list[str]:
-        """The host key algorithms, beginning with those whose keys can be checked."""
-        entries = self._entries + self._without_port
-        kinds = {each.kind for each in entries if not each.marker}
-        has_authority = any(each.marker == "cert-authority" for each in entries)
-
-        def rank(algorithm: str) -> int:
-            if algorithm.endswith(_CERTIFICATE):
-                return 0 if has_authority else 3
-            return 1 if re.sub(r"^rsa-.*", "ssh-rsa", algorithm) in kinds else 2
-
-        return sorted(supported, key=rank)
-
-    def check(self, key: paramiko.PKey) -> bool:
-        """Whether the server may get a password; raises StorageDenied if it may get nothing."""
-        if self._host.switch("nohostauthenticationforlocalhost") and is_loopback(self._host.name):
-            return True
-        problem = self._problem(key)
-        if problem and self._strict is not False:
-            raise StorageDenied(f"the host key of {self._name} ({key.fingerprint}) {problem}")
-        if self._remembers and not problem and not self._plain_keys():
-            _remember(self._name, key)
-        return not problem
-
-    def _problem(self, key: paramiko.PKey) -> str:
-        text, authority = key.get_base64(), _authority(key, self._bare_name)
-        entries = self._entries + self._without_port
-        for each in entries:
-            if each.marker == "revoked" and each.key in {text, authority}:
-                return f"is revoked in {each.file}, line {each.line}. The server needs a new key"
-        if any(
-            (each.marker, each.key) in {("", text), ("cert-authority", authority)}
-            for each in entries
-        ):
-            return ""
-        for each in self._plain_keys():
-            remove = shlex.join(["ssh-keygen", "-f", str(each.file), "-R", self._name])
-            return (
-                f"differs from the one in {each.file}, line {each.line}. Somebody may be posing as"
-                " the server, so nothing was sent. If its administrator confirms the new key,"
-                f" remove the old one: {remove}"
-            )
-        if self._strict:
-            return (
-                "is in no known_hosts file, and StrictHostKeyChecking is on. Ask the server's"
-                " administrator for the key, and add it there"
-            )
-        return ""
-
-    def _plain_keys(self) -> list[_Entry]:
-        return [each for each in self._entries if not each.marker]
+def known_name(host: str, port: int, alias: str | None) -> str:
+    """The name of a host in `known_hosts` files; `alias` is its `HostKeyAlias`."""
+    return (alias or (host if port == 22 else f"[{host}]:{port}")).lower()
 
 
-def _entries(files: Sequence[Path], name: str) -> Iterator[_Entry]:
+def entries(files: Iterable[str | Path], name: str) -> list[Entry]:
     """The entries for a host. Like OpenSSH, it skips unreadable files and malformed lines."""
-    for file in files:
+    result = []
+    for file in map(Path, files):
         text = ""
         with contextlib.suppress(OSError):
             text = file.read_text("utf-8-sig", "replace")
         for number, line in enumerate((text + _unsaved.get(file, "")).split("\n"), 1):
             if (found := _LINE.match(line)) and _names_host(found[2], name):
-                yield _Entry(found[1] or "", found[3], found[4], file, number)
+                result.append(Entry(found[1] or "", found[3], found[4], file, number))
+    return result
 
 
-def _names_host(hosts: str, name: str) -> bool:
-    if hosts.startswith("|1|"):
-        try:
-            salt, digest = map(base64.b64decode, hosts.split("|")[2:])
-        except ValueError:
-            return False
-        return hmac.digest(salt, name.encode(), "sha1") == digest
-    matching = [each for each in hosts.lower().split(",") if _fits(each.removeprefix("!"), name)]
-    return bool(matching) and not any(each.startswith("!") for each in matching)
+def changed(name: str, old: Entry) -> str:
+    """The end of the message that refuses another key than `old`."""
+    remove = shlex.join(["ssh-keygen", "-f", str(old.file), "-R", name])
+    return (
+        f"differs from the one in {old.file}, line {old.line}. Somebody may be posing as the"
+        " server, so nothing was sent. If its administrator confirms the new key, remove that"
+        f" line: {remove}"
+    )
 
 
-def _fits(pattern: str, name: str) -> bool:
-    if "*" in pattern or "?" in pattern:
-        return fnmatch.fnmatchcase(name, pattern.replace("[", "[[]"))
-    return pattern == name
-
-
-def _authority(key: paramiko.PKey, name: str) -> str | None:
-    """The key that has signed the server's certificate, if that is valid for this host now."""
-    if not (blob := key.public_blob):
-        return None
-    with contextlib.suppress(ValueError, InvalidSignature, UnsupportedAlgorithm):
-        line = blob.key_type.encode() + b" " + base64.b64encode(blob.key_blob)
-        certificate = serialization.load_ssh_public_identity(line)
-        if (
-            isinstance(certificate, serialization.SSHCertificate)
-            and certificate.type is serialization.SSHCertificateType.HOST
-            and certificate.valid_after <= time.time() < certificate.valid_before
-            and not certificate.critical_options
-            and any(_fits(each.decode(), name) for each in certificate.valid_principals or [b"*"])
-        ):
-            certificate.verify_cert_signature()
-            form = serialization.Encoding.OpenSSH, serialization.PublicFormat.OpenSSH
-            return certificate.signature_key().public_bytes(*form).split()[1].decode()
-    return None
-
-
-def _own_file() -> Path:
+def own_file() -> Path:
+    """The file with the keys that were trusted at their first use."""
     state = os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")  # noqa: PTH111 - never raises
     return Path(state, "quorumvault", "known_hosts")
 
 
-def _remember(name: str, key: paramiko.PKey) -> None:
+def remember(name: str, kind: str, key: str) -> None:
+    """Add a host's first key to `own_file`, and log its fingerprint."""
+    digest = base64.b64encode(hashlib.sha256(base64.b64decode(key)).digest()).decode().rstrip("=")
+    log.warning(
+        "The host key of %s is trusted at its first use. Compare its fingerprint with the"
+        " server's: %s SHA256:%s",
+        *(name, kind, digest),
+    )
     # The line break in front ends a line that an editor or a full disk has left open.
-    file, line = _own_file(), f"\n{name} {key.get_name()} {key.get_base64()}\n"
+    file, line = own_file(), f"\n{name} {kind} {key}\n"
     try:
         _files.create_folder(file.parent)
         with contextlib.suppress(FileExistsError):
@@ -189,10 +100,27 @@ def _remember(name: str, key: paramiko.PKey) -> None:
     except OSError as error:
         _unsaved[file] = _unsaved.get(file, "") + line
         log.warning(
-            "The host key of %s (%s) cannot be saved in %s: %s. Add it to a known_hosts file, or"
-            " the next run will accept any key.",
-            name,
-            key.fingerprint,
-            file,
-            error.strerror,
+            "That key cannot be saved in %s: %s. Add it to a known_hosts file, or the next run will"
+            " accept any key.",
+            *(file, error.strerror),
         )
+
+
+def _names_host(hosts: str, name: str) -> bool:
+    if hosts.startswith("|1|"):
+        try:
+            salt, digest = map(base64.b64decode, hosts.split("|")[2:])
+        except ValueError:
+            return False
+        return hmac.digest(salt, name.encode(), "sha1") == digest
+    return matches(hosts.lower().split(","), name)
+
+
+def matches(patterns: Iterable[str], name: str) -> bool:
+    """Whether a name fits one of OpenSSH's patterns, and none that begins with `!`."""
+    negated = {
+        each.startswith("!")
+        for each in patterns
+        if fnmatch.fnmatchcase(name, each.removeprefix("!").replace("[", "[[]"))
+    }
+    return negated == {False}

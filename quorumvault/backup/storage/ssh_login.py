@@ -1,16 +1,16 @@
-"""Logs in to an SSH server with the keys, the agent and the password that `sftp` would use.
+"""The built-in login, with paramiko, for the cases in which OpenSSH's `ssh` cannot be used.
 
-paramiko's own login ignores the configuration. It also offers a key file once for each type of key,
-which uses up the attempts that a server allows.
+It knows the URL, the storage options, a plain configuration and plain `known_hosts` files.
 """
 
 from __future__ import annotations
 
-import base64
 import contextlib
 import copy
+import getpass
 import io
 import os
+import re
 import socket
 from functools import partial
 from pathlib import Path
@@ -22,21 +22,14 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from quorumvault.backup.errors import StorageDenied
-from quorumvault.backup.storage.ssh_config import USER_CONFIG
-from quorumvault.backup.storage.ssh_host_keys import HostKeys
+from quorumvault.backup.storage import ssh_config, ssh_errors, ssh_host_keys
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Callable, Generator, Iterator
 
-    from quorumvault.backup.storage.ssh_config import Host
-
-DEFAULT_KEYS: Final = ("id_rsa", "id_ecdsa", "id_ecdsa_sk", "id_ed25519", "id_ed25519_sk")
-_METHODS: Final = {
-    "publickey": "pubkeyauthentication",
-    "password": "passwordauthentication",
-    "keyboard-interactive": "kbdinteractiveauthentication",
-}
-"""The methods in their default order, each with the setting that turns it off."""
+USER_FILES: Final = ("~/.ssh/known_hosts", "~/.ssh/known_hosts2")
+SYSTEM_FILES: Final = ("/etc/ssh/ssh_known_hosts", "/etc/ssh/ssh_known_hosts2")
+DEFAULT_KEYS: Final = ("~/.ssh/id_rsa", "~/.ssh/id_ecdsa", "~/.ssh/id_ed25519")
 _UNUSABLE: Final = (
     OSError,
     ValueError,
@@ -52,136 +45,166 @@ class Login:
 
     Args:
         url: the storage, for messages.
-        host: its settings.
+        host: as the URL names it.
         options: the storage options; `key_filename` is a list of paths.
+        advice: why `ssh` is not used and what to do about it, for whatever needs `ssh`.
 
     """
 
-    def __init__(self, url: str, host: Host, options: dict[str, Any]) -> None:
-        self._url = url
-        self._host = host
-        self._options = options
-        self._host_keys = HostKeys(host)
+    def __init__(self, url: str, host: str, options: dict[str, Any], advice: str) -> None:
+        self._url, self._options, self._advice = url, dict(options), advice
+        files = ssh_config.config_files(self._options.pop("ssh_config", None))
+        self._settings = ssh_config.look_up(host, files, advice)
+        self._host = self._word("hostname") or host
+        self._port = int(options.get("port") or self._word("port") or 22)
+        self._user = options.get("username") or self._word("user") or getpass.getuser()
+        self._name = ssh_host_keys.known_name(self._host, self._port, self._word("hostkeyalias"))
+        of_user = self._paths("userknownhostsfile", USER_FILES)
+        files = of_user + self._paths("globalknownhostsfile", SYSTEM_FILES)
+        self._is_strict = self._word("stricthostkeychecking") == "yes" or not of_user
+        self._remembers = not self._is_strict and bool({*of_user} - {os.devnull})
+        self._known = ssh_host_keys.entries(files, self._name)
+        self._without_port = []  # such an entry can confirm a key, but not refute it
+        if all(each.marker == "revoked" for each in self._known):
+            self._without_port = ssh_host_keys.entries(files, self._host.lower())
+            own = [ssh_host_keys.own_file()] * self._remembers
+            self._known += ssh_host_keys.entries(own, self._name)
         self._findings: list[str] = []
 
-    def transport(self, connection: socket.socket, **options: object) -> paramiko.Transport:
-        """A transport that asks the server for a host key that this device knows."""
+    def open(self, client: paramiko.SSHClient) -> paramiko.SFTPClient:
+        """Log in; raises StorageError, or an error of the connection."""
+        ours = {"username": self._user, "port": self._port, "auth_strategy": self}
+        try:
+            client.connect(
+                self._host, **self._options | ours | {"transport_factory": self._transport}
+            )
+            # Without TCP_NODELAY, each piece of a file waits for the server's delayed ACK.
+            with contextlib.suppress(AttributeError, OSError):  # the option `sock` may not be TCP
+                client.get_transport().sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            return client.open_sftp()
+        except paramiko.ssh_exception.IncompatiblePeer as error:
+            raise StorageDenied(
+                f"{self._url} shares no algorithm with the built-in login: {error}. Update the"
+                f" server. Allowing its algorithms needs OpenSSH's program ssh, {self._advice}"
+            ) from None
+        except (paramiko.SSHException, paramiko.SFTPError) as error:
+            transport = client.get_transport()
+            if transport and transport.is_authenticated() and "Timeout" not in str(error):
+                raise ssh_errors.no_sftp(self._url, str(error)) from None
+            raise
+
+    def _word(self, setting: str) -> str:
+        return self._settings.get(setting, [""])[0]
+
+    def _paths(self, setting: str, default: tuple[str, ...] = ()) -> list[str]:
+        paths = self._settings.get(setting, default)
+        return [os.path.expanduser(each) for each in paths if each != "none"]  # noqa: PTH111 - works without a home too
+
+    def _transport(self, connection: socket.socket, **options: object) -> paramiko.Transport:
+        """A transport that asks the server for a kind of host key that this device knows."""
         transport = _Transport(connection, **options)
-        transport.order_keys = self._host_keys.algorithms
+        kinds = {each.kind for each in self._known + self._without_port if not each.marker}
+        offer = transport.get_security_options()
+        offer.key_types = sorted(
+            offer.key_types, key=lambda each: re.sub(r"^rsa-.*", "ssh-rsa", each) not in kinds
+        )
         return transport
 
+    def _check_host_key(self, key: paramiko.PKey) -> None:
+        entries = self._known + self._without_port
+        same = {each.marker: each for each in entries if each.key == key.get_base64()}
+        if revoked := same.get("revoked"):
+            problem = (
+                f"is revoked in {revoked.file}, line {revoked.line}. The server needs a new key"
+            )
+        elif "" in same:
+            return
+        elif any(each.marker == "cert-authority" for each in entries):
+            problem = f"is unknown, and @cert-authority needs OpenSSH's program ssh, {self._advice}"
+        elif old := [each for each in self._known if not each.marker]:
+            problem = ssh_host_keys.changed(self._name, old[0])
+        elif self._is_strict:
+            problem = ssh_host_keys.UNKNOWN
+        else:
+            if self._remembers:
+                ssh_host_keys.remember(self._name, key.get_name(), key.get_base64())
+            return
+        raise StorageDenied(f"the host key of {self._name} ({key.fingerprint}) {problem}")
+
     def authenticate(self, transport: paramiko.Transport) -> None:
-        """Check the host key, then log in; raises StorageDenied, or an error of the connection."""
-        password = self._options.get("password")
-        if not self._host_keys.check(transport.get_remote_server_key()) and password is not None:
-            self._findings.append("The password was not sent, because the host key has changed.")
-            password = None
-        with contextlib.closing(_Agent(self._agent_path())) as agent:
-            self._try_all(transport, self._attempts(transport, agent, password))
+        """Check the host key, then try each credential of a kind that the server asks for.
+
+        paramiko's own login offers a key file once for each type of key, which uses up the attempts
+        that a server allows, and it may prompt at the terminal.
+        """
+        self._check_host_key(transport.get_remote_server_key())
+        with contextlib.closing(self._keys()) as keys:
+            self._try_all(transport, keys)
         if not transport.is_authenticated():
-            advice = (
-                f"Check the credentials: name the key as IdentityFile in {USER_CONFIG}, or in the"
-                " storage option key_filename. A key with a passphrase needs ssh-agent, or the"
-                " option passphrase"
+            raise ssh_errors.no_credential(self._url, self._findings)
+
+    def _try_all(self, transport: paramiko.Transport, keys: Iterator[paramiko.PKey]) -> None:
+        user, password = self._user, self._options.get("password")
+        attempts: dict[str, Iterator[Callable[[], list[str]]]] = {}
+        if self._word("pubkeyauthentication") != "no":
+            attempts["publickey"] = (partial(transport.auth_publickey, user, key) for key in keys)
+        if password is not None and self._word("passwordauthentication") != "no":
+            attempts["password"] = iter([partial(transport.auth_password, user, password)])
+            attempts["keyboard-interactive"] = iter(
+                [partial(transport.auth_interactive, user, lambda *ask: [password] * len(ask[2]))]
             )
-            what = f"{self._url} accepted no key or password."
-            raise StorageDenied(" ".join([what, *dict.fromkeys(self._findings), advice]))
-
-    def _attempts(
-        self, transport: paramiko.Transport, agent: _Agent, password: str | None
-    ) -> dict[str, Iterator[Callable[[], list[str]]]]:
-        """The attempts of each method that the configuration allows, in the preferred order."""
-        host, user = self._host, self._host.user
-
-        def answer(_title: str, _instructions: str, prompts: Sequence[object]) -> list[str | None]:
-            return [password] * len(prompts)
-
-        found: dict[str, Iterator[Callable[[], list[str]]]] = {
-            "publickey": (partial(transport.auth_publickey, user, key) for key in self._keys(agent))
-        }
-        if password is not None:
-            found["password"] = iter(
-                [partial(transport.auth_password, user, password, fallback=False)]
-            )
-            found["keyboard-interactive"] = iter(
-                [partial(transport.auth_interactive, user, answer)]
-            )
-        order = host.settings.get("preferredauthentications", ",".join(_METHODS)).split(",")
-        allowed = [
-            each for each in order if each in found and host.switch(_METHODS[each]) is not False
-        ]
-        if off := [each for each in found if each not in allowed]:
-            self._findings.append(f"The SSH configuration turns off: {', '.join(off)}.")
-        return {each: found[each] for each in allowed}
-
-    def _try_all(
-        self, transport: paramiko.Transport, attempts: dict[str, Iterator[Callable[[], list[str]]]]
-    ) -> None:
-        """Go on with a method that the server offers. It may require several, one after another."""
-        attempt: Callable[[], list[str]] | None = partial(transport.auth_none, self._host.user)
-        offered, refusals = [*_METHODS], 0
+        attempt: Callable[[], list[str]] | None = partial(transport.auth_none, user)
+        offered, refusals = [*attempts], 0
         while attempt is not None:
             try:
                 offered = attempt()
             except paramiko.BadAuthenticationType as error:
                 offered = error.allowed_types
             except paramiko.SSHException as error:
-                if transport.is_active() and "timeout" not in str(error):
-                    refusals += 1
-                elif refusals > 1 and not transport.is_active():
-                    self._findings.append(
-                        f"It hung up after {refusals + 1} attempts; set IdentitiesOnly."
-                    )
-                    return
-                else:
+                if refusals > 1 and not transport.is_active():
+                    self._findings.append(ssh_errors.TOO_MANY_KEYS)
+                    break
+                if not transport.is_active() or "timeout" in str(error):
                     raise
+                refusals += 1
             left = (each for name in attempts if name in offered for each in attempts[name])
             attempt = next(left, None)
 
-    def _agent_path(self) -> str:
-        paths = self._host.paths("identityagent", "SSH_AUTH_SOCK")
-        if not paths or not self._options.get("allow_agent", True):
-            return ""
-        return os.environ.get(paths[0], "") if paths[0] == "SSH_AUTH_SOCK" else paths[0]
-
-    def _keys(self, agent: _Agent) -> Iterator[paramiko.PKey]:
-        """Each key and certificate once, because a server allows few attempts."""
-        offered: set[bytes] = set()
-        for key, file in self._candidates(agent):
-            certificates = self._host.paths("certificatefile") + [f"{file}-cert.pub"] * bool(file)
-            for each in (*_certified(key, certificates), key):
-                blob = each.public_blob.key_blob if each.public_blob else each.asbytes()
-                if blob not in offered:
-                    offered.add(blob)
-                    yield each
-
-    def _candidates(self, agent: _Agent) -> Iterator[tuple[paramiko.PKey, str]]:
-        """The named keys, then those of the agent, then the default ones; each with its file."""
-        only_named = self._host.switch("identitiesonly")
-        named = [*self._options["key_filename"], *self._host.paths("identityfile")]
-        named = [each.removesuffix("-cert.pub").removesuffix(".pub") for each in named]
-        defaults = [os.path.expanduser(f"~/.ssh/{name}") for name in DEFAULT_KEYS]  # noqa: PTH111
-        if (only_named and named) or not self._options.get("look_for_keys", True):
-            defaults = []
+    def _keys(self) -> Generator[paramiko.PKey, None, None]:
+        """The named keys, then those of the agent, then the default ones."""
+        named = [*self._options["key_filename"], *self._paths("identityfile")]
+        only_named = bool(named) and self._word("identitiesonly") == "yes"
         if isinstance(given := self._options.get("pkey"), paramiko.PKey):
-            yield given, ""
+            yield given
         for file in named:
-            yield from ((key, file) for key in agent.keys_of(file) or self._read_key(file))
-        yield from ((key, file) for file in defaults for key in agent.keys_of(file))
-        yield from ((key, "") for key in agent.keys if not only_named)
-        for file in defaults:
-            yield from ((key, file) for key in agent.keys_of(file) or self._read_key(file))
+            yield from self._read_key(file)
+        if only_named:
+            self._findings.append(
+                f"With IdentitiesOnly, the agent needs OpenSSH's program ssh, {self._advice}."
+            )
+            return
+        if self._options.get("allow_agent", True) and not self._word("identityagent"):
+            with contextlib.suppress(*_UNUSABLE), contextlib.closing(paramiko.Agent()) as agent:
+                yield from agent.get_keys()
+        for file in map(os.path.expanduser, DEFAULT_KEYS):
+            if file not in named and self._options.get("look_for_keys", True):
+                yield from self._read_key(file)
 
-    def _read_key(self, file: str) -> list[paramiko.PKey]:
+    def _read_key(self, file: str) -> Iterator[paramiko.PKey]:
+        """The key of a file, first with the certificate beside it."""
         passphrase = self._options.get("passphrase", self._options.get("password"))
         try:
-            return [_private_key(Path(file).read_bytes(), passphrase)]
+            key = _private_key(Path(file).read_bytes(), passphrase)
         except FileNotFoundError:
-            pass
+            return
         except _UNUSABLE as error:
             why = error.strerror if isinstance(error, OSError) else "wrong passphrase or format"
             self._findings.append(f"The key {file} cannot be read: {why}.")
-        return []
+            return
+        with contextlib.suppress(*_UNUSABLE):
+            (certified := copy.copy(key)).load_certificate(f"{file}-cert.pub")
+            yield certified
+        yield key
 
 
 def _private_key(data: bytes, passphrase: object) -> paramiko.PKey:
@@ -203,61 +226,8 @@ def _private_key(data: bytes, passphrase: object) -> paramiko.PKey:
     return paramiko.Ed25519Key(file_obj=io.StringIO(text))
 
 
-def _certified(key: paramiko.PKey, files: Sequence[str]) -> Iterator[paramiko.PKey]:
-    """The key with each of these certificates that belongs to it."""
-    for file in files:
-        with contextlib.suppress(*_UNUSABLE):
-            blob = paramiko.PublicBlob.from_file(file)
-            fields = paramiko.Message(key.asbytes())
-            fields.get_text()  # a certificate has another type, and then the same fields
-            if fields.get_remainder() in blob.key_blob:
-                both = (
-                    _AgentKey(key.agent, key.blob) if isinstance(key, _AgentKey) else copy.copy(key)
-                )
-                both.public_blob = blob
-                yield both
-
-
-class _AgentKey(paramiko.AgentKey):  # type: ignore[misc] # paramiko has no types
-    def asbytes(self) -> bytes:
-        return bytes(self.blob)  # paramiko would strip a certificate
-
-
-class _Agent(paramiko.agent.AgentSSH):  # type: ignore[misc]
-    """The agent at a socket. If none answers there, it has no keys."""
-
-    def __init__(self, path: str) -> None:
-        super().__init__()
-        with contextlib.suppress(OSError, paramiko.SSHException):
-            if path and hasattr(socket, "AF_UNIX"):
-                self._conn = socket.socket(socket.AF_UNIX)
-                self._conn.connect(path)
-                self._connect(self._conn)
-        self.keys = [_AgentKey(self, each.blob) for each in self.get_keys()]
-
-    def keys_of(self, file: str) -> list[paramiko.PKey]:
-        """The agent's key for a key file. The file or its `.pub` has the public half in plain."""
-        content = b""
-        for path in (f"{file}.pub", file) if self.keys else ():
-            with contextlib.suppress(OSError, ValueError, IndexError):
-                data = Path(path).read_bytes()
-                is_private = data.startswith(b"-----")
-                content += base64.b64decode(
-                    data.split(b"-----")[2] if is_private else data.split()[1]
-                )
-        return [each for each in self.keys if each.blob in content]
-
-    def close(self) -> None:
-        self._close()
-
-
-class _Transport(paramiko.Transport):  # type: ignore[misc]
-    order_keys: Callable[[Sequence[str]], list[str]]
+class _Transport(paramiko.Transport):  # type: ignore[misc] # paramiko has no types
     _has_service = False
-
-    @property
-    def preferred_keys(self) -> list[str]:
-        return self.order_keys(super().preferred_keys)
 
     def _send_message(self, data: paramiko.Message) -> None:
         """Request the login service only once; servers written in Go hang up at a second request.

@@ -1,136 +1,67 @@
-"""We get in where OpenSSH's `sftp` gets in, and refuse where it refuses.
+"""With `ssh`, we get in where OpenSSH's `sftp` gets in, and refuse where it refuses.
 
-Each case is a shell script that fills an empty `~/.ssh`; `$K` is the folder with all keys. The
-server is OpenSSH's. For passwords it is rclone's, because sshd checks those of the system.
+Without `ssh` the result is the same, or a refusal that asks for OpenSSH.
 """
 
 from __future__ import annotations
 
-import contextlib
-import os
-import shutil
-import socket
-import subprocess
-import threading
-
-import paramiko
 import pytest
 
-from quorumvault.backup.errors import StorageDenied, StorageError
-from quorumvault.backup.storage import Storage, ssh_config
-from tests.support.abilities import needs_root
-from tests.support.backup.real_servers import ACCOUNT, INSTALLED, openssh, running
+from tests.support.abilities import skip_unless_mounting_is_allowed
+from tests.support.backup import ssh_user
+from tests.support.backup.ssh_user import SECRET
 
 pytestmark = pytest.mark.slow
-
-PROGRAMS = f"{INSTALLED}openssh/bin"
-SECRET = "cobalt-ferry"
-FUNCTIONS = f"""
-    PATH={PROGRAMS}:$PATH
-    set_() {{ printf '%s\\n' "$@" >>config; }}
-    know() {{ echo "$1 $(cat $K/$2.pub)" >>"${{3:-known_hosts}}"; }}
-    take() {{ cp $K/$1 "${{2:-$1}}"; }}
-    lock() {{ ssh-keygen -q -p -a1 -N {SECRET} -f "$@"; }}
-    add() {{ for key; do ssh-add -q - <$K/$key; done; }}
-    sign() {{ take ca; take $1.pub; ssh-keygen -q -s ca -I test -n {ACCOUNT} "${{@:2}}" $1.pub; }}
-"""
-KEYS = """
-    for name in ca other 1 2 3 4 5 6; do ssh-keygen -q -N '' -t ed25519 -f $name; done
-    for name in rsa host_rsa other_rsa; do ssh-keygen -q -N '' -t rsa -b 2048 -f $name; done
-    for name in ecdsa host_ecdsa; do ssh-keygen -q -N '' -t ecdsa -f $name; done
-    for name in host user; do ssh-keygen -y -f $name >$name.pub; done
-    ssh-keygen -q -s ca -h -I host -n 127.0.0.1 host.pub
-    cat user.pub rsa.pub ecdsa.pub >authorized
-"""
-
-
-def script(text, folder, **variables):
-    command = ["/bin/bash", "-ec", FUNCTIONS + text]
-    subprocess.run(command, cwd=folder, env=os.environ | variables, check=True, umask=0o077)
 
 
 @pytest.fixture(scope="module")
 def sshd():
-    def configure(server, free_port):
-        settings = f"""
-            HostKey {server.home}/host_rsa
-            HostKey {server.home}/host_ecdsa
-            HostCertificate {server.home}/host-cert.pub
-            TrustedUserCAKeys {server.home}/ca.pub
-        """
-        command = openssh(server, free_port, settings)
-        script(KEYS, server.home)
-        return command
+    with ssh_user.sshd_with_all_keys() as server:
+        yield server
 
-    with running("openssh", configure) as server:
+
+@pytest.fixture(scope="module")
+def password_sshd():
+    skip_unless_mounting_is_allowed()
+    with ssh_user.sshd_with_password() as server:
         yield server
 
 
 @pytest.fixture(scope="module")
 def rclone(sshd):
-    def configure(server, _):
-        for name in ("host", "user", "authorized"):
-            shutil.copy(sshd.home / name, server.home)
-        serve = ["serve", "sftp", str(server.data), f"--addr=127.0.0.1:{server.port}", "--key=host"]
-        login = ["--authorized-keys=authorized", f"--user={ACCOUNT}", f"--pass={SECRET}"]
-        return [f"{INSTALLED}rclone/bin/rclone", *serve, *login]
-
-    with running("openssh", configure) as server:
+    with ssh_user.rclone_like(sshd) as server:
         yield server
 
 
-class User:
-    def __init__(self, home, sshd):
-        self.folder, self.port, self.keys = home / ".ssh", sshd.port, sshd.home
-        self.folder.mkdir()
-        self.remembered = home / "state/quorumvault/known_hosts"
-
-    def prepare(self, text):
-        script(f"touch config; {text}", self.folder, K=str(self.keys), H=f"[127.0.0.1]:{self.port}")
-
-    def connect(self, **options):
-        Storage(f"sftp://127.0.0.1:{self.port}/x", {"username": ACCOUNT} | options).close()
-
-    def we_get_in(self, **options):
-        with contextlib.suppress(StorageDenied):
-            self.connect(**options)
-            return True
-        return False
-
-    def sftp_gets_in(self, secret=""):
-        """OpenSSH ignores $HOME, so its defaults are spelled out for this home."""
-        config = (self.folder / "config").read_text() + "Host *\n"
-        if "IdentityFile" not in config:
-            config += "".join(
-                f"IdentityFile ~/.ssh/id_{each}\n" for each in ("rsa", "ecdsa", "ed25519")
-            )
-        config += "UserKnownHostsFile ~/.ssh/known_hosts ~/.ssh/known_hosts2\n"
-        config += "StrictHostKeyChecking accept-new\nNumberOfPasswordPrompts 1\n"
-        (self.folder / "full").write_text(config.replace("~", str(self.folder.parent)))
-        (ask := self.folder / "ask").write_text(f"#!/bin/sh\necho {secret}")
-        ask.chmod(0o700)
-        command = [f"{PROGRAMS}/sftp", "-S", f"{PROGRAMS}/ssh", "-F", self.folder / "full"]
-        command += ["-P", str(self.port), f"{ACCOUNT}@127.0.0.1"]
-        environment = os.environ | {"SSH_ASKPASS": str(ask), "SSH_ASKPASS_REQUIRE": "force"}
-        return not subprocess.run(command, input=b"", env=environment, check=False).returncode
+@pytest.fixture(params=["ssh", "built-in"])
+def user(request, ground, sshd, monkeypatch):
+    with ssh_user.new_user(ground, sshd, monkeypatch, has_ssh=request.param == "ssh") as made:
+        yield made
 
 
-@pytest.fixture
-def user(ground, sshd, monkeypatch):
-    agent = ground / "agent"
-    for name, path in {
-        "HOME": ground,
-        "XDG_STATE_HOME": ground / "state",
-        "SSH_AUTH_SOCK": agent,
-    }.items():
-        monkeypatch.setenv(name, str(path))
-    monkeypatch.setattr(ssh_config, "SYSTEM_CONFIG", str(ground / ".ssh/system"))
-    command = [f"{PROGRAMS}/ssh-agent", "-D", "-a", agent]
-    with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
-        process.stdout.readline()  # it listens now
-        yield User(ground, sshd)
-        process.kill()
+def compare(user, expected, case, *, trusts_new_hosts=True, **options):
+    refusal = user.refusal(**options)
+    if user.has_ssh:
+        assert user.sftp_gets_in(SECRET, trusts_new_hosts=trusts_new_hosts) == expected
+    elif case in NEED_OPENSSH:
+        assert "needs OpenSSH" in refusal
+        assert "Install OpenSSH" in refusal
+        return
+    elif case in REFUSED_WITHOUT_OPENSSH:
+        expected = False
+    assert (not refusal) == expected, refusal
 
+
+NEED_OPENSSH = {
+    *("authority", "authority without port", "other authority", "revoked authority"),
+    *("other principal", "token", "localhost", "command", "command differs", "revoked by a file"),
+    *("other algorithm", "match another host", "match this host", "match tagged", "match network"),
+    *("match not tagged", "match final", "variable", "other agent", "named certificate"),
+    *("preferred", "network", "tagged", "jump", "jump in the system's file", "jump, changed key"),
+    *("jump, unknown key", "authority, but no certificate", "password: command differs"),
+    *("password: revoked by a file", "public half", "locked but in agent"),
+}
+REFUSED_WITHOUT_OPENSSH = {"changed and lax", "full agent and default"}
 
 STRICT = "set_ 'StrictHostKeyChecking yes';"
 LAX = "set_ 'StrictHostKeyChecking no';"
@@ -176,16 +107,21 @@ HOST_KEYS = {
         False,
         "know $H other; set_ 'Host *';" + LAX + 'mv config lab; set_ "Host lab" "Include $PWD/lab"',
     ),
+    "command": (True, STRICT + 'know $H host k; set_ "KnownHostsCommand /bin/cat $PWD/k"'),
+    "command differs": (False, 'know $H other k; set_ "KnownHostsCommand /bin/cat $PWD/k"'),
+    "revoked by a file": (False, 'know $H host; set_ "RevokedHostKeys $K/host.pub"'),
+    "other algorithm": (False, "set_ 'HostKeyAlgorithms ecdsa-sha2-nistp521'"),
+    "no known_hosts": (False, "set_ 'UserKnownHostsFile none'"),
     "match final": (False, "know nas other; set_ 'Match final all' 'HostKeyAlias nas'"),
 }
 
 
-@pytest.mark.sample(10)
+@pytest.mark.sample(12)
 @pytest.mark.parametrize("case", HOST_KEYS)
 def test_host_keys(user, case):
     expected, text = HOST_KEYS[case]
     user.prepare(f"take user id_ed25519; {text}")
-    assert (user.we_get_in(), user.sftp_gets_in()) == (expected, expected)
+    compare(user, expected, case)
 
 
 ONLY = "set_ 'IdentitiesOnly yes' 'IdentityFile ~/.ssh/k';"
@@ -225,111 +161,70 @@ LOGINS = {
 }
 
 
-@pytest.mark.sample(8)
+@pytest.mark.sample(10)
+@pytest.mark.filterwarnings("ignore:unclosed <socket")  # paramiko's, for a dead agent
 @pytest.mark.parametrize("case", LOGINS)
 def test_keys(user, case):
     expected, text = LOGINS[case]
     user.prepare(text)
-    assert (user.we_get_in(passphrase=SECRET), user.sftp_gets_in(SECRET)) == (expected, expected)
+    compare(user, expected, case, passphrase=SECRET)
 
 
 PASSWORDS = {
-    "alone": (True, ""),
-    "after other keys": (True, "add 1 2"),
-    "preferred": (True, "add 1 2 3 4 5 6 other; set_ 'PreferredAuthentications password'"),
-    "off": (False, "set_ 'PasswordAuthentication no'"),
+    "alone": (True, "know $H host"),
+    "after other keys": (True, "know $H host; add 1 2"),
+    "preferred": (True, "know $H host; add 1 2 3 4 5 6; set_ 'PreferredAuthentications password'"),
+    "off": (False, "know $H host; set_ 'PasswordAuthentication no'"),
     "changed host key": (False, "know $H other"),
     "changed and lax": (False, LAX + "know $H other"),
+    "authority, but no certificate": (False, 'know "@cert-authority $H" ca'),
+    "password: command differs": (
+        False,
+        'know $H other k; set_ "KnownHostsCommand /bin/cat $PWD/k"',
+    ),
+    "password: revoked by a file": (False, 'know $H host; set_ "RevokedHostKeys $K/host.pub"'),
 }
 
 
-@pytest.mark.parametrize("case", PASSWORDS)
-def test_passwords(user, rclone, case):
-    (expected, text), user.port = PASSWORDS[case], rclone.port
-    user.prepare(text)
-    assert (user.we_get_in(password=SECRET), user.sftp_gets_in(SECRET)) == (expected, expected)
-
-
-class KeyThenPrompt(paramiko.ServerInterface):
-    """Asks as sshd does through PAM, which only root can run."""
-
-    method = "publickey"
-
-    def get_allowed_auths(self, _user):
-        return self.method
-
-    def check_auth_publickey(self, *_):
-        self.method = "keyboard-interactive"
-        return paramiko.AUTH_PARTIALLY_SUCCESSFUL
-
-    def check_auth_interactive(self, *_):
-        return paramiko.InteractiveQuery("", "", ("Password:", False))
-
-    def check_auth_interactive_response(self, responses):
-        return paramiko.AUTH_SUCCESSFUL if responses == [SECRET] else paramiko.AUTH_FAILED
-
-    def check_channel_request(self, *_):
-        return paramiko.OPEN_SUCCEEDED
-
-
-@pytest.mark.parametrize("password", [SECRET, "wrong", None])
-def test_a_server_can_require_a_key_and_then_prompt_for_the_password(user, password):
-    user.prepare("add user")
-    ours, theirs = socket.socketpair()
-    with ours, theirs, paramiko.Transport(theirs) as server:
-        server.add_server_key(paramiko.PKey.from_path(user.keys / "host_ecdsa"))
-        server.set_subsystem_handler("sftp", paramiko.SFTPServer)
-        server.start_server(threading.Event(), KeyThenPrompt())
-        assert user.we_get_in(sock=ours, password=password) == (password == SECRET)
-
-
-@pytest.mark.parametrize("remedy", ["the advice", "known_hosts"])
-def test_a_key_is_remembered_at_its_first_use_but_not_for_ssh(user, remedy):
-    user.prepare("add user")
-    user.connect()
-    user.connect()
-    assert user.remembered.read_text().split()[1:] == (user.keys / "host.pub").read_text().split()
-    assert not (user.folder / "known_hosts").exists()
-    user.prepare(f"rm {user.remembered}; know $H other {user.remembered}")
-    with pytest.raises(StorageDenied, match=r"host key .*SHA256:.* line 1") as refused:
-        user.connect()
-    advice = str(refused.value).rpartition(": ")[2]
-    user.prepare(advice if remedy == "the advice" else "know $H host")
-    user.connect()
-
-
-def test_a_key_that_cannot_be_saved_holds_for_this_process_with_a_warning(user, caplog):
-    user.prepare("add user; touch ../state")
-    user.connect()
-    user.connect()
-    assert caplog.text.count("cannot be saved") == 1
-
-
-def test_the_settings_of_the_system_apply_after_those_of_the_user(user):
-    user.prepare(f"add user; {STRICT} mv config more; echo 'Include more' >system")
-    assert not user.we_get_in()
-    user.prepare(LAX)
-    assert user.we_get_in()
-
-
-@needs_root
-@pytest.mark.parametrize("owned", ["config", "more"])
 @pytest.mark.parametrize(
-    "line", ["ProxyCommand touch $PWD/ran", "Match exec 'touch $PWD/ran'", "ProxyJump 127.0.0.1:$P"]
+    "server", ["password_sshd", pytest.param("rclone", marks=pytest.mark.release)]
 )
-def test_root_runs_no_command_from_the_file_of_another_user(user, line, owned):
-    user.prepare(f"add user; set_ 'Include more'; touch more; chown 4321 {owned}")
-    user.connect()
-    user.prepare(f'P={user.port}; echo "{line}" >more')
-    for options in ({}, {"ssh_config": str(user.folder / "config")}):
-        with pytest.raises(StorageDenied, match="as that user"):
-            user.connect(**options)
-    assert not (user.folder / "ran").exists()
+@pytest.mark.parametrize("case", PASSWORDS)
+def test_passwords(user, request, server, case):
+    (expected, text), user.port = PASSWORDS[case], request.getfixturevalue(server).port
+    user.prepare(text)
+    compare(user, expected, case, trusts_new_hosts=False, password=SECRET)
 
 
-@pytest.mark.parametrize("name", ["a;touch ~/.ssh/ran", "a\nProxyCommand touch ~/.ssh/ran"])
-def test_a_user_name_never_becomes_a_command(user, name):
-    user.prepare("set_ 'ProxyCommand true %r'")
-    with pytest.raises(StorageError, match="user name"):
-        user.connect(username=name)
-    assert not (user.folder / "ran").exists()
+def test_an_ipv6_address_in_the_url(user, password_sshd):
+    user.address = f"[::1]:{password_sshd.port}"
+    user.prepare(f"{STRICT} know '{user.address}' host")
+    compare(user, True, "", password=SECRET)
+
+
+NAS = 'set_ "Host nas" "HostName 127.0.0.1" "Port $P" "User $U";'
+GATE = """set_ "Host gate" "HostName 127.0.0.1" "Port $P" "User $U" "HostKeyAlias gate";
+    set_ "UserKnownHostsFile $PWD/gates" "StrictHostKeyChecking ask";"""
+JUMP = NAS + "set_ 'ProxyJump gate';" + GATE
+ROUTES = {
+    "network": (True, "set_ 'Match originalhost nas localnetwork 203.0.113.0/24' Port=$C;" + NAS),
+    "tagged": (True, "set_ 'Match tagged work' 'User nobody';" + NAS),
+    "comment with quotes": (True, NAS + """sed -i '/^User/s/$/ # the "backup" account/' config"""),
+    "no proxy": (True, NAS + "set_ 'ProxyCommand none' 'Host n*' ProxyJump=127.0.0.1:$C"),
+    "settings of others": (True, NAS + "set_ 'SendEnv LANG' 'Host lab' 'ProxyCommand false'"),
+    "jump": (True, JUMP + "know gate host gates"),
+    "jump, changed key": (False, JUMP + "know gate other gates"),
+    "jump, unknown key": (False, JUMP),
+    "jump in the system's file": (
+        True,
+        GATE + "know gate host gates; mv config system;" + NAS + "set_ 'ProxyJump gate'",
+    ),
+}
+
+
+@pytest.mark.sample(9)
+@pytest.mark.parametrize("case", ROUTES)
+def test_routes(user, case):
+    (expected, text), user.address = ROUTES[case], "nas"
+    user.prepare(f"add user; {text}")
+    compare(user, expected, case)

@@ -116,13 +116,17 @@ CONFIGS = {
 
 
 @pytest.mark.parametrize("kind", CONFIGS)
-def test_the_ssh_configuration_is_followed(sftp_server, ssh_folder, kind, capfd) -> None:
+def test_the_ssh_configuration_is_followed(sftp_server, ssh_folder, kind) -> None:
     values = {"port": sftp_server.port, "user": ACCOUNT, "folder": ssh_folder}
     (ssh_folder / "config").write_text(CONFIGS[kind].format(**values))
     (ssh_folder / "config.d").mkdir()
     (ssh_folder / "config.d/nas").write_text(CONFIGS["host"].format(**values))
     round_trip(f"sftp://localhost{sftp_server.data}/{uuid4().hex}")
-    assert ("known hosts" in capfd.readouterr().err) == (kind in {"jump", "proxy"})
+    if kind in {"jump", "proxy"}:  # the server cannot be reached without the gate
+        text = (ssh_folder / "config").read_text()
+        (ssh_folder / "config").write_text(f"Host gate\n User nobody\n{text}")
+        with pytest.raises(StorageDenied, match="nobody@"):
+            Storage("sftp://localhost/x")
 
 
 def test_the_url_and_the_options_take_priority(sftp_server, ssh_folder) -> None:
@@ -135,7 +139,7 @@ def test_the_url_and_the_options_take_priority(sftp_server, ssh_folder) -> None:
 def test_a_wrong_configuration_is_named_and_can_be_ignored(sftp_server, ssh_folder, text) -> None:
     (ssh_folder / "config").write_text(text)
     url, options = sftp_server.location(uuid4().hex)
-    with pytest.raises(StorageError, match=r"\.ssh/config: .* ssh_config=none"):
+    with pytest.raises(StorageError, match=r"\.ssh/config\b.* ssh_config=none"):
         Storage(url, options)
     round_trip(url, options | {"ssh_config": "none"})
 

@@ -1,0 +1,252 @@
+"""Builds the command line of OpenSSH's `ssh` from the storage options.
+
+`ssh` alone reads the configuration and decides which server to trust; `ssh -G` tells us the
+result. One decision is ours: a host about which the user has said nothing is trusted at first use.
+"""
+
+from __future__ import annotations
+
+import itertools
+import math
+import os
+import re
+import shutil
+import subprocess
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+from quorumvault.backup.storage import ssh_config, ssh_errors, ssh_host_keys
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from quorumvault.backup.storage.urls import StorageUrl
+
+_FIXED: Final = (
+    *("ForwardX11=no", "ForwardAgent=no", "PermitLocalCommand=no", "ClearAllForwardings=yes"),
+    *("ControlMaster=no", "RemoteCommand=none", "RequestTTY=no", "UpdateHostKeys=no"),
+    # ssh_program.py answers the prompts and reads the messages.
+    *("BatchMode=no", "NumberOfPasswordPrompts=1", "LogLevel=INFO", "ControlPersist=no"),
+)
+_OPTIONS: Final = frozenset({
+    "username", "port", "password", "passphrase", "key_filename", "ssh_config", "allow_agent",
+    "look_for_keys", "compress", "timeout", "banner_timeout", "auth_timeout", "channel_timeout",
+})  # fmt: skip
+_PLAIN_WORD: Final = re.compile(r"(?!-)[\w.@:+=,%/\\-]*")
+_ANSWER: Final = re.compile(rb"[^\0\r\n]{0,1023}")  # what ssh reads from its askpass program
+
+
+class NotWithSshError(Exception):
+    """`ssh` cannot do this login. The text says why and what to do, and follows the word "ssh,"."""
+
+
+def find_ssh(host: str, options: dict[str, Any]) -> str:
+    """The path of `ssh`; raises NotWithSshError."""
+    program = shutil.which("ssh") if os.name == "posix" else None
+    if program is None:
+        raise NotWithSshError("which is not installed. Install OpenSSH (Debian: openssh-client)")
+    unfit = [name for name in options if name not in _OPTIONS and options[name] is not None]
+    for name in ("password", "passphrase"):
+        unfit += [name] * (not _ANSWER.fullmatch(as_bytes(options.get(name) or "")))
+    if unfit:
+        raise NotWithSshError(f"which cannot take the storage option {unfit[0]}. Leave that out")
+    if not all(map(_PLAIN_WORD.fullmatch, (host, str(options.get("username") or "")))):
+        raise NotWithSshError(
+            "which could pass a character of the host or user name to a shell. Give that name as"
+            f" HostName or User in {ssh_config.USER_CONFIG}"
+        )
+    return program
+
+
+def as_bytes(secret: object) -> bytes:
+    """A password or passphrase, which an option may give as text, as bytes or as a number."""
+    return secret if isinstance(secret, bytes) else str(secret).encode(errors="surrogateescape")
+
+
+class Command:
+    """The command for one login, whose temporary files are in the private `folder`.
+
+    Attributes:
+        name: the server's name in `known_hosts` files.
+        known: its entries there.
+
+    Raises:
+        NotWithSshError: `ssh` does not work for this user or with these files.
+        StorageError: the configuration is wrong.
+
+    """
+
+    def __init__(
+        self, program: str, location: StorageUrl, host: str, options: dict[str, Any], folder: Path
+    ) -> None:
+        self._location, self._folder = location, folder
+        self._end = ["-s", "--", host, "sftp"]
+        self._files = ssh_config.config_files(options.get("ssh_config"))
+        self._start = [program, *self._config(options.get("ssh_config"))]
+        self._start += ["-l", str(options["username"])] if options.get("username") else []
+        self._add(*_FIXED, *_translate(options))
+        found = self._look_up()
+        alias = found.get("hostkeyalias", [None])[0]
+        self.name = ssh_host_keys.known_name(found["hostname"][0], int(found["port"][0]), alias)
+        self.known: list[ssh_host_keys.Entry] = []
+        self._first_use: Path | None = None
+        self._add(*self._trust(found), *self._identities(found, options["key_filename"]))
+
+    def words(self, *more: str) -> list[str]:
+        """The command line, with more options."""
+        return [*self._start, *more, *self._end]
+
+    def remember_host_key(self) -> None:
+        """Keep the key that `ssh` has accepted at its first use, if there is one."""
+        if self._first_use:
+            for each in ssh_host_keys.entries([self._first_use], self.name):
+                ssh_host_keys.remember(self.name, each.kind, each.key)
+                self._first_use = None
+
+    def _add(self, *settings: str) -> None:
+        self._start += [f"-o{each}" for each in settings]
+
+    def _config(self, option: str | None) -> list[str]:
+        """The option `-F`, if `ssh` would not read the right files by itself.
+
+        `ssh` refuses an included file that another user can change, but does not check the file of
+        `-F`. So root includes that file, and no command or library of another user ever runs.
+        """
+        files = self._files
+        if option is None and _home() == _home_for_ssh():
+            return []
+        if option is not None and os.geteuid():
+            return ["-F", files[0] if files else os.devnull]
+        links = [self._folder / f"config{number}" for number in range(len(files))]
+        for link, file in zip(links, files, strict=True):
+            link.symlink_to(file)  # so that no character of its name has a meaning for `Include`
+        (self._folder / "config").write_text("".join(f'Include "{each}"\n' for each in links))
+        return ["-F", str(self._folder / "config")]
+
+    def _look_up(self) -> dict[str, list[str]]:
+        done = subprocess.run(
+            self.words("-G"), input=b"", capture_output=True, check=False, start_new_session=True
+        )
+        found: dict[str, list[str]] = {}
+        for line in os.fsdecode(done.stdout).splitlines():
+            found.setdefault(line.partition(" ")[0], []).append(line.partition(" ")[2])
+        if not done.returncode and "hostname" in found:
+            return found
+        output = re.sub(
+            rf"{re.escape(str(self._folder))}/config\d",
+            lambda link: str(Path(link[0]).readlink()),
+            os.fsdecode(done.stderr),
+        )
+        if unsafe := re.search(r"Bad owner or permissions on ([^\r\n]+)", output):
+            raise NotWithSshError(
+                f"which refuses {unsafe[1]}, because another user can change it. Run this command"
+                " as that user, or let only its owner write to the file"
+            )
+        if "No user exists for uid" in output:
+            raise NotWithSshError("which needs an entry for this user in /etc/passwd. Add one")
+        if wrong := re.search(r"(?m)^(/.+?):? line (\d+):", output):
+            why = "".join(re.findall(r"Unsupported Match attribute \w+", output)[:1])
+            line = f"line {wrong[2]} ({why})" if why else f"line {wrong[2]}"
+            raise ssh_config.unusable(wrong[1], f"this version of ssh does not accept {line}")
+        if "configuration includes" in output:
+            raise ssh_config.unusable(" or ".join(self._files), "a file includes itself")
+        if re.search(r"(?i)usage:|dropbear|command-line", output):
+            raise NotWithSshError("but this ssh is too old or another program. Install OpenSSH")
+        raise ssh_errors.explain(self._location, output, 255, "", [])
+
+    def _trust(self, found: dict[str, list[str]]) -> Iterator[str]:
+        of_user, strict = found["userknownhostsfile"][0], found["stricthostkeychecking"][0]
+        files = _existing(of_user)
+        every = files + _existing(found["globalknownhostsfile"][0])
+        self.known = ssh_host_keys.entries(every, self.name)
+        without_port = ssh_host_keys.entries(every, found["hostname"][0].lower())
+        has_own_rule = (
+            strict == "true"
+            or any(each.marker != "revoked" for each in self.known)
+            or any(each.marker == "cert-authority" for each in without_port)
+            or "knownhostscommand" in found
+            or found["verifyhostkeydns"] != ["false"]
+            or of_user == "none"
+        )
+        if not has_own_rule:
+            files.insert(0, str(self._folder / "known_hosts"))  # ssh adds a key to the first file
+            own = [ssh_host_keys.own_file()] * (of_user != os.devnull)
+            self.known = ssh_host_keys.entries(own, self.name)
+            lines = (f"{self.name} {each.kind} {each.key}\n" for each in self.known)
+            Path(files[0]).write_text("".join(lines))
+            self._first_use = Path(files[0]) if own and not self.known else None
+        if strict == "ask":
+            yield f"StrictHostKeyChecking={'yes' if has_own_rule else 'accept-new'}"
+        if files:
+            yield f"UserKnownHostsFile={' '.join(_quoted(_literal(each)) for each in files)}"
+
+    def _identities(self, found: dict[str, list[str]], named: list[str]) -> Iterator[str]:
+        for number, file in enumerate(named):
+            yield f"IdentityFile={_quoted(_literal(self._private(file, number)))}"
+        # A named key would replace the default ones, so these are named too.
+        for setting in ("identityfile", "certificatefile", "identityagent"):
+            for path in found.get(setting, []):
+                yield f"{setting}={_quoted(_in_home(path))}"
+
+    def _private(self, file: str, number: int) -> str:
+        """The key file, or a copy if others can read it, as in a container. `ssh` refuses that."""
+        if not Path(file).exists() or not Path(file).stat().st_mode & 0o077:
+            return file
+        copy = self._folder / f"key{number}"
+        copy.touch(0o600)
+        for suffix in ("", ".pub", "-cert.pub"):
+            if os.access(file + suffix, os.R_OK):
+                shutil.copyfile(file + suffix, f"{copy}{suffix}")
+        return str(copy)
+
+
+def _translate(options: dict[str, Any]) -> Iterator[str]:
+    if port := options.get("port"):
+        yield f"Port={int(port)}"
+    if options.get("timeout"):  # for ssh, this includes the wait for the server's banner
+        seconds = max(float(options.get(name) or 0) for name in ("timeout", "banner_timeout"))
+        yield f"ConnectTimeout={math.ceil(seconds)}"
+    if options.get("password") is None:
+        yield from ("PasswordAuthentication=no", "KbdInteractiveAuthentication=no")
+    if not options.get("allow_agent", True):
+        yield "IdentityAgent=none"
+    if not options.get("look_for_keys", True):
+        yield "IdentityFile=none"
+    if options.get("compress"):
+        yield "Compression=yes"
+
+
+def _home() -> str:
+    return os.path.expanduser("~")  # noqa: PTH111 - never raises
+
+
+def _home_for_ssh() -> str:
+    """`ssh` ignores $HOME, which a service or container may set to give us its files."""
+    import pwd  # noqa: PLC0415 - Windows lacks it
+
+    try:
+        return pwd.getpwuid(os.getuid()).pw_dir
+    except KeyError:
+        return _home()
+
+
+def _in_home(path: str) -> str:
+    """The path with $HOME as the home folder, if it was written with `~` or exists there."""
+    moved = re.sub(rf"^(~|{re.escape(_home_for_ssh())})(?=/)", lambda _: _home(), path)
+    return moved if path.startswith("~/") or os.path.lexists(moved) else path
+
+
+def _existing(paths: str) -> list[str]:
+    """The files in a list that `ssh -G` has joined with spaces, which a path may contain too."""
+    words = paths.split(" ")
+    runs = (" ".join(words[a:b]) for a, b in itertools.combinations(range(len(words) + 1), 2))
+    both = (each for run in runs for each in (_in_home(run), run))
+    return [*filter(os.path.isfile, dict.fromkeys(both))]
+
+
+def _literal(text: str) -> str:
+    return text.replace("%", "%%")
+
+
+def _quoted(word: str) -> str:
+    return '"{}"'.format(re.sub(r'(["\\])', r"\\\1", word))

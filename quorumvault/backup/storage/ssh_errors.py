@@ -1,0 +1,107 @@
+"""Says why a login failed. `ssh` exits with 255 for every cause, so its messages must tell.
+
+Only a failure of the network is temporary. Every other one lasts until somebody acts.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Final
+
+from quorumvault.backup.errors import StorageDenied, StorageError
+from quorumvault.backup.storage import ssh_host_keys
+from quorumvault.backup.storage.ssh_config import USER_CONFIG
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from quorumvault.backup.storage.urls import StorageUrl
+
+TOO_MANY_KEYS: Final = "It hung up after too many attempts; set IdentitiesOnly."
+_NETWORK: Final = re.compile(
+    r"Connection refused|timed out|is unreachable|is down|No route to host|Could not resolve"
+    r"|in name resolution|Name or service not known|not responding",
+    re.IGNORECASE,
+)
+_CUT: Final = re.compile(r"Connection (to .* )?(closed|reset)|Broken pipe|connection abort")
+_NOISE: Final = re.compile(r"[@*]|Warning: Permanently added")
+_KEY_PROBLEM: Final = re.compile(r"Load key |Permissions 0|.* disabled to avoid man-in-the-middle")
+
+
+class NoCredential(StorageDenied):
+    """The server accepted no key or password."""
+
+
+def no_credential(url: str, findings: Iterable[str]) -> NoCredential:
+    """The error for a refused login, with the sentences that may explain it."""
+    advice = (
+        f"Check the credentials: name the key as IdentityFile in {USER_CONFIG}, or in the storage"
+        " option key_filename. A key with a passphrase needs ssh-agent, or the option passphrase"
+    )
+    what = f"{url} accepted no key or password."
+    return NoCredential(" ".join([what, *dict.fromkeys(findings), advice]))
+
+
+def no_sftp(url: str, why: str) -> StorageDenied:
+    """The error for a server that accepts the login, but then does not speak SFTP."""
+    return StorageDenied(
+        f"{url} accepted the login, but did not start SFTP: {why}. Enable SFTP for this account,"
+        " and make sure that its shell prints nothing at the start"
+    )
+
+
+def explain(
+    location: StorageUrl, output: str, status: int, name: str, known: list[ssh_host_keys.Entry]
+) -> Exception:
+    """The error for what `ssh` printed; a ConnectionError if waiting may help.
+
+    Args:
+        location: the storage.
+        output: the standard error of `ssh`, which includes that of a jump host or proxy.
+        status: its exit code.
+        name: the server's name in `known_hosts` files.
+        known: the server's entries there.
+
+    """
+    url = location.safe_url
+    lines = [each for each in output.splitlines() if each.strip() and not _NOISE.match(each)]
+    causes = [each for each in lines if not _CUT.search(each)]
+    quoted = location.redact(" ".join(causes[-2:] or lines)).rstrip(".") or f"exit code {status}"
+    if "Host key verification failed" in output or "revoked by file" in output:
+        return _host_key(location, output, name, known) or StorageDenied(
+            f"ssh refused a host key on the way to {url}: {quoted}. Nothing was sent. Ask that"
+            " server's administrator for its key, and check it by connecting once with sftp"
+        )
+    if refusal := re.search(r".*: Permission denied \(.*|.*Too many authentication fail", output):
+        findings = [each for each in lines if _KEY_PROBLEM.match(each)]
+        findings.append(TOO_MANY_KEYS if "Too many" in refusal[0] else refusal[0])
+        return no_credential(url, map(location.redact, findings))
+    if "Unable to negotiate" in output:
+        return StorageDenied(
+            f"{url} shares no algorithm with ssh: {quoted}. Update the server, or allow its"
+            f" algorithm for this host in {USER_CONFIG}, for example: HostKeyAlgorithms +ssh-rsa"
+        )
+    if "subsystem request failed" in output or 0 <= status < 255:  # the server's exit code
+        return no_sftp(url, quoted)
+    # A proxy that fails says why, and ssh then only sees a closed connection without an address.
+    has_proxy_failed = bool(causes) and "UNKNOWN port 65535" in output
+    if _NETWORK.search(output) or (_CUT.search(output) and not has_proxy_failed):
+        return ConnectionError(quoted)
+    return StorageError(
+        f"ssh cannot connect to {url}: {quoted}. Check the address and the SSH settings with sftp"
+    )
+
+
+def _host_key(
+    location: StorageUrl, output: str, name: str, known: list[ssh_host_keys.Entry]
+) -> StorageDenied | None:
+    """The error for a key that is unknown or has changed, if it is that of the server itself."""
+    if f"is known for {name} and" in output:
+        return StorageDenied(f"the host key of {name} {ssh_host_keys.UNKNOWN}")
+    old = [each for each in known if not each.marker]
+    if old and f"Host key for {name} has changed" in output:
+        shown = location.redact("".join(re.findall(r"(?m)^(?:SHA256|MD5):[\w+/:]+", output)))
+        return StorageDenied(
+            f"the host key of {name} ({shown}) {ssh_host_keys.changed(name, old[0])}"
+        )
+    return None

@@ -1,0 +1,337 @@
+"""What we add to OpenSSH's login: options, first use, the care for secrets, and the errors."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import pwd
+import re
+import socket
+import subprocess
+import threading
+from pathlib import Path
+
+import paramiko
+import pytest
+
+from quorumvault.backup.errors import StorageDenied, StorageUnreachable
+from quorumvault.backup.storage import ssh_program
+from tests.support.abilities import needs_root
+from tests.support.backup import ssh_user
+from tests.support.backup.real_servers import ACCOUNT
+from tests.support.backup.ssh_user import PROGRAMS, SECRET
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.slow
+with_ssh = pytest.mark.parametrize("user", ["ssh"], indirect=True)
+
+
+@pytest.fixture(scope="module")
+def sshd():
+    with ssh_user.sshd_with_all_keys() as server:
+        yield server
+
+
+@pytest.fixture(params=["ssh", "built-in"])
+def user(request, ground, sshd, monkeypatch):
+    with ssh_user.new_user(ground, sshd, monkeypatch, has_ssh=request.param == "ssh") as made:
+        yield made
+
+
+@contextlib.contextmanager
+def listening(serve):
+    """A port on loopback, each of whose connections is given to `serve`."""
+
+    def accept():
+        with contextlib.suppress(OSError):
+            while True:
+                serve(connections.enter_context(listener.accept()[0]))
+
+    with contextlib.ExitStack() as connections, socket.create_server(("127.0.0.1", 0)) as listener:
+        (thread := threading.Thread(target=accept)).start()
+        try:
+            yield listener.getsockname()[1]
+        finally:
+            listener.shutdown(socket.SHUT_RDWR)
+            thread.join()
+
+
+def sshd_with(user, *settings):
+    """OpenSSH's server with other settings, started for each connection."""
+    lines = [*settings, f"HostKey {user.keys}/host_rsa", "StrictModes no"]
+    lines.append(f"AuthorizedKeysFile {user.keys}/authorized")
+    (file := user.folder.parent / "sshd.conf").write_text("\n".join(lines))
+    account = pwd.getpwnam(ACCOUNT)
+
+    def serve(connection):
+        command = [f"{PROGRAMS}/sshd", "-i", "-e", "-f", file]
+        ends = dict.fromkeys(("stdin", "stdout"), connection.fileno())
+        subprocess.run(command, **ends, user=None if os.getuid() else account.pw_uid, check=False)
+        connection.close()
+
+    return listening(serve)
+
+
+# ---------------------------------------------------------------- options
+
+OPTIONS = {
+    "a key that others can read": (True, "take user k; chmod 644 k", {"key_filename": "~/.ssh/k"}),
+    "a key with an odd name": (True, """take user 'a "%h\\'""", {"key_filename": '~/.ssh/a "%h\\'}),
+    "a key before a full agent": (
+        True,
+        "take user k; add 1 2 3 4 5 6",
+        {"key_filename": "~/.ssh/k"},
+    ),
+    "the agent after a key": (True, "take other k; add user", {"key_filename": "~/.ssh/k"}),
+    "a default after a key": (True, "take other k; take user id_rsa", {"key_filename": "~/.ssh/k"}),
+    "two keys": (True, "take 1; take user k", {"key_filename": ["~/.ssh/1", "~/.ssh/k"]}),
+    "the password opens a key": (True, "take user id_rsa; lock id_rsa", {"password": SECRET}),
+    "no agent": (False, "add user", {"allow_agent": False}),
+    "no default keys": (False, "take user id_ed25519", {"look_for_keys": False}),
+    "numbers": (True, "add user", {"timeout": 5.5, "auth_timeout": 9, "compress": True}),
+    "paramiko's own": (True, "add user", {"disabled_algorithms": {"ciphers": ["aes128-ctr"]}}),
+    "another file": (
+        False,
+        "add user; echo StrictHostKeyChecking yes >a",
+        {"ssh_config": "~/.ssh/a"},
+    ),
+    "no file": (True, "add user; set_ 'StrictHostKeyChecking yes'", {"ssh_config": "none"}),
+    "a file that the group may write": (True, "add user; chmod 664 config", {}),
+}
+
+
+@pytest.mark.parametrize("case", OPTIONS)
+def test_the_storage_options_work_with_and_without_ssh(user, case):
+    expected, text, options = OPTIONS[case]
+    user.prepare(text)
+    assert (not (refusal := user.refusal(**options))) == expected, refusal
+
+
+def test_the_settings_of_the_system_apply_after_those_of_the_user(user):
+    user.prepare("add user; echo 'StrictHostKeyChecking yes' >system")
+    assert "not confirmed by a known_hosts file" in user.refusal()
+    user.prepare("set_ 'StrictHostKeyChecking no'")
+    user.connect()
+
+
+# ---------------------------------------------------------------- first use
+
+
+@pytest.mark.parametrize("remedy", ["the advice", "known_hosts"])
+def test_a_key_is_shown_and_remembered_at_its_first_use_but_not_for_ssh(user, remedy, caplog):
+    user.prepare("add user; ssh-keygen -lf $K/host.pub >shown")
+    user.connect()
+    user.connect()
+    assert user.remembered.read_text().split()[1:] == (user.keys / "host.pub").read_text().split()
+    assert caplog.text.count((user.folder / "shown").read_text().split()[1]) == 1
+    assert not (user.folder / "known_hosts").exists()
+    user.prepare(f"rm {user.remembered}; know $H other {user.remembered}")
+    with pytest.raises(StorageDenied, match=r"host key .*SHA256:.* line 1") as refused:
+        user.connect()
+    advice = str(refused.value).rpartition(": ")[2]
+    user.prepare(advice if remedy == "the advice" else "know $H host")
+    user.connect()
+
+
+@pytest.mark.parametrize("entry", ["$H other", "'@revoked *' host", "'@cert-authority *' other"])
+def test_a_remembered_key_does_not_outweigh_known_hosts(user, entry):
+    user.prepare("add user")
+    user.connect()
+    user.prepare(f"know {entry}")
+    assert "host key" in user.refusal()
+
+
+def test_a_key_that_cannot_be_saved_holds_for_this_process_with_a_warning(user, caplog):
+    user.prepare("add user; touch ../state")
+    user.connect()
+    user.connect()
+    assert caplog.text.count("cannot be saved") == 1
+
+
+# ---------------------------------------------------------------- secrets
+
+
+class Asking(paramiko.ServerInterface):
+    """Wants a key and then answers to its prompts, as sshd does through PAM."""
+
+    def __init__(self, *prompts):
+        self.prompts, self.answers, self.method = [*prompts], [], "publickey"
+        self.at_a_prompt = lambda: None
+
+    @contextlib.contextmanager
+    def port(self, user):
+        def serve(connection):
+            transport = paramiko.Transport(connection)
+            transport.add_server_key(paramiko.PKey.from_path(user.keys / "host_ecdsa"))
+            transport.set_subsystem_handler("sftp", paramiko.SFTPServer)
+            transport.start_server(threading.Event(), self)
+
+        with listening(serve) as port:
+            yield port
+
+    def get_allowed_auths(self, _user):
+        return self.method
+
+    def check_auth_publickey(self, _user, _key):
+        self.method = "keyboard-interactive"
+        return paramiko.AUTH_PARTIALLY_SUCCESSFUL
+
+    def check_auth_interactive(self, *_):
+        return paramiko.InteractiveQuery("", "", (self.prompts.pop(0), False))
+
+    def check_auth_interactive_response(self, responses):
+        self.answers += responses
+        self.at_a_prompt()
+        if responses != [SECRET]:
+            return paramiko.AUTH_FAILED
+        return self.check_auth_interactive() if self.prompts else paramiko.AUTH_SUCCESSFUL
+
+    def check_channel_request(self, *_):
+        return paramiko.OPEN_SUCCEEDED
+
+
+@pytest.mark.parametrize("password", [SECRET, "wrong \\n $HOME 'ä' %s ", None])
+def test_a_server_can_require_a_key_and_then_prompt_for_the_password(user, password):
+    user.prepare("add user")
+    with (server := Asking("Passwort:")).port(user) as user.port:
+        assert (not user.refusal(password=password)) == (password == SECRET)
+    assert server.answers == [password] * bool(password)
+
+
+@with_ssh
+@pytest.mark.parametrize("prompt", ["Verification code:", "Enter passphrase for key 'k': "])
+def test_a_second_prompt_gets_no_secret_and_is_named(user, prompt):
+    user.prepare("add user")
+    with (server := Asking("Password:", prompt)).port(user) as user.port:
+        assert prompt.strip() in user.refusal(password=SECRET, passphrase="other secret")
+    assert server.answers == [SECRET]
+
+
+@with_ssh
+def test_a_jump_host_does_not_get_the_password(user):
+    with (gate := Asking("Password:")).port(user) as port:
+        user.prepare(f"""add user; know gate host_ecdsa gates; set_ 'Host gate' 'Port {port}'
+            set_ 'HostName 127.0.0.1' "User $U" 'HostKeyAlias gate' "UserKnownHostsFile $PWD/gates"
+            set_ 'Host 127.0.0.1' 'ProxyJump gate'""")
+        assert "Only the server itself" in user.refusal(password=SECRET)
+    assert not any(gate.answers)
+
+
+def ssh_processes(folder):
+    """The command line and environment of each `ssh` that has its temporary files there."""
+    found = []
+    for process in Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(OSError):
+            if f"{folder}/quorumvault-ssh-".encode() in (
+                line := (process / "cmdline").read_bytes()
+            ):
+                found.append(line + (process / "environ").read_bytes())
+    return found
+
+
+@with_ssh
+def test_the_password_is_in_no_command_line_environment_or_file(user, ground, monkeypatch):
+    monkeypatch.setattr(ssh_program.tempfile, "tempdir", str(ground))
+    user.prepare("add user")
+    seen, server = [], Asking("Password:")
+    server.at_a_prompt = lambda: seen.extend(
+        [
+            *ssh_processes(ground),
+            *(each.read_bytes() for each in ground.rglob("*") if each.is_file()),
+        ]
+    )
+    with server.port(user) as user.port:
+        user.connect(password=SECRET)
+        wait_until(lambda: not ssh_processes(ground), "ssh has ended")
+    assert any(b"SSH_ASKPASS=" in each for each in seen)
+    assert not any(SECRET.encode() in each for each in seen)
+    assert not [*ground.glob("quorumvault-ssh-*")]
+
+
+# ---------------------------------------------------------------- commands
+
+
+@needs_root
+@pytest.mark.sample(5)
+@with_ssh
+@pytest.mark.parametrize("change", ["chown 4321 config", "chown 4321 more", "chmod 666 config"])
+@pytest.mark.parametrize(
+    "line",
+    [
+        "ProxyCommand touch $PWD/ran",
+        "Match exec 'touch $PWD/ran'",
+        "KnownHostsCommand /bin/touch $PWD/ran",
+        "ProxyJump 127.0.0.1:$P",
+        "PKCS11Provider $PWD/library.so",
+    ],
+)
+def test_root_runs_no_command_from_the_file_of_another_user(user, line, change):
+    user.prepare(f"add user; set_ 'Include more'; touch more; {change}")
+    user.connect()
+    user.prepare(f'echo "{line}" >more')
+    for options in ({}, {"ssh_config": str(user.folder / "config")}):
+        assert re.search(f"{line.split()[0]} .* as that user", user.refusal(**options))
+    assert not (user.folder / "ran").exists()
+
+
+@pytest.mark.parametrize("name", ["a;touch ~/.ssh/ran", "a\nProxyCommand touch ~/.ssh/ran"])
+def test_a_user_name_never_becomes_a_command(user, name):
+    user.prepare("set_ 'ProxyCommand true %r'")
+    assert re.search("user name|Install OpenSSH", user.refusal(username=name))
+    assert not (user.folder / "ran").exists()
+
+
+# ---------------------------------------------------------------- errors
+
+SFTP = "Subsystem sftp internal-sftp"
+LASTING = {
+    "no subsystem": ("did not start SFTP", []),
+    "an old NAS": ("shares no algorithm", [SFTP, "HostKeyAlgorithms ssh-rsa"]),
+    "no common cipher": ("shares no algorithm", [SFTP, "KexAlgorithms diffie-hellman-group1-sha1"]),
+    "a shell that prints": ("did not start SFTP", ["Subsystem sftp /bin/echo welcome"]),
+    "no such account": ("accepted no key", [SFTP, "AllowUsers nobody"]),
+}
+
+
+@pytest.mark.parametrize("case", LASTING)
+def test_a_lasting_refusal_names_its_cause(user, case):
+    cause, settings = LASTING[case]
+    user.prepare("add user")
+    with sshd_with(user, *settings) as user.port, pytest.raises(StorageDenied, match=cause):
+        user.connect()
+
+
+@with_ssh
+def test_an_old_nas_can_be_allowed(user):
+    user.prepare("add user; set_ 'HostKeyAlgorithms +ssh-rsa'")
+    with sshd_with(user, *LASTING["an old NAS"][1]) as user.port:
+        user.connect()
+
+
+@with_ssh
+@pytest.mark.parametrize(
+    ("cause", "text"),
+    [
+        ("not found", "set_ 'ProxyCommand no-such-program'"),
+        ("prohibited", 'set_ "ProxyCommand ssh $GATE -p $P -W 127.0.0.1:$C $U@127.0.0.1"'),
+    ],
+)
+def test_a_proxy_that_fails_for_good_is_quoted(user, cause, text):
+    gate = "-F none -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null"
+    user.prepare(f"add user; GATE='{gate}'; {text}")
+    assert cause in user.refusal()
+
+
+@pytest.mark.parametrize("fault", ["closed", "hangs up", "silent"])
+def test_a_failure_of_the_network_is_temporary(user, fault):
+    with listening(socket.socket.close if fault == "hangs up" else lambda _: None) as port:
+        user.port = user.closed_port if fault == "closed" else port
+        with pytest.raises(StorageUnreachable, match="Try again"):
+            user.connect(timeout=1, banner_timeout=1)
+
+
+@with_ssh
+def test_a_jump_host_that_is_away_is_temporary(user):
+    user.prepare("set_ 'Host 127.0.0.1' ProxyJump=gate 'Host gate' HostName=127.0.0.1 Port=$C")
+    with pytest.raises(StorageUnreachable, match=r"Connection refused.*Try again"):
+        user.connect()

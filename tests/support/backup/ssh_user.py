@@ -1,0 +1,167 @@
+"""A user with an empty `~/.ssh`, and the SSH servers on loopback that the user logs in to.
+
+Each case of a test is a shell script that fills `~/.ssh`. `$K` is the folder with all keys, `$P`
+the server's port, `$H` its name in `known_hosts`, `$U` the account, and `$C` a closed port.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import pwd
+import shutil
+import socket
+import subprocess
+
+from quorumvault.backup.errors import StorageError, StorageUnreachable
+from quorumvault.backup.storage import Storage, ssh_config
+from tests.support.backup.real_servers import ACCOUNT, INSTALLED, openssh, running
+
+PROGRAMS = f"{INSTALLED}openssh/bin"
+SECRET = "cobalt-ferry"
+FUNCTIONS = f"""
+    PATH={PROGRAMS}:{os.defpath}
+    set_() {{ printf '%s\\n' "$@" >>config; }}
+    know() {{ echo "$1 $(cat $K/$2.pub)" >>"${{3:-known_hosts}}"; }}
+    take() {{ cp $K/$1 "${{2:-$1}}"; }}
+    lock() {{ ssh-keygen -q -p -a1 -N {SECRET} -f "$@"; }}
+    add() {{ for key; do ssh-add -q - <$K/$key; done; }}
+    sign() {{ take ca; take $1.pub; ssh-keygen -q -s ca -I test -n {ACCOUNT} "${{@:2}}" $1.pub; }}
+"""
+KEYS = """
+    for name in ca other 1 2 3 4 5 6; do ssh-keygen -q -N '' -t ed25519 -f $name; done
+    for name in rsa host_rsa other_rsa; do ssh-keygen -q -N '' -t rsa -b 2048 -f $name; done
+    for name in ecdsa host_ecdsa; do ssh-keygen -q -N '' -t ecdsa -f $name; done
+    for name in host user; do ssh-keygen -y -f $name >$name.pub; done
+    ssh-keygen -q -s ca -h -I host -n 127.0.0.1 host.pub
+    cat user.pub rsa.pub ecdsa.pub >authorized
+"""
+
+
+def script(text, folder, **variables):
+    command = ["/bin/bash", "-ec", FUNCTIONS + text]
+    subprocess.run(command, cwd=folder, env=os.environ | variables, check=True, umask=0o077)
+
+
+def sshd_with_all_keys():
+    """OpenSSH's server, with three host keys and a certificate."""
+
+    def configure(server, free_port):
+        settings = f"""
+            HostKey {server.home}/host_rsa
+            HostKey {server.home}/host_ecdsa
+            HostCertificate {server.home}/host-cert.pub
+            TrustedUserCAKeys {server.home}/ca.pub
+        """
+        command = openssh(server, free_port, settings)
+        script(KEYS, server.home)
+        return command
+
+    return running("openssh", configure)
+
+
+def sshd_with_password():
+    """OpenSSH's server without a certificate. It sees an /etc/passwd of its own, with `SECRET`."""
+
+    def configure(server, free_port):
+        settings = f"PasswordAuthentication yes\nListenAddress [::1]:{server.port}"
+        command = openssh(server, free_port, settings)
+        hashed = subprocess.check_output(
+            ["/usr/bin/openssl", "passwd", "-6", SECRET], text=True
+        ).strip()
+        account = pwd.getpwnam(ACCOUNT)
+        line = f"{ACCOUNT}:{hashed}:{account.pw_uid}:{account.pw_gid}::/:/bin/sh\n"
+        bind = f'mount --bind {server.write("passwd", line)} /etc/passwd && exec "$@"'
+        unshare = ["/usr/bin/unshare", "--map-current-user", "--keep-caps", "--mount"]
+        return [*unshare, "sh", "-c", bind, "sh", *command]
+
+    return running("openssh", configure)
+
+
+def rclone_like(sshd):
+    """rclone's server, which is written in Go, with the keys of `sshd` and the password."""
+
+    def configure(server, _):
+        for name in ("host", "user", "authorized"):
+            shutil.copy(sshd.home / name, server.home)
+        serve = ["serve", "sftp", str(server.data), f"--addr=127.0.0.1:{server.port}", "--key=host"]
+        login = ["--authorized-keys=authorized", f"--user={ACCOUNT}", f"--pass={SECRET}"]
+        return [f"{INSTALLED}rclone/bin/rclone", *serve, *login]
+
+    return running("openssh", configure)
+
+
+class User:
+    def __init__(self, home, sshd, closed_port, *, has_ssh):
+        self.closed_port = closed_port
+        self.folder, self.port, self.keys = home / ".ssh", sshd.port, sshd.home
+        self.folder.mkdir()
+        self.remembered = home / "state/quorumvault/known_hosts"
+        self.has_ssh = has_ssh
+        self.address = ""
+
+    def prepare(self, text):
+        variables = {"K": str(self.keys), "P": str(self.port), "H": f"[127.0.0.1]:{self.port}"}
+        script(
+            f"touch config; {text}", self.folder, U=ACCOUNT, C=str(self.closed_port), **variables
+        )
+
+    def connect(self, **options):
+        url = f"sftp://{self._address()}/x"
+        with Storage(url, ({} if self.address == "nas" else {"username": ACCOUNT}) | options):
+            pass
+
+    def refusal(self, **options):
+        """Why we do not get in, or "". A refusal must not pass for a failure of the network."""
+        try:
+            self.connect(**options)
+        except StorageUnreachable:
+            raise
+        except StorageError as error:
+            return str(error)
+        return ""
+
+    def _address(self):
+        return self.address or f"127.0.0.1:{self.port}"
+
+    def sftp_gets_in(self, secret="", *, trusts_new_hosts=True):
+        """OpenSSH ignores $HOME, so its defaults are spelled out for this home."""
+        config = (self.folder / "config").read_text() + f"Host *\nInclude {self.folder}/system\n"
+        if "IdentityFile" not in config:
+            config += "".join(
+                f"IdentityFile ~/.ssh/id_{each}\n" for each in ("rsa", "ecdsa", "ed25519")
+            )
+        config += "UserKnownHostsFile ~/.ssh/known_hosts ~/.ssh/known_hosts2\n"
+        config += "StrictHostKeyChecking accept-new\n" * trusts_new_hosts
+        config += "NumberOfPasswordPrompts 1\n" + f"User {ACCOUNT}\n"
+        (self.folder / "full").write_text(config.replace("~", str(self.folder.parent)))
+        (ask := self.folder / "ask").write_text(
+            f"#!/bin/sh\ncase $1 in *yes/no*) echo no;; *) echo {secret};; esac"
+        )
+        ask.chmod(0o700)
+        command = [f"{PROGRAMS}/sftp", "-S", f"{PROGRAMS}/ssh", "-F", self.folder / "full"]
+        host, _, port = self._address().rpartition(":")
+        command += ["-P", port, host] if host else [port]
+        environment = os.environ | {"SSH_ASKPASS": str(ask), "SSH_ASKPASS_REQUIRE": "force"}
+        return not subprocess.run(command, input=b"", env=environment, check=False).returncode
+
+
+@contextlib.contextmanager
+def new_user(home, sshd, monkeypatch, *, has_ssh):
+    """The user, with an empty agent, on a device with or without the program `ssh`."""
+    for name, path in {
+        "HOME": home,
+        "XDG_STATE_HOME": home / "state",
+        "SSH_AUTH_SOCK": home / "agent",
+        "PATH": f"{PROGRAMS}:{os.defpath}" if has_ssh else home,
+    }.items():
+        monkeypatch.setenv(name, str(path))
+    monkeypatch.setattr(ssh_config, "SYSTEM_CONFIG", str(home / ".ssh/system"))
+    command = [f"{PROGRAMS}/ssh-agent", "-D", "-a", home / "agent"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as process, socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        process.stdout.readline()  # it listens now
+        try:
+            yield User(home, sshd, closed.getsockname()[1], has_ssh=has_ssh)
+        finally:
+            process.kill()
