@@ -91,14 +91,16 @@ _HOMES: Final = {
 """The module of each public name; all others are in `errors`."""
 
 
-def __getattr__(name: str) -> object:
-    """Import a public name (PEP 562)."""
-    if name not in __all__:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    homes = (module for module, names in _HOMES.items() if name in names)
-    value: object = getattr(import_module(next(homes, "quorumvault.errors")), name)
-    globals()[name] = value
-    return value
+if not TYPE_CHECKING:  # A type checker that saw this function would accept any name.
+
+    def __getattr__(name: str) -> object:
+        """Import a public name (PEP 562)."""
+        if name not in __all__:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        homes = (module for module, names in _HOMES.items() if name in names)
+        value: object = getattr(import_module(next(homes, "quorumvault.errors")), name)
+        globals()[name] = value
+        return value
 
 
 def __dir__() -> list[str]:

@@ -63,3 +63,10 @@ def unlock(descriptor: int) -> None:
         msvcrt.locking(descriptor, msvcrt.LK_UNLCK, 1)
     else:
         fcntl.flock(descriptor, fcntl.LOCK_UN)
+
+
+def refused_by_host(error: Exception) -> str:
+    """The cause and the next step, if the process could not get a thread or a socket."""
+    if "shutdown" in str(error):
+        return "Python is shutting down, and runs no new threads. Make the call before the exit"
+    return f"this process got no thread or socket ({error}). Raise its limits, or make fewer calls"

@@ -22,6 +22,7 @@ from quorumvault import _arguments, _pin_names
 from quorumvault._io.token import NamedToken
 from quorumvault._protocol.nodes import Endpoint
 from quorumvault._protocol.session import log
+from quorumvault._tracebacks import hides_secrets, methods_hide_secrets
 from quorumvault.errors import VaultError
 from quorumvault.previous import PreviousVault, RetiredVault
 from quorumvault_engines._engines import signed_share_check_keys
@@ -203,6 +204,7 @@ class Vaults(NamedTuple):
     previous: Located | RetiredVault | None
 
 
+@methods_hide_secrets
 class VaultMap:
     """The vaults of every account, from any kind of connection file; raises ConnectionFileError."""
 
@@ -270,6 +272,7 @@ class VaultMap:
         return bisect.bisect_right(self._starts, int.from_bytes(digest[:2])) - 1
 
 
+@methods_hide_secrets
 class ConnectionFile:
     """A loaded connection file, which makes tokens."""
 
@@ -342,6 +345,7 @@ class SignedToken:
         return self.file.token(self.account)
 
 
+@hides_secrets
 def load(path: str | PathLike[str], account: str | None = None) -> ConnectionFile:
     """Read a connection file and the tenant's private keys; a file with ranges needs `account`.
 
@@ -352,6 +356,7 @@ def load(path: str | PathLike[str], account: str | None = None) -> ConnectionFil
     return VaultMap(path).load(account)
 
 
+@hides_secrets
 def load_as(path: str | PathLike[str], tenant: TenantSigner) -> ConnectionFile:
     """Read the file of one vault, and sign as another tenant; raises ConnectionFileError."""
     path = _arguments.path(path, "path")

@@ -18,6 +18,7 @@ from quorumvault import _arguments, connection
 from quorumvault._io import background
 from quorumvault._protocol.effect import Answer, Request
 from quorumvault._protocol.wire import decode_answer, decode_problem
+from quorumvault._tracebacks import hides_secrets, methods_hide_secrets
 from quorumvault.errors import Denied, Refused, Unavailable, VaultError
 from quorumvault.vault import _connect
 from quorumvault_engines import identifiers
@@ -46,6 +47,7 @@ class InvalidWebhook(VaultError):  # noqa: N818 - like the other errors of the S
     """The request is not signed with the secret, or its timestamp is not current."""
 
 
+@hides_secrets
 def verify_webhook(secret: str, headers: Mapping[str, str], body: bytes | str) -> Event:
     """Verify a webhook request, and return its event. Pass `body` exactly as it was received.
 
@@ -80,6 +82,7 @@ def _text(value: object, name: str) -> str:
     return value.decode("latin-1") if isinstance(value, bytes) else _arguments.text(value, name)
 
 
+@hides_secrets
 def account_hash(account_key: bytes, account: str) -> str:
     """Return the hash that events carry in `data.account`, given the account named in a token."""
     key = _arguments.bytes32(account_key, "account_key")
@@ -95,6 +98,7 @@ class EventPage:
     more: bool
 
 
+@methods_hide_secrets
 class EventReader:
     """Reads a tenant's events from any node that has them. Its methods block.
 
@@ -149,7 +153,7 @@ class EventReader:
 
     def close(self) -> None:
         """Close the connections."""
-        background.run(self._transport.close())
+        background.run_close(self._transport.close)
 
     def account_key(self) -> bytes:
         """Return the key that you pass to the function `account_hash`.
@@ -201,7 +205,8 @@ class EventReader:
     def _get(self, node: int, kind: type[T], path: str, query: dict[str, str]) -> T:
         request = Request("GET", f"{path}?{urlencode(query)}".removesuffix("?"))
         headers = {"Authorization": self._authorization, "X-Request-Id": os.urandom(8).hex()}
-        reply = background.run(self._transport.send(node, request, self._timeout_s, headers))
+        sending = self._transport.send(node, request, self._timeout_s, headers)
+        reply = background.run(sending, self._timeout_s)
         if not isinstance(reply, Answer):
             text = f"events cannot be read: {reply.detail}; try again"
             raise Unavailable(text, reason="unreachable", charged="no")

@@ -5,11 +5,13 @@ from __future__ import annotations
 from typing import BinaryIO
 
 from quorumvault import _arguments
+from quorumvault._tracebacks import hides_secrets
 from quorumvault_engines.stream import SEGMENT_BYTES, Opener, Sealer
 
 __all__ = ["decrypt_file", "encrypt_file"]
 
 
+@hides_secrets
 def encrypt_file(key: bytes, source: BinaryIO, target: BinaryIO, associated_data: str = "") -> None:
     """Encrypt all of `source` to `target`, under a backup key of 32 bytes.
 
@@ -19,6 +21,7 @@ def encrypt_file(key: bytes, source: BinaryIO, target: BinaryIO, associated_data
     _copy(Sealer(*_checked(key, associated_data)), source, target)
 
 
+@hides_secrets
 def decrypt_file(key: bytes, source: BinaryIO, target: BinaryIO, associated_data: str = "") -> None:
     """Decrypt all of `source` to `target`. Discard the output after an error: it is incomplete.
 

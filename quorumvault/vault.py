@@ -10,7 +10,7 @@ import copy
 import dataclasses
 import re
 from functools import partial
-from typing import TYPE_CHECKING, Self, TypeVar
+from typing import TYPE_CHECKING, Self, TypeVar, cast
 
 import msgspec
 
@@ -24,6 +24,7 @@ from quorumvault._protocol.account_name import NameCheck
 from quorumvault._protocol.nodes import Endpoint
 from quorumvault._protocol.password import Guess, other_form, password_bytes
 from quorumvault._protocol.sealing import MAX_BACKUP_KEY_BYTES
+from quorumvault._tracebacks import methods_hide_secrets
 from quorumvault.connection import SignedToken, VaultMap
 from quorumvault.errors import VaultError
 from quorumvault.previous import PreviousVault, RetiredVault
@@ -33,7 +34,7 @@ from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.values import parse_url
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Coroutine, Sequence
     from os import PathLike
     from pathlib import Path
     from uuid import UUID
@@ -145,6 +146,7 @@ def _token_of(previous: PreviousVault | RetiredVault | None) -> Token | None:
     return previous.token if isinstance(previous, PreviousVault) else None
 
 
+@methods_hide_secrets
 class AsyncVault:
     """A client for one account of a vault.
 
@@ -306,7 +308,7 @@ class AsyncVault:
         *,
         replace: bool = False,
         if_absent: bool = False,
-    ) -> Registered:
+    ) -> Registered[bytes]:
         """Store a backup key under a password.
 
         This destroys the account's earlier key, so the backups under that key become unreadable. To
@@ -338,20 +340,22 @@ class AsyncVault:
             if replace:
                 raise ValueError("replace and if_absent exclude each other; give one of them")
             flow = partial(operations.register_if_absent)
-        return await self._account.call(
+        registered = await self._account.call(
             lambda session: flow(session, secret, key), name_check=check
         )
+        return cast("Registered[bytes]", registered)
 
-    async def change_password(self, old: str | bytes, new: str | bytes) -> Registered:
+    async def change_password(self, old: str | bytes, new: str | bytes) -> Registered[bytes]:
         """Change the password, and keep the backup key. A wrong `old` password costs a guess.
 
         Exactly one of the two passwords works at any moment. The call can raise the errors of
         `recover` and `register`.
         """
         guess, secret = self._guess(old), password_bytes(new)
-        return await self._account.call(
+        registered = await self._account.call(
             lambda session: operations.change_password(session, guess, secret)
         )
+        return cast("Registered[bytes]", registered)
 
     async def resume_registration(self) -> Registered | None:
         """Finish an interrupted registration, or return None if there is none.
@@ -441,6 +445,7 @@ def _with_async_docs(twin: type[T]) -> type[T]:
     return twin
 
 
+@methods_hide_secrets
 @_with_async_docs
 class Vault:
     """Its calls block; for asyncio, use `AsyncVault`.
@@ -525,7 +530,7 @@ class Vault:
 
     def close(self) -> None:
         """See `AsyncVault.close`."""
-        background.run(self._vault.close())
+        background.run_close(self._vault.close)
 
     def register(
         self,
@@ -534,36 +539,40 @@ class Vault:
         *,
         replace: bool = False,
         if_absent: bool = False,
-    ) -> Registered:
+    ) -> Registered[bytes]:
         """See `AsyncVault.register`."""
-        return background.run(
+        return self._run(
             self._vault.register(password, backup_key, replace=replace, if_absent=if_absent)
         )
 
-    def change_password(self, old: str | bytes, new: str | bytes) -> Registered:
+    def change_password(self, old: str | bytes, new: str | bytes) -> Registered[bytes]:
         """See `AsyncVault.change_password`."""
-        return background.run(self._vault.change_password(old, new))
+        return self._run(self._vault.change_password(old, new))
 
     def resume_registration(self) -> Registered | None:
         """See `AsyncVault.resume_registration`."""
-        return background.run(self._vault.resume_registration())
+        return self._run(self._vault.resume_registration())
 
     def abandon_registration(self) -> bool:
         """See `AsyncVault.abandon_registration`."""
-        return background.run(self._vault.abandon_registration())
+        return self._run(self._vault.abandon_registration())
 
     def recover(self, password: str | bytes) -> bytes:
         """See `AsyncVault.recover`."""
-        return background.run(self._vault.recover(password))
+        return self._run(self._vault.recover(password))
 
     def status(self, *, timeout_s: float | None = None) -> RecordStatus:
         """See `AsyncVault.status`."""
-        return background.run(self._vault.status(timeout_s=timeout_s))
+        timeout_s = None if timeout_s is None else _arguments.seconds(timeout_s, "timeout_s")
+        return self._run(self._vault.status(timeout_s=timeout_s), timeout_s)
 
     def delete(self, *, only: bytes | None = None) -> None:
         """See `AsyncVault.delete`."""
-        background.run(self._vault.delete(only=only))
+        self._run(self._vault.delete(only=only))
 
     def remove_state(self, *, force: bool = False) -> None:
         """See `AsyncVault.remove_state`."""
-        background.run(self._vault.remove_state(force=force))
+        self._run(self._vault.remove_state(force=force))
+
+    def _run(self, call: Coroutine[object, object, T], timeout_s: float | None = None) -> T:
+        return background.run(call, timeout_s or self._vault._account.pool.timeout_s)  # noqa: SLF001 - its twin

@@ -124,7 +124,7 @@ class AccountVault(Vault):
         *,
         replace: bool = False,
         if_absent: bool = False,
-    ) -> Registered:
+    ) -> Registered[bytes]:
         """Keep the key, in place of any other unless `if_absent` forbids that."""
         del password, replace
         record = self._record

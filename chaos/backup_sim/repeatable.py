@@ -6,7 +6,7 @@ import contextlib
 import os
 import pkgutil
 import random
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Executor, Future
 from typing import TYPE_CHECKING, Final, TypeVar
 from unittest.mock import patch
 
@@ -29,7 +29,6 @@ def repeatable(seed: int) -> Iterator[None]:
         stack.enter_context(patch.object(os, "urandom", draws.randbytes))
         stack.enter_context(patch.multiple(random, _urandom=draws.randbytes, uniform=draws.uniform))
         if hasattr(Backup, "forget"):  # a client of format 1 has other modules
-            stack.enter_context(patch.object(ThreadPoolExecutor, "submit", _submit))
             for name, value in _replacements().items():
                 stack.enter_context(patch(f"quorumvault.backup.{name}", value))
         yield
@@ -42,6 +41,7 @@ def _replacements() -> dict[str, object]:
         "format.keys.Keys.chunk_id": lambda keys, content: chunk_id(
             keys, content[:SALT_BYTES] if len(content) == PAGE_CONTENT_BYTES else content
         ),
+        "executor.ThreadExecutor.submit": _submit,
         "threads.ThreadPool.__enter__": lambda pool: pool,
         "threads.ThreadPool.put": lambda pool, job: pool._work(job),  # noqa: SLF001 - its method
         "threads.ThreadPool.__exit__": lambda *_: None,
@@ -53,7 +53,7 @@ def _replacements() -> dict[str, object]:
     }
 
 
-def _submit(_: ThreadPoolExecutor, call: Callable[..., T], *arguments: object) -> Future[T]:
+def _submit(_: Executor, call: Callable[..., T], *arguments: object) -> Future[T]:
     future: Future[T] = Future()
     try:
         future.set_result(call(*arguments))

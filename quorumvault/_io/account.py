@@ -163,6 +163,12 @@ class Account:
     @contextlib.asynccontextmanager
     async def _turn(self, deadline: float, *, read_only: bool = False) -> AsyncIterator[Storage]:
         """Wait for the earlier calls of this object, and of all users of its state file."""
+        try:
+            asyncio.get_running_loop()
+        except RuntimeError:
+            raise VaultError(
+                "AsyncVault needs asyncio. With Trio or another library, call Vault in a thread"
+            ) from None
         lock = self._locks.setdefault(os.getpid(), asyncio.Lock())
         try:
             async with asyncio.timeout(deadline - time.monotonic()):

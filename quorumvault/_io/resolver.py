@@ -9,15 +9,13 @@ from __future__ import annotations
 import asyncio
 import socket
 import time
+from asyncio import Future
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from aiohttp.abc import AbstractResolver, ResolveResult
 
-from quorumvault._io.background import start_thread
-
-if TYPE_CHECKING:
-    from concurrent.futures import Future
+from quorumvault._io.threads import in_own_thread
 
 JOIN_S: Final = 1.0
 """Connections share a running lookup for so long, so a name takes one thread a second at most."""
@@ -38,9 +36,9 @@ class Resolver(AbstractResolver):
         key, now = (host, port, family), time.monotonic()
         began, lookup = self._newest.get(key, (now, None))
         if lookup is None or now - began >= _life_s(lookup):
-            lookup = start_thread(partial(_look_up, *key), "quorumvault-lookup")
+            lookup = in_own_thread(partial(_look_up, *key), "quorumvault-lookup")
             self._newest[key] = now, lookup
-        return await asyncio.wrap_future(lookup)
+        return await asyncio.shield(lookup)
 
     async def close(self) -> None:
         """Forget the lookups; a running one cannot be interrupted."""

@@ -8,14 +8,14 @@ operation has ended, because a late write must never replace the state of a late
 from __future__ import annotations
 
 import asyncio
-import concurrent.futures
 import contextlib
 import contextvars
 import time
+from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from quorumvault._io.background import start_thread
 from quorumvault._io.state_file import StateFile
+from quorumvault._io.threads import Worker
 from quorumvault.errors import StateFileError
 
 if TYPE_CHECKING:
@@ -40,7 +40,7 @@ class Storage:
     def __init__(self, file: StateFile, deadline: float) -> None:
         self._file, self._deadline = file, deadline
         self._held = contextlib.ExitStack()
-        self._last: concurrent.futures.Future[object] | None = None
+        self._worker: Worker | None = None
         self._hangs = False
         self._context = contextvars.copy_context()  # the caller's, for the app's store
 
@@ -83,10 +83,9 @@ class Storage:
 
     async def unlock(self) -> None:
         """Release the lock. Even a cancelled caller waits, so that its next call finds it free."""
-        if self._last is None:
+        if self._worker is None:
             return
-        releasing = self._start(self._held.close)
-        released = asyncio.wrap_future(releasing)
+        released = self._start(self._held.close, is_last=True)
         until = time.monotonic() + (0.0 if self._hangs else LEAST_TIME_S)
         cancelled: asyncio.CancelledError | None = None
         while not released.done() and time.monotonic() < until:
@@ -95,7 +94,7 @@ class Storage:
             except asyncio.CancelledError as error:
                 cancelled = error
         if released.cancel():  # this ends only the wait
-            self._file.is_busy = releasing.running
+            self._file.is_busy = self._worker.is_running
         if cancelled is not None:
             raise cancelled
 
@@ -104,7 +103,7 @@ class Storage:
             return work()
         if not self._hangs:
             until = max(self._deadline, time.monotonic() + LEAST_TIME_S)
-            running = asyncio.wrap_future(self._start(work))
+            running = self._start(work)
             try:
                 await asyncio.wait([running], timeout=until - time.monotonic())
                 if time.monotonic() > until + SUSPENDED_S:  # the storage has not had its time
@@ -116,14 +115,7 @@ class Storage:
             self._hangs = True
         raise StateFileError(f"{self._file.name} did not answer within the time limit; try again")
 
-    def _start(self, work: Callable[[], T]) -> concurrent.futures.Future[T]:
-        """Run the work in a thread, after all work that was started before."""
-        earlier = [] if self._last is None else [self._last]
-
-        def in_turn() -> T:
-            concurrent.futures.wait(earlier)
-            return self._context.run(work)
-
-        started = start_thread(in_turn, "quorumvault-state")
-        self._last = started  # type: ignore[assignment]  # its result is never read
-        return started
+    def _start(self, work: Callable[[], T], *, is_last: bool = False) -> asyncio.Future[T]:
+        """All work of a call shares a thread, and so a database connection that is thread-local."""
+        self._worker = self._worker or Worker("quorumvault-state")
+        return self._worker.submit(partial(self._context.run, work), is_last=is_last)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextvars
 import inspect
 import re
@@ -11,7 +10,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final, TypeAlias
 
-from quorumvault._io.background import start_thread
+from quorumvault._io.threads import in_own_thread
 from quorumvault.errors import Denied
 from quorumvault_engines.api import LARGEST_TOKEN_BYTES
 
@@ -62,4 +61,4 @@ async def get_token(source: Token) -> str:
 
 async def _in_own_thread(function: Callable[[], object]) -> object:
     in_context = partial(contextvars.copy_context().run, function)
-    return await asyncio.wrap_future(start_thread(in_context, "quorumvault-token"))
+    return await in_own_thread(in_context, "quorumvault-token")

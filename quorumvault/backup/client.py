@@ -6,12 +6,16 @@ or to a function in `operations`. `AsyncBackup` has the same methods for an even
 
 from __future__ import annotations
 
+import functools
+import sys
 import threading
 from datetime import datetime
-from typing import TYPE_CHECKING, Literal, Self
+from typing import TYPE_CHECKING, Literal, Self, TypeVar
 
 from quorumvault import _arguments, _platform
+from quorumvault._platform import refused_by_host
 from quorumvault._protocol.password import password_bytes
+from quorumvault._tracebacks import decorate_methods, methods_hide_secrets
 from quorumvault.backup.errors import AlreadyEnabled, BackupError, NotEnabled
 from quorumvault.backup.key.copies import Copies
 from quorumvault.backup.key.device_profile import DeviceProfile
@@ -34,7 +38,6 @@ if TYPE_CHECKING:
     import builtins
     from collections.abc import Callable, Iterator, Mapping, Sequence
     from os import PathLike
-    from pathlib import Path
 
     from quorumvault.backup.key.key_store import KeyStore
     from quorumvault.backup.key.lazy_vault import VaultMaker
@@ -48,7 +51,33 @@ if TYPE_CHECKING:
     from quorumvault.backup.show import Item, Summary
     from quorumvault.backup.verify import Verified
 
+T = TypeVar("T")
 
+
+def _methods_need_threads(kind: type[T]) -> type[T]:
+    """Name the cause if the process runs no more threads. At its very end, a call would hang."""
+
+    def decorate(method: Callable[..., object]) -> Callable[..., object]:
+        @functools.wraps(method)
+        def call(*arguments: object, **options: object) -> object:
+            if sys.is_finalizing():
+                if method.__name__ == "close":  # the system is about to close the connections
+                    return None
+                raise BackupError(refused_by_host(RuntimeError("interpreter shutdown")))
+            try:
+                return method(*arguments, **options)
+            except RuntimeError as error:
+                if "new thread" not in str(error):  # Python has no class for this error
+                    raise
+                raise BackupError(refused_by_host(error)) from error
+
+        return call
+
+    return decorate_methods(kind, decorate)
+
+
+@methods_hide_secrets
+@_methods_need_threads
 class Backup:
     """The backups of one device.
 
@@ -81,8 +110,8 @@ class Backup:
 
     def __init__(
         self,
-        storage: str | None,
-        device: Path,
+        storage: str | PathLike[str] | None,
+        device: str | PathLike[str],
         *,
         vault: VaultMaker | None = None,
         key_store: KeyStore | None = None,

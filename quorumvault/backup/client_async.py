@@ -15,12 +15,14 @@ import threading
 from itertools import islice
 from typing import TYPE_CHECKING, Concatenate, Final, ParamSpec, Self, TypeVar
 
+from quorumvault._tracebacks import hides_secrets, methods_hide_secrets
 from quorumvault.backup.client import Backup
+from quorumvault.backup.errors import BackupError
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
     from datetime import datetime
-    from pathlib import Path
+    from os import PathLike
 
     from quorumvault.backup.key.key_store import KeyStore
     from quorumvault.backup.key.lazy_vault import VaultMaker
@@ -33,8 +35,15 @@ _BATCH: Final = 1000
 """Items that `files` gets from its thread at once."""
 
 
+@hides_secrets
 async def _in_thread(work: Callable[[], T], stop: threading.Event | None = None) -> T:
     """Run a call in a thread; if cancelled, set `stop` and wait until it ends."""
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        raise BackupError(
+            "AsyncBackup needs asyncio. With Trio or another library, call Backup in a thread"
+        ) from None
     running = asyncio.ensure_future(asyncio.to_thread(work))
     try:
         return await asyncio.shield(running)
@@ -66,6 +75,7 @@ def _async(
     return call
 
 
+@methods_hide_secrets
 class AsyncBackup:
     """See `Backup`. To stop a call, cancel its task.
 
@@ -74,8 +84,8 @@ class AsyncBackup:
 
     def __init__(
         self,
-        storage: str | None,
-        device: Path,
+        storage: str | PathLike[str] | None,
+        device: str | PathLike[str],
         *,
         vault: VaultMaker | None = None,
         key_store: KeyStore | None = None,

@@ -5,12 +5,12 @@ The queue is short so that memory stays bounded however fast jobs arrive: `put` 
 
 from __future__ import annotations
 
-import os
 import threading
 from collections import deque
 from contextvars import copy_context
 from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
+from quorumvault._cores import usable_cores
 from quorumvault.backup.errors import Cancelled
 from quorumvault.backup.format.objects import MAX_CHUNK_PLAIN_BYTES
 
@@ -26,13 +26,13 @@ Job = TypeVar("Job")
 
 
 def default_threads(storage: Storage) -> int:
-    """Return one thread per processor, but at least 2 and at most 8.
+    """Return one thread per usable core, but at least 2 and at most 8.
 
     A remote storage gets two extra threads, which hide its latency. For a local folder, extra
     threads would only use more memory.
     """
     extra = 0 if storage.folder is not None else 2
-    return max(2, min(8, (os.cpu_count() or 1) + extra))
+    return max(2, min(8, usable_cores() + extra))
 
 
 def check_stop(stop: threading.Event) -> None:

@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import contextlib
 import queue
-from concurrent.futures import Future, ThreadPoolExecutor
 from typing import TYPE_CHECKING, Final, Self
 
 from quorumvault.backup.archiver.readback import BackgroundReadback
+from quorumvault.backup.executor import ThreadExecutor
 from quorumvault.backup.format.entries import CONTENT_BYTES
 from quorumvault.backup.format.objects import MAX_CHUNK_OBJECT_BYTES, seal_chunk
 from quorumvault.backup.stored import spare_page
@@ -21,6 +21,7 @@ from quorumvault.backup.threads import check_stop
 if TYPE_CHECKING:
     import threading
     from collections.abc import Callable, Iterator
+    from concurrent.futures import Future
 
     from quorumvault.backup.archiver.chunk_index import ChunkIndex
     from quorumvault.backup.format.entries import Chunk
@@ -39,7 +40,7 @@ class Uploads:
         self._keys = index.keys
         self._stop = stop
         self._failure: BaseException | None = None
-        self._pool = ThreadPoolExecutor(threads, "upload")
+        self._pool = ThreadExecutor(threads, "upload")
         self._contents: queue.SimpleQueue[bytearray] = queue.SimpleQueue()
         self._objects: queue.SimpleQueue[bytearray] = queue.SimpleQueue()
         self._unallocated = threads + SPARE_BUFFERS

@@ -10,6 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, Literal, Protocol, TypeAlias
 
 from quorumvault import _arguments, _files
+from quorumvault._tracebacks import methods_hide_secrets
 from quorumvault.backup.errors import DeviceStateError
 from quorumvault_engines import durable_file
 
@@ -41,6 +42,7 @@ class KeyStore(Protocol):
         """Empty the slot, if it is not empty already."""
 
 
+@methods_hide_secrets
 class FileKeyStore:
     """Keeps each slot in a file of mode 0600, so the key is as safe as the user's other files.
 
@@ -87,6 +89,7 @@ class FileKeyStore:
         return self._folder / f"key.{slot}"
 
 
+@methods_hide_secrets
 class MemoryKeyStore:
     """Keeps the key in memory: for tests, and for a restore that leaves no key on the device."""
 

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, Literal
 
 from quorumvault import _arguments
+from quorumvault._tracebacks import hides_secrets
 from quorumvault.backup.errors import WeakPassword
 
 if TYPE_CHECKING:
@@ -57,6 +58,7 @@ class Strength:
         return self.score >= MIN_SCORE
 
 
+@hides_secrets
 def rate(password: str | bytes, hints: Sequence[str] = ()) -> Strength:
     """Rate a password, in well under a second for any length.
 

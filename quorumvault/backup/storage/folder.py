@@ -27,13 +27,13 @@ import re
 import stat
 import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Final
 
 from quorumvault import _files, _platform
 from quorumvault.backup.errors import Damaged, NotThere, StorageUnreachable
+from quorumvault.backup.executor import ThreadExecutor
 from quorumvault.backup.format.keys import KeyFolder
 from quorumvault.backup.format.objects import raise_damaged
 from quorumvault.backup.messages import Message, Remedy
@@ -235,7 +235,7 @@ class FolderStore:
     # ------------------------------------------------------------ helpers
 
     def _sync(self, files: set[str], folders: set[str]) -> None:
-        with ThreadPoolExecutor(SYNC_THREADS) as threads:
+        with ThreadExecutor(SYNC_THREADS) as threads:
             list(threads.map(self._sync_file, sorted(files)))
         # Sync all parents, deepest first: a killed run may have created one without a sync.
         parents = {folder for name in files | folders for folder in _parents(name)}

@@ -12,11 +12,11 @@ from __future__ import annotations
 
 import contextlib
 import io
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import TYPE_CHECKING, BinaryIO, Final, TypeVar
 
 from quorumvault.backup.errors import NotThere, StorageError, StorageUnreachable
+from quorumvault.backup.executor import ThreadExecutor
 from quorumvault.backup.storage.calls import Calls
 from quorumvault.backup.storage.connect import SFTP, Connections
 from quorumvault.backup.storage.errors import classify, no_bucket
@@ -117,7 +117,7 @@ class RemoteStore:
             with contextlib.suppress(NotThere):
                 self._call("remove", name, lambda fs: fs.rm_file(self._path(name)))
 
-        with ThreadPoolExecutor(DELETE_THREADS) as threads:
+        with ThreadExecutor(DELETE_THREADS) as threads:
             list(threads.map(delete, names))
 
     def remove_folder(self, folder: str) -> None:

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Final
 
 from quorumvault.backup.errors import NotThere, StorageError, StorageUnreachable
+from quorumvault.backup.executor import ThreadExecutor
 from quorumvault.backup.storage.remote import DELETE_THREADS, RemoteStore
 from quorumvault.backup.storage.urls import is_name
 
@@ -44,7 +44,7 @@ class S3Store(RemoteStore):
         for first in range(0, len(keys), DELETE_NAMES):
             some = keys[first : first + DELETE_NAMES]
             if self._delete_many(some) != 0:
-                with ThreadPoolExecutor(DELETE_THREADS) as threads:
+                with ThreadExecutor(DELETE_THREADS) as threads:
                     list(threads.map(self._delete_key, some))  # raises the first error
 
     def remove_folder(self, folder: str) -> None:
@@ -159,7 +159,7 @@ class S3Store(RemoteStore):
                 return True
             return False
 
-        with ThreadPoolExecutor(DELETE_THREADS) as threads:
+        with ThreadExecutor(DELETE_THREADS) as threads:
             return sum(threads.map(is_refused, versions))
 
     def _read(self, fs: AbstractFileSystem, path: str, start: int, end: int) -> bytes:

@@ -7,11 +7,11 @@ read, and both are replaced or deleted. A file in the trash does not count.
 from __future__ import annotations
 
 import contextlib
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import TYPE_CHECKING, BinaryIO, Final, NamedTuple
 
 from quorumvault.backup.errors import NotThere, StorageError
+from quorumvault.backup.executor import ThreadExecutor
 from quorumvault.backup.storage.drive.api import Api
 from quorumvault.backup.storage.drive.tree import Tree
 from quorumvault.backup.storage.drive.uploads import Upload
@@ -181,7 +181,7 @@ class DriveStore:
 
     def _delete(self, entries: Iterable[_Entry]) -> None:
         objects = [entry for entry in entries if entry.file.is_object]
-        with ThreadPoolExecutor(THREADS) as threads:
+        with ThreadExecutor(THREADS) as threads:
             list(threads.map(lambda entry: self._tree.delete(*entry), objects))
 
 

@@ -1,0 +1,44 @@
+"""Counts the cores that this process may use. In a container, `os.cpu_count` counts the host's."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import os
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+OWN_GROUPS: Final = Path("/proc/self/cgroup")
+GROUPS: Final = Path("/sys/fs/cgroup")
+
+
+def usable_cores() -> int:
+    """The cores on which the process may run, or fewer if a control group limits its CPU time."""
+    allowed = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count()
+    return min([allowed or 1, *_quotas()])
+
+
+def _quotas() -> Iterator[int]:
+    """Those of our control group and its parents. A container may see its own group as the root."""
+    try:
+        lines = os.fsdecode(OWN_GROUPS.read_bytes()).splitlines()
+    except OSError:
+        return
+    for line in lines:
+        controllers, _, name = line.partition(":")[2].partition(":")
+        if not controllers:  # version 2
+            root, files = GROUPS, ["cpu.max"]
+        elif "cpu" in controllers.split(","):
+            root, files = GROUPS / "cpu", ["cpu.cfs_quota_us", "cpu.cfs_period_us"]
+        else:
+            continue
+        group = Path(name.lstrip("/"))
+        for each in (group, *group.parents):
+            with contextlib.suppress(OSError, ValueError):  # no limit is written as "max", or -1
+                text = " ".join((root / each / file).read_text("ascii") for file in files)
+                quota, period = map(int, text.split())
+                if quota > 0 and period > 0:
+                    yield math.ceil(quota / period)

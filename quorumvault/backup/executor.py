@@ -1,0 +1,76 @@
+"""An executor that works for as long as Python runs threads.
+
+Python's `ThreadPoolExecutor` refuses work as soon as the main thread has ended. A backup that an
+app makes in another thread, or in an `atexit` function, would then fail.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections import deque
+from concurrent.futures import Executor, Future
+from contextvars import copy_context
+from functools import partial
+from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+class ThreadExecutor(Executor):
+    """Runs jobs in at most `size` threads, which see the context of the executor's creator."""
+
+    def __init__(self, size: int, name: str = "storage") -> None:
+        self._size, self._name, self._context = size, name, copy_context()
+        self._jobs: deque[tuple[Callable[[], object], Future[Any]]] = deque()
+        self._changed = threading.Condition()
+        self._threads: list[threading.Thread] = []
+        self._idle = 0
+        self._is_shut_down = False
+
+    def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
+        """Queue a job; raises RuntimeError after `shutdown`."""
+        future: Future[T] = Future()
+        with self._changed:
+            if self._is_shut_down:
+                raise RuntimeError("the executor is shut down")
+            if self._idle <= len(self._jobs) and len(self._threads) < self._size:
+                run = partial(self._context.copy().run, self._run)
+                thread = threading.Thread(target=run, name=self._name, daemon=True)
+                thread.start()
+                self._threads.append(thread)
+            self._jobs.append((partial(fn, *args, **kwargs), future))
+            self._changed.notify()
+        return future
+
+    def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:  # noqa: FBT001, FBT002
+        """End the threads after the queued jobs, or cancel these."""
+        with self._changed:
+            self._is_shut_down = True
+            while cancel_futures and self._jobs:
+                self._jobs.popleft()[1].cancel()
+            self._changed.notify_all()
+        for thread in self._threads if wait else ():
+            thread.join()
+
+    def _run(self) -> None:
+        while self._run_one():
+            pass
+
+    def _run_one(self) -> bool:
+        with self._changed:
+            self._idle += 1
+            self._changed.wait_for(lambda: self._jobs or self._is_shut_down)
+            self._idle -= 1
+            if not self._jobs:
+                return False
+            job, future = self._jobs.popleft()
+        if future.set_running_or_notify_cancel():
+            try:
+                future.set_result(job())
+            except BaseException as error:  # noqa: BLE001 - `result` raises it
+                future.set_exception(error)
+        return True
