@@ -2,12 +2,13 @@
 
 Rows of a shard are copied unchanged. Ledger totals, marks and the head of the audit trail belong to
 a whole store, so they are divided or joined. From level 5 on, the new stores have a sharded ledger,
-so the same number of workers converts a store. This module writes nothing itself.
-`node.startup.move` does the writing, in an order that survives a crash.
+so a copy for the same number of workers converts a store, and also compacts it. This module writes
+nothing itself. `node.startup.move` does the writing, in an order that survives a crash.
 """
 
 from __future__ import annotations
 
+import dataclasses
 import heapq
 from itertools import chain, zip_longest
 from typing import TYPE_CHECKING, Final
@@ -95,6 +96,21 @@ def regroup(sources: Stores, config: ClusterConfig, workers: int) -> Iterator[tu
     yield from batches.items()
 
 
+def without_applied_log(state: BootState) -> BootState:
+    """Return the state with each log cut up to its applied index, for `regroup` to copy.
+
+    Applied entries may contain registrations that are gone from the records.
+    """
+    groups = []
+    for group in state.groups:
+        row, entries = group.row, group.entries
+        if count := row.applied - row.truncated_index:
+            index, term, _, _ = entries[count - 1]
+            row = msgspec.structs.replace(row, truncated_index=index, truncated_term=term)
+        groups.append(dataclasses.replace(group, row=row, entries=entries[count:]))
+    return dataclasses.replace(state, groups=tuple(groups))
+
+
 def regrouped_stamps(
     states: Sequence[BootState], config: ClusterConfig, workers: int
 ) -> list[bytes]:
@@ -155,8 +171,8 @@ def _shards(sources: Stores, owners: Sequence[int]) -> _Rows:
         for group in state.groups:
             shard, worker = group.shard, owners[group.shard]
             yield worker, "group", schema.group_key(shard), schema.encode_row(group.row)
-            log = schema.log_key(shard, 0), schema.log_key(ShardId(shard + 1), 0)
-            for key, value in store.items("log", *log):
+            first = schema.log_key(shard, group.row.truncated_index + 1)
+            for key, value in store.items("log", first, schema.log_key(ShardId(shard + 1), 0)):
                 yield worker, "log", key, value
             prefix = schema.record_prefix(shard, group.row.slot)
             for chunk in store.packed("records", prefix):

@@ -10,6 +10,8 @@ from __future__ import annotations
 
 import asyncio
 import ssl
+import time
+from datetime import datetime  # noqa: TC003 - msgspec reads the annotations at run time
 from typing import TYPE_CHECKING, Annotated, Final
 
 import msgspec
@@ -26,6 +28,7 @@ from cluster.membership.cluster_file import (
 )
 from cluster.transport.certificates import CertificateError, OperatorIdentity, peer_identity
 from node.audit import acts
+from node.audit.database import UndeliveredError
 from node.audit.lines import Line
 from node.audit.trail import TrailError
 from node.config.cluster_updates import ClusterFileConflict
@@ -36,6 +39,7 @@ from node.problems import PROBLEM_CONTENT_TYPE, PROBLEM_TYPE_PREFIX
 from node.refusals import BackupRefused
 from node.vault_backup.calls import BODY_LIMITS as BACKUP_BODY_LIMITS
 from node.vault_backup.calls import BY_PATH, COMPARE_S, Compare, FetchEnded, FetchShard, Stored
+from quorumvault_engines.text import timestamp
 
 if TYPE_CHECKING:
     from node.audit.recorder import Recorder
@@ -61,7 +65,7 @@ TRANSFER_PROBLEMS: Final = {
 CALLS: Final = (
     "GET /v1/status, GET /v1/events, POST /v1/drain, POST /v1/undrain, POST /v1/leader/transfer, "
     "POST /v1/leader/balance, GET /v1/cluster, PUT /v1/cluster, GET /v1/config, POST /v1/reload, "
-    "GET /v1/audit, POST /v1/audit/checkpoint"
+    "GET /v1/audit, POST /v1/audit/checkpoint, POST /v1/audit/prune"
 ) + "".join(f", POST {path}" for path in BY_PATH)
 _NOT_ACTS: Final = (
     FetchShard.PATH,
@@ -78,6 +82,12 @@ class TransferBody(Struct, frozen=True, forbid_unknown_fields=True):
 
     shard: Annotated[int, Meta(ge=0, lt=MAX_SHARDS)]
     to: Annotated[int, Meta(ge=1, le=MAX_NODE_ID)]
+
+
+class PruneBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """The body of POST /v1/audit/prune."""
+
+    before: Annotated[datetime, Meta(tz=True)]
 
 
 class Admin:
@@ -143,6 +153,8 @@ class Admin:
         match request.method, request.path:
             case "POST", acts.CHECKPOINT_PATH:
                 return _json(200, {"seq": await self._audit.checkpoint()})
+            case "POST", acts.PRUNE_PATH:
+                return await self._prune(body)
             case "POST", "/v1/drain":
                 leads = await self._actions.drain(operator)
                 return _json(200, {"draining": True, "leads": leads})
@@ -186,6 +198,31 @@ class Admin:
             return await self._backups.serve(request, body, operator, _certificate(request))
         except BackupRefused as refused:
             return _problem(refused.status, refused.code, str(refused))
+
+    async def _prune(self, body: bytes) -> web.Response:
+        try:
+            before = timestamp(msgspec.json.decode(body, type=PruneBody).before.timestamp())
+        except (msgspec.MsgspecError, ValueError, OverflowError, RecursionError):
+            return _problem(400, "malformed", 'send {"before": "2027-03-01T00:00:00Z"} as JSON')
+        if before > (now := timestamp(time.time())):
+            return _problem(
+                400,
+                "malformed",
+                f"{before} is in the future of its clock, which says {now}, so nothing was"
+                " removed: give an earlier date",
+            )
+        try:
+            pruned = await self._audit.trail.run(lambda database: database.prune_before(before))
+        except UndeliveredError as sinks:
+            return _problem(
+                409,
+                "conflict",
+                f"sinks have not received all lines from before {before} ({sinks}): repair them"
+                " or remove them from node.toml, then repeat the command",
+            )
+        except TrailError as error:
+            return _problem(503, "disk", str(error))
+        return web.Response(body=msgspec.json.encode(pruned), content_type="application/json")
 
     async def _undrain(self, operator: str) -> web.Response:
         try:

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 STORE_NAME: Final = "store"
 CONVERTING: Final = "converting"
-"""The folder, inside that of a store, in which its copy with a sharded ledger is made."""
+"""The folder, inside that of a store, in which a conversion or compaction makes its copy."""
 _COUNT: Final = "([1-9][0-9]{0,2})"
 _FOLDER: Final = re.compile(f"{STORE_NAME}(?:-{_COUNT})?")
 _MARKER: Final = re.compile(f"moving-{_COUNT}-to-{_COUNT}")
@@ -82,7 +82,7 @@ def unfinished_move(data_dir: Path) -> tuple[int, int] | None:
 
 
 def leftover_bytes(data_dir: Path) -> int:
-    """The least disk space that the next start frees after an interrupted move or conversion."""
+    """The least disk space that the next start frees after an interrupted move or rewrite."""
     with suppress(OSError):
         if move := unfinished_move(data_dir):
             found = layouts(data_dir)

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from node.audit.lines import Details
 
 CHECKPOINT_PATH: Final = "/v1/audit/checkpoint"
+PRUNE_PATH: Final = "/v1/audit/prune"
 MAX_TEXT: Final = 300
 """Characters of a path, body or answer that are recorded."""
 

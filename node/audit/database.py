@@ -17,7 +17,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from cluster.state_machine.outbox import START, Position
-from node.audit.lines import FIRST_PREV, Line, decode_line, encode_line
+from cluster.transport.certificates import CLOCK_SKEW
+from node.audit.lines import FIRST_PREV, Details, Line, decode_line, encode_line
 from quorumvault_engines.durable_file import sync_directory
 from quorumvault_engines.encoding import enc
 from quorumvault_engines.text import timestamp
@@ -36,6 +37,7 @@ _SCHEMA: Final = """
 PRAGMA locking_mode = EXCLUSIVE;
 PRAGMA journal_mode = WAL;
 PRAGMA synchronous = FULL;
+PRAGMA secure_delete = ON;
 PRAGMA temp_store = MEMORY;
 PRAGMA wal_autocheckpoint = 64;
 PRAGMA journal_size_limit = 524288;
@@ -61,6 +63,10 @@ class TrailDamagedError(TrailError):
     """The file is not as this node wrote it."""
 
 
+class UndeliveredError(Exception):
+    """Lines were not removed because sinks lack them; the message has the sinks' names."""
+
+
 class State(Struct):
     """The head of the chain, and what changes together with it."""
 
@@ -73,6 +79,20 @@ class State(Struct):
     consumers: dict[str, int] = {}
     """For each sink, the last line that it acknowledged."""
 
+    def consumers_before(self, seq: int) -> list[str]:
+        """The sinks that have not acknowledged line number `seq`."""
+        return sorted(name for name, last in self.consumers.items() if last < seq)
+
+
+class Pruned(Struct, frozen=True):
+    """The result of one call to prune by date."""
+
+    removed: int
+    oldest: str
+    """When the oldest remaining line was written."""
+    more: bool
+    """The call reached its limit, so another one may remove more lines."""
+
 
 class Database:
     """An open trail, for one thread at a time. Every method may raise TrailError."""
@@ -82,7 +102,7 @@ class Database:
         self._life, self._node, self._key = life, node, key
         self.loss = ""
         """Which lines were found missing when the file was opened."""
-        with _errors(self._path):
+        with trail_errors(self._path):
             directory.mkdir(mode=0o700, exist_ok=True)
             self._path.touch(mode=0o600)
             sync_directory(directory.parent)
@@ -109,7 +129,7 @@ class Database:
 
     @contextmanager
     def _writing(self) -> Iterator[State]:
-        with _errors(self._path), self._db:
+        with trail_errors(self._path), self._db:
             state = self._load()  # a commit that reported an error may have taken effect
             yield state
             data = msgspec.json.encode(state)
@@ -148,12 +168,12 @@ class Database:
     def read(self, after: int, limit: int) -> list[tuple[int, bytes]]:
         """Numbers and lines, oldest first."""
         query = "SELECT seq, CAST(line AS BLOB) FROM lines WHERE seq > ? ORDER BY seq LIMIT ?"
-        with _errors(self._path):
+        with trail_errors(self._path):
             return self._db.execute(query, (after, limit)).fetchall()
 
     def events(self, tenant: str, shard: int, after: Position, limit: int) -> list[Line]:
         """The tenant's events and the gaps of one shard, in log order."""
-        with _errors(self._path):
+        with trail_errors(self._path):
             rows = [
                 row
                 for name in (tenant, _GAP_TENANT)
@@ -177,43 +197,76 @@ class Database:
         return int(self._db.execute("SELECT min(seq) FROM lines").fetchone()[0] or 1)
 
     def size(self) -> int:
-        """The bytes in use. The file does not shrink; its free pages are used again."""
-        with _errors(self._path):
-            pages, free, page_bytes = (
-                int(self._db.execute(f"PRAGMA {name}").fetchone()[0])
-                for name in ("page_count", "freelist_count", "page_size")
-            )
-        return (pages - free) * page_bytes
+        """The bytes in use. Only a compaction shrinks the file; free pages are used again."""
+        with trail_errors(self._path):
+            return used_bytes(self._db)
 
     def prune(self) -> list[str]:
         """Remove up to a tenth of the lines; return the consumers that lack some of them."""
         with self._writing() as state:
             oldest = self._oldest()
             through = oldest + min(PRUNE_LINES, (state.seq - oldest) // 10)
-            query = "SELECT shard, entry, position FROM lines WHERE seq <= ? ORDER BY seq"
-            for shard, index, position in self._db.execute(query, (through,)):
-                if shard is not None:
-                    state.pruned[shard] = index, position
-            self._db.execute("DELETE FROM lines WHERE seq <= ?", (through,))
-            behind = sorted(name for name, seq in state.consumers.items() if seq < through)
-            undelivered = {"undelivered": ", ".join(behind)} if behind else {}
-            self._insert(state, Line(kind="pruned", details={"through": through, **undelivered}))
+            behind = state.consumers_before(through)
+            self._remove(state, through, {"undelivered": ", ".join(behind)} if behind else {})
         return behind
+
+    def prune_before(self, before: str) -> Pruned:
+        """Remove up to PRUNE_LINES of the oldest lines that were written before a `timestamp`.
+
+        Raises:
+            UndeliveredError: a sink lacks one of these lines. Otherwise an operator could erase
+                their own acts before a sink has a copy.
+
+        """
+        with self._writing() as state:
+            through, removed = self._written_before(before)
+            if behind := state.consumers_before(through):
+                raise UndeliveredError(", ".join(behind))
+            if removed:
+                self._remove(state, through, {"before": before})
+        with trail_errors(self._path):
+            self._db.execute("PRAGMA wal_checkpoint(TRUNCATE)")
+            kept = [decode_line(data).time for _, data in self.read(0, 1)]
+        return Pruned(removed, min(kept, default=""), more=removed >= PRUNE_LINES)
+
+    def _written_before(self, before: str) -> tuple[int, int]:
+        """Return the number of the last line to remove, and how many lines that makes.
+
+        A chain can lose only its beginning, so the search ends at the first line from `before` on.
+        It passes over lines that a wrong clock has dated in the future, because they would
+        otherwise protect all later lines until that date.
+        """
+        future, through, count = timestamp(time.time() + CLOCK_SKEW.total_seconds()), 0, 0
+        query = "SELECT seq, CAST(line AS BLOB) FROM lines ORDER BY seq"
+        with closing(self._db.execute(query)) as rows:
+            for number, (seq, data) in enumerate(rows, 1):
+                written = decode_line(data).time
+                if before <= written <= future or count >= PRUNE_LINES:
+                    break
+                if written < before:
+                    through, count = seq, number
+        return through, count
+
+    def _remove(self, state: State, through: int, details: Details) -> None:
+        query = "SELECT shard, entry, position FROM lines WHERE seq <= ? ORDER BY seq"
+        for shard, index, position in self._db.execute(query, (through,)):
+            if shard is not None:
+                state.pruned[shard] = index, position
+        self._db.execute("DELETE FROM lines WHERE seq <= ?", (through,))
+        self._insert(state, Line(kind="pruned", details={"through": through, **details}))
 
     def close(self) -> None:
         """Close the file."""
         self._db.close()
 
 
-def read_stopped(data_dir: Path) -> Iterator[bytes]:
-    """The lines of a node that does not run; needs no HSM. Raises TrailError."""
-    path = data_dir.absolute() / DIRECTORY_NAME / FILE_NAME
-    if not path.is_file():
-        raise TrailError(f"{path} does not exist: give the data_dir of a node")
-    with _errors(path), closing(sqlite3.connect(path, timeout=0)) as db:
-        db.execute("PRAGMA locking_mode = EXCLUSIVE")
-        for (data,) in db.execute("SELECT CAST(line AS BLOB) FROM lines ORDER BY seq"):
-            yield data
+def used_bytes(db: sqlite3.Connection) -> int:
+    """The size of the pages that are in use."""
+    pages, free, page_bytes = (
+        int(db.execute(f"PRAGMA {name}").fetchone()[0])
+        for name in ("page_count", "freelist_count", "page_size")
+    )
+    return (pages - free) * page_bytes
 
 
 def _damaged(path: Path, reason: object) -> TrailDamagedError:
@@ -224,7 +277,8 @@ def _damaged(path: Path, reason: object) -> TrailDamagedError:
 
 
 @contextmanager
-def _errors(path: Path) -> Iterator[None]:
+def trail_errors(path: Path) -> Iterator[None]:
+    """Raise the errors of SQLite and of the disk as TrailError."""
     try:
         yield
     except (sqlite3.OperationalError, OSError) as error:

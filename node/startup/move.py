@@ -10,8 +10,8 @@
 A start that finds the marker checks the stores that count, and does step 6. A restore uses steps 2
 and 4 to 6 for the stores that it has loaded.
 
-A store from before level 5 is converted by steps 1 and 3 alone. Its copy fits the same stamp, so a
-rename makes it count.
+A *rewrite* replaces one store by a copy, with steps 1 and 3 alone. The copy fits the same stamp, so
+a rename makes it count. It converts a store from before level 5, and compacts any store.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from cluster.levels import SHARDED_LEDGER_LEVEL
 from cluster.next_step import replace_node
 from cluster.raft.boot import BootRefused, own_stamp
 from cluster.raft.hsm_stamp import encode_workers, next_incarnation
-from cluster.regroup import regroup, regrouped_stamps, same_contents
+from cluster.regroup import regroup, regrouped_stamps, same_contents, without_applied_log
 from cluster.storage import layout
 from cluster.storage.data_dir import DataDirError
 from cluster.storage.disk_space import Space, bytes_to_start
@@ -55,7 +55,8 @@ if TYPE_CHECKING:
     from hsm.token import OpenToken
     from node.config.node_toml import NodeConfig
 
-    _Stores = Sequence[tuple[LmdbStore, BootState]]
+    _Store = tuple[LmdbStore, BootState]
+    _Stores = Sequence[_Store]
     TokenCall = Callable[[Callable[[OpenToken], object]], object]
 
 SPACE_FACTOR: Final = 1.25
@@ -80,9 +81,11 @@ def check_room(node: NodeConfig, shards: int, source: int, used: int) -> None:
 
 def check_room_to_convert(node: NodeConfig, path: Path, used: int) -> None:
     """Refuse the conversion of the store in `path`, like `check_room`."""
-    paths = layout.store_paths(node.data_dir, node.workers)
-    parts = [used if each == path else 0 for each in paths]
-    _check_copies(node, parts, "the conversion", "then restart the node")
+    _check_copies(node, _only(node, path, used), "the conversion", "then restart the node")
+
+
+def _only(node: NodeConfig, path: Path, used: int) -> list[int]:
+    return [used if each == path else 0 for each in layout.store_paths(node.data_dir, node.workers)]
 
 
 def _check_copies(node: NodeConfig, used: Sequence[int], what: str, then: str) -> None:
@@ -148,13 +151,15 @@ def clean_up(directory: DataDir, call: TokenCall, source: int, target: int, *, k
 
 @dataclass(frozen=True, slots=True)
 class ShardMover:
-    """Brings a locked data directory to the number of workers in `node`, and to its level."""
+    """Copies the stores of a locked data directory: to move, convert or compact them."""
 
     node: NodeConfig
     config: ClusterConfig
     directory: DataDir
     hsm: Hsm
     report: Callable[[str], None]
+    task: str = "moving shards"
+    """The beginning of each line that is reported."""
 
     def run(self) -> int:
         """Finish an interrupted move, and make a new one if needed; returns the next incarnation.
@@ -163,14 +168,52 @@ class ShardMover:
             BootRefused, DataDirError, HsmError, StoreError, OSError.
 
         """
+        stamped = self._recover()
+        if len(stamped) != self.node.workers:
+            self._move(stamped)
+        elif self.config.level >= SHARDED_LEDGER_LEVEL:
+            for index, path in enumerate(layout.store_paths(self.directory.path, len(stamped))):
+                if has_unsharded_ledger(path):
+                    self._convert(stamped, index, path)
+        return next_incarnation(stamped)
+
+    def compact(self) -> None:
+        """Rewrite each store without its applied log entries; raises like `run`.
+
+        All stores are checked first, so that a refusal changes none of them.
+        """
+        stamped, node = self._recover(), self.node
+        if len(stamped) != node.workers:
+            raise DataDirError(
+                f"the stores are for workers = {len(stamped)}, and the configuration says"
+                f" {node.workers}: start the node first, so that it moves its shards"
+            )
+        paths = layout.store_paths(self.directory.path, node.workers)
+        with ExitStack() as undo:
+            sources = self._open(undo, stamped)
+            for path, (store, _) in zip(paths, sources, strict=True):
+                parts = _only(node, path, store.space().map_used)
+                _check_copies(node, parts, "the compaction", "then repeat the command")
+            for index, (path, (store, state)) in enumerate(zip(paths, sources, strict=True)):
+                try:
+                    self._rewrite((store, without_applied_log(state)), stamped, index, path)
+                except (BootRefused, StoreError, OSError) as error:
+                    raise StoreError(
+                        f"{path} could not be compacted ({self._reason(error)}), and has lost"
+                        " nothing: check the disk, then repeat the command"
+                    ) from error
+                finally:
+                    _remove_spare_copy(path)
+
+    def _recover(self) -> list[bytes]:
+        """Clean up after an interrupted move or rewrite; returns the stamp of each worker."""
         stamped = self.hsm.call(read_stamps)
         for stamp in stamped:
             own_stamp(stamp, self.config)
         workers = len(stamped)
         check_layout(self.directory.path, workers, self.config.shards)
         self._extend_timeout()
-        paths = layout.store_paths(self.directory.path, workers)
-        for path in paths:
+        for path in layout.store_paths(self.directory.path, workers):
             _remove_spare_copy(path)
         if move := layout.unfinished_move(self.directory.path):
             self._progress(f"a move was interrupted; the stores for workers = {workers} count")
@@ -179,13 +222,7 @@ class ShardMover:
             if workers == move[1]:  # the new stamp may not be durable yet
                 self.hsm.call(lambda token: stamps.write(token, stamps.read(token)))
             clean_up(self.directory, self.hsm.call, *move, keep=workers)
-        if workers != self.node.workers:
-            self._move(stamped)
-        elif self.config.level >= SHARDED_LEDGER_LEVEL:
-            for index, path in enumerate(paths):
-                if has_unsharded_ledger(path):
-                    self._convert(stamped, index, path)
-        return next_incarnation(stamped)
+        return stamped
 
     def _move(self, stamped: Sequence[bytes]) -> None:
         root, source, target = self.directory.path, len(stamped), self.node.workers
@@ -213,20 +250,26 @@ class ShardMover:
 
     def _convert(self, stamped: Sequence[bytes], index: int, path: Path) -> None:
         """Replace a store by a copy with a sharded ledger. If none can be made, it stays in use."""
-        aside = path / layout.CONVERTING
         self._progress(f"converting {path} to level {SHARDED_LEDGER_LEVEL}")
         with ExitStack() as undo:
             undo.callback(_remove_spare_copy, path)
             source = self._open_one(undo, stamped, index, path)
             try:
                 check_room_to_convert(self.node, path, source[0].space().map_used)
-                self._copy([source], {index: aside})
-                self._compare([source], [self._open_one(undo, stamped, index, aside)])
+                self._rewrite(source, stamped, index, path)
             except (BootRefused, DataDirError, StoreError, OSError) as error:
                 self._progress(f"{path} is not converted, and stays in use: {self._reason(error)}")
                 return
-            (aside / DATA_FILE).replace(path / DATA_FILE)
         self._progress(f"converted {path}")
+
+    def _rewrite(self, source: _Store, stamped: Sequence[bytes], index: int, path: Path) -> None:
+        """Replace the store in `path` by a checked copy; `_remove_spare_copy` must follow."""
+        aside = path / layout.CONVERTING
+        with ExitStack() as undo:
+            undo.callback(source[0].close)  # The old file's space is free only when it is closed.
+            self._copy([source], {index: aside})
+            self._compare([source], [self._open_one(undo, stamped, index, aside)])
+            (aside / DATA_FILE).replace(path / DATA_FILE)
 
     def _reason(self, error: Exception) -> str:
         """Without its next step: a damaged copy is no reason to replace the node."""
@@ -239,7 +282,7 @@ class ShardMover:
 
     def _open_one(
         self, undo: ExitStack, stamped: Sequence[bytes], index: int, path: Path
-    ) -> tuple[LmdbStore, BootState]:
+    ) -> _Store:
         self._progress(f"checking {path}")
         config = self.config.for_worker(WorkerSlot(index, len(stamped), self.config.shards))
         key, incarnation = self.hsm.state_key, next_incarnation(stamped)
@@ -278,7 +321,7 @@ class ShardMover:
 
     def _progress(self, line: str) -> None:
         self._extend_timeout()
-        self.report(f"moving shards: {line}")
+        self.report(f"{self.task}: {line}")
 
     def _extend_timeout(self) -> None:
         size = sum(file.stat().st_size for file in layout.data_files(self.directory.path))
@@ -287,7 +330,7 @@ class ShardMover:
 
 
 def _remove_spare_copy(path: Path) -> None:
-    """End the conversion of a store, however far it came."""
+    """End the rewrite of a store, however far it came."""
     if (path / layout.CONVERTING).exists():
         sync_directory(path)  # The rename must be durable before the node writes to the new file.
         shutil.rmtree(path / layout.CONVERTING)

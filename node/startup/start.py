@@ -162,10 +162,10 @@ def claim_node(path: Path, report: Callable[[str], None] = lambda _: None) -> Cl
             sockets[name] = undo.enter_context(_listener(name, *config.listen.address(name)))
             if name == "ops":
                 _wait_for_space(config.data_dir, sockets[name], report)
-        with _refusals(config, undo):
+        with refusals(config, undo):
             directory = DataDir.claim(config.data_dir, cluster.cluster_id, config.node_id)
         undo.callback(directory.release)
-        hsm = _hsm(settings, cluster, entry)
+        hsm = new_hsm(settings, cluster, entry)
         undo.callback(hsm.close)
         return ClaimedNode(
             path=path,
@@ -190,8 +190,8 @@ def prepare_node(claimed: ClaimedNode, report: Callable[[str], None] = lambda _:
         StartRefused: nothing stays open.
 
     """
-    with _refusals(claimed.config, claimed.closing):
-        _start_hsm(claimed.hsm, stamps.LABEL)
+    with refusals(claimed.config, claimed.closing):
+        start_hsm(claimed.hsm, stamps.LABEL)
         config = ClusterConfig.from_file(claimed.cluster, claimed.entry.id)
         return ShardMover(claimed.config, config, claimed.directory, claimed.hsm, report).run()
 
@@ -215,8 +215,8 @@ def open_worker(
 
     """
     node, cluster, hsm, undo = claimed.config, claimed.cluster, claimed.hsm, claimed.closing
-    with _refusals(node, undo):
-        _start_hsm(hsm, stamps.label_of(index, node.workers))
+    with refusals(node, undo):
+        start_hsm(hsm, stamps.label_of(index, node.workers))
         slot = WorkerSlot(index, node.workers, cluster.shards)
         config = ClusterConfig.from_file(cluster, claimed.entry.id, slot)
         store, state = open_store(undo, node, config, hsm.state_key, hsm.read_stamp(), incarnation)
@@ -238,7 +238,7 @@ def open_worker(
 
 
 @contextmanager
-def _refusals(config: NodeConfig, opened: ExitStack) -> Iterator[None]:
+def refusals(config: NodeConfig, opened: ExitStack) -> Iterator[None]:
     """After an error, close what is `opened`; a known error becomes StartRefused."""
     try:
         with ExitStack() as undo:
@@ -298,7 +298,8 @@ def _wait_for_space(directory: Path, ops: socket.socket, report: Callable[[str],
         raise StartRefused("stopped while it waited for disk space", EXIT_OK) from None
 
 
-def _hsm(settings: HsmSettings, cluster: ClusterFile, entry: NodeEntry) -> Hsm:
+def new_hsm(settings: HsmSettings, cluster: ClusterFile, entry: NodeEntry) -> Hsm:
+    """The node's HSM, not started yet; raises StartRefused."""
     try:
         return Hsm(
             settings,
@@ -314,7 +315,8 @@ def _hsm(settings: HsmSettings, cluster: ClusterFile, entry: NodeEntry) -> Hsm:
         raise StartRefused(str(error), EXIT_CONFIGURATION) from error
 
 
-def _start_hsm(hsm: Hsm, stamp_label: str) -> None:
+def start_hsm(hsm: Hsm, stamp_label: str) -> None:
+    """Log in to the token; raises StartRefused, KeyMismatch."""
     try:
         hsm.start(stamp_label)
     except KeyMismatch:

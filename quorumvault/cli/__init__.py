@@ -37,7 +37,7 @@ GROUPS: Final = {
     "hsm": "Provision the hardware security module (HSM) of a data center.",
     "config": "Validate and show a node's configuration.",
     "certs": "Issue, renew and show certificates.",
-    "audit": "Export, show and verify the audit trail.",
+    "audit": "Export, show, verify and prune the audit trail.",
     "record": "Store a backup key under a password, and recover it.",
     "backup": "Back up and restore files, end-to-end encrypted.",
     "chaos": "Check the safety rules under faults, in a test vault or your own.",

@@ -38,6 +38,7 @@ EXAMPLES: Final[dict[str, tuple[str, ...]]] = {
         "quorumvault completion bash > ~/.local/share/bash-completion/completions/quorumvault",
     ),
     "audit export": ("quorumvault audit export --connection connection.json",),
+    "audit prune": ("quorumvault audit prune --connection connection.json --before 2026-06-01",),
     "audit show": ("quorumvault audit show --connection connection.json --kind locked",),
     "audit verify": (
         "quorumvault audit verify trail.jsonl --connection connection.json",
@@ -109,6 +110,7 @@ EXAMPLES: Final[dict[str, tuple[str, ...]]] = {
     "node drain": ("quorumvault node drain 3 --connection connection.json --wait 30",),
     "node undrain": ("quorumvault node undrain 3 --connection connection.json",),
     "node reload": ("quorumvault node reload 3 --connection connection.json",),
+    "node compact": ("quorumvault node compact --config /etc/quorumvault/node.toml",),
     "node restore": (
         "quorumvault node restore --config node.toml --from s3://backups/vault",
         "quorumvault node restore --config node.toml --from s3://backups/vault --check",

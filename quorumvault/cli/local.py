@@ -38,6 +38,7 @@ DELEGATES: Final = {
     "renew": "certs renew",
     "provision": "hsm provision",
     "restore": "node restore",
+    "compact": "node compact",
     "destroy": "hsm destroy",
 }
 """The command of `quorumvault` that does the work, and that gets all further options."""
@@ -309,6 +310,12 @@ def change_pin() -> None:
 def restore(context: typer.Context) -> None:
     """Load a backup --from URL, with the options of 'quorumvault node restore'."""
     _delegate("restore", f"--config={_path()}", *context.args)
+
+
+@app.command(context_settings=_PASSING)
+def compact(context: typer.Context) -> None:
+    """Remove all deleted data from the files of a stopped node, as 'quorumvault node compact'."""
+    _delegate("compact", f"--config={_path()}", *context.args)
 
 
 @app.command(context_settings=_PASSING)

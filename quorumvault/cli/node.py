@@ -1,4 +1,4 @@
-"""``quorumvault node``: run a node; drain it, and have it reload its configuration."""
+"""``quorumvault node``: run, drain, reload, compact or restore a node."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Annotated
 import typer
 
 from quorumvault.cli import vault_restore
-from quorumvault.cli.exits import require_linux
+from quorumvault.cli.exits import Exit, Failure, require_linux
 from quorumvault.cli.options import AdminConnection, Format, NodeConfig, NodeId, Output
 from quorumvault.cli.output import print_json, print_message
 
@@ -87,6 +87,36 @@ def reload(node: NodeId, connection: AdminConnection, output: Output = Format.TA
     typer.echo(f"node {node}: changed: {', '.join(reloaded.changed) or 'nothing'}")
     if reloaded.needs_restart:
         typer.echo(f"node {node}: needs a restart: {', '.join(reloaded.needs_restart)}")
+
+
+@app.command("compact")
+def compact(config: NodeConfig, output: Output = Format.TABLE) -> None:
+    """Rewrite a stopped node's stores and audit trail, so that no deleted data remains in them.
+
+    The files shrink, and every key and count of guesses stays. If the command is interrupted, the
+    node can start as usual. The exit code is 8 if the node runs, and 2 if the disk lacks room.
+    """
+    require_linux()
+    from node.exits import EXIT_TRY_AGAIN, StartRefused
+    from node.hardening import harden
+    from node.startup import compaction
+    from quorumvault.admin.restore.node import read_config
+    from quorumvault_engines.text import size
+
+    harden()
+    node, cluster = read_config(config)
+    try:
+        done = compaction.compact(node, cluster, print_message)
+    except StartRefused as refused:
+        code = Exit.USAGE if refused.exit_code == EXIT_TRY_AGAIN else Exit(refused.exit_code)
+        raise Failure(str(refused), code) from refused
+    if output is Format.JSON:
+        print_json({"node": node.node_id, **done._asdict()})
+        return
+    typer.echo(
+        f"Node {node.node_id} is compacted from {size(done.bytes_before)} to "
+        f"{size(done.bytes_after)}: start it."
+    )
 
 
 app.command("restore")(vault_restore.node_restore)

@@ -50,8 +50,21 @@ def test_a_key_can_be_registered_recovered_inspected_and_deleted(shell):
     assert recovered == {"backup_key": registered["backup_key"]}
     status = json.loads(shell.run("status").stdout)
     assert (status["state"], status["guesses_remaining"]) == ("active", 10)
-    assert json.loads(shell.run("delete", "--yes").stdout) == {"state": "none"}
+    assert json.loads(shell.run("delete", "--yes").stdout) == {"state": "none", "had_key": True}
     assert shell.code("recover") == Exit.NOT_FOUND
+
+
+def test_a_deletion_says_whether_there_was_a_key(shell):
+    def deleted():
+        result = shell.run("delete", "--yes", "-o", "text")
+        assert result.exit_code == 0
+        return " ".join(result.stderr.split())
+
+    assert "has never had one" in deleted()
+    shell.run("register")
+    assert deleted() == "Deleted."
+    assert "deleted earlier, or has moved" in deleted()
+    assert json.loads(shell.run("delete", "--yes").stdout) == {"state": "none", "had_key": False}
 
 
 def test_in_text_only_the_key_is_on_stdout(shell):

@@ -1,10 +1,11 @@
-"""Stores and stamps of several workers, and the move between two numbers of them."""
+"""Stores and stamps of several workers, the move between two numbers of them, and compaction."""
 
 from __future__ import annotations
 
 import json
 import os
 import shutil
+import subprocess
 from functools import partial
 from types import SimpleNamespace
 
@@ -13,17 +14,19 @@ from msgspec.structs import replace
 
 from cluster import regroup, schema
 from cluster.levels import HIGHEST_LEVEL, WORKERS_LEVEL
-from cluster.ports import TABLES
+from cluster.ports import TABLES, Batch
 from cluster.storage import layout, store
 from cluster.storage.scan import has_unsharded_ledger
 from hsm import provisioning, stamps
 from hsm.provisioning import with_token
 from hsm.token import OpenToken
+from node.audit.lines import Line
 from node.config import node_toml
 from node.exits import EXIT_CONFIGURATION, EXIT_CONFLICT, EXIT_UNEXPECTED, StartRefused
 from node.startup import move
 from quorumvault.admin.doctor import gather, judge
 from quorumvault.admin.doctor.facts import Level
+from tests.support.abilities import mount, needs_root
 from tests.support.node.stopped_node import StoppedNode, put
 
 pytestmark = pytest.mark.slow
@@ -52,10 +55,10 @@ def node(_filled):
     return made
 
 
-def refusal(node, workers, code=EXIT_CONFLICT):
+def refusal(node, workers, code=EXIT_CONFLICT, action=StoppedNode.contents):
     before = {file: file.read_bytes() for file in layout.data_files(node.data)}
     with pytest.raises(StartRefused) as raised:
-        node.contents(workers)
+        action(node, workers)
     assert raised.value.exit_code == code
     assert {file: file.read_bytes() for file in layout.data_files(node.data)} == before
     assert code != EXIT_CONFLICT or node.doctor().level is Level.FAIL
@@ -89,8 +92,8 @@ def test_every_row_is_kept_through_any_number_of_workers(node, monkeypatch):
     assert node.lines[-1] == "moving shards: done"
 
 
-def crash_images(node, workers, folder):
-    """Disk and token as a kill would leave them before each write of a start."""
+def crash_images(node, workers, folder, action=StoppedNode.contents):
+    """Disk and token as a kill would leave them before each write of a start, or of `action`."""
     images = {}
 
     def saving(function):
@@ -110,7 +113,7 @@ def crash_images(node, workers, folder):
         for owner, names in writes.items():
             for name in names:
                 patched.setattr(owner, name, saving(getattr(owner, name)))
-        node.contents(workers)
+        action(node, workers)
     return list(images.values())
 
 
@@ -260,6 +263,167 @@ def test_a_converted_copy_that_lacks_rows_never_becomes_active(node, monkeypatch
 
     monkeypatch.setattr(move, "regroup", lossy)
     assert "rows do not match" in unconverted(node)
+
+
+DELETED = b"a deleted registration"
+
+
+def leave_deleted_rows(node, workers):
+    with node.opened(workers) as opened:
+        for each in opened:
+            added, removed = Batch(), Batch()
+            for number in range(500):
+                added.put("meta", b"gone%d" % number, DELETED * 20)
+            removed.delete_range("meta", b"gone", b"gonf")
+            each.store.commit(added)
+            each.store.commit(removed)
+    assert len(files_with(node, DELETED)) == workers
+
+
+def files_with(node, data):
+    return [file for file in node.data.rglob("*") if file.is_file() and data in file.read_bytes()]
+
+
+@pytest.mark.parametrize("finalized", [False, True])
+@pytest.mark.parametrize("workers", [1, 3])
+def test_a_compaction_removes_deleted_bytes_and_keeps_all_rows_and_stamps(node, workers, finalized):
+    if finalized:
+        node.finalize()
+    node.start(workers)
+    leave_deleted_rows(node, workers)
+    before = node.contents(workers), with_token(node.token, move.read_stamps)
+    done = node.compact(workers)
+    assert files_with(node, DELETED) == []
+    assert done.bytes_after < done.bytes_before / 2
+    assert (node.contents(workers), with_token(node.token, move.read_stamps)) == before
+    assert node.sharded(workers) == [finalized] * workers
+
+
+def test_a_compaction_cuts_only_the_applied_entries_from_the_log(tmp_path, monkeypatch):
+    node = unpacked(tmp_path, monkeypatch)
+    with node.opened(1) as (only,):
+        group = max(only.state.groups, key=lambda each: len(each.entries))
+        last, term = group.last
+        put(only, "log", schema.log_key(group.shard, last + 1), schema.log_value(term, 0, b""))
+    assert group.row.truncated_index < group.row.applied == last
+    before = node.contents(1)
+    node.compact(1)
+    with node.opened(1) as (only,):
+        after = only.state.groups[group.shard]
+    assert after.row == replace(group.row, truncated_index=last, truncated_term=term)
+    assert after.entries == ((last + 1, term, 0, b""),)
+    changed = {key[0] for key, value in before.items() - node.contents(1).items()}
+    assert changed == {"group", "log"}
+
+
+def test_a_crash_at_any_step_of_a_compaction_leaves_one_complete_copy(node, tmp_path):
+    leave_deleted_rows(node, 2)
+    before, seen = node.contents(2), set()
+    node.lines.clear()
+    for number, image in enumerate(crash_images(node, 2, tmp_path, StoppedNode.compact)):
+        node.put_back(image)
+        seen.add((len(files_with(node, DELETED)), layout.leftover_bytes(node.data) > 0))
+        if number % 2:
+            node.compact(2)
+            assert files_with(node, DELETED) == []
+        assert node.contents(2) == before
+        assert not list(node.data.rglob(layout.CONVERTING))
+    assert seen == {(2, True), (1, False), (1, True), (0, False)}
+
+
+def test_a_compaction_without_room_for_one_store_changes_no_store(node, monkeypatch):
+    node.start(2)
+    place = node.data / "store-2/1"
+    give_disk(monkeypatch, place, 1000)
+    line = refusal(node, 2, EXIT_CONFIGURATION, StoppedNode.compact)
+    assert f"bytes free in {place}, which has 1000: free space" in line
+
+
+def test_a_compaction_without_room_for_the_trail_changes_no_store(node, monkeypatch):
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=1000))
+    line = refusal(node, 1, EXIT_CONFIGURATION, StoppedNode.compact)
+    assert f"bytes free in {node.data / 'audit'}, which has 1000: free space" in line
+
+
+@pytest.mark.parametrize("table", TABLES)
+def test_a_compacted_copy_that_lacks_a_row_never_becomes_active(node, monkeypatch, table):
+    def lossy(*args):
+        for index, batch in regroup.regroup(*args):
+            batch.ops.remove(next(op for op in batch.ops if op[1] == table))
+            yield index, batch
+
+    monkeypatch.setattr(move, "regroup", lossy)
+    assert "has lost nothing" in refusal(node, 1, EXIT_UNEXPECTED, StoppedNode.compact)
+    assert not list(node.data.rglob(layout.CONVERTING))
+
+
+def test_a_disk_that_fills_at_any_step_of_a_compaction_loses_nothing(node, tmp_path, monkeypatch):
+    """Another program takes the space after the check. Each round leaves 16 KiB more."""
+    with node.opened(1) as (only,):
+        only.trail.append([Line(kind="request", actor="x" * 1000)] * 150)
+    before, saved, filler = node.contents(1), node.save(tmp_path), node.data / "filler"
+    rewrite, outcomes = move.ShardMover._rewrite, set()
+
+    def crowded(*args):
+        filler.write_bytes(bytes(shutil.disk_usage(node.data).free - (room << 10)))
+        rewrite(*args)
+
+    monkeypatch.setattr(move.ShardMover, "_rewrite", crowded)
+    mount("-t", "tmpfs", "-o", "size=4m", "tmpfs", node.data)
+    try:
+        shutil.copytree(saved / "data", node.data, dirs_exist_ok=True)
+        for room in range(16, 1024, 16):  # noqa: B007 - `crowded` reads it
+            try:
+                node.compact(1)
+                break
+            except StartRefused as refused:
+                outcomes.add("trail" if "audit trail" in str(refused) else "store")
+            finally:
+                filler.unlink()
+            assert node.contents(1) == before
+        else:
+            pytest.fail("no compaction succeeded")
+        with node.opened(1) as (only,):
+            assert not only.trail.loss
+            assert len(only.trail.read(0, 1000)) == only.trail.state.seq > 150
+    finally:
+        subprocess.run(["/bin/umount", node.data], check=True)
+    assert outcomes == {"store", "trail"}
+
+
+def test_a_compaction_refuses_a_running_node_a_pending_move_and_an_empty_directory(node):
+    with node.opened(1), pytest.raises(StartRefused, match="stop that node first"):
+        node.compact(1)
+    assert "start the node first" in refusal(node, 2, EXIT_CONFIGURATION, StoppedNode.compact)
+    shutil.rmtree(node.data / "store")
+    assert "has no store" in refusal(node, 1, EXIT_CONFIGURATION, StoppedNode.compact)
+
+
+def test_a_compaction_refuses_an_old_copy_of_the_store(node, tmp_path):
+    node.save(tmp_path)
+    node.start(1)
+    node.put_back(tmp_path, "data")
+    assert "it is an old copy" in refusal(node, 1, action=StoppedNode.compact)
+
+
+@needs_root
+def test_root_does_not_compact_the_store_of_another_user(node):
+    os.chown(node.data / "store/data.mdb", 1234, 1234)
+    assert "as the node's user" in refusal(node, 1, EXIT_CONFIGURATION, StoppedNode.compact)
+
+
+def test_a_compaction_removes_the_bytes_of_pruned_audit_lines(node):
+    with node.opened(1) as (only,):
+        only.trail._db.execute("PRAGMA secure_delete = OFF")  # as in release 0.5.0
+        last = only.trail.append([Line(kind="request", actor=DELETED.decode() * 10)] * 300)
+        while only.trail.read(0, 1)[0][0] <= last:
+            only.trail.prune()
+        kept = only.trail.read(0, 1000)
+    assert files_with(node, DELETED)
+    node.compact(1)
+    assert files_with(node, DELETED) == []
+    with node.opened(1) as (only,):
+        assert only.trail.read(0, len(kept)) == kept
 
 
 def test_the_doctor_warns_until_the_stores_are_converted(node):

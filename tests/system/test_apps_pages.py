@@ -82,7 +82,7 @@ def test_the_code_on_the_pages_works_as_written(vault, capsys, monkeypatch):
     wait_until(lambda: "account.registered erin\n" in output_of("events.md"), "Erin's event")
     assert not_run == set()
 
-    make_keys, sign_in_python, erase, _doctor = code("tokens.md", "sh")
+    make_keys, sign_in_python, _doctor = code("tokens.md", "sh")
     shell(make_keys)
     signed = jwt.encode({"sub": "erin"}, Path("tenant.key").read_text(), "ES256")
     assert jwt.decode(signed, Path("tenant.pem").read_text(), ["ES256"]) == {"sub": "erin"}
@@ -90,9 +90,3 @@ def test_the_code_on_the_pages_works_as_written(vault, capsys, monkeypatch):
 
     Path("token.mjs").write_text(code("tokens.md", "js")[0])
     assert state_seen_with(shell("node token.mjs erin"), vault) == "active"
-
-    backend = json.loads(Path("app.json").read_text())
-    backend["tenant"] = json.loads(Path("connection.json").read_text())["tenant"]
-    Path("backend.json").write_text(json.dumps(backend))
-    shell(f'export PATH="$PWD/.venv/bin:$PATH" XDG_STATE_HOME="$PWD" USER_ID=erin\n{erase}')
-    assert state_seen_with(shell("node token.mjs erin"), vault) == "none"

@@ -55,10 +55,15 @@ def parsed(rows: list[bytes]) -> list[Line]:
     return [line for line in map(parse_line, rows) if line is not None]
 
 
+def checkpoint(client: AdminClient, node: int) -> int:
+    """Ask a node to sign its trail, and return the number of the signed line."""
+    return client.ask(node, "POST", "/v1/audit/checkpoint", _Signed).seq
+
+
 def read_node(client: AdminClient, node: int, after: int = 0) -> Iterator[bytes]:
     """Ask a node to add a signed checkpoint to its trail, and yield the lines up to it."""
     try:
-        end = client.ask(node, "POST", "/v1/audit/checkpoint", _Signed).seq
+        end = checkpoint(client, node)
     except NodeDiskError:  # a node with a full disk cannot sign, but it can still be read
         end = None
     while page := read_page(client, node, after):

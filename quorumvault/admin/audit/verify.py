@@ -56,6 +56,7 @@ class Chain:
     """The line number of the last valid checkpoint."""
     pruned: int = 0
     """The node has deleted its own copy of the lines up to this line number."""
+    pruned_at: str = ""
     incarnation: int = 0
     through: list[int] = field(default_factory=list)
     """For each shard, the log index up to which the last checkpoint covers its events."""
@@ -130,7 +131,7 @@ class Verifier:
             case "gap", _:
                 chain.gaps[line.shard or 0].append((line.after or 0, line.index or 0))
             case "pruned", {"through": int(through)}:
-                chain.pruned = through
+                chain.pruned, chain.pruned_at = through, line.time
             case "trail-lost", {"reason": str(reason)}:
                 yield Finding("note", f"it lost lines of its own copy at {line.time}: {reason}")
             case "started", {"incarnation": int(incarnation)}:
@@ -161,6 +162,9 @@ class Verifier:
         found = list(self._findings)
         for chain in self.chains.values():
             first, last = chain.first.seq, chain.last.seq
+            if first > 1 and chain.pruned:
+                text = f"{chain.name} pruned its lines up to {chain.pruned} at {chain.pruned_at}"
+                found.append(Finding("note", text))
             if first > chain.pruned + 1:
                 text = f"{chain.name}: {_lines(chain.pruned + 1, first - 1)} missing at the start"
                 found.append(Finding("incomplete", text))

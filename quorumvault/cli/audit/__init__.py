@@ -1,9 +1,11 @@
-"""``quorumvault audit``: export, show and verify the audit trail."""
+"""``quorumvault audit``: export, show, verify and prune the audit trail."""
 
 from __future__ import annotations
 
+import datetime as dt
 import heapq
 import sys
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final
 
@@ -12,8 +14,8 @@ import typer
 from quorumvault.cli.audit.output import render, show_verdict
 from quorumvault.cli.completion import node_ids
 from quorumvault.cli.exits import Exit, Failure, exit_code_of_nodes, failing
-from quorumvault.cli.options import Format, Output, OutputLines
-from quorumvault.cli.output import print_json, print_message
+from quorumvault.cli.options import AdminConnection, Format, Output, OutputLines, Yes
+from quorumvault.cli.output import one_line, print_json, print_message
 
 if TYPE_CHECKING:
     from node.audit.lines import Line
@@ -52,7 +54,8 @@ def export(
     ] = None,
 ) -> None:
     """Print each node's audit trail as JSON lines, ending with a signed checkpoint."""
-    from node.audit.database import TrailError, read_stopped
+    from node.audit import stopped
+    from node.audit.database import TrailError
     from quorumvault.admin.audit.reader import Reader
 
     if after and node is None:
@@ -61,7 +64,7 @@ def export(
         if node is not None:
             raise Failure("give --node or --data-dir, not both", Exit.USAGE)
         with failing({TrailError: Exit.USAGE}):
-            sys.stdout.buffer.writelines(data + b"\n" for data in read_stopped(data_dir))
+            sys.stdout.buffer.writelines(data + b"\n" for data in stopped.read(data_dir))
         return
     if connection is None:
         raise Failure("give --connection, or --data-dir for a stopped node", Exit.USAGE)
@@ -143,6 +146,71 @@ def verify(
     verdict = next((level for level in _EXITS if level in levels), "intact")
     show_verdict(verdict, chains, findings, output)
     raise typer.Exit(_EXITS.get(verdict, Exit.OK))
+
+
+@app.command()
+def prune(
+    connection: AdminConnection,
+    before: Annotated[
+        str,
+        typer.Option(
+            metavar="DATE",
+            help="A day in UTC, such as 2026-06-01, or a time with its zone. Its own lines stay.",
+        ),
+    ],
+    node: OneNode = None,
+    yes: Yes = False,
+    output: Output = Format.TABLE,
+) -> None:
+    """Permanently remove the lines that the nodes wrote before a date.
+
+    The trails record the removal, and still verify. A node refuses a date in its future, and keeps
+    the lines that one of its sinks has not received. The exit code is 4 if only some nodes have
+    pruned their trails.
+    """
+    from quorumvault.admin.audit import pruning
+    from quorumvault.admin.client import AdminClient
+    from quorumvault.admin.errors import AdminError
+    from quorumvault.cli.terminal import can_ask, confirm_or_cancel
+
+    cutoff, client = _moment(before), AdminClient.from_connection(connection)
+    nodes = list(client.nodes) if node is None else [node]
+    client.require(nodes[0])
+    if not yes:
+        if not can_ask():
+            raise Failure("without a terminal, pruning needs --yes", Exit.USAGE)
+        when = f"{cutoff:%Y-%m-%d %H:%M:%S} UTC"
+        confirm_or_cancel(f"Vault {client.name}: remove the audit lines from before {when}?")
+    rows, failures = [], []
+    for each in nodes:
+        try:
+            done = pruning.prune(client, each, cutoff)
+        except AdminError as error:
+            print_message(str(error))
+            failures.append(error)
+            continue
+        rows.append({"node": each, "removed": done.removed, "oldest": done.oldest})
+        if output is not Format.JSON:
+            text = f"lines removed: {done.removed:,}; the trail now begins at {done.oldest}"
+            typer.echo(one_line(f"{client.label(each)}: {text}"))
+    if output is Format.JSON:
+        print_json({"nodes": rows})
+    raise typer.Exit(exit_code_of_nodes(failures, len(nodes)))
+
+
+def _moment(text: str) -> dt.datetime:
+    """Read `--before`. A time of day needs a zone, because the nodes may be in several."""
+    plain = text.strip().replace(" UTC", "Z")
+    with suppress(ValueError):
+        return dt.datetime.combine(dt.date.fromisoformat(plain), dt.time(tzinfo=dt.UTC))
+    with suppress(ValueError, OverflowError):
+        if (moment := dt.datetime.fromisoformat(plain)).tzinfo:
+            return moment.astimezone(dt.UTC)
+    raise Failure(
+        f"--before {text[:40]!r}: give a day such as 2026-06-01, or a time with its zone, such as "
+        "2026-06-01T18:30:00Z",
+        Exit.USAGE,
+    )
 
 
 def _exit_if_unanswered(reader: Reader) -> None:

@@ -93,7 +93,10 @@ def status(options: RecordOptions) -> None:
 @app.command()
 @with_options
 def delete(options: RecordOptions, yes: Yes = False) -> None:
-    """Delete the account's key permanently."""
+    """Delete the account's key permanently, and say whether there was one.
+
+    The exit code is 0 in both cases. In JSON, the answer is `had_key`.
+    """
     if not yes and not sys.stdin.isatty():
         raise typer.BadParameter("without a terminal, deleting needs --yes")
 

@@ -15,6 +15,7 @@ import msgspec
 import typer
 
 from quorumvault._protocol.password import password_bytes
+from quorumvault._protocol.record import was_used
 from quorumvault.cli.exits import Exit, Failure, failing
 from quorumvault.cli.options import TextFormat
 from quorumvault.cli.output import print_json
@@ -137,11 +138,24 @@ def delete(options: RecordOptions, *, yes: bool) -> None:
     with _open_vault(options) as vault:
         if not yes:
             confirm_or_cancel(f"Delete the key of {_account(options)} permanently?")
+        seen = vault.status()
         vault.delete()
         if options.output is TextFormat.JSON:
-            print_json({"state": "none"})
+            print_json({"state": "none", "had_key": seen.registration_id is not None})
         else:
-            say("Deleted.")
+            say(_describe_deletion(seen))
+
+
+def _describe_deletion(before: RecordStatus) -> str:
+    if before.registration_id is not None:
+        return "Deleted."
+    if before.state == "locked":
+        return "There was no key, because wrong guesses had destroyed it. The lock is deleted."
+    if before.pending is not None:
+        return "There was no key. An unfinished registration is deleted."
+    if was_used(before.era):
+        return "There was no key: it was deleted earlier, or has moved to another vault."
+    return "There was no key: this account has never had one here. Check its name and the vault."
 
 
 def _confirm_replacement(vault: Vault, options: RecordOptions) -> bool:

@@ -24,9 +24,11 @@ from hsm import stamps
 from hsm.provisioning import with_token
 from node.config import node_toml
 from node.config.hsm_settings import hsm_settings
+from node.startup.compaction import Compacted, compact
 from node.startup.start import OpenedNode, claim_node, open_worker, prepare_node
 from quorumvault.admin.doctor import gather, hsm, judge
 from quorumvault.admin.doctor.facts import Finding
+from quorumvault.admin.restore.node import read_config
 from quorumvault.admin.seats import seat_of
 from quorumvault_engines.identifiers import shard_of
 from tests.support.cluster.link_mesh import free_ports
@@ -152,6 +154,10 @@ class StoppedNode:
                 new = schema.encode_row(replace(old, incarnation=incarnation))
                 each.hsm.call(partial(stamps.write, data=new, label=label))
         return incarnation
+
+    def compact(self, workers: int) -> Compacted:
+        self.configure(workers)
+        return compact(*read_config(self.config), self.lines.append)
 
     def doctor(self) -> Finding:
         """The doctor's verdict on stamps and stores."""

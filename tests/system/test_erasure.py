@@ -1,0 +1,227 @@
+"""The commands of docs/operate/accounts.md work as written, and erase what the page promises."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import subprocess
+import sys
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+import pytest
+from typer.testing import CliRunner
+
+from cluster.storage.layout import data_files
+from quorumvault import Locked, Vault, WrongPassword
+from quorumvault.cli import app
+from quorumvault.events import EventReader, account_hash
+from quorumvault_engines.text import timestamp
+from tests.support import forked
+from tests.support.docs.pages import ROOT, blocks
+from tests.support.system.harness import vault5
+from tests.support.system.membership import until_linked
+from tests.support.system.subscriptions import subscribed, token_of
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.system
+
+PAGE = "docs/operate/accounts.md"
+CLOSE, BOTH_VAULTS = blocks(PAGE)["Close an account"]
+(PRUNE,) = blocks(PAGE)["Prune the audit trail"]
+(REQUEST,) = blocks(PAGE)["A request for one's data"]
+(COMPACT,) = re.findall(r"(?m)^   ```sh\n(.*)", (ROOT / PAGE).read_text())
+LIMIT = 3
+
+
+@pytest.fixture(autouse=True)
+def _in_an_empty_folder(tmp_path, monkeypatch):
+    (tmp_path / "work").mkdir()
+    monkeypatch.chdir(tmp_path / "work")
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "work/state"))
+
+
+def shell(script, **variables):
+    path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+    environment = {**os.environ, **variables, "PATH": path}
+    return subprocess.check_output(["/bin/sh", "-ec", script], env=environment, text=True)
+
+
+def phone(file, name):
+    return Vault.from_connection(file, name, state_file=None, hazmat_identity_ksf=True)
+
+
+def write_backend(name, vault, issuer="demo"):
+    connection = vault.connection
+    connection["tenant"]["iss"] = issuer
+    Path(name).write_text(json.dumps(connection))
+
+
+def test_a_user_gets_their_data_and_the_name_is_recycled(shared_vault):
+    write_backend("backend.json", shared_vault, "closing")
+    with subscribed(shared_vault, {"closing": ""}):
+        token = token_of(shared_vault, "closing")
+        with EventReader.from_connection("backend.json", token=token) as reader:
+            hashed = account_hash(reader.account_key(), "olivia")
+        with phone("backend.json", "olivia") as first:
+            first.register("first")
+        assert json.loads(shell(CLOSE, USER_ID="olivia"))["had_key"] is True
+        assert [each.name for each in Path().rglob("*.json")] == ["backend.json"]
+        with phone("backend.json", "olivia") as second:
+            key = second.register("second").backup_key
+            assert second.recover("second") == key
+        operator = {"QUORUMVAULT_CONNECTION": str(shared_vault.connection_file)}
+        shown = shell(REQUEST, USER_ID="olivia", ACCOUNT_HASH=hashed, **operator)
+    status, *events = shown.splitlines()
+    assert json.loads(status)["state"] == "active"
+    assert [each.split()[1] for each in events] == ["registered", "deleted", "registered"]
+
+
+def test_an_account_is_closed_in_both_vaults_of_a_move(shared_vault, small_vault):
+    write_backend("backend-old.json", shared_vault)
+    write_backend("backend-new.json", small_vault)
+    Path("backend.json").write_text(BOTH_VAULTS)
+    for name in ("stayed", "moved"):
+        with phone("backend-old.json", name) as before:
+            before.register("right")
+    with phone("backend.json", "moved") as updated:
+        updated.recover("right")
+    for name in ("stayed", "moved"):
+        assert json.loads(shell(CLOSE, USER_ID=name))["had_key"] is True
+        for file in ("backend-old.json", "backend-new.json"):
+            with phone(file, name) as after:
+                assert after.status().state == "none"
+
+
+@pytest.fixture
+def vault(tmp_path):
+    options = {"shards": 4, "limit": LIMIT, "grace_s": 1, "workers": [1, 2, 1, 1, 1]}
+    with vault5(tmp_path / "vault", **options) as running:
+        until_linked(running)
+        yield running
+
+
+def stored(vault, node):
+    contents = []
+    for file in vault.cluster.nodes[node].data_dir.rglob("*"):
+        with suppress(IsADirectoryError, FileNotFoundError):
+            contents.append(file.read_bytes())
+    return b"".join(contents)
+
+
+def sealed_bytes(vault, registration_id):
+    """A stored registration is its id, era, request and proof key, and then the sealed bytes."""
+    head = re.escape(registration_id) + rb".\xc4\x20.{32}\xc4\x20.{32}\xc5(..)"
+    found = wait_until(lambda: re.search(head, stored(vault, 1), re.DOTALL), "the registration")
+    return found.string[found.end() :][: int.from_bytes(found[1])]
+
+
+def guess_wrong(account, times):
+    for number in range(times):
+        with pytest.raises((WrongPassword, Locked)):  # the grace period may end within the call
+            account.recover(f"wrong {number}")
+
+
+@contextmanager
+def load(vault):
+    """Registrations and logins go on in the background; a call that fails ends the test."""
+    stop = threading.Event()
+
+    def work():
+        calls = 0
+        while not stop.wait(0.1):
+            with phone(vault.connection_file, f"busy-{calls}") as account:
+                key = account.register("right").backup_key
+                assert account.recover("right") == key
+            calls += 1
+        return calls
+
+    with ThreadPoolExecutor(1) as pool:
+        working = pool.submit(work)
+        try:
+            yield
+        finally:
+            stop.set()
+        assert working.result() >= len(vault.ids)
+
+
+@pytest.mark.release
+@pytest.mark.timeout(600)
+def test_compacting_each_node_under_load_leaves_nothing_of_ended_registrations(vault):
+    ended, guesses_left = [], {}
+    for number in range(16):
+        name, fate = f"user-{number}", ("deleted", "locked", "replaced", "kept")[number % 4]
+        with phone(vault.connection_file, name) as account:
+            registration_id = account.register("right").registration_id
+            sealed = sealed_bytes(vault, registration_id)
+            if fate == "deleted":
+                account.delete()
+            elif fate == "locked":
+                guess_wrong(account, LIMIT)
+                wait_until(lambda each=account: each.status().state == "locked", "the lock")
+            elif fate == "replaced":
+                account.change_password("right", "new")
+            else:
+                guess_wrong(account, number % LIMIT)
+            ended += [] if fate == "kept" else [registration_id, sealed[:32], sealed[-32:]]
+            guesses_left[name] = account.status().guesses_remaining
+
+    def traces(node):
+        data = stored(vault, node)
+        return sum(each in data for each in ended)
+
+    assert all(map(traces, vault.ids))
+    with load(vault):
+        for node in vault.cluster.nodes.values():
+            vault.terminate(node.id)
+            before = sum(file.stat().st_size for file in data_files(node.data_dir))
+            shell(COMPACT, **node.environment | {"QUORUMVAULT_LOCAL_CONFIG": str(node.config)})
+            assert sum(file.stat().st_size for file in data_files(node.data_dir)) < before
+            vault.restart(node.id)
+            until_linked(vault)
+    assert [traces(node) for node in vault.ids] == [0] * 5
+    assert sealed in stored(vault, 1)
+    for name, left in guesses_left.items():
+        with phone(vault.connection_file, name) as account:
+            assert account.status().guesses_remaining == left
+    with phone(vault.connection_file, name) as account:
+        assert account.recover("right")
+
+
+@pytest.mark.release
+def test_a_pruned_trail_verifies_and_one_that_lacks_a_line_does_not(vault, monkeypatch):
+    monkeypatch.setenv("QUORUMVAULT_CONNECTION", str(vault.connection_file))
+
+    def audit(*words):
+        return forked.run(["audit", *words])
+
+    def register(name):
+        with phone(vault.connection_file, name) as account:
+            account.register("right")
+
+    def events():
+        return [line for line in audit("export").stdout.splitlines() if '"registered"' in line]
+
+    register("early")
+    wait_until(lambda: len(events()) == 5, "the event in all trails")
+    record, date = json.loads(events()[0])["record"], timestamp(time.time())
+    register("late")
+    refused = audit("prune", "--before", "2999-01-01", "--yes")
+    assert (refused.returncode, record in audit("export").stdout) == (2, True)
+    assert re.search(rf"2999-01-01.* says {date[:4]}-", " ".join(refused.stderr.split()))
+
+    assert len(shell(PRUNE, DATE=date).splitlines()) == 5
+    assert not any(record.encode() in stored(vault, node) for node in vault.ids)
+    assert len(events()) == 5
+    verified = audit("verify")
+    assert (verified.returncode, verified.stdout.count("pruned its lines")) == (0, 5)
+
+    lines = audit("export", "--node", "1").stdout.splitlines()
+    for removed in range(len(lines) - 1):
+        Path("edited").write_text("\n".join(lines[:removed] + lines[removed + 1 :]))
+        edited = CliRunner().invoke(app, ["audit", "verify", "edited", "--ca", vault.ca_file])
+        assert edited.exit_code == (8 if removed else 9)
