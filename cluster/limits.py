@@ -130,8 +130,12 @@ ERASE_AFTER_START_NS: Final = 5 * SECOND
 """Enough for an election: after a power cut, followers catch up from the log, without snapshots."""
 
 # ---- snapshots
-SNAPSHOT_STALL_NS: Final = 60 * SECOND
 SNAPSHOT_PROGRESS_NS: Final = SECOND
+"""The interval of a receiver's reports, for as long as it works on a snapshot."""
+SNAPSHOT_SILENCE_NS: Final = 10 * SECOND
+"""Without a report for this long, the snapshot is offered again. A running fetch goes on."""
+SNAPSHOT_HOLD_NS: Final = 60 * SECOND
+"""The log after a snapshot is kept for this long after a receiver has last reported on it."""
 SNAPSHOT_REUSE_NS: Final = 600 * SECOND
 """A snapshot is offered, and the log after it kept, for at most this long."""
 SNAPSHOT_HOLD_BYTES: Final = 256 * MIB

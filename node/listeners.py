@@ -6,7 +6,7 @@ is closed for a new one, as nginx does: refusing the new one would let idle clie
 others. A connection whose request has arrived completely is never closed for another; if all are
 like that, the new one is refused. asyncio limits the time of the TLS handshake and aiohttp that of
 later requests. This module limits the rest: the first request, and an answer that the client does
-not read.
+not read. Peers and operators fetch large files, so their limit runs only while no byte moves.
 
 Clients find the nearest node by opening TCP connections to all nodes, and close the slower ones
 without sending a byte. Such a connection is dropped before it gets a place, TLS state or a worker.
@@ -31,6 +31,7 @@ from aiohttp import web
 
 from cluster.transport.abort import abort_transport
 from cluster.transport.server_name import MAX_HELLO_BYTES, hello_bytes
+from cluster.transport.tcp import counters
 from node.hardening import CONNECTION_LIMITS, client_limit
 from node.monitoring.worker_report import CloseReason, ListenerReport
 from node.workers.dealer import Dealer, peek_hello
@@ -53,6 +54,9 @@ KEEPALIVE_S: Final = 75.0
 """Limit from an answer to the head of the next request; then aiohttp closes the connection."""
 UNREAD_S: Final = KEEPALIVE_S + ARRIVAL_S
 """Limit for a client that does not read its answer; aiohttp has none."""
+SHUTDOWN_S: Final = 86_400.0
+"""asyncio drops the unsent end of an answer this long after aiohttp has closed the connection. It
+is so long that only UNREAD_S decides."""
 FULL_S: Final = 60.0
 """How long a listener is reported as full after it closed or refused a connection."""
 ACCEPTS: Final = 64
@@ -126,6 +130,7 @@ class Listener:
             raise TypeError("the server is not set up")
         self.limit = limit
         self._name: ListenerName = name
+        self.serves_files = name in {"peer", "admin"}
         self._socket = bound
         self._make = make
         self._deal = dealer.deal if dealer and name == "client" else None
@@ -259,7 +264,7 @@ class Listener:
                 accepted,
                 ssl=self.context,
                 ssl_handshake_timeout=limit_s,
-                ssl_shutdown_timeout=limit_s,
+                ssl_shutdown_timeout=SHUTDOWN_S if limit_s and self.serves_files else limit_s,
             )
         except (ConnectionAbortedError, TimeoutError):
             self._count("handshake")
@@ -315,6 +320,8 @@ class _Connection(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
         self._request: web.BaseRequest | None = None
         self._deadline = 0.0
+        self._acknowledged: int | None = None
+        """The bytes that the other end had at the last look, if progress extends the deadline."""
         self._timer: asyncio.TimerHandle | None = None
         self.sent_after_ns = time.monotonic_ns()
 
@@ -342,9 +349,9 @@ class _Connection(asyncio.Protocol):
         """Close it at once."""
         if self._transport is not None:
             abort_transport(self._transport)
-        else:  # until the handshake is complete only asyncio has the transport
-            with suppress(OSError):
-                self._socket.shutdown(socket.SHUT_RDWR)
+        # Only asyncio has a transport during the handshake, and perhaps during the shutdown of TLS.
+        with suppress(OSError):
+            self._socket.shutdown(socket.SHUT_RDWR)
 
     def begin(self, request: web.BaseRequest) -> None:
         """The head of a request has arrived."""
@@ -355,9 +362,15 @@ class _Connection(asyncio.Protocol):
         self._request = None
         self.sent_after_ns = time.monotonic_ns()
         self._deadline = time.monotonic() + UNREAD_S
+        if self._listener.serves_files:
+            self._acknowledged, _ = counters(self._socket)
         self._listener.mark_idle(self)
 
     def _check_deadline(self) -> None:
+        if self._acknowledged is not None:
+            before, (self._acknowledged, _) = self._acknowledged, counters(self._socket)
+            if self._acknowledged > before:
+                self._deadline = time.monotonic() + UNREAD_S
         left_s = self._deadline - time.monotonic() if self._request is None else ARRIVAL_S
         if left_s <= 0:
             self._listener.close(self, "request")

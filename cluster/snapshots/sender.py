@@ -1,8 +1,9 @@
 """The leader's side of a snapshot: build it, offer it, and report failures to raft-rs.
 
 raft-rs waits for ever for the result of a snapshot, so a failure is reported after an error, a lost
-link, or a minute without progress. While a snapshot is under way, the log behind it is kept, up to
-a limit in bytes and minutes: without that log the follower would need another snapshot at once.
+link, or some seconds without a report of the receiver. raft-rs then offers the same snapshot again,
+which does not disturb a fetch that is still running. While a snapshot is under way, the log behind
+it is kept, up to a limit in bytes and minutes: without it the follower would need another snapshot.
 """
 
 from __future__ import annotations
@@ -10,7 +11,12 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from cluster.limits import SNAPSHOT_HOLD_BYTES, SNAPSHOT_REUSE_NS, SNAPSHOT_STALL_NS
+from cluster.limits import (
+    SNAPSHOT_HOLD_BYTES,
+    SNAPSHOT_HOLD_NS,
+    SNAPSHOT_REUSE_NS,
+    SNAPSHOT_SILENCE_NS,
+)
 from cluster.raft.messages import RaftHeader
 from cluster.raft.state import LEADER
 from cluster.snapshots.file_transfers import FileBuilder
@@ -32,6 +38,8 @@ class _Offer:
 
     manifest: SnapshotManifest
     made_at: int
+    needed_at: int
+    """When it was last sent, or a receiver reported that it is still working on it."""
 
 
 @dataclass(slots=True)
@@ -86,7 +94,7 @@ class SnapshotSender:
             core.ports.files.remove(manifest.name)
             return
         self._withdraw(shard)
-        self._offers[shard] = _Offer(manifest, core.now())
+        self._offers[shard] = _Offer(manifest, core.now(), core.now())
         core.counters.snapshots_built += 1
         core.raft.set_snapshot(
             shard,
@@ -116,13 +124,16 @@ class SnapshotSender:
             return
         for to, message in messages:
             if RaftHeader.of(self._core.raft, message).kind == MSG_SNAPSHOT:
-                name = self._offers[group.shard].manifest.name
-                self._transfers[group.shard, NodeId(to)] = _Transfer(name, self._core.now())
+                offer = self._offers[group.shard]
+                offer.needed_at = now = self._core.now()
+                self._transfers[group.shard, NodeId(to)] = _Transfer(offer.manifest.name, now)
 
     def on_progress(self, node: NodeId, progress: SnapshotProgress, now: int) -> None:
         """Handle a receiver's progress report."""
         shard = ShardId(progress.shard)
-        transfer = self._transfers.get((shard, node))
+        offer, transfer = self._offers.get(shard), self._transfers.get((shard, node))
+        if offer is not None and progress.state == "going":
+            offer.needed_at = now
         if transfer is None or transfer.name != progress.name:
             return
         if progress.state == "going":
@@ -139,9 +150,9 @@ class SnapshotSender:
             self._fail(*key)
 
     def tick(self, now: int) -> None:
-        """Give up transfers without progress, and old offers."""
+        """Give up transfers without a report, and old offers."""
         for key, transfer in list(self._transfers.items()):
-            if now - transfer.heard_at >= SNAPSHOT_STALL_NS:
+            if now - transfer.heard_at >= SNAPSHOT_SILENCE_NS:
                 self._fail(*key)
         for shard, offer in list(self._offers.items()):
             if now - offer.made_at >= SNAPSHOT_REUSE_NS:
@@ -163,6 +174,4 @@ class SnapshotSender:
         offer = self._offers.get(group.shard)
         if offer is None or group.log_bytes > SNAPSHOT_HOLD_BYTES:
             return NO_LIMIT
-        waited_for = any(shard == group.shard for shard, _ in self._transfers)
-        recent = now - offer.made_at < SNAPSHOT_STALL_NS
-        return offer.manifest.index if waited_for or recent else NO_LIMIT
+        return offer.manifest.index if now - offer.needed_at < SNAPSHOT_HOLD_NS else NO_LIMIT

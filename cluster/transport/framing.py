@@ -38,7 +38,7 @@ WORKER_HEADER: Final = "Quorumvault-Worker"
 MAX_MESSAGE_BYTES: Final = 32 * MIB
 LINK_BUFFER_BYTES: Final = 32 * MIB
 MESSAGE_BYTES: Final = 256 * 1024
-"""A message is sent when it reaches this size, so that a slow connection shows progress."""
+"""A message is sent when it reaches this size, so that a ping does not wait for all frames."""
 
 _HEAD = struct.Struct(">BI")
 HEAD_BYTES: Final = _HEAD.size

@@ -17,6 +17,7 @@ from cluster.membership.cluster_file import split_address
 from cluster.transport import names
 from cluster.transport.abort import abort_transport
 from cluster.transport.server_name import server_name
+from cluster.transport.tcp import new_socket
 
 if TYPE_CHECKING:
     import asyncio
@@ -87,7 +88,7 @@ async def get_with_certificate(
     """
     timeout = aiohttp.ClientTimeout(total=None, sock_connect=stall_s, sock_read=stall_s)
     connector = aiohttp.TCPConnector(
-        ssl=context, limit=1, force_close=True, resolver=names.Resolver()
+        ssl=context, limit=1, force_close=True, resolver=names.Resolver(), socket_factory=new_socket
     )
     async with (
         aiohttp.ClientSession(

@@ -9,12 +9,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from aiohttp import WSMsgType, web
 
 from cluster.transport.abort import abort_transport
 from cluster.transport.framing import LINK_PATH, MAX_MESSAGE_BYTES, WireError, frames
+from cluster.transport.tcp import counters, socket_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -24,7 +26,10 @@ if TYPE_CHECKING:
     from cluster.workers import WorkerSlot
 
 SILENCE_S: Final = 10.0
-"""The dialling end sends heartbeats or pings; a link without any message for this long is dead."""
+"""The dialling end sends heartbeats or pings; a link without any byte for this long is dead."""
+CHECK_S: Final = 1.0
+BUSY_BYTES: Final = 1024
+"""A link on which so much arrives in CHECK_S gets a pong. An idle link carries less."""
 CLOSE_TIMEOUT_S: Final = 0.2
 
 _log = logging.getLogger("quorumvault.links")
@@ -94,14 +99,14 @@ class IncomingLinks:
         task = asyncio.current_task()
         if task is not None:
             self._handlers.add(task)
-        silence = _SilenceTimer(transport)
+        watch = _Watch(websocket, transport)
         try:
-            await self._deliver(peer, worker, websocket, transport, silence)
+            await self._deliver(peer, worker, websocket, transport, watch)
         except WireError as error:
             self.cuts += 1
             _log.warning("link from node %d cut: %s", peer, error)
         finally:
-            silence.stop()
+            watch.stop()
             self._open.pop(transport, None)
             abort_transport(transport)
             if task is not None:
@@ -114,12 +119,12 @@ class IncomingLinks:
         worker: WorkerSlot,
         websocket: web.WebSocketResponse,
         transport: asyncio.Transport,
-        silence: _SilenceTimer,
+        watch: _Watch,
     ) -> None:
         """Deliver frames until the link ends, is replaced, or breaks the protocol."""
         while True:
             message = await websocket.receive()
-            silence.heard = True
+            watch.messages += 1
             if transport not in self._open or self._on_frame is None:
                 return
             if message.type is WSMsgType.BINARY:
@@ -139,27 +144,33 @@ class IncomingLinks:
                 raise WireError(f"a {message.type.name} message")
 
 
-class _SilenceTimer:
-    """Ends a link on which nothing arrived for SILENCE_S.
+class _Watch:
+    """Ends a link on which nothing arrives, and tells the sender of a busy link that its bytes do.
 
-    A timeout around each message would take a fifth of a busy node's
-    CPU.
+    It looks at the link once in CHECK_S, because a timeout around each message would take a fifth
+    of a busy node's CPU. It counts the bytes of TCP, since a whole message can take minutes on a
+    thin link. The sender could count them too, but would take a paused process for a live one.
     """
 
-    __slots__ = ("_timer", "_transport", "heard")
+    __slots__ = ("_task", "messages")
 
-    def __init__(self, transport: asyncio.Transport) -> None:
-        self._transport = transport
-        self.heard = False
-        """A message arrived since the last check."""
-        self._timer = asyncio.get_running_loop().call_later(SILENCE_S, self._check)
+    def __init__(self, websocket: web.WebSocketResponse, transport: asyncio.Transport) -> None:
+        self.messages = 0
+        """They show life even on a system that counts no bytes."""
+        self._task = asyncio.create_task(self._run(websocket, transport))
 
     def stop(self) -> None:
-        self._timer.cancel()
+        self._task.cancel()
 
-    def _check(self) -> None:
-        if not self.heard:
-            abort_transport(self._transport)
-            return
-        self.heard = False
-        self._timer = asyncio.get_running_loop().call_later(SILENCE_S, self._check)
+    async def _run(self, websocket: web.WebSocketResponse, transport: asyncio.Transport) -> None:
+        connected = socket_of(transport)
+        silent_s, (_, seen) = 0.0, counters(connected)
+        with suppress(OSError):  # also TimeoutError, if the peer reads no pongs
+            while silent_s < SILENCE_S:
+                await asyncio.sleep(CHECK_S)
+                before, seen = seen, counters(connected)[1] + self.messages
+                silent_s = silent_s + CHECK_S if seen == before else 0.0
+                if seen - before >= BUSY_BYTES:
+                    async with asyncio.timeout(SILENCE_S):
+                        await websocket.pong()
+        abort_transport(transport)

@@ -6,7 +6,8 @@ more request gets the reason for this node's log, and tells if this node was rep
 
 A link without a sign of life for DEAD_AFTER_S is dialled again after a short random pause. The
 usual sign is the peer's answer to a heartbeat of the Raft host. Other frames from the peer are
-none, because they use another connection. Only a link that gets no such answers sends pings.
+none, because they use another connection. Only a link that gets no such answers sends pings. On a
+busy link a ping waits behind other frames, so the peer also sends pongs unasked (`incoming.py`).
 """
 
 from __future__ import annotations
@@ -37,6 +38,7 @@ from cluster.transport.framing import (
 )
 from cluster.transport.http_get import failure_reason, get_with_certificate, https_url
 from cluster.transport.server_name import server_name
+from cluster.transport.tcp import Dialer
 from cluster.types import InvariantError, check
 from quorumvault_engines.text import printable
 
@@ -59,11 +61,9 @@ PING_AFTER_S: Final = 1.0
 MAX_ROUND_TRIP_S: Final = 0.5
 """A slower answer to a heartbeat says too little about the link's present state."""
 DEAD_AFTER_S: Final = 2.5
-"""A link is dead after this long without an answer, a pong or progress in sending."""
+"""A link is dead after this long without an answer or a pong."""
 BACKOFF_MIN_MS: Final = 100
 BACKOFF_MAX_MS: Final = 500
-SLOW_WRITE_S: Final = 0.25
-"""A write that had to wait this long and then succeeded shows that a slow connection is alive."""
 MAX_REASON_BYTES: Final = 512
 """A peer's reason for refusing this node is cut to this length for the log."""
 BAD_REQUEST: Final = 400
@@ -284,8 +284,13 @@ class OutgoingLink:
     async def _connect_and_use(self) -> str:
         """Run one connection; return why it ended."""
         # With its own session, closing aborts the connection at once in any state.
+        dialer = Dialer()
         connector = aiohttp.TCPConnector(
-            ssl=self.context, limit=1, force_close=True, resolver=names.Resolver()
+            ssl=self.context,
+            limit=1,
+            force_close=True,
+            resolver=names.Resolver(),
+            socket_factory=dialer,
         )
         async with aiohttp.ClientSession(
             connector=connector,
@@ -305,7 +310,7 @@ class OutgoingLink:
                         max_msg_size=MAX_MESSAGE_BYTES,
                     )
             except aiohttp.ConnectionTimeoutError:
-                return f"no answer within {CONNECT_TIMEOUT_S:g} s"
+                return dialer.explain_timeout(CONNECT_TIMEOUT_S)
             except TimeoutError:
                 return f"no answer within {HANDSHAKE_S:g} s"
             except aiohttp.WSServerHandshakeError as error:
@@ -314,6 +319,8 @@ class OutgoingLink:
                 return f"cannot connect ({error})"
             except (aiohttp.ClientError, OSError) as error:
                 return f"cannot connect ({failure_reason(error)})"
+            finally:
+                dialer.close()
             try:
                 self._came_up(websocket)
                 await self._use(websocket)
@@ -415,7 +422,6 @@ class OutgoingLink:
 
     async def _send(self, websocket: aiohttp.ClientWebSocketResponse) -> None:
         """Send pings and queued frames; no other task writes."""
-        loop = asyncio.get_running_loop()
         try:
             while True:
                 await self._wake_sender.wait()
@@ -424,13 +430,10 @@ class OutgoingLink:
                     self._ping_due = False
                     await websocket.ping()
                 while self._queue and not self._ping_due:
-                    before = loop.time()
                     message = self._next_message()
                     await websocket.send_bytes(message)
                     self._queued -= len(message)
                     self.bytes += len(message)
-                    if loop.time() - before > SLOW_WRITE_S:
-                        self._heard = loop.time()
                 if self._queue:
                     self._wake_sender.set()
         except (aiohttp.ClientError, OSError) as error:

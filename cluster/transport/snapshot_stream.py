@@ -21,6 +21,7 @@ from cluster.transport.abort import abort_transport
 from cluster.transport.certificates import CertificateError
 from cluster.transport.framing import SNAPSHOT_PATH
 from cluster.transport.http_get import get_with_certificate, https_url
+from cluster.transport.tcp import stall_timeout
 
 if TYPE_CHECKING:
     import ssl
@@ -95,7 +96,7 @@ class SnapshotServer:
             data = await loop.run_in_executor(None, file.read, min(CHUNK_BYTES, size - sent))
             if not data:
                 break
-            async with asyncio.timeout(STALL_S):
+            async with stall_timeout(request.transport, STALL_S):
                 await response.write(data)
             sent += len(data)
         if sent < size:

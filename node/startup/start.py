@@ -36,6 +36,7 @@ from cluster.transport.certificates import (
     replace_certificate,
     server_context,
 )
+from cluster.transport.tcp import limit_segments
 from cluster.workers import WorkerSlot
 from hsm import Hsm, HsmError, HsmSettings, stamps
 from hsm.errors import HsmAway, HsmRefused, KeyMismatch, ModuleDown, ModuleMissing, TokenMissing
@@ -273,6 +274,7 @@ def _listener(name: str, host: str, port: int) -> socket.socket:
         ) from error
     try:
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        limit_segments(listener)
         listener.bind(address)
         listener.listen(BACKLOG)
         listener.setblocking(False)

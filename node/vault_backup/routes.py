@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, assert_never
 
@@ -11,6 +10,7 @@ from aiohttp import web
 
 from cluster.transport.abort import abort_transport
 from cluster.transport.certificates import CertificateError
+from cluster.transport.tcp import stall_timeout
 from node.refusals import BackupRefused
 from node.vault_backup import calls
 
@@ -18,8 +18,8 @@ if TYPE_CHECKING:
     from node.vault_backup.last_stored import LastStored
     from node.vault_backup.source import BackupSource
 
-WRITE_S: Final = 30.0
-"""The time limit for sending one segment to the client."""
+STALL_S: Final = 30.0
+"""A backup is given up if the command reads nothing for this long."""
 
 
 @dataclass(frozen=True)
@@ -59,7 +59,7 @@ class BackupRoutes:
         response = web.StreamResponse()
 
         async def write(piece: bytes) -> None:
-            async with asyncio.timeout(WRITE_S):
+            async with stall_timeout(request.transport, STALL_S):
                 await response.prepare(request)
                 await response.write(piece)
 

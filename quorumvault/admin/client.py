@@ -254,19 +254,29 @@ class AdminClient:
         path: str,
         data: bytes | None = None,
         timeout_s: float = READ_TIMEOUT_S,
+        *,
+        total_s: float | None = None,
     ) -> bytes | CallRefused | Silent:
         """Call one node. Return the body of its answer, its refusal, or why it did not answer."""
         url = f"{self.nodes[node].admin}{path}"
-        response = https.request(self.context, url, method, data, timeout_s, node)
+        response = https.request(self.context, url, method, data, timeout_s, node, total_s=total_s)
         if isinstance(response, Silent):
             return response
         return response.body if response.status // 100 == 2 else _refused(response)
 
-    def fetch(self, node: int, method: str, path: str, data: bytes | None = None) -> bytes:
+    def fetch(
+        self,
+        node: int,
+        method: str,
+        path: str,
+        data: bytes | None = None,
+        *,
+        total_s: float | None = None,
+    ) -> bytes:
         """Call one node, and return the body of its answer. Any failure is an `AdminError`."""
         self.require(node)
         timeout_s = RELOAD_TIMEOUT_S if path == "/v1/reload" else CALL_TIMEOUT_S
-        answer = self.call(node, method, path, data, timeout_s)
+        answer = self.call(node, method, path, data, timeout_s, total_s=total_s)
         if isinstance(answer, Silent):
             raise self._unanswered(node, answer)
         if isinstance(answer, CallRefused):

@@ -28,6 +28,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 import aiohttp
 
 from cluster.transport import names
+from cluster.transport.tcp import Dialer
 from node.monitoring.untrusted import cut
 from node.monitoring.verdict import Silent
 from quorumvault.admin.errors import InvalidInputError
@@ -120,15 +121,19 @@ def request(
     data: bytes | None,
     timeout_s: float,
     node: int | None = None,
+    *,
+    total_s: float | None = None,
 ) -> HttpResponse | Silent:
     """Send one request. A failure is returned, not raised.
 
-    With `node`, the request is sent only if the server has the certificate of that node.
+    With `node`, the request is sent only if the server has the certificate of that node. A large
+    answer needs its own `total_s`, or it would not cross a thin link.
     """
+    limits = _limits(timeout_s, MAX_BYTES, total_s)
 
     async def send() -> HttpResponse | Silent:
         failure = await _look_up(url, timeout_s)
-        return failure or await _exchange(context, url, method, data, timeout_s, MAX_BYTES, node)
+        return failure or await _exchange(context, url, method, data, limits, node)
 
     return _start(send()).result()
 
@@ -145,9 +150,10 @@ def get_all(
 
     `nodes` may name the node of each URL, whose certificate the server must then have.
     """
+    limits = _limits(timeout_s, max_bytes)
 
     async def ask(url: str, node: int | None, failure: Silent | None) -> HttpResponse | Silent:
-        return failure or await _exchange(context, url, "GET", None, timeout_s, max_bytes, node)
+        return failure or await _exchange(context, url, "GET", None, limits, node)
 
     async def get() -> list[HttpResponse | Silent]:
         # All lookups come first, because callers compare the clocks and indexes in the answers.
@@ -222,7 +228,8 @@ class _Connector(aiohttp.TCPConnector):
     """Opens the connection of one request, and checks who answers before anything is sent."""
 
     def __init__(self, context: ssl.SSLContext, node: int | None) -> None:
-        super().__init__(ssl=context, resolver=names.Resolver())
+        self.dialer = Dialer()
+        super().__init__(ssl=context, resolver=names.Resolver(), socket_factory=self.dialer)
         self._context, self._node = context, node
         self.socket: socket.socket | None = None
         self.certificate: bytes | None = None
@@ -285,17 +292,23 @@ async def _send(
         body = io.BytesIO(data) if data else data  # aiohttp sends only a stream in pieces
         async with session.request(method, url, data=body, allow_redirects=False) as response:
             yield response
+    except aiohttp.ConnectionTimeoutError as error:
+        raise _UnansweredError(Silent(connector.dialer.explain_timeout(connect_s))) from error
     except TimeoutError as error:
         seconds = limits.read_s if isinstance(error, aiohttp.ServerTimeoutError) else limits.total_s
-        waited_s = connect_s if isinstance(error, aiohttp.ConnectionTimeoutError) else seconds
-        raise _UnansweredError(Silent(f"no answer within {waited_s:g} s")) from error
+        raise _UnansweredError(Silent(f"no answer within {seconds:g} s")) from error
     except (aiohttp.ClientError, aiohttp.http.HttpProcessingError, OSError, ValueError) as error:
         raise _UnansweredError(_silent(error)) from error
     finally:
+        connector.dialer.close()
         if connector.socket is not None:
             with contextlib.suppress(OSError):  # An orderly TLS shutdown would wait for the server.
                 connector.socket.shutdown(socket.SHUT_RDWR)
         await session.close()
+
+
+def _limits(read_s: float, size: int, total_s: float | None = None) -> StreamLimits:
+    return StreamLimits(read_s=read_s, total_s=total_s or TOTAL_TIMEOUTS * read_s, size=size)
 
 
 async def _exchange(
@@ -303,23 +316,21 @@ async def _exchange(
     url: str,
     method: str,
     data: bytes | None,
-    timeout_s: float,
-    max_bytes: int,
+    limits: StreamLimits,
     node: int | None,
 ) -> HttpResponse | Silent:
-    limits = StreamLimits(read_s=timeout_s, total_s=TOTAL_TIMEOUTS * timeout_s, size=max_bytes)
     connector = _Connector(context, node)
     began, wall = time.monotonic(), time.time()
     try:
-        async with _send(connector, url, method, data, limits, timeout_s) as response:
+        async with _send(connector, url, method, data, limits, limits.read_s) as response:
             waited = time.monotonic() - began
-            body = await _read(response, max_bytes + 1)
+            body = await _read(response, limits.size + 1)
     except _UnansweredError as error:
         return error.answer
     return HttpResponse(
         status=response.status,
-        body=body[:max_bytes],
-        truncated=len(body) > max_bytes,
+        body=body[: limits.size],
+        truncated=len(body) > limits.size,
         seconds=time.monotonic() - began,
         clock_ahead_s=_clock_ahead(response.headers.get("Date", ""), wall, wall + waited),
         certificate=connector.certificate,

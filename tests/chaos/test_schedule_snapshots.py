@@ -120,7 +120,7 @@ def test_of_two_snapshots_in_quick_succession_the_newer_one_remains(monkeypatch)
     stage.until(lambda: stage.group(play.away).catching_up, 30, "the first offer")
     first = stage.leader()
     # The first snapshot no longer prevents the leader from cutting its log.
-    monkeypatch.setattr("cluster.snapshots.sender.SNAPSHOT_STALL_NS", 0)
+    monkeypatch.setattr("cluster.snapshots.sender.SNAPSHOT_HOLD_NS", 0)
     heir = next(node for node in stage.followers if node != play.away)
     stage.host(first)._core.raft.transfer_leader(0, heir)
     stage.until(lambda: stage.leader() == heir, 5, "the transfer")

@@ -109,6 +109,17 @@ def test_two_lagging_nodes_fetch_the_same_snapshot_concurrently():
 
 
 @pytest.mark.usefixtures("short_logs")
+def test_a_failed_snapshot_is_soon_offered_again_even_if_the_report_is_lost(monkeypatch):
+    world = World(limit=100).start()
+    away = left_behind(world, Account("user").enrol(world, 1))
+    world.spoil_once = lambda _data: b""
+    monkeypatch.setattr("cluster.snapshots.receiver.SnapshotReceiver._report", lambda *_: None)
+    away.start()
+    world.until(lambda: away.host.status().counters.snapshots_failed == 1)
+    world.until(lambda: away.host.status().counters.snapshots_installed == 1, seconds=15)
+
+
+@pytest.mark.usefixtures("short_logs")
 def test_a_snapshot_withdrawn_during_the_fetch_is_replaced_at_once():
     world = World(limit=100).start()
     account = Account("user").enrol(world, 1)

@@ -8,6 +8,7 @@ import asyncio
 import hashlib
 import os
 import signal
+import socket
 import ssl
 import subprocess
 import sys
@@ -417,6 +418,29 @@ async def test_a_busy_link_is_not_mistaken_for_a_dead_one(pair: tuple[LinkNode, 
         two.heard.frames.clear()
     assert one.heard.down == []
     assert two.heard.down == []
+
+
+async def test_a_thin_link_is_not_cut_while_one_frame_crosses_it(mesh: Mesh, monkeypatch) -> None:
+    """The frame takes longer than either end waits for a sign of life."""
+    monkeypatch.setattr("cluster.transport.incoming.SILENCE_S", 2.0)
+    two = mesh.node(2)
+    await two.start()
+    async with Wire(mesh.cluster.node(2).peer, bytes_per_s=10_000) as wire:
+        one = mesh.node(1, addresses={2: wire.address})
+        await one.start()
+        await one.heard.wait_for(lambda: one.heard.up == [2])
+        assert one.links.send(2, 1, bytes(45_000))
+        await until(lambda: two.heard.frames or one.heard.down, 30)
+        assert one.heard.down == []
+        await one.links.stop()
+
+
+async def test_the_reason_says_when_tcp_connects_and_tls_does_not(mesh: Mesh, monkeypatch) -> None:
+    monkeypatch.setattr("cluster.transport.outgoing.CONNECT_TIMEOUT_S", 0.2)
+    with socket.create_server(("127.0.0.1", 0)) as mute:
+        one = mesh.node(1, addresses={2: f"127.0.0.1:{mute.getsockname()[1]}"})
+        await one.start()
+        await until(lambda: any("MTU" in each.last_error for each in one.links.report()))
 
 
 # ---- snapshots

@@ -101,7 +101,7 @@ def highest_file() -> int:
 
 
 @asynccontextmanager
-async def ground(most: int, pacer=None) -> AsyncIterator[Ground]:
+async def ground(most: int, pacer=None, name="client") -> AsyncIterator[Ground]:
     authority = trustme.CA()
     server_tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     authority.issue_cert("vault").configure_cert(server_tls)
@@ -113,7 +113,7 @@ async def ground(most: int, pacer=None) -> AsyncIterator[Ground]:
     server = web.Server(partial(track_request, handler=here.handle))
     runner = web.ServerRunner(server, shutdown_timeout=0.1)
     await runner.setup()
-    here.listener = Listener("client", bound, server_tls, runner.server, most, pacer=pacer)
+    here.listener = Listener(name, bound, server_tls, runner.server, most, pacer=pacer)
     try:
         yield here
     finally:
@@ -204,8 +204,23 @@ async def test_a_connection_may_be_idle_longer_after_an_answer(
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("brief")
-async def test_a_connection_whose_answer_is_not_read_is_closed() -> None:
-    async with ground(8) as here:
+@pytest.mark.parametrize("name", ["peer", "admin"])
+async def test_an_answer_that_is_read_slowly_arrives_whole(name) -> None:
+    """Reading takes longer than any limit, and the node has closed the connection long before."""
+    async with ground(8, name=name) as here:
+        reader, writer = await here.tls()
+        writer.write(b"GET /much HTTP/1.1\r\nHost: vault\r\nConnection: close\r\n\r\n")
+        await reader.readuntil(b"\r\n\r\n")
+        for _ in range(64):
+            await reader.readexactly(len(MUCH) // 64)
+            await asyncio.sleep(0.06)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("brief")
+@pytest.mark.parametrize("name", ["client", "peer"])
+async def test_a_connection_whose_answer_is_not_read_is_closed(name) -> None:
+    async with ground(8, name=name) as here:
         _, writer = await here.asks(b"much")
         writer.write((GET % b"much") * 50)
         await until(lambda: here.open == 0)

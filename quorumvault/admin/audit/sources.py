@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 
 PAGE_LINES: Final = 400
 """Lines per request. Even this many of the longest lines fit into one HTTP answer."""
+PAGE_S: Final = 600.0
+"""Enough for a page at 1 kB/s. Without a limit, a faulty node could send for ever."""
 MAX_LINE: Final = 1 << 16
 
 
@@ -47,7 +49,8 @@ def read_file(path: Path) -> Iterator[tuple[str, bytes]]:
 
 def read_page(client: AdminClient, node: int, after: int) -> list[bytes]:
     """Fetch one page of the lines that follow line number `after` from a node."""
-    return client.fetch(node, "GET", f"/v1/audit?after={after}&limit={PAGE_LINES}").splitlines()
+    path = f"/v1/audit?after={after}&limit={PAGE_LINES}"
+    return client.fetch(node, "GET", path, total_s=PAGE_S).splitlines()
 
 
 def parsed(rows: list[bytes]) -> list[Line]:

@@ -1,4 +1,4 @@
-"""A connection between nodes that a test can silence."""
+"""A connection between nodes that a test can silence or slow down."""
 
 import asyncio
 from typing import Self
@@ -7,10 +7,11 @@ from typing import Self
 class Wire:
     """A TCP proxy that can stop forwarding without closing a connection."""
 
-    def __init__(self, address: str) -> None:
+    def __init__(self, address: str, bytes_per_s: int | None = None) -> None:
         self.host, _, port = address.rpartition(":")
         self.port = int(port)
         self.silent = False
+        self.bytes_per_s = bytes_per_s
         self.returned_bytes = 0
         """From the listener. On an open link, these are only pongs."""
         self.connections = 0
@@ -42,10 +43,12 @@ class Wire:
                 end.transport.abort()
 
     async def _carry(self, reader, writer, *, returning: bool = False) -> None:
-        while data := await reader.read(65536):
+        while data := await reader.read(1024 if self.bytes_per_s else 65536):
             self.returned_bytes += len(data) if returning else 0
             if not self.silent:
                 writer.write(data)
                 await writer.drain()
+            if self.bytes_per_s:
+                await asyncio.sleep(len(data) / self.bytes_per_s)
         if not self.silent:
             writer.transport.abort()

@@ -1,0 +1,120 @@
+"""What the nodes ask of TCP: small packets, and the kernel's count of the bytes that have moved.
+
+**Small packets.** A VPN often drops large packets without a word. TCP then connects, and hangs at
+the first large message. So both ends of a connection limit their segments to what every path must
+carry. One end is enough, unless a proxy between them makes two connections of it.
+
+**Progress.** On a thin link, one write can take minutes, and buffers hide how far it has come. So a
+transfer is not judged by the time of a write, but by whether TCP has moved any byte.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import struct
+import sys
+from contextlib import asynccontextmanager, suppress
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator
+
+    from aiohttp import AddrInfoType
+
+SEGMENT_BYTES: Final = 1200
+"""With the headers of IPv6 and TCP, this fits into an MTU of 1,280 bytes."""
+NO_TLS: Final = (
+    "TCP connects, but TLS does not finish, so the node hangs or the path drops large packets (MTU)"
+)
+_COUNTERS: Final = struct.Struct("120xQQ")
+"""`tcpi_bytes_acked` and `tcpi_bytes_received` in `struct tcp_info` of linux/tcp.h."""
+
+
+def limit_segments(unconnected: socket.socket) -> None:
+    """Send and ask for small segments. The connections of a listening socket inherit this."""
+    with suppress(OSError):  # not every system allows it
+        unconnected.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, SEGMENT_BYTES)
+
+
+class Dialer:
+    """A `socket_factory` for aiohttp that remembers whether TCP has connected.
+
+    aiohttp has one timeout for TCP and TLS, and closes its socket when that expires. So this keeps
+    a copy of each socket, until `close`.
+    """
+
+    def __init__(self) -> None:
+        self._copies: list[socket.socket] = []
+
+    def close(self) -> None:
+        """Close the copies, which would keep the connections open."""
+        while self._copies:
+            self._copies.pop().close()
+
+    def __call__(self, address: AddrInfoType) -> socket.socket:
+        """A new socket with small segments."""
+        made = new_socket(address)
+        with suppress(OSError):  # without a free descriptor, only the explanation is lost
+            self._copies.append(made.dup())
+        return made
+
+    def explain_timeout(self, seconds: float) -> str:
+        """The reason for a connection that was not ready after this time."""
+        reason = f"no answer within {seconds:g} s"
+        for each in self._copies:
+            with suppress(OSError):
+                each.getpeername()
+                return f"{reason}: {NO_TLS}"
+        return reason
+
+
+def new_socket(address: AddrInfoType) -> socket.socket:
+    """A `socket_factory` for aiohttp whose sockets have small segments."""
+    made = socket.socket(*address[:3])
+    limit_segments(made)
+    return made
+
+
+def counters(connected: socket.socket | None) -> tuple[int, int]:
+    """The bytes that the other end has acknowledged, and those that have arrived from it.
+
+    Both are 0 if the connection is closed, or the system does not count them.
+    """
+    if connected is not None and sys.platform == "linux":
+        with suppress(OSError, struct.error):
+            info = connected.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _COUNTERS.size)
+            acknowledged, received = _COUNTERS.unpack(info)
+            return acknowledged, received
+    return 0, 0
+
+
+def socket_of(transport: asyncio.BaseTransport | None) -> socket.socket | None:
+    """The socket below a connection, unless that is closed."""
+    if transport is None or transport.is_closing():
+        return None
+    connected: socket.socket | None = transport.get_extra_info("socket")
+    return connected
+
+
+@asynccontextmanager
+async def stall_timeout(
+    transport: asyncio.BaseTransport | None, seconds: float
+) -> AsyncIterator[None]:
+    """Like `asyncio.timeout`, but the time begins again if a byte has moved during it."""
+    loop, connected = asyncio.get_running_loop(), socket_of(transport)
+    timer: asyncio.TimerHandle
+
+    def check(before: tuple[int, int]) -> None:
+        nonlocal timer
+        if (now := counters(connected)) == before:
+            limit.reschedule(loop.time())
+        else:
+            timer = loop.call_later(seconds, check, now)
+
+    async with asyncio.timeout(None) as limit:
+        timer = loop.call_later(seconds, check, counters(connected))
+        try:
+            yield
+        finally:
+            timer.cancel()
