@@ -267,7 +267,7 @@ class Nodes:
     def obstacle(self) -> Obstacle | None:
         """The obstacle that most nodes have."""
         found = [each.obstacle for each in self]
-        return next((each for each in found if each and 2 * found.count(each) > len(found)), None)
+        return next((each for each in found if 2 * found.count(each) > len(found)), None)
 
     @property
     def errors(self) -> str:
