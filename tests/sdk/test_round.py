@@ -1,0 +1,179 @@
+"""When the Python SDK's `Round` sends a copy of its request, and how long it waits."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+
+import pytest
+
+from quorumvault import errors
+from quorumvault._protocol.discovery import GET_INFO
+from quorumvault._protocol.effect import Answer, Clock, NoAnswer, Reply, Request, Send, Stage, Wait
+from quorumvault._protocol.failover import GET_RECORD
+from quorumvault._protocol.nodes import Endpoint
+from quorumvault._protocol.phase import Phase
+from quorumvault._protocol.round import Round
+from quorumvault._protocol.session import Session
+from quorumvault._protocol.state import State
+from quorumvault.conformance.vault import CLUSTER, SEATS
+
+ALL = range(len(SEATS))
+ATTEMPT = Request("POST", "/v1/attempts", charges=True, stage=Stage.BEGINS)
+LIMIT_S = 30.0
+
+
+@dataclass(eq=False)
+class Sending:
+    send: Send
+    began: float
+    reply: Reply | None
+    is_cancelled: bool = False
+
+    def cancel(self):
+        self.is_cancelled = True
+
+
+class Call:
+    """The endpoints in `replies` reply at once, and all others are silent."""
+
+    def __init__(self):
+        endpoints = tuple(Endpoint(f"https://node-{each}", each, each) for each in SEATS)
+        self.session = Session(endpoints, State())
+        self.session.limit_s = LIMIT_S
+        self.now, self.sent, self.replies = 0.0, [], {}
+
+    def run(self, flow):
+        result = None
+        try:
+            for _ in range(100):
+                result = self._perform(flow.send(result))
+        except StopIteration as done:
+            return done.value
+        raise AssertionError("the flow does not end")
+
+    def _perform(self, effect):
+        match effect:
+            case Clock():
+                return self.now, LIMIT_S - self.now
+            case Send():
+                self.sent.append(Sending(effect, self.now, self.replies.get(effect.endpoint)))
+                return self.sent[-1]
+            case Wait():
+                reply = next((each.reply for each in effect.requests if each.reply), None)
+                self.now = self.now if reply else effect.until
+                return reply
+        self.now += effect.seconds
+        return self.now
+
+    @property
+    def asked(self):
+        return [each.send.endpoint for each in self.sent]
+
+
+@pytest.fixture
+def call():
+    return Call()
+
+
+@pytest.fixture
+def waiting(call):
+    call.session.record_overload()
+    return call
+
+
+@pytest.mark.parametrize(("sent", "charged"), [(ATTEMPT, "unknown"), (GET_RECORD, "no")])
+def test_the_end_of_a_round_cancels_its_copies_which_may_yet_be_counted(call, sent, charged):
+    with Round(call.session, sent) as requests:
+        call.run(requests.send(ALL, 2))
+    assert [each.is_cancelled for each in call.sent] == [True, True]
+    assert call.session.charged == charged
+
+
+def test_a_copy_at_a_node_that_is_no_candidate_any_more_is_replaced(call):
+    requests = Round(call.session, GET_RECORD)
+    for candidates in ([0, 1], [0, 1], [1]):
+        call.run(requests.send(candidates, 1))
+    assert call.asked == [0, 1]
+
+
+def test_a_copy_may_have_another_form(call):
+    variant = replace(ATTEMPT, body=b"another")
+    call.run(Round(call.session, ATTEMPT).send_to(0, variant))
+    assert call.sent[0].send.request == variant
+
+
+@pytest.mark.parametrize(("places", "race"), [(None, None), (4, 4), (5, None)])
+def test_untried_nodes_race_only_for_fewer_places_than_they_are(call, places, race):
+    requests = Round(call.session, GET_INFO)
+    assert [call.run(requests.send_to_untried(ALL, places)) for _ in range(2)] == [5, 0]
+    assert {each.send.race and each.send.race.places for each in call.sent} == {race}
+
+
+def test_a_call_ends_when_all_nodes_are_distrusted(call):
+    for each in ALL:
+        call.session.nodes.distrust(each)
+    with pytest.raises(errors.Tampered):
+        call.run(Round(call.session, GET_INFO).pause())
+
+
+def test_only_a_call_that_has_reached_no_node_ends_for_want_of_a_network(call):
+    for each in call.session.nodes:
+        each.failed_connections = 4
+    with pytest.raises(errors.Unavailable, match="cannot be reached"):
+        call.run(Round(call.session, GET_INFO).pause())
+    call.session.advance(Phase.REACHED)
+    call.run(Round(call.session, GET_INFO).pause())
+    assert call.now == 0.2
+
+
+# ---------------------------------------------------------------- an overloaded vault
+
+
+@pytest.mark.parametrize(
+    ("sent", "now", "copies"),
+    [
+        (ATTEMPT, 15, 1),
+        (ATTEMPT, 16, 0),
+        (replace(ATTEMPT, is_owed=True), 16, 1),
+        (GET_RECORD, 16, 3),
+    ],
+)
+def test_a_waiting_call_begins_at_one_node_and_only_with_time_to_finish(waiting, sent, now, copies):
+    waiting.now = now
+    waiting.run(Round(waiting.session, sent).send(ALL, 3))
+    assert len(waiting.sent) == copies
+
+
+@pytest.mark.parametrize(
+    ("is_owed", "reply", "stays_owed"),
+    [
+        (True, NoAnswer(0, "refused", 0.0), True),
+        (True, Answer(0, 1, CLUSTER, 503, b'{"charged":"no"}', None, 0.0), False),
+        (False, NoAnswer(0, "refused", 0.0), False),
+    ],
+)
+def test_a_saved_attempt_is_owed_until_a_node_responds(waiting, is_owed, reply, stays_owed):
+    requests = Round(waiting.session, replace(ATTEMPT, is_owed=is_owed))
+    waiting.replies[0] = reply
+    waiting.run(requests.next([0]))
+    waiting.now = 16.0
+    assert waiting.run(requests.may_send()) == stays_owed
+
+
+@pytest.mark.parametrize(
+    ("earlier", "sent", "ends_at"),
+    [
+        (GET_RECORD, ATTEMPT, 12),
+        (GET_RECORD, GET_RECORD, 16),
+        (GET_INFO, ATTEMPT, 16),
+        (ATTEMPT, ATTEMPT, 16),
+        (GET_RECORD, GET_INFO, 9),
+    ],
+)
+def test_an_attempt_shares_its_patience_with_a_read_in_the_same_queue(
+    waiting, earlier, sent, ends_at
+):
+    waiting.run(Round(waiting.session, earlier).send([0], 1))
+    waiting.now = 4.0
+    assert waiting.run(Round(waiting.session, sent).next([0])) is None
+    assert waiting.now == ends_at

@@ -1,0 +1,77 @@
+"""Helpers for the tests of a recovery, in which some nodes of `HonestVault` misbehave."""
+
+from __future__ import annotations
+
+import os
+
+import pytest
+
+from cluster.state_machine.commands import Charge
+from quorumvault import errors
+from quorumvault.conformance.vault import SEATS, HonestVault
+from tests.support.sdk.client import Client
+
+KEY = b"k" * 32
+
+
+def registered(key=KEY, **options):
+    vault = HonestVault(**options)
+    Client(vault, None).register(b"right", key)
+    vault.calls.clear()
+    return vault
+
+
+def serve(vault, /, nodes=SEATS, **steps):
+    """These nodes serve these steps by functions of the true answer."""
+    vault.interfere = lambda call, answer: (
+        steps[call.step](answer) if call.node in nodes and call.step in steps else answer()
+    )
+
+
+def lost(_answer):
+    return None
+
+
+def unopenable(answer):
+    return answer().but(ke2=bytes(320))
+
+
+def elsewhere(vault, action):
+    """Another device's call, which meets honest nodes and stays out of the list of calls."""
+    interfere, count, vault.interfere = vault.interfere, len(vault.calls), None
+    action(Client(vault, None))
+    vault.interfere = interfere
+    del vault.calls[count:]
+
+
+def guess(vault, count):
+    for _ in range(count):
+        vault.commit(Charge(vault.record_id, vault.era, os.urandom(32)))
+
+
+def distinct(vault, step, name):
+    return len({call.body[name] for call in vault.calls if call.step == step})
+
+
+def signatures(vault):
+    return distinct(vault, "proof", "signature")
+
+
+def attempted_at(vault):
+    return [call.node for call in vault.calls if call.step == "attempt"]
+
+
+def fail(error, call, *arguments):
+    with pytest.raises(error) as caught:
+        call(*arguments)
+    return caught.value
+
+
+def save_a_proof(phone):
+    serve(phone.vault, proof=lost)
+    fail(errors.Unavailable, phone.recover)
+    serve(phone.vault)
+
+
+def name_a_future_era(vault, liars):
+    serve(vault, liars, attempt=lambda answer: answer().but(era=vault.era + 1))
