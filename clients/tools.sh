@@ -1,6 +1,8 @@
 #!/bin/sh
 # Install the tools for one language unless they are there, and print their folder. Programs are in its bin/.
 #   rust [TARGET]   a Rust that compiles for TARGET, which is WebAssembly by default
+#   rust-src        a Rust with the source of its standard library
+#   glibc           the C library of manylinux 2.28, as a sysroot
 #   binaryen        wasm-opt
 #   typescript      tsc, the linter biome and the bundler esbuild
 #   kotlin          kotlinc
@@ -9,6 +11,7 @@
 #   gradle          the Gradle that the plugins of kotlin/ work with
 #   apple           Apple's ld, libtool, lipo, nm and otool
 #   actionlint      the linter for GitHub's workflows
+#   windows-python  python.exe for Wine; it is in the folder itself
 #   cargo-audit     cargo-audit, for `make audit`
 #   mermaid         mermaid.min.js, for the diagrams of `make site`; it is in the folder itself
 #   swift           with-swift, which runs a command with Swift 6
@@ -46,12 +49,13 @@ from_conda() {
 }
 
 # A standard library fits only the compiler that built it, so conda-forge's comes with its own.
+version=1.93.1
+conda_rust() { from_conda rust "rust=$version" "rust-std-$(rustc --print host-tuple)=$version" "$@"; }
 for_rust() {
-    version=1.93.1
     if [ -d "$(rustc --print target-libdir --target "$1")" ]; then
         rustc --print sysroot
     elif has micromamba; then
-        rust=$(from_conda rust "rust=$version" "rust-std-$(rustc --print host-tuple)=$version")
+        rust=$(conda_rust)
         if [ ! -d "$rust/lib/rustlib/$1" ] && ! (from_conda rust "rust-std-$1=$version" >/dev/null); then
             say "trying its package for Windows, which has the same library"
             other=$(export CONDA_SUBDIR=win-64 && from_conda rust-windows "rust-std-$1=$version")
@@ -61,6 +65,12 @@ for_rust() {
     else
         fail "Rust cannot compile for $1 yet: run 'rustup target add $1', then run this again"
     fi
+}
+
+for_glibc() {
+    processor=$(uname -m)
+    from_conda glibc "sysroot_linux-${processor#x86_}=2.28" >/dev/null
+    echo "$folder/$processor-conda-linux-gnu/sysroot"
 }
 
 for_typescript() {
@@ -92,6 +102,8 @@ for_mermaid() {
 
 case ${1:-} in
 rust) for_rust "${2:-wasm32-unknown-unknown}" ;;
+rust-src) conda_rust "rust-src=$version" ;;
+glibc) for_glibc ;;
 binaryen) from_conda binaryen binaryen=121 ;;
 typescript) for_typescript ;;
 kotlin) from_conda kotlin kotlin=2.3.20 ;;
@@ -100,6 +112,7 @@ ktlint) from_conda ktlint ktlint=1.8.0 ;;
 gradle) from_conda gradle gradle=9.2.1 ;; # from 9.6 on, it cannot apply version 8 of Android's plugin
 apple) for_apple ;;
 actionlint) from_conda actionlint actionlint=1.7.12 ;;
+windows-python) dependencies="--platform win-64" && from_conda windows-python python=3.11.16 ;; # from 3.12 on, `platform` crashes Wine 8
 cargo-audit) from_conda cargo-audit cargo-audit=0.22.1 ;;
 mermaid) for_mermaid ;;
 swift) "$(dirname "$0")/swift/toolchain.sh" "$tools/swift" && echo "$tools/swift" ;;

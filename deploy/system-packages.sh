@@ -10,7 +10,7 @@
 #                and rclone (as storages for backups)
 #   --release    also nginx and SeaweedFS (as storages for backups), Canaille (an identity provider),
 #                opencryptoki (a PKCS#11 library), NTFS, ext2 and Debian's rclone (as targets of
-#                restores), Firefox, WebKitGTK with Xvfb, Kubernetes, and those of --bench
+#                restores), Firefox, WebKitGTK with Xvfb, Kubernetes, Wine, MinGW, and those of --bench
 #   --bench      only etcd and HashiCorp Vault, for comparison
 #   --base       only mmdebstrap and Debian's keys, for image/base.sh
 set -eu
@@ -154,6 +154,11 @@ for_other_browsers() {
     has Xvfb || need xvfb
 }
 
+for_windows() {
+    has wine || need "wine wine64"
+    has x86_64-w64-mingw32-gcc || need gcc-mingw-w64-x86-64-win32
+}
+
 for_the_peers() {
     has etcd || need etcd-server
     has vault && return
@@ -184,7 +189,7 @@ case $what in
 --test-all) for_the_vault && for_the_tests && for_all_tests ;;
 --release)
     for_the_vault && for_the_tests && for_all_tests && for_a_release && for_the_disks && for_the_sign_ins &&
-        for_other_browsers && for_the_peers && for_kubernetes
+        for_other_browsers && for_the_peers && for_kubernetes && for_windows
     ;;
 --bench) for_the_peers ;;
 --base) for_the_base ;;

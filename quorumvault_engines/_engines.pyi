@@ -261,7 +261,7 @@ def has_memory_for_argon2id() -> bool:
 class OpaqueOpenError(Exception):
     """The envelope or the server's MAC did not verify under this password."""
 
-# ---------------------------------------------------------------- Raft (raft-rs 0.7)
+# --------------------------------------------- Raft (raft-rs 0.7; not in the client wheel)
 
 Entry: TypeAlias = tuple[int, int, int, bytes]
 """(index, term, kind, data); kind 0 normal, 1 ConfChange, 2 ConfChangeV2."""

@@ -19,8 +19,37 @@ jobs:
       - run: make package-image
       - uses: actions/upload-artifact@v4
         with:
-          name: image-${{ matrix.runner }}
+          name: release-image-${{ matrix.runner }}
           path: dist/platforms
+
+  python-source:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v5
+      - run: make client-source && mv dist/quorumvault_client-*.tar.gz client.tar.gz
+      - uses: actions/upload-artifact@v4
+        with:
+          name: source
+          path: client.tar.gz
+
+  # The settings are in deploy/client/pyproject.toml. Each Linux runner also builds the wheel for musl.
+  python:
+    needs: python-source
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm, macos-15, macos-15-intel, windows-2025, windows-11-arm]
+    runs-on: ${{ matrix.runner }}
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: source
+      - uses: pypa/cibuildwheel@v4.4.0
+        with:
+          package-dir: client.tar.gz
+      - uses: actions/upload-artifact@v4
+        with:
+          name: release-python-${{ matrix.runner }}
+          path: wheelhouse
 
   android:
     runs-on: ubuntu-24.04
@@ -36,7 +65,7 @@ jobs:
           script: make -C clients test-android
       - uses: actions/upload-artifact@v4
         with:
-          name: android
+          name: release-android
           path: dist/platforms
 
   # On Linux, the XCFramework is built with the same linker as in the release tests.
@@ -48,7 +77,7 @@ jobs:
       - run: make -C clients package-apple
       - uses: actions/upload-artifact@v4
         with:
-          name: apple
+          name: release-apple
           path: dist/platforms
 
   simulator:
@@ -58,12 +87,12 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/download-artifact@v4
         with:
-          name: apple
+          name: release-apple
           path: dist/platforms
       - run: make -C clients test-ios
 
   draft:
-    needs: [image, android, simulator]
+    needs: [image, python, android, simulator]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
@@ -73,6 +102,7 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/download-artifact@v4
         with:
+          pattern: release-*
           path: dist/platforms
           merge-multiple: true
       - uses: actions/attest-build-provenance@v3

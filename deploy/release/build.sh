@@ -1,7 +1,7 @@
 #!/bin/bash
 # Build the last commit into dist/release (docs/internals/releasing.md).
 #   build.sh KEY           everything, with checksums that the SSH key KEY signs
-#   build.sh --reproduce   only the wheels and the Debian package, unsigned, into dist/reproduced
+#   build.sh --reproduce   only the Python packages and the Debian package, unsigned, into dist/reproduced
 set -euo pipefail
 key=${1:-}
 cd -P "$(dirname "$0")/../.."
@@ -42,12 +42,13 @@ mkdir -p "$out" dist
 [ "$key" = --reproduce ] || audit=$(deploy/release/audit.sh)
 cd "$clone"
 
-say "building the wheels and the Debian package"
-make --silent client-wheel
+say "building the Python packages and the Debian package"
+make --silent client-source
+PATH=$clone/.venv/bin:$PATH deploy/client/build.sh manylinux dist
 PATH=$clone/.venv/bin:$PATH PYTHON=$clone/.venv/bin/python deploy/debian/build.sh
 package=$(readlink dist/quorumvault.deb)
 build=${package#quorumvault_} && build=${build%.deb}
-cp "dist/$package" dist/quorumvault_client-*.whl dist/wheelhouse/quorumvault-*.whl "$out"
+cp "dist/$package" dist/quorumvault_client-* dist/wheelhouse/quorumvault-*.whl "$out"
 archive() { tar -c --sort=name --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 --numeric-owner -C dist "$1" | gzip -n; }
 archive wheelhouse >"$out/quorumvault-wheelhouse_$build.tar.gz"
 

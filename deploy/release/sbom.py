@@ -15,7 +15,7 @@ from licences import crates, wheels
 Component = dict[str, Any]
 LICENCE = "Apache-2.0"
 CRATES = {
-    "quorumvault_client-*.whl": "quorumvault-engines --no-default-features --features python",
+    "quorumvault_client-*": "quorumvault-engines --no-default-features --features python",
     "quorumvault-*.tgz": "quorumvault-ffi --target wasm32-unknown-unknown",
     "quorumvault-kotlin_*": "quorumvault-ffi --features jni",
     "quorumvault-swift_*": "quorumvault-ffi",

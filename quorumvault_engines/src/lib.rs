@@ -14,7 +14,7 @@ pub mod rows;
 mod boundary;
 #[cfg(feature = "node")]
 mod census;
-#[cfg(feature = "python")]
+#[cfg(feature = "node")]
 mod multiraft;
 #[cfg(feature = "node")]
 mod pairs;
@@ -27,6 +27,7 @@ mod usual_rows;
 #[pyo3::pymodule]
 fn _engines(module: &pyo3::Bound<'_, pyo3::types::PyModule>) -> pyo3::PyResult<()> {
     boundary::register(module)?;
+    #[cfg(feature = "node")]
     multiraft::register(module)?;
     #[cfg(feature = "node")]
     store::register(module)?;

@@ -60,7 +60,8 @@ def test_a_release_is_signed_and_a_build_in_another_folder_gives_the_same_bytes(
     (package,), (client,) = release.glob("*.deb"), release.glob("*_client-*.whl")
     assert inside.keys() == files - {bill.name}
     assert {"pkg:cargo/heed", "pkg:pypi/cryptography"} <= inside[package.name]
-    assert "pkg:cargo/heed" not in inside[client.name]
+    assert {"pkg:cargo/heed", "pkg:cargo/raft"}.isdisjoint(inside[client.name])
+    assert "-manylinux_2_28_" in client.name
     assert all(each["licenses"] for each in json.loads(bill.read_text())["components"])
     for wheel in release.glob("*.whl"):
         with zipfile.ZipFile(wheel) as archive:
@@ -70,4 +71,5 @@ def test_a_release_is_signed_and_a_build_in_another_folder_gives_the_same_bytes(
 
     output = shell(f"umask 077\n{steps('Reproduce')}", second, TZ="Asia/Tokyo")
     compared = {line.removesuffix(": OK") for line in output.splitlines()}
-    assert {package.name, *(each.name for each in release.glob("*.whl"))} <= compared
+    (source,) = release.glob("*_client-*.tar.gz")
+    assert {package.name, source.name, *(each.name for each in release.glob("*.whl"))} <= compared

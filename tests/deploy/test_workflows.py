@@ -1,4 +1,4 @@
-"""GitHub's workflows. They cannot run here, so they hold nothing but calls of `make`."""
+"""GitHub's workflows. They cannot run here, so their only commands are calls of `make`."""
 
 import re
 import subprocess

@@ -6,6 +6,7 @@ So do the commands that make keys and tokens. clients/tests runs the programs in
 from __future__ import annotations
 
 import json
+import os
 import re
 import subprocess
 import sys
@@ -17,6 +18,7 @@ import pytest
 from quorumvault import Vault
 from quorumvault_engines.events import parse_secret
 from tests.support import ROOT
+from tests.support.docs.pages import blocks
 from tests.support.system.subscriptions import subscribed, token_of
 from tests.support.waiting import wait_until
 
@@ -25,6 +27,7 @@ pytestmark = pytest.mark.system
 PAGES = ROOT / "docs/apps"
 TENANT = "apps-pages"
 """A tenant of its own keeps the pages' accounts apart from those of other tests."""
+TESTING_YOUR_APP = blocks("docs/apps/python.md")["Testing your app"]
 
 
 def code(page: str, language: str) -> list[str]:
@@ -60,6 +63,8 @@ def test_the_code_on_the_pages_works_as_written(vault, capsys, monkeypatch):
     def output_of(page: str) -> str:
         names: dict[str, object] = {}
         for block in code(page, "python"):
+            if block in TESTING_YOUR_APP:
+                continue
             exec(compile(block, page, "exec"), names)  # noqa: S102 - the pages are ours
         not_run.discard(page)
         return capsys.readouterr().out
@@ -90,3 +95,48 @@ def test_the_code_on_the_pages_works_as_written(vault, capsys, monkeypatch):
 
     Path("token.mjs").write_text(code("tokens.md", "js")[0])
     assert state_seen_with(shell("node token.mjs erin"), vault) == "active"
+
+
+ACCOUNTS_ARE_NEW = """
+import pathlib, pytest
+
+@pytest.mark.parametrize("_", range(2))
+def test_the_account_is_new(_, vault, connection_file):
+    assert vault.status().state == "none"
+    vault.register("correct horse battery staple")
+    with pathlib.Path("vaults").open("a") as vaults:
+        print(connection_file, file=vaults)
+"""
+
+
+def run_the_manuals_fixtures(folder, **variables):
+    """The connection file of the one vault that all tests have used."""
+    for name, text in zip(("conftest.py", "test_app.py"), TESTING_YOUR_APP, strict=True):
+        (folder / name).write_text(text)
+    (folder / "test_accounts.py").write_text(ACCOUNTS_ARE_NEW)
+    done = subprocess.run(
+        [sys.executable, "-m", "pytest", "-W", "error"],
+        cwd=folder,
+        env=os.environ | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"} | variables,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert " 3 passed in " in done.stdout
+    (used,) = set((folder / "vaults").read_text().splitlines())
+    return Path(used)
+
+
+@pytest.mark.release
+def test_the_manuals_fixture_starts_one_vault_and_removes_it(tmp_path):
+    command = f"{sys.prefix}/bin/quorumvault"
+    used = run_the_manuals_fixtures(
+        tmp_path, QUORUMVAULT_COMMAND=command, QUORUMVAULT_CONNECTION=""
+    )
+    assert not used.parent.exists()
+
+
+def test_the_manuals_fixture_uses_a_running_vault(shared_vault, tmp_path):
+    (file := tmp_path / "connection.json").write_text(json.dumps(shared_vault.connection))
+    assert run_the_manuals_fixtures(tmp_path, QUORUMVAULT_CONNECTION=str(file)) == file
