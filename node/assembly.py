@@ -141,6 +141,7 @@ def assemble(
             lambda name, sub: identifiers.record_id(record_key, cluster_id, name, sub),
             time.time,
             key_sets,
+            on_token=lambda tenant: metrics.tenant_requests.labels(tenant).inc(),
         ),
         queue,
         AccountRate(config.limits.account_per_minute),

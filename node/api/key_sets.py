@@ -15,9 +15,10 @@ import hmac
 import math
 import ssl
 import struct
+import threading
 import time
 from contextlib import suppress
-from functools import partial
+from functools import lru_cache, partial
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -94,11 +95,30 @@ async def fetch(source: KeySetUrl, clock: Callable[[], float]) -> tuple[bytes, F
     return document, Fetched(keys, clock(), failure, dropped)
 
 
+_loading: Final = threading.Lock()
+
+
+def _context(authorities: str | None) -> ssl.SSLContext:
+    """Reading the system's authorities takes up to 55 ms and 1 MB, so fetches share them.
+
+    They are read again after PAUSE_S, so that a newly installed authority needs no restart.
+    """
+    if authorities is not None:
+        return trusting(authorities)
+    with _loading:
+        return _system_context(ssl.get_default_verify_paths(), time.monotonic() // PAUSE_S)
+
+
+@lru_cache(maxsize=1)
+def _system_context(_paths: object, _period: float) -> ssl.SSLContext:
+    return trusting(None)
+
+
 async def _download(source: KeySetUrl) -> bytes:
     """The document, cut soon after MAX_SET_BYTES."""
     body = bytearray()
     try:
-        context = await asyncio.to_thread(trusting, source.authorities)
+        context = await asyncio.to_thread(_context, source.authorities)
         async with (
             names.timeout_after_lookup(source.url, FETCH_S),
             get_with_certificate(context, source.url) as (_, answer),
@@ -294,8 +314,16 @@ class KeySets:
         publish: Callable[[KeySetUrl, Fetched], None],
         clock: Callable[[], float] = time.time,
     ) -> None:
+        self._report: list[TenantLine] | None = None
+        self._expiry = math.inf
+        """When the next keys in that report become too old."""
+
+        def changed(url: KeySetUrl, fetched: Fetched) -> None:
+            self._report = None
+            publish(url, fetched)
+
         self._new: Callable[[KeySetUrl], _Fetcher] = lambda url: _Fetcher(
-            url, _SavedSet(folder, state_key, url), events, publish, clock
+            url, _SavedSet(folder, state_key, url), events, changed, clock
         )
         self._clock = clock
         self._tenants: Sequence[Tenant] = ()
@@ -303,7 +331,7 @@ class KeySets:
 
     def adopt(self, tenants: Sequence[Tenant]) -> None:
         """Follow these tenants, and fetch their keys; a URL that stays keeps what it has."""
-        self._tenants = tenants
+        self._tenants, self._report = tenants, None
         wanted = _urls(tenants)
         for url in self.by_url.keys() - wanted:
             if (task := self.by_url.pop(url).task) is not None:
@@ -326,7 +354,15 @@ class KeySets:
         self.adopt(())
 
     def report(self) -> list[TenantLine]:
-        """One line for each name."""
+        """One line for each name. The node asks several times a second, so the lines are kept."""
+        now = self._clock()
+        if self._report is None or now >= self._expiry:
+            ends = (each.fetched.at + MAX_AGE_S for each in self.by_url.values())
+            self._expiry = min((each for each in ends if each > now), default=math.inf)
+            self._report = self._lines()
+        return self._report
+
+    def _lines(self) -> list[TenantLine]:
         lines: dict[str, TenantLine] = {}
         for tenant in self._tenants:
             keys, error = tenant.keys, ""

@@ -312,6 +312,7 @@ class Api:
         if self._events is None or (tenant := self._events.tenant(authorization)) is None:
             detail = "Authorization: must be 'Bearer <token>', from a subscription's token_file"
             raise Problem(Code.TOKEN, detail, bearer_error=authorization and "invalid_token")
+        self._context.metrics.tenant_requests.labels(tenant).inc()
         self._rate.admit(tenant.encode())
         with self._queue.at_once(tenant, tenant.encode()):
             return encode(await self._events.answer(operation, tenant, query))

@@ -102,6 +102,7 @@ class Tokens:
         record_id: computes the record id of a tenant's name and an account.
         clock: wall clock in seconds.
         key_sets: has the keys of each tenant with a URL.
+        on_token: is told the tenant of each token with a known issuer, before any other check.
 
     """
 
@@ -112,7 +113,10 @@ class Tokens:
         record_id: Callable[[str, str], bytes],
         clock: Callable[[], float] = time.time,
         key_sets: Mapping[KeySetUrl, KeySet] | None = None,
+        *,
+        on_token: Callable[[str], None] = lambda _tenant: None,
     ) -> None:
+        self._on_token = on_token
         self._key_sets = {} if key_sets is None else key_sets
         self._audience = audience
         self._record_id = record_id
@@ -150,6 +154,7 @@ class Tokens:
         if digest in self._cache:
             caller, tenant, key = self._cache[digest]
             if caller.expires > self._clock() and key in self._keys(tenant):
+                self._on_token(tenant.name)
                 return caller, tenant
         claims, tenant, key = self._verified(token)
         caller = self._caller(claims, tenant)
@@ -211,6 +216,7 @@ class Tokens:
         if not tenants:
             step = repair("operator", "add this issuer, unless the token is for another service")
             raise _refused("iss", "is not a tenant of this vault", step)
+        self._on_token(tenants[0].name)
         _check_size(token, tenants[0].claims.max_token_bytes)  # equal in all tables of an issuer
         alg = algorithm_named(header.get("alg"))
         if alg is None:

@@ -31,7 +31,7 @@ DIRECTORY_NAME: Final = "audit"
 FILE_NAME: Final = "trail.sqlite"
 PRUNE_LINES: Final = 20_000
 """The most lines that one transaction removes; an operator's call may wait behind it."""
-_GAP_TENANT: Final = ""
+GAP_TENANT: Final = ""
 """Gaps are indexed under this name, which no tenant can have."""
 _SCHEMA: Final = """
 PRAGMA locking_mode = EXCLUSIVE;
@@ -147,7 +147,7 @@ class Database:
             line, seq=state.seq, time=now, life=self._life, node=self._node, prev=state.hash
         )
         data, state.hash = encode_line(sign(line) if sign else line)
-        tenant = _GAP_TENANT if line.kind == "gap" else line.tenant
+        tenant = GAP_TENANT if line.kind == "gap" else line.tenant
         row = (state.seq, tenant, line.shard, line.index, line.position, data)
         self._db.execute("INSERT INTO lines VALUES (?, ?, ?, ?, ?, ?)", row)
 
@@ -176,10 +176,19 @@ class Database:
         with trail_errors(self._path):
             rows = [
                 row
-                for name in (tenant, _GAP_TENANT)
+                for name in (tenant, GAP_TENANT)
                 for row in self._db.execute(_EVENTS, (name, shard, *after, limit))
             ]
             return [decode_line(data) for _, _, data in sorted(rows)[:limit]]
+
+    def changes(self, after: int) -> tuple[State, list[tuple[str, int]]]:
+        """The state, and each tenant and shard with an event or gap after line number `after`."""
+        query = (
+            "SELECT DISTINCT tenant, shard FROM lines NOT INDEXED"
+            " WHERE seq > ? AND tenant NOT NULL AND shard NOT NULL"
+        )
+        with trail_errors(self._path):
+            return self.state, self._db.execute(query, (after,)).fetchall()
 
     def set_consumers(self, names: Iterable[str]) -> None:
         """Keep the positions of these consumers only; a new one starts at the oldest line."""

@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from cluster.state_machine.outbox import Position
+    from node.audit.database import State
     from node.audit.lines import Line
 
 __all__ = ["Trail", "TrailError"]
@@ -82,6 +83,10 @@ class Trail:
     async def events(self, tenant: str, shard: int, after: Position, limit: int) -> list[Line]:
         """The tenant's events and the gaps of one shard."""
         return await self.run(lambda db: db.events(tenant, shard, after, limit))
+
+    async def changes(self, after: int) -> tuple[State, list[tuple[str, int]]]:
+        """The state, and the tenants and shards of the lines after number `after`."""
+        return await self.run(lambda db: db.changes(after))
 
     async def set_consumers(self, names: Iterable[str]) -> None:
         """Name all consumers."""

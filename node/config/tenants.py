@@ -271,7 +271,9 @@ def _check_together(
         return
     if (tenant.name, tenant.claims) != (other.name, other.claims):
         raise ValueError(
-            "shares an iss with an earlier table; give both the same name and claims, and the same "
+            "shares an iss with an earlier table, but one issuer is one tenant, with one key for "
+            "each user. Give two apps two issuers, or each could delete the other's keys. If both "
+            "tables are for the same accounts, give both the same name and claims, and the same "
             "max_token_bytes and max_lifetime_s"
         )
     if table.public_key_file and other_table.public_key_file and table.kid == other_table.kid:

@@ -83,9 +83,9 @@ class ProgressFiles:
         return msgspec.json.decode(data, type=dict[int, Progress])
 
     async def save(self, tenant: str, progress: dict[int, Progress]) -> None:
-        """Replace the file durably."""
+        """Replace the file durably, even if the caller is cancelled meanwhile."""
         path, data = self._path(tenant), msgspec.json.encode(progress)
-        await asyncio.wrap_future(self._thread.submit(replace_file, path, data))
+        await asyncio.shield(asyncio.wrap_future(self._thread.submit(replace_file, path, data)))
 
     async def keep_only(self, tenants: Iterable[str]) -> None:
         """Delete the files of webhooks that were removed."""

@@ -7,10 +7,12 @@ import time
 from typing import TYPE_CHECKING, Final
 
 from node.audit.trail import TrailError
+from node.config.delivery import Subscription
 from node.delivery.feed import Feed
 from node.delivery.loop import ReceiverStatus
 from node.delivery.progress import ProgressFiles, decode_report
 from node.delivery.sinks import SinkStream
+from node.delivery.waker import wake_streams
 from node.delivery.webhooks import Webhook, WebhookClient
 
 if TYPE_CHECKING:
@@ -20,7 +22,7 @@ if TYPE_CHECKING:
     from cluster.membership.cluster_file import ClusterFile
     from cluster.types import NodeId
     from node.audit.trail import Trail
-    from node.config.delivery import Sink, Subscription
+    from node.config.delivery import Sink
     from node.config.node_toml import NodeConfig
     from node.delivery.webhooks import Peers
     from node.monitoring.events import EventLog
@@ -43,7 +45,8 @@ class Deliveries:
         self._configs: asyncio.Queue[NodeConfig] = asyncio.Queue()
         self._tasks: dict[Sink | Subscription, asyncio.Task[None]] = {}
         self._sinks: dict[Sink, ReceiverStatus] = {}
-        self._webhooks: dict[Subscription, Webhook] = {}
+        self._webhooks: dict[str, Webhook] = {}
+        """By tenant."""
 
     def add_metrics(self, metrics: Metrics) -> None:
         """Report the backlog at each scrape."""
@@ -70,19 +73,21 @@ class Deliveries:
         report = decode_report(frame)
         if report is None:
             return False
-        for each in self._webhooks.values():
-            if each.feed.tenant == report.tenant and report.shard in each.streams:
-                each.streams[report.shard].on_report(peer, report)
+        webhook = self._webhooks.get(report.tenant)
+        if webhook is not None and report.shard in webhook.streams:
+            webhook.streams[report.shard].on_report(peer, report)
         return True
 
     def start(self) -> None:
         """Deliver in the background."""
+        self._waker = asyncio.create_task(wake_streams(self._trail, self._webhooks))
         self._runner = asyncio.create_task(self._run())
 
     async def stop(self) -> None:
         """Stop at once; the next start repeats a batch that was under way."""
+        self._waker.cancel()
         self._runner.cancel()
-        await asyncio.wait([self._runner])
+        await asyncio.wait([self._waker, self._runner])
 
     async def _run(self) -> None:
         try:
@@ -99,12 +104,13 @@ class Deliveries:
             await self._stop_except(())
 
     async def _apply(self, config: NodeConfig) -> None:
-        await self._stop_except((*config.sinks, *config.subscriptions))
+        await self._stop_except({*config.sinks, *config.subscriptions})
         for each in config.subscriptions:
             if each.webhook and each not in self._tasks:
                 feed = Feed(self._trail, self._cluster, each.tenant)
                 client = WebhookClient(each.webhook, each.secrets)
-                self._webhooks[each] = hook = Webhook(feed, client, self._peers, self._events)
+                hook = Webhook(feed, client, self._peers, self._events)
+                self._webhooks[each.tenant] = hook
                 self._tasks[each] = asyncio.create_task(hook.run(self._files))
         if config.sinks or self._trail.consumers:
             await self._trail.set_consumers([sink.name for sink in config.sinks])
@@ -112,11 +118,13 @@ class Deliveries:
             if sink not in self._tasks:
                 self._sinks[sink] = status = ReceiverStatus(f"sink {sink.name}", self._events)
                 self._tasks[sink] = asyncio.create_task(SinkStream(sink, self._trail, status).run())
-        await self._files.keep_only([each.tenant for each in self._webhooks])
+        await self._files.keep_only(list(self._webhooks))
 
     async def _stop_except(self, kept: Collection[Sink | Subscription]) -> None:
         self._sinks = {key: each for key, each in self._sinks.items() if key in kept}
-        self._webhooks = {key: each for key, each in self._webhooks.items() if key in kept}
+        for key in self._tasks:
+            if isinstance(key, Subscription) and key not in kept:
+                del self._webhooks[key.tenant]
         stopped = [self._tasks.pop(key) for key in list(self._tasks) if key not in kept]
         for task in stopped:
             task.cancel()

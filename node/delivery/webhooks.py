@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from cluster.state_machine.outbox import Position, end_of
+from cluster.state_machine.outbox import START, Position, end_of
 from node.delivery.http import HttpClient
 from node.delivery.loop import DeliveryError, ReceiverStatus, deliver
 from node.delivery.progress import Progress, Report, encode_report
@@ -40,8 +40,8 @@ STANDBY_S: Final = 1.0
 """A follower waits this long for the leader, and as long again for each seat up to its own."""
 GAP_S: Final = 60.0
 """Time for a peer that has the missing events to restart, before a gap is reported."""
-SAVE_S: Final = 1.0
-"""The least time between two writes of the progress."""
+SAVE_S: Final = 2.0
+"""A write of the progress waits this long, so that the steps of one delivery share it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,20 +109,17 @@ class Webhook:
             for shard in range(shards):
                 self.streams[shard] = ShardStream(self, shard, start[shard])
                 tasks.create_task(deliver(self.streams[shard], self.status))
-            tasks.create_task(self._keep_saved(files))
-            while True:
-                await self.feed.trail.wait(self.feed.trail.head)
-                for stream in self.streams.values():
-                    stream.wake.set()
+            await self._keep_saved(files)
 
     async def _keep_saved(self, files: ProgressFiles) -> None:
         try:
             while True:
                 await self._save(files)
-                await asyncio.sleep(SAVE_S)
                 await self.unsaved.wait()
+                await asyncio.sleep(SAVE_S)
         finally:
-            await self._save(files)
+            if self.unsaved.is_set():
+                await self._save(files)
 
     async def _save(self, files: ProgressFiles) -> None:
         self.unsaved.clear()
@@ -143,9 +140,9 @@ class ShardStream:
     def __init__(self, webhook: Webhook, shard: int, progress: Progress) -> None:
         self._webhook = webhook
         self._feed = webhook.feed
-        self._shard = shard
+        self.shard = shard
         self.progress = progress
-        self.wake = asyncio.Event()
+        self._sleep: asyncio.Future[None] | None = None
         self._pending = False
         self._sending = False
         self._gap: Gap | None = None
@@ -154,15 +151,21 @@ class ShardStream:
 
     async def wait(self) -> None:
         """Wait for an event or a gap."""
-        while not (self._pending or self._feed.has_more(self._shard, self.progress.position)):
-            self.wake.clear()
-            await self.wake.wait()
+        while not (self._pending or self._feed.has_more(self.shard, self.progress.position)):
+            self._sleep = asyncio.get_running_loop().create_future()
+            await self._sleep
+
+    def wake(self, quiet_until: Position = START) -> None:
+        """Look for events again. A stream that sleeps has none of its own up to `quiet_until`."""
+        if self._sleep is not None and not self._sleep.done():
+            self._sleep.set_result(None)
+            self._advance(self.progress, quiet_until)
 
     async def send_next(self) -> bool:
         """Send the next events, unless a peer does."""
         before, self._pending = self.progress, True
         try:
-            page = await self._feed.read(self._shard, before.position, BATCH_EVENTS)
+            page = await self._feed.read(self.shard, before.position, BATCH_EVENTS)
             if page.lines:
                 await self._send_events(before, page)
             elif page.gap and page.end == before.position:
@@ -191,7 +194,7 @@ class ShardStream:
 
     async def _take_over(self, before: Progress) -> bool:
         failing = self in self._webhook.status.failing
-        if not failing and not self._webhook.peers.leads(self._shard):
+        if not failing and not self._webhook.peers.leads(self.shard):
             await self._stand_by()
         if self.progress != before:
             return False
@@ -228,9 +231,10 @@ class ShardStream:
         """Adopt the progress of a peer."""
         self._replies[peer] = report
         self._advance(report.progress, report.progress.position)
+        self.wake()
         if report.wants_reply:
-            if not self._feed.has_more(self._shard, self.progress.position):
-                self._advance(self.progress, self._feed.head(self._shard))
+            if not self._feed.has_more(self.shard, self.progress.position):
+                self._advance(self.progress, self._feed.head(self.shard))
             self._report([peer])
 
     def _advance(self, start: Progress, position: Position) -> Progress:
@@ -238,13 +242,12 @@ class ShardStream:
         if self.progress.merged(reached) != self.progress:
             self.progress = reached
             self._webhook.unsaved.set()
-            self.wake.set()
         return reached
 
     def _report(self, to: Iterable[NodeId], *, wants_reply: bool = False) -> None:
         until = self._gap.until if self._gap else 0
         frame = encode_report(
-            Report(self._feed.tenant, self._shard, self.progress, self._sending, until, wants_reply)
+            Report(self._feed.tenant, self.shard, self.progress, self._sending, until, wants_reply)
         )
         for peer in to:
             self._webhook.peers.send(peer, frame)

@@ -104,6 +104,11 @@ class Metrics:
         )
         for result in PROPOSAL_RESULTS.values():
             self._proposals.labels(result)
+        self.tenant_requests = self._counter(
+            "tenant_requests",
+            "Requests with a token of the tenant, including tokens that only claim its issuer.",
+            "tenant",
+        )
         self.tenant_guesses = self._counter(
             "tenant_guesses",
             "Attempts. The label charged says whether a guess was counted: yes, no or unknown.",
@@ -123,6 +128,7 @@ class Metrics:
     def add_tenants(self, names: Iterable[str]) -> None:
         """Begin the counters of these tenants at 0, unless they exist."""
         for name in names:
+            self.tenant_requests.labels(name)
             self.tenant_proofs.labels(name)
             for charged in Charged:
                 self.tenant_guesses.labels(name, charged)

@@ -611,6 +611,7 @@ async def test_guesses_and_proofs_are_counted_by_tenant(edge, phone):
         for charged in ("yes", "no", "unknown")
     ] == [1, 2, 0]
     assert value("quorumvault_tenant_proofs_total", {"tenant": "demo"}) == 1
+    assert value("quorumvault_tenant_requests_total", {"tenant": "demo"}) >= 2
 
 
 async def test_a_body_that_stalls_may_be_sent_again(edge, monkeypatch):

@@ -264,7 +264,7 @@ URL = 'jwks_url = "https://127.0.0.1/keys"'
         ('iss = "a"', "tenants[0] ('a') needs exactly one of"),
         (f'iss = "a"; {URL}; jwks_file = "k"', "exactly one of"),
         (f'iss = ["a", "b"]; {URL}', "set name to the iss that it had"),
-        (f'iss = "demo"; name = "b"; {URL}', "same name and claims"),
+        (f'iss = "demo"; name = "b"; {URL}', "each could delete the other's keys"),
         (f'iss = "demo"; account_claim = "email"; {URL}', "same name and claims"),
         (f'iss = "a"; {URL}; alg = "RS256"', "without public_key_file"),
         (f'iss = "a"; {URL}; jwks_rsa_alg = "ES256"', "jwks_rsa_alg"),

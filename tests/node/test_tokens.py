@@ -109,6 +109,18 @@ def test_a_tenant_cannot_sign_for_another():
     assert verifier.caller(f"Bearer {sign(ED2, 'EdDSA', iss='other')}", BOTH).tenant == "other"
 
 
+def test_every_token_of_a_known_issuer_is_counted_for_its_tenant():
+    key, counted = ed25519.Ed25519PrivateKey.generate(), []
+    verifier = Tokens(
+        [tenant(key, "EdDSA", "k1")], "vault", lambda *_: b"", Clock(), on_token=counted.append
+    )
+    for token in [sign(key, "EdDSA")] * 2:
+        verifier.caller(f"Bearer {token}", frozenset(Scope))
+    refused(verifier, sign(key, "EdDSA", {"kid": "unknown"}))
+    refused(verifier, sign(key, "EdDSA", iss="stranger"))
+    assert counted == ["demo"] * 3
+
+
 def test_a_critical_header_is_refused():
     token = sign(ED, "EdDSA", {"crit": ["b64"], "b64": True})
     assert refused(tokens(tenant(ED, "EdDSA")), token).code is Code.TOKEN

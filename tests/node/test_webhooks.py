@@ -9,6 +9,7 @@ import pytest
 
 from node.config.delivery import Http, Subscription
 from node.delivery import probe
+from node.delivery.feed import Feed
 from node.delivery.http import SEND_S
 from node.delivery.progress import FRAME_PREFIX, decode_report
 from node.monitoring.events import Query
@@ -56,12 +57,38 @@ def first_arrivals(app):
 
 
 async def test_one_node_sends_the_new_events_of_the_tenant(app, nodes):
-    await append(nodes, event(2, tenant="other"))
-    await saved(nodes, 2)
-    assert not any(node.frames for node in nodes)
-    await append(nodes, *map(event, range(3, 120)))
+    await append(nodes, event(2, tenant="other"), *map(event, range(3, 120)))
     await saved(nodes, 119)
     assert summary(app.events) == list(range(3, 120))
+
+
+async def test_the_events_of_another_tenant_cost_a_webhook_nothing(app, nodes, monkeypatch):
+    reads, read = [], Feed.read
+    monkeypatch.setattr(Feed, "read", lambda *given: reads.append(given[1]) or read(*given))
+    await append(nodes, event(2, tenant="other"), event(3, shard=1))
+    await until(lambda: app.events)
+    assert set(reads) == {1}
+
+
+@pytest.mark.parametrize("lost", [False, True])
+async def test_pruning_is_a_gap_only_if_it_may_have_removed_an_unsent_event(app, nodes, lost):
+    """The position of a quiet tenant is behind, and is saved only when pruning passes it."""
+
+    def prune(database):
+        database.append([event(4)] * lost)
+        database.prune_before("9999")
+
+    await append(nodes, event(2, tenant="other"), event(3, shard=1))
+    await until(lambda: app.events)
+    for node in nodes:
+        await node.trail.run(prune)
+    await saved(nodes, 2)
+    for node in nodes:
+        await node.stop()
+        await node.start(subscriptions=hook(app))
+    await append(nodes, event(5))
+    await saved(nodes, 5)
+    assert first_arrivals(app) == ([3, "expired", 5] if lost else [3, 5])
 
 
 async def test_a_follower_continues_where_the_dead_leader_stopped(app, nodes):
