@@ -19,6 +19,7 @@ import pytest
 from quorumvault import AsyncVault, Vault, _cores, errors
 from quorumvault._io import background, threads
 from quorumvault.backup import AsyncBackup, BackupError
+from tests.support.backup.storage_servers import empty_bucket, make_bucket, served_s3
 from tests.support.sdk.served_vault import KEY, open_vault
 from tests.support.waiting import wait_until
 
@@ -179,6 +180,44 @@ def test_a_program_gets_its_results_and_ends(served, host):
         check=False,
     )
     assert (done.stdout.split(), done.stderr, done.returncode) == (expected.split(), "", 0)
+
+
+TO_S3 = """
+from gevent import monkey; monkey.patch_all()
+import asyncio, atexit, gevent, sys
+from quorumvault.backup import Backup
+
+class Policy(asyncio.DefaultEventLoopPolicy):
+    new_event_loop = None
+asyncio.set_event_loop_policy(Policy())
+
+loops = set()
+def watch():
+    while True:
+        loops.add(asyncio._get_running_loop())
+        gevent.sleep(0.001)
+gevent.spawn(watch)
+
+options = {"endpoint_url": sys.argv[1], "key": "k", "secret": "s"}
+backup = Backup("s3://hosts/ann", "profile", storage_options=options)
+backup.enable_with_digits(backup.make_digits())
+print(backup.create(["chat"]).files, loops)
+backup.close()
+atexit.register(lambda: (print(len(backup.list())), backup.close()))
+"""
+
+
+@pytest.mark.release
+def test_a_backup_to_s3_needs_nothing_of_the_apps_asyncio_and_leaves_it_alone(tmp_path):
+    (tmp_path / "chat").write_text("Dear Bob")
+    with served_s3() as address:
+        make_bucket(address, "hosts")
+        command = [sys.executable, "-c", TO_S3, address]
+        done = subprocess.run(
+            command, cwd=tmp_path, capture_output=True, text=True, timeout=120, check=False
+        )
+        empty_bucket("hosts")
+    assert (done.stdout, done.stderr, done.returncode) == ("1 {None}\n1\n", "", 0)
 
 
 class Store:

@@ -133,6 +133,23 @@ def test_an_s3_storage_stays_verified_when_ssl_is_patched_later(impostor, served
             storage.get("name", 1)
     assert impostor.tokens == []
     assert "the app has patched ssl" in str(caught.value)
+    assert "Try again" not in str(caught.value)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("patch", ["truststore", "gevent"])
+def test_an_s3_storage_names_a_patch_that_came_after_its_package(served, impostor, patch):
+    read = """
+from quorumvault.backup.storage import Storage
+options = {"endpoint_url": IMPOSTOR[0], "key": "k", "secret": "s"}
+try:
+    Storage("s3://bucket/x", options).get("name", 1)
+except Exception as error:
+    print(type(error).__name__, error)
+"""
+    said = run(["import s3fs", PATCHES[patch], read], served, impostor)
+    assert said.startswith("StorageError s3://bucket/x failed to read name: the app has patched")
+    assert "Try again" not in said
 
 
 @pytest.fixture(params=["verifies nothing", "trusts the impostor", "uses no TLS"])

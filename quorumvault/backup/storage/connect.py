@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import inspect
 import logging
 import ssl
 import threading
@@ -14,9 +15,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 from fsspec import get_filesystem_class
 from fsspec.core import url_to_fs
+from fsspec.utils import get_protocol
 
 from quorumvault.backup.errors import StorageError
-from quorumvault.backup.storage.errors import classify, provider_error
+from quorumvault.backup.storage.errors import PATCHED_SSL, classify, provider_error
+from quorumvault.backup.storage.event_loop import storage_loop
 from quorumvault.backup.storage.traffic import Traffic, limit_unsent
 
 if TYPE_CHECKING:
@@ -169,6 +172,8 @@ def require_package(location: StorageUrl) -> None:
 
 
 def _open_url(url: str, options: dict[str, Any]) -> tuple[AbstractFileSystem, str]:
+    if "loop" in inspect.signature(get_filesystem_class(get_protocol(url)).__init__).parameters:
+        options = {"loop": storage_loop(), **options}
     fs, root = url_to_fs(url, **options)
     fs.dircache.use_listings_cache = False
     return fs, root
@@ -203,10 +208,7 @@ def _open_s3(url: str, options: dict[str, Any], traffic: Traffic) -> tuple[Abstr
     def new_socket(address: tuple[Any, ...]) -> socket.socket:
         # aiohttp verifies nothing once the class of the package's context has been replaced.
         if ssl.SSLContext is not context_class:
-            raise ssl.SSLCertVerificationError(
-                0,
-                "the app has patched ssl since the storage was opened; patch it before all imports",
-            )
+            raise ssl.SSLCertVerificationError(0, PATCHED_SSL)
         return traffic.new_socket(address)
 
     given = options.get("config_kwargs")

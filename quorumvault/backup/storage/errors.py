@@ -10,6 +10,7 @@ from __future__ import annotations
 import errno
 import os
 import re
+import traceback
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
@@ -28,6 +29,10 @@ if TYPE_CHECKING:
     from quorumvault.backup.storage.urls import StorageUrl
 
 MAX_CAUSES: Final = 10
+PATCHED_SSL: Final = (
+    "the app has patched ssl after the storage's package was imported. Call truststore's or"
+    " gevent's patch before all other imports"
+)
 
 _FULL_ERRNO: Final = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG}
 _DENIED_ERRNO: Final = {errno.EACCES, errno.EPERM, errno.EROFS}
@@ -190,6 +195,8 @@ def classify(error: BaseException) -> Failure:
     """Classify an exception by itself and its causes."""
     details = _details(error)
     text = details.text
+    if PATCHED_SSL in details.words or any(map(_is_recursion_in_ssl, _causes(error))):
+        return Failure("other", PATCHED_SSL)
     if any("SSLCertVerification" in name or "CertificateError" in name for name in details.classes):
         return Failure("unreachable", f"its certificate is not trusted ({text})")
     if details.status is not None and str(details.status) not in text:
@@ -364,6 +371,12 @@ def _causes(error: BaseException) -> Iterator[BaseException]:
             return
         yield cause
         cause = cause.__cause__ or (None if cause.__suppress_context__ else cause.__context__)
+
+
+def _is_recursion_in_ssl(error: BaseException) -> bool:
+    """The settings of an `ssl.SSLContext` call themselves once that name means another class."""
+    frames = traceback.walk_tb(error.__traceback__ if isinstance(error, RecursionError) else None)
+    return any(frame.f_globals.get("__name__") == "ssl" for frame, _ in frames)
 
 
 def _status(error: BaseException) -> int | None:
