@@ -163,9 +163,7 @@ class Drill:
 
     async def _observe(self) -> tuple[Timeline, int]:
         """Let the accounts work and then check them; also count the calls before the checks."""
-        self._watcher.say(
-            f"Inject your faults now. The drill runs for {self._seconds:g} s; Ctrl-C ends it early."
-        )
+        self._watcher.say(f"Inject your faults now. The drill runs for {self._seconds:g} s.")
         self._began_ns = self.history.now_ns()
         for each in self.accounts:
             each.completed = 0

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import signal
+import sys
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -120,6 +121,9 @@ class _LiveTable:
             return
         names = [each.ljust(max(map(len, COLOURS))) for each in drill.vault.names.values()]
         if not self._states:
+            # Without a terminal, as under `docker compose run -T`, only a wrapper gets the key.
+            if sys.stderr.isatty():
+                self.say("Ctrl-C ends it early.")
             self.say(f"\n time  {'  '.join(names)}  calls")
         self._states, self._printed_s = states, drill.elapsed_s
         cells = [
