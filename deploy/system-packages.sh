@@ -10,7 +10,7 @@
 #                and rclone (as storages for backups)
 #   --release    also nginx and SeaweedFS (as storages for backups), Canaille (an identity provider),
 #                opencryptoki (a PKCS#11 library), NTFS, ext2 and Debian's rclone (as targets of
-#                restores), Firefox, WebKitGTK with Xvfb, Kubernetes, Wine, MinGW, and those of --bench
+#                restores), Firefox, WebKitGTK with Xvfb, Kubernetes, Wine, MinGW, sudo, and those of --bench
 #   --bench      only etcd and HashiCorp Vault, for comparison
 #   --base       only mmdebstrap and Debian's keys, for image/base.sh
 set -eu
@@ -115,6 +115,7 @@ unpack() {
 
 for_a_release() {
     from_conda_forge seaweedfs seaweedfs weed
+    has sudo || need sudo
     unpack nginx nginx nginx libnginx-mod-http-dav-ext
     unpack opencryptoki pkcsslotd opencryptoki libopencryptoki0
 }

@@ -1,6 +1,7 @@
-# Receivers for alertmanager.yml, in place of its empty ones. Secrets belong into files in
-# deploy/run/alerting (mode 0444), which the container sees as /run/alerting, and never into git.
-# Check with: amtool check-config deploy/alertmanager/alertmanager.yml
+# Receivers for alertmanager.yml, in place of its empty ones. Secrets belong in files, never in git.
+# The container sees their folder as /run/alerting:
+#   on the services' machine    the folder of alertmanager.yml. 'quorumvault site apply' checks them
+#   in the trial in containers  deploy/run/alerting, where the files need mode 0444
 route:
   receiver: ticket
 

@@ -68,6 +68,7 @@ services:
 
   alertmanager:
     <<: *monitoring
+    working_dir: /run/alerting # so that the receivers can name their secrets without a folder
     command:
       - prometheus-alertmanager
       - --config.file=/run/alerting/alertmanager.yml

@@ -20,7 +20,7 @@ from quorumvault_engines.durable_file import replace_file
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-    from quorumvault.admin.site.apply import Plan
+    from quorumvault.admin.site.apply import Apply, Plan
     from quorumvault.admin.site.hand_out import Written
     from quorumvault.admin.site.host import Host, RunningHost
     from quorumvault.admin.site.requests import Received
@@ -47,11 +47,13 @@ Package = Annotated[
 def _machine() -> RunningHost:
     """The script for Docker describes its machine in the variables SITE_*."""
     from quorumvault.admin.site import compose, debian
+    from quorumvault.admin.site.compose_view import ComposeView
 
     os.umask(0o022)  # The programs' users must be able to read their settings.
     if folder := os.environ.get("SITE_FOLDER"):
         images = (os.environ[f"SITE_{name}"] for name in ("IMAGE", "IMAGE_ID", "MONITORING"))
-        return compose.ComposeHost(Path(folder), compose.Images(*images))
+        view = ComposeView(*(os.environ.get(f"SITE_{name}", "") for name in ("CONFIG", "RUNNING")))
+        return compose.ComposeHost(Path(folder), compose.Images(*images), view)
     if not Path("/", debian.RELEASE).is_symlink():
         raise Failure(
             "this needs the script for Docker (docs/operate/site.md) or the Debian package. "
@@ -235,19 +237,22 @@ def apply(
         bool, typer.Option("--dry-run", help="Only show what would change.")
     ] = False,
     force: Annotated[
-        bool, typer.Option("--force", help="Stop the node even if another one is down.")
+        bool,
+        typer.Option(
+            "--force", help="Go on although another node is down, or the backups' storage fails."
+        ),
     ] = False,
     yes: Annotated[
         bool, typer.Option("--yes", help="The custodians have agreed to the restore; do not ask.")
     ] = False,
-    wait: Annotated[int, typer.Option(min=1, help="Seconds to wait for the node.")] = 300,
+    wait: Annotated[int, typer.Option(min=1, help="Seconds to wait for the programs.")] = 300,
 ) -> None:
     """Install or update this machine: its node, or the backup service and the probe.
 
     It says what will change, and never erases a seat. If it is interrupted, run it again. The exit
     code is 8 for a file that is outdated or another machine's, and for tenants that were edited
     here. It is 6 for a wrong fingerprint, 5 if the vault cannot spare the node now, and 4 if the
-    node does not become ready.
+    node does not become ready or the services have no backup.
     """
     from quorumvault.admin.directory import exclusive
     from quorumvault.admin.site import debian
@@ -278,6 +283,7 @@ def apply(
     own_steps: _OwnSteps = {"write": run.write, "switch": run.switch, "finish": run.finish}
     if step := os.environ.get("SITE_STEP"):
         name, *arguments = step.split()
+        run.has_backup = not os.environ.get("SITE_NO_BACKUP")
         own_steps[name](*arguments)
         return
     plan = run.plan()
@@ -293,15 +299,26 @@ def apply(
         replace_file(host.folder / STEPS_FILE, os.fsencode("\n".join([*lines, ""])))
         return
     with exclusive(host.folder):
-        _run_with_systemd(plan, own_steps)
+        _run_with_systemd(run, plan, own_steps)
 
 
-def _run_with_systemd(plan: Plan, own_steps: _OwnSteps) -> None:
-    from quorumvault.admin.site.debian import COMMANDS
+def _run_with_systemd(run: Apply, plan: Plan, own_steps: _OwnSteps) -> None:
+    from quorumvault.admin.site.debian import COMMANDS, backup_trial
 
     for name, *arguments in plan.steps:
         if name in own_steps:
             own_steps[name](*arguments)
+            continue
+        if name == "try_backup":
+            code = subprocess.call(backup_trial(), stdin=subprocess.DEVNULL)
+            run.has_backup = code == Exit.OK
+            if code not in (Exit.OK, Exit.PARTIAL) and not arguments:
+                raise Failure(
+                    "the backup service would fail as above, so no service was stopped. Correct "
+                    "BACKUP_URL or BACKUP_OPTIONS in /etc/quorumvault/environment; a folder also "
+                    "needs ReadWritePaths= in the unit",
+                    Exit.USAGE,
+                )
             continue
         # The custodians' words may come through a pipe, which no other step must read.
         stdin = None if name == "instead_of_node" else subprocess.DEVNULL
@@ -380,6 +397,10 @@ def erase(
 @app.command("script")
 def script(
     image: Annotated[str, typer.Option(help="This image's name.")] = f"quorumvault:{VERSION}",
+    install: Annotated[
+        bool,
+        typer.Option("--install", help="Print commands for 'sudo sh' that install the script."),
+    ] = False,
 ) -> None:
     """Print the script that provides the command 'quorumvault' on a machine with only Docker."""
     from quorumvault.admin.site.compose import TEMPLATES
@@ -388,4 +409,7 @@ def script(
         raise Failure(f"--image {image!r} is not the name of an image", Exit.USAGE)
     if not (path := TEMPLATES / "site/quorumvault").exists():
         raise Failure("only the image has this script: run the command with Docker", Exit.USAGE)
-    typer.echo(path.read_text().replace("@IMAGE@", image), nl=False)
+    text = path.read_text().replace("@IMAGE@", image)
+    if install:
+        text = path.with_name("install.sh").read_text().replace("@SCRIPT@\n", text)
+    typer.echo(text, nl=False)

@@ -33,7 +33,7 @@ from node.vault_backup.reader import ShardReader
 from node.vault_backup.source import BackupSource
 from node.workers.group import WorkerGroup
 from quorumvault.admin.https import StreamLimits
-from quorumvault.admin.vault_backup import fetch, retention
+from quorumvault.admin.vault_backup import ONCE_VARIABLE, fetch, retention
 from quorumvault.admin.vault_backup.histories import OtherHistoryError
 from quorumvault.admin.vault_backup.job import BackupJob
 from quorumvault.admin.vault_backup.repository import Repository
@@ -596,3 +596,18 @@ def test_the_list_of_an_empty_node_without_a_quorum_replaces_no_list(vault):
     for node in (3, 4, 5):
         vault.world.nodes[node].crash()
     assert vault.ended() == [{gone.record_id: (2, False)}, {}]
+
+
+def test_one_turn_of_the_service_stores_a_backup_only_if_one_is_due(vault, monkeypatch):
+    monkeypatch.setenv(ONCE_VARIABLE, "1")
+    for _ in range(2):
+        assert vault.run(run, "--service").exit_code == Exit.OK
+        assert len(vault.repository.backups()) == 1
+
+
+def test_one_turn_of_the_service_tells_a_wrong_storage_from_a_silent_vault(vault, tmp_path):
+    for node in vault.world.nodes:
+        vault.servers.set(f"POST {calls.FetchEnded.PATH}", problem(503, "busy", "later"), node)
+    assert vault.run(refusal_of, "--service", "--once")[0] == Exit.PARTIAL
+    (tmp_path / "storage").write_text("a file in place of the folder")
+    assert vault.run(refusal_of, "--service", "--once")[0] == Exit.USAGE

@@ -1,6 +1,7 @@
 """The manual runs as written for Compose, with only Docker: five sites, one behind p11-kit.
 
-At one site or more, each task is also given a wrong file, interrupted and repeated.
+An ordinary user types the commands, with the real sudo, in and outside the group docker. At one
+site or more, each task is also given a wrong file, interrupted and repeated.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ import os
 import re
 import shutil
 import signal
+import socket
 import ssl
 import subprocess
 import time
@@ -23,13 +25,18 @@ from quorumvault import connection
 from quorumvault.admin.certs import key_pair
 from quorumvault.local.cluster import PortBlock
 from tests.support.deploy.compose_stack import READY_S, SEATS, docker
+from tests.support.deploy.operator import UID
 from tests.support.deploy.sites import (
+    BESIDE_NODE,
     CREATE,
     IMAGE,
+    INSTEAD_OF_NODE,
+    LOG,
     NET,
     PAGE,
     SECOND_IMAGE,
     SERVICES,
+    START,
     Sites,
     answers,
     own_sites,
@@ -45,9 +52,7 @@ BEHIND_P11_KIT = 3
 (INSTALL,) = PAGE["Install"]
 (APPLY,) = PAGE["Apply a change"]
 (CHECK,) = CREATE["4. Check the vault"]
-START = "docker compose up -d"
-DOCTOR_APART = "docker compose run --rm node quorumvault-local doctor"
-BESIDE = "COMPOSE_PROJECT_NAME=beside"
+APART = INSTEAD_OF_NODE.replace("compose", "compose --project-name beside")
 """docker-compose 1.29 cannot `run` a service of the host's network in a project where it is up."""
 BACKUPS, CERTIFICATES, REPLACE, RESTORE, UPGRADE = (
     blocks(f"docs/operate/{name}.md")
@@ -152,19 +157,24 @@ def test_five_sites_keep_a_key_through_every_task_of_the_manual(sites):
 
 def survive_down_v(sites: Sites, key: str) -> None:
     for seat in (1, 2):
-        sites.at(seat, "docker compose down -v")
+        sites.at(seat, "sudo docker compose down -v")
     assert record(sites, "recover") == key
     running = sites.container(4)
     assert "node 1 (frankfurt) is not ready" in upgrade(sites, 4, SECOND_IMAGE, succeeds=False)
     assert sites.container(4) == running
-    beside, apart = "docker compose exec node quorumvault-local doctor", DOCTOR_APART
+    beside, apart = (f"{each} quorumvault-local doctor" for each in (BESIDE_NODE, INSTEAD_OF_NODE))
     for found in (sites.at(3, beside, succeeds=None), sites.at(1, apart, succeeds=None)):
         assert "[ok]   HSM stamp" in found, found
-    assert "runs in another container" in sites.at(3, f"{BESIDE} {apart}", succeeds=False)
-    destroy = f"{BESIDE} docker compose run --rm node quorumvault-local destroy --yes"
+    assert "runs in another container" in sites.at(
+        3, f"{APART} quorumvault-local doctor", succeeds=False
+    )
+    destroy = f"{APART} quorumvault-local destroy --yes"
     assert "the node is running" in sites.at(3, destroy, succeeds=False)
-    for seat in (1, 2):
-        sites.at(seat, START)
+    sites.at(1, START)
+    wait_until(lambda: answers(f"http://{NET}.1:9090/readyz"), "node 1 is ready", READY_S)
+    assert "node 2 (amsterdam) is not ready" in upgrade(sites, 4, SECOND_IMAGE, succeeds=False)
+    sites.at(2, START)
+    assert '"level"' in sites.at(1, LOG)
     sites.wait_until_healthy()
 
 
@@ -209,8 +219,15 @@ def start_services(sites: Sites) -> None:
     alerts = "http://127.0.0.1:9093/api/v2/alerts"
     wait_until(lambda: "Watchdog" in answers(alerts), "an alert arrives", READY_S)
     assert answers("http://127.0.0.1:9092/user/runbooks/NodeDown.md")
-    assert sites.at(SERVICES, "docker compose down &> /dev/null; docker compose ps -q") == ""
+    assert (
+        sites.at(SERVICES, "sudo docker compose down &> /dev/null; sudo docker compose ps -q") == ""
+    )
     sites.at(SERVICES, START)
+    assert has_backup(sites.folder(SERVICES) / "backups")
+
+
+def has_backup(folder) -> bool:
+    return any(folder.glob("vault-*/backups/*/backup.json"))
 
 
 def renew(sites: Sites) -> None:
@@ -244,7 +261,7 @@ def change_pin(sites: Sites) -> None:
         sites.write_secret(seat, "pin.new", "another PIN")
         sites.local(seat, "change-pin")
         assert (sites.folder(seat) / "seat/secrets/pin").read_text() == "another PIN"
-        sites.at(seat, "docker compose restart node")
+        sites.at(seat, "sudo docker compose restart node")
     sites.wait_until_healthy()
 
 
@@ -280,8 +297,9 @@ def lose_all_and_restore(sites: Sites) -> None:
     """Site 1 keeps its disk, and the others get new machines."""
     choose, load = restore_blocks(sites)
     for number in (SERVICES, *SEATS):
-        sites.at(number, "docker compose down")
+        sites.at(number, "sudo docker compose down")
     shutil.copytree(sites.folder(SERVICES) / "backups", sites.files / "backups")
+    sites.operator.give(sites.files)
     outdated, spare = sites.with_file(2, load), f"--yes --package {sites.files}/spare/seat-"
     for _ in range(2):
         sites.coordinator(choose)
@@ -298,8 +316,8 @@ def lose_all_and_restore(sites: Sites) -> None:
         install(sites, seat, load, f"{spare}{seat}.package")
     sites.wait_until_healthy()
     repeat(sites, 1, load)
-    assert "are deleted" in sites.at(1, "quorumvault site erase --old --yes")
-    assert "The services are started" in sites.apply(SERVICES, INSTALL)
+    assert "are deleted" in sites.at(1, "sudo quorumvault site erase --old --yes")
+    assert "has a current backup" in sites.apply(SERVICES, INSTALL)
     wait_until(lambda: probe_successes() == len(SEATS), "the probe logs in again", READY_S)
 
 
@@ -339,7 +357,7 @@ def test_the_sign_in_limits_outlast_a_replacement_and_a_restore_on_new_machines(
     key = record(sites, "register")
     check_every_node()
 
-    sites.at(4, "docker compose down")
+    sites.at(4, "sudo docker compose down")
     sites.coordinator(*REPLACE["1. Give the seat to a new node"])
     new_machine(4, *REPLACE["2. Install the new node"])
     sites.coordinator(*REPLACE["3. Wait"])
@@ -348,7 +366,7 @@ def test_the_sign_in_limits_outlast_a_replacement_and_a_restore_on_new_machines(
     choose, load = restore_blocks(sites)
     sites.coordinator("quorumvault cluster backup backups")
     for seat in SEATS:
-        sites.at(seat, "docker compose down")
+        sites.at(seat, "sudo docker compose down")
     sites.coordinator(choose)
     for seat in SEATS:
         new_machine(seat, load, "--yes")
@@ -360,11 +378,13 @@ def test_a_node_comes_back_when_its_disk_appears_after_docker_has_started_it(sit
     create(sites)
     sites.prepare(1)
     disk, page = sites.root / "a disk", f"http://{NET}.1:9090/livez"
-    sites.at(1, f"mkdir '{disk}' && echo \"SEAT_FOLDER='{disk}'\" >> .env")
+    sites.as_root(1, f"mkdir '{disk}' && echo \"SEAT_FOLDER='{disk}'\" >> .env")
     install(sites, 1)
     sink = blocks("docs/operate/audit.md")["Sinks"][0].partition("\n\n")[0]
-    sites.at(1, f"cat >> config/node.toml\n{APPLY}", sink)
-    wait_until(lambda: "started" in sites.at(1, "cat logs/*", succeeds=None), "a sink", READY_S)
+    sites.at(1, f"sudo tee -a config/node.toml\n{APPLY}", sink)
+    wait_until(
+        lambda: "started" in sites.as_root(1, "cat logs/*", succeeds=None), "a sink", READY_S
+    )
     pid = int(docker("inspect", "--format", "{{.State.Pid}}", sites.container(1)))
     assert pid > 1
     disk.rename(sites.root / "unmounted")
@@ -383,12 +403,12 @@ def test_bad_input_is_named_and_changes_nothing(sites):
         assert name in said, said
         assert files(sites, 1) == before
 
-    once = "docker compose run --rm node"
     create(sites)
     sites.prepare(1)
-    outside = "quorumvault cluster app-file /tmp/not-on-the-host.json"
-    assert "Read-only" in sites.coordinator(outside, succeeds=False)
-    refused(APPLY, "nothing is installed")
+    outside = "quorumvault cluster app-file /usr/not-on-the-host.json"
+    assert "runs in a container" in sites.coordinator(outside, succeeds=False)
+    refused(APPLY, "QUORUMVAULT_SITE=FOLDER after sudo")
+    refused(APPLY.removeprefix("sudo "), "this needs root")
     refused(sites.with_file(1, INSTALL), "--fingerprint")
     sites.apply(1, INSTALL, "--no-start")
     refused(sites.with_file(2, INSTALL), "is for seat 2")
@@ -396,31 +416,122 @@ def test_bad_input_is_named_and_changes_nothing(sites):
     refused(APPLY, "/opt/vendor/library.so", sites.words(1))
     sites.configure(1, "module", "/usr/lib/softhsm/libsofthsm2.so")
     install(sites, 1)
-    refused_while_running = sites.at(1, "quorumvault site erase --yes", succeeds=False)
+    refused_while_running = sites.at(1, "sudo quorumvault site erase --yes", succeeds=False)
     assert "is running" in refused_while_running
-    sites.at(1, "docker compose down")
-    refused("quorumvault site erase", "nothing was changed", "n\n")
+    sites.at(1, "sudo docker compose down")
+    refused("sudo quorumvault site erase", "nothing was changed", "n\n")
 
     for name in ("config/my-app.pem", "seat/node/cluster.json", "seat/secrets/pin"):
         path = sites.folder(1) / name
         path.rename(sites.root / "aside")
-        refused(once, path.name)
+        refused(INSTEAD_OF_NODE, path.name)
         (sites.root / "aside").rename(path)
     sites.configure(1, "module", "/opt/vendor/library.so")
-    refused(once, "/opt/vendor/library.so")
+    refused(INSTEAD_OF_NODE, "/opt/vendor/library.so")
+
+
+def test_the_services_store_where_the_operator_says_and_outlast_each_wrong_setting(sites):
+    def running() -> str:
+        return docker("ps", "--quiet", "--filter", f"name={folder.name}")
+
+    def refused(path, text: str, *names: str) -> None:
+        before, containers = path.read_text(), running()
+        path.write_text(text)
+        said = sites.at(SERVICES, APPLY, succeeds=False)
+        assert all(each in said for each in names), said
+        assert running() == containers
+        path.write_text(before)
+
+    def with_receiver(key: str, setting: str) -> str:
+        name = "  - name: watchdog\n"
+        return empty.replace(name, f"{name}    {key}:\n      - {setting}\n")
+
+    create(sites)
+    folder = sites.folder(SERVICES)
+    env, receivers = folder / ".env", folder / "alertmanager/alertmanager.yml"
+    sites.prepare(SERVICES)
+    with socket.create_server(("127.0.0.1", 9093)):
+        assert "127.0.0.1:9093" in sites.apply(SERVICES, INSTALL, succeeds=False)
+    assert "have stored no backup" in sites.apply(SERVICES, INSTALL, succeeds=False)
+    assert len(running().split()) == 4
+    for seat in (1, 2, 3):
+        sites.prepare(seat)
+        sites.apply(seat, INSTALL)
+
+    (other := sites.root / "a disk").mkdir()
+    for url, place in (("./backups", folder / "backups"), (other, other)):
+        env.write_text(f"{env.read_text()}BACKUP_URL={url}\n")
+        assert "has a current backup" in sites.at(SERVICES, APPLY)
+        assert has_backup(place)
+    assert not any(folder.glob("backup/**/vault-*"))
+
+    settings, empty = env.read_text(), receivers.read_text()
+    for line, name in (
+        ("BACKUP_OPTIONS=--kep 48", "--kep"),
+        ("BACKUP_OPTIONS=--storage-option key=@absent", "absent"),
+        ("BACKUP_URL=s4://bucket", "s4"),
+        (f"BACKUP_URL={sites.root}/unmounted", "mount or create"),
+        ("MEMORY=much", "Compose refuses"),
+    ):
+        refused(env, f"{settings}{line}\n", ".env", name)
+    hook = f"http://{NET}.{SERVICES}:8080/"
+    refused(receivers, with_receiver("webhook_config", f"url: {hook}"), str(receivers), "not found")
+    refused(receivers, with_receiver("webhook_configs", "url_file: absent"), "cannot read absent")
+    (rules := folder / "prometheus/own-rules.yml").write_text("groups: []\n")
+    refused(rules, "grups: []\n", "own-rules.yml")
+
+    (secret := receivers.with_name("url")).write_text(hook)
+    secret.chmod(0o600)
+    receivers.write_text(with_receiver("webhook_configs", "url_file: url"))
+    with socket.create_server((f"{NET}.{SERVICES}", 8080)) as receiver:
+        sites.at(SERVICES, APPLY)
+        receiver.settimeout(READY_S)
+        with receiver.accept()[0] as notification:
+            assert notification.recv(4) == b"POST"
+
+
+def test_a_taken_port_is_named_before_the_custodians_type_and_another_one_works(sites):
+    create(sites)
+    sites.prepare(1)
+    override = sites.folder(1) / "docker-compose.override.yml"
+    with socket.create_server((f"{NET}.1", 9090)):
+        said = sites.apply(1, INSTALL, succeeds=False)
+        assert "QUORUMVAULT_LISTEN_OPS in docker-compose.override.yml" in said
+        assert not any((sites.folder(1) / "seat/tokens").iterdir())
+        moved = f"{{QUORUMVAULT_LISTEN_OPS: '{NET}.1:9190'}}"
+        override.write_text(f"services: {{node: {{environment: {moved}}}}}")
+        settings = sites.folder(1) / "config/node.toml"
+        settings.write_text(f'self_check_address = "{NET}.1:8443"\n{settings.read_text()}')
+        assert "Done: the node runs" in sites.apply(1, INSTALL)
+        running = sites.container(1)
+        override.write_text(override.read_text().replace("9190", "9090"))
+        refuse(sites, 1, f"{APPLY.strip()} --force", "already in use")
+        assert sites.container(1) == running
+
+
+def test_the_command_survives_a_failed_installation_and_reaches_paths_outside_its_folder(sites):
+    get = CREATE["1. Get the command"][0].splitlines()[-1]
+    sites.coordinator(get.replace("site script", "site misspelt"), succeeds=None)
+    create(sites)
+    (other := sites.root / "other").mkdir()
+    sites.operator.give(other)
+    sites.coordinator(f"quorumvault cluster app-file {other}/app.json")
+    unpack = sites.confirmed(1, "quorumvault site unpack FILE.site", "--folder ../other/site")
+    sites.coordinator(f"cd {other}\n{unpack.replace(str(sites.files), '../files')}")
+    assert {(other / name).stat().st_uid for name in ("app.json", "site/key.pem")} == {UID}
 
 
 def test_a_wrong_pin_is_tried_once_however_often_the_container_is_made_anew(sites):
     """SoftHSM rewrites the token's file at each login, whether or not the PIN is right."""
 
     def start_anew() -> None:
-        sites.at(1, "docker compose down -v\ndocker compose up -d")
+        sites.at(1, "sudo docker compose down -v\nsudo docker compose up -d")
         wait_until(lambda: "PIN" in sites.logs(1), "the node names the PIN", READY_S)
 
     create(sites)
     sites.prepare(1)
     install(sites, 1)
-    sites.at(1, "docker compose down")
+    sites.at(1, "sudo docker compose down")
     (token,) = sites.folder(1).glob("seat/tokens/*/token.object")
     right = (sites.folder(1) / "seat/secrets/pin").read_text()
     untried = token.stat().st_mtime_ns
@@ -431,12 +542,12 @@ def test_a_wrong_pin_is_tried_once_however_often_the_container_is_made_anew(site
     for _ in range(2):
         sites.write_secret(1, "pin", "a wrong PIN")
         start_anew()
-    sites.at(1, "docker compose stop node")
-    assert "PIN" in sites.at(1, DOCTOR_APART, succeeds=False)
+    sites.at(1, "sudo docker compose stop node")
+    assert "PIN" in sites.at(1, f"{INSTEAD_OF_NODE} quorumvault-local doctor", succeeds=False)
     assert token.stat().st_mtime_ns == tried
 
     sites.write_secret(1, "pin", right)
-    sites.at(1, "docker compose restart node")
+    sites.at(1, "sudo docker compose restart node")
     wait_until(lambda: answers(f"http://{NET}.1:9090/livez"), "the node runs", READY_S)
     limits = "{{.HostConfig.ReadonlyRootfs}} {{.HostConfig.CapDrop}} {{.Config.User}}"
     assert docker("inspect", "--format", limits, sites.container(1)) == "true [ALL] vault\n"
@@ -447,13 +558,14 @@ def test_a_site_opens_the_data_directory_and_the_token_of_0_3(sites):
     with ports.guard:  # the node looks for its peers there
         _unpack(old, ports.base, "0.3.0")
         _renew(old / "cluster")
+        sites.operator.give(old)
         sites.prepare(1)
         sites.coordinator("install -D tenant/public.pem cluster/tenants/my-app.pem")
         said = sites.coordinator("quorumvault site files cluster")
         file = next(old.glob("sites/*-seat1-v1.site"))
         sites.at(1, f"{APPLY.strip()} {file} --fingerprint {said.split()[-1]} --no-start")
         sites.configure(1, "token_label", "seat-1")
-        sites.at(
+        sites.as_root(
             1,
             f"""cp -r {old}/node-1/data seat/node
             cp -r {old}/node-1/tokens seat && cp {old}/node-1/pin seat/secrets
@@ -463,7 +575,7 @@ def test_a_site_opens_the_data_directory_and_the_token_of_0_3(sites):
         sites.at(1, START)
         wait_until(lambda: answers(f"http://{NET}.1:9090/livez"), "the node runs", READY_S)
         assert sum(map(float, sites.local(1, "metrics records").split()[1::2])) > 0
-        sites.at(1, "docker compose down")
+        sites.at(1, "sudo docker compose down")
 
 
 @pytest.mark.parametrize("release", since("0.4.0"))
@@ -475,12 +587,14 @@ def test_the_folders_of_released_sites_serve_their_key_with_this_image(sites, re
     key = (sites.files / "key").read_text()
     shutil.move(sites.files / "offline", sites.files / "vault")
     _renew(sites.files / "vault")
+    sites.operator.give(sites.files)
+    sites.root.chmod(0o755)
     for seat in SEATS:
         if has_site_files:
             sites.apply(seat, INSTALL, "--no-start")
         else:
             renewed = f"{sites.files}/vault/{{ca.pem,nodes/{seat}/{{cert,key}}.pem}}"
-            sites.at(seat, f"cp {renewed} seat/node")
+            sites.as_root(seat, f"cp {renewed} seat/node")
         sites.at(seat, START)
     sites.wait_until_healthy()
     assert record(sites, "recover") == key

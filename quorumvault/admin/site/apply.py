@@ -8,6 +8,8 @@ methods of this module, and the host carries out the others:
     beside_node ARGUMENTS       quorumvault-local of the wanted release, while the node may run
     instead_of_node ARGUMENTS   the same with the terminal, while the node is stopped
     in_node ARGUMENTS           quorumvault-local where the node runs
+    check_service SERVICE FILE COMMAND   a check of FILE, in a new container of that service
+    try_backup [force]          the backup service's own command, for one turn
 """
 
 from __future__ import annotations
@@ -27,7 +29,14 @@ from cluster.storage.layout import data_files
 from node.config.reload_plan import is_reloadable
 from quorumvault.admin import local_node, quorum
 from quorumvault.admin.errors import DegradedError, InvalidInputError, NoQuorumError
-from quorumvault.admin.site import backup_copy, changes, installed, site_file, tenant_tables
+from quorumvault.admin.site import (
+    backup_copy,
+    changes,
+    installed,
+    listeners,
+    site_file,
+    tenant_tables,
+)
 from quorumvault.admin.site.changes import refusal
 from quorumvault.admin.site.host import NODE_HOME
 from quorumvault.admin.site.layout import content, put
@@ -41,10 +50,9 @@ if TYPE_CHECKING:
 
     from cluster.membership.cluster_file import ClusterFile
     from quorumvault.admin.site.changes import Changes
-    from quorumvault.admin.site.host import Host, RunningHost
+    from quorumvault.admin.site.host import Host, Listener, RunningHost, Step
     from quorumvault.admin.site.installed import Identity, Record
 
-Step = tuple[str, ...]
 POLL_S: Final = 1.0
 ANSWER_S: Final = 10.0
 """How long a node that has locked its data may take to answer, or to exit."""
@@ -135,7 +143,8 @@ def require_installed(host: Host) -> Record:
     """Return the machine's record, or refuse a step that needs one."""
     if (record := installed.read(host)) is None:
         raise refusal(
-            f"nothing is installed in {host.folder}", "first apply the machine's site file"
+            f"nothing is installed in {host.folder}",
+            f"{host.other_folder}first apply the machine's site file",
         )
     return record
 
@@ -148,6 +157,8 @@ class Apply:
         self._options = options
         self._report = report
         self._node = host.node_layout()
+        self.has_backup = True
+        """The host clears this if the step "try_backup" fails and the other steps go on."""
 
     def plan(self) -> Plan:
         """Check everything that can be checked beforehand, and return the steps."""
@@ -167,6 +178,8 @@ class Apply:
         plan.lines += host.remarks(seat)
         is_outdated = bool(programs or (found and found.needs_restart))
         is_outdated |= record is None or record.started != self._settings_digest()
+        if options.start:
+            self._require_ports(seat, record)
         if seat == SERVICES:
             plan.steps.append(_write_step(found))
             self._plan_services(plan, is_outdated=is_outdated)
@@ -176,7 +189,13 @@ class Apply:
 
     def _plan_services(self, plan: Plan, *, is_outdated: bool) -> None:
         if self._options.start:
-            plan.steps += [("switch",), ("stop_services",)] if is_outdated else []
+            plan.steps += [("switch",)] if is_outdated else []
+            plan.add(
+                "check the services' settings, and store a backup if one is due",
+                *self._host.service_checks(),
+                ("try_backup", "force") if self._options.force else ("try_backup",),
+            )
+            plan.steps += [("stop_services",)] if is_outdated else []
             line = "start the services anew" if is_outdated else "start any stopped service"
             plan.add(line, ("start_services",), ("finish",))
 
@@ -272,8 +291,9 @@ class Apply:
             backup_copy.make(Path(options.backups), self._cluster(), self._node)
 
     def switch(self) -> None:
-        """Select the wanted release. The quorum is checked again, because time has passed."""
+        """Select the wanted release. The checks are repeated with the files that were written."""
         record = require_installed(self._host)
+        self._require_ports(record.identity.seat, record)
         if record.identity.seat != SERVICES:
             is_running, survey = self.look(record)
             if is_running:
@@ -287,10 +307,13 @@ class Apply:
 
         Unless `goal` is "serving", it is enough that the node only waits for other sites.
         """
-        record = replace(require_installed(self._host), started=self._settings_digest())
+        record = require_installed(self._host)
+        listening = self._host.listeners(record.identity.seat)
+        addresses = [each.address for each in listening]
+        record = replace(record, started=self._settings_digest(), addresses=addresses)
         if record.identity.seat == SERVICES:
             record.save(self._host)
-            self._report("The services are started. 'quorumvault cluster status' shows the backup.")
+            self._finish_services(listening)
             return
         address = self._host.ops_address()
         replace(record, ops=address).save(self._host)
@@ -316,6 +339,22 @@ class Apply:
             "Read its log (docs/reference/local.md), and let no other site restart meanwhile"
         )
 
+    def _finish_services(self, silent: Sequence[Listener]) -> None:
+        for _ in _polling(self._options.wait_s):
+            if not (silent := [each for each in silent if not listeners.answers(each)]):
+                break
+        else:
+            raise DegradedError(
+                f"after {self._options.wait_s:g} s, the service {silent[0].program} is silent. "
+                "Read its log (docs/operate/backups.md)"
+            )
+        if not self.has_backup:
+            raise DegradedError(
+                "the services run, but have stored no backup, for the reason above. They keep "
+                "trying: repair that, and repeat this command to see whether they succeed"
+            )
+        self._report("Done: the services run, and the storage has a current backup.")
+
     def look(self, record: Record) -> tuple[bool, quorum.Survey | None]:
         """Return whether the node runs, and its view of the vault if it answers."""
         addresses = dict.fromkeys(filter(None, (record.ops, self._host.ops_address())))
@@ -326,6 +365,15 @@ class Apply:
             if not local_node.is_locked(self._node.home / "data"):
                 return False, None
         return True, None
+
+    def _require_ports(self, seat: int, record: Record | None) -> None:
+        def runs(program: str) -> bool:
+            if seat == SERVICES:
+                return self._host.runs(program)
+            return local_node.is_locked(self._node.home / "data")
+
+        last = record.addresses if record else []
+        listeners.require_usable(self._host.listeners(seat), last, runs)
 
     def _require_tenants(self, found: Changes | None) -> None:
         if not ((found and found.tables) or tenant_tables.read(self._node.settings)):

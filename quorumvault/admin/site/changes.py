@@ -139,7 +139,9 @@ def compare(host: Host, file: SiteFile, name: Path, package: Path | None) -> Cha
     before, layout = installed.read(host), host.layout(file.seat)
     kind = _kind(before, file, name, layout)
     is_new = kind != "update"
-    pair = _pair(file, name, layout, None if is_new else before)
+    pair = _pair(
+        file, name, layout, None if is_new else before, "" if before else host.other_folder
+    )
     secret = {layout.probe_key: file.probe_key.encode()} if file.probe_key else {}
     if file.entry and (is_new or package or file.package):
         data = read_bytes(package, "--package") if package else _package(file, name, layout)
@@ -262,7 +264,9 @@ def _package(file: SiteFile, name: Path, layout: Layout) -> bytes:
     return read_bytes(max(found, key=lambda each: each.stat().st_mtime_ns), "seat package")
 
 
-def _pair(file: SiteFile, name: Path, layout: Layout, before: Record | None) -> Issued | None:
+def _pair(
+    file: SiteFile, name: Path, layout: Layout, before: Record | None, hint: str
+) -> Issued | None:
     """Return the certificate and key to install, or None if the machine keeps its own."""
     cert, key = key_pair.files(layout.tls)
     cert = certificate_file(cert, key)
@@ -284,7 +288,7 @@ def _pair(file: SiteFile, name: Path, layout: Layout, before: Record | None) -> 
     if own is None:
         raise refusal(
             f"{name} has no certificate whose key is in that file or on this machine",
-            "first apply the earlier file that has the key, or "
+            f"{hint}first apply the earlier file that has the key, or "
             + (
                 "send the coordinator a new 'quorumvault site request'"
                 if before

@@ -18,20 +18,31 @@ from cluster.membership import cluster_file
 from node.console import manual
 from quorumvault.admin.create import OPS_PORT
 from quorumvault.admin.site.changes import refusal
-from quorumvault.admin.site.host import NODE_HOME, RunningHost, hsm_table
+from quorumvault.admin.site.env_file import EnvFile
+from quorumvault.admin.site.host import NODE, NODE_HOME, RunningHost, hsm_table
 from quorumvault.admin.site.layout import Layout, content, put
 from quorumvault.admin.site.site_file import SERVICES
 from quorumvault_engines.inputs.files import decode_text, read_text
+from quorumvault_engines.inputs.values import join_address
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Iterator
 
+    from quorumvault.admin.site.compose_view import ComposeView
+    from quorumvault.admin.site.host import Listener, Step
     from quorumvault.admin.site.site_file import SiteFile
 
 TEMPLATES: Final = Path(__file__).parents[3] / "deploy"
 """The image has these files beside the packages, as the repository does."""
 CONTAINER_USER: Final = (10001, 10001)
+MONITORING_GROUP: Final = 10002
 PROBE_PORT: Final = 9091
+_CHECK_RECEIVERS: Final = """amtool check-config /run/alerting/alertmanager.yml && for file; do
+    [ -f "$file" ] && [ -r "$file" ] || {
+        echo "Alertmanager cannot read $file. Put it beside alertmanager.yml, and give its name."
+        exit 1
+    }
+done"""
 _COMPOSE_FILE_OF_0_4: Final = "70c66ee87b1bb8a5d45de1442175d7493de5ff033133614bc1d511a37bd0cf52"
 _HEAD: Final = (
     "# Written by 'quorumvault site apply'. Put changes into docker-compose.override.yml."
@@ -60,34 +71,57 @@ class Images(NamedTuple):
 class ComposeHost(RunningHost):
     """The folder of a Compose project."""
 
-    def __init__(self, folder: Path, images: Images) -> None:
+    def __init__(self, folder: Path, images: Images, view: ComposeView) -> None:
         super().__init__(folder)
+        self.other_folder = (
+            f"if this machine has its files elsewhere than in {folder}, write "
+            "QUORUMVAULT_SITE=FOLDER after sudo. Otherwise, "
+        )
         self._images = images
-        self._env = folder / ".env"
+        self._view = view
+        self._env = EnvFile(folder / ".env")
         self._compose_file = folder / "docker-compose.yml"
-
-    def _env_text(self) -> str:
-        return decode_text(content(self._env), str(self._env))
-
-    def _setting(self, name: str, default: str = "") -> str:
-        values = re.findall(_assignment(name), self._env_text()) or [""]
-        return re.sub(r"\s+#.*", "", values[-1]).strip().strip("\"'") or default
-
-    def _env_with(self, values: Mapping[str, str]) -> bytes:
-        text = self._env_text()
-        for name, value in values.items():
-            if self._setting(name) != value:
-                lines = re.sub(_assignment(name), "", text).splitlines()
-                text = "\n".join([*lines, f"{name}={value}", ""])
-        return text.encode()
+        self._receivers = folder / "alertmanager/alertmanager.yml"
 
     def _path(self, setting: str, default: str) -> Path:
-        return Path(os.path.normpath(self.folder / self._setting(setting, default)))
+        value = self._env.get(setting, default)
+        if ":" in value or not value.startswith((".", "/")):
+            step = "give a path that begins with ./ or /, and has no colon"
+            raise self._env.refusal(setting, "is not a folder for Compose", step)
+        return Path(os.path.normpath(self.folder / value))
+
+    def _folder_in_backup_url(self) -> str:
+        """Return the host's folder that BACKUP_URL names, which must become BACKUP_FOLDER.
+
+        The result is empty for another storage, and for a path that is mounted in the container.
+        """
+        if re.search(r"(?<!file)://|::", self._env.written("BACKUP_URL") or ""):
+            return ""
+        value = self._env.get("BACKUP_URL").removeprefix("file://")
+        files = b"\n".join(map(content, (TEMPLATES / "site/services.yml", *self._overrides())))
+        targets = re.findall(rb"""(?:[^\s:]:|target: *["']?)(/[\w.-][^\s:"'},]*)""", files)
+        if not value or any(Path(value).is_relative_to(os.fsdecode(x)) for x in targets):
+            return ""
+        path = Path(os.path.normpath(self.folder / value))
+        if ":" in value:
+            problem = "is neither a URL nor a folder", "see docs/backup/storage.md"
+        elif not (path.is_dir() or (path.is_relative_to(self.folder) and not path.exists())):
+            problem = f"names {path}, which is no folder", "mount or create that folder"
+        elif path.exists() and path.stat().st_uid != CONTAINER_USER[0] and _has_others(path):
+            problem = f"names {path}, which has other files", "give the backups their own folder"
+        else:
+            return value if value.startswith((".", "/")) else f"./{value}"
+        raise self._env.refusal("BACKUP_URL", *problem)
+
+    def _backup_folder(self) -> Path:
+        if named := self._folder_in_backup_url():
+            return Path(os.path.normpath(self.folder / named))
+        return self._path("BACKUP_FOLDER", "./backups")
 
     @property
     def secrets(self) -> Path:
         """The folder with the HSM's PIN."""
-        return self._path("SEAT_FOLDER", "seat") / "secrets"
+        return self._path("SEAT_FOLDER", "./seat") / "secrets"
 
     def node_layout(self) -> Layout:
         """The folders that deploy/site/docker-compose.yml mounts."""
@@ -116,7 +150,7 @@ class ComposeHost(RunningHost):
             clients=(backup, probe),
             seat=(backup / "cluster.json", backup / "operator", probe / "probe.key"),
             owner=CONTAINER_USER,
-            owned=dict.fromkeys((backup, probe, self._path("BACKUP_FOLDER", "backups")), 0o700),
+            owned=dict.fromkeys((backup, probe, self._backup_folder()), 0o700),
         )
 
     def package_name(self, seat: int) -> str:
@@ -126,7 +160,8 @@ class ComposeHost(RunningHost):
     def configure(self, file: SiteFile) -> None:
         """Set the node's id, and write a node.toml if there is none."""
         if file.entry:
-            put(self._env, self._env_with({"QUORUMVAULT_NODE_ID": str(file.entry.id)}), 0o600)
+            node = {"QUORUMVAULT_NODE_ID": str(file.entry.id)}
+            put(self._env.path, self._env.with_values(node), 0o600)
             if not (path := self.folder / "config/node.toml").exists():
                 put(path, (_NODE_TOML + hsm_table("/run/secrets/pin")).encode())
 
@@ -139,35 +174,83 @@ class ComposeHost(RunningHost):
                 if path.is_file():
                     with self.layout(seat).writing(path):
                         path.chmod(0o600)
+        self._let_alertmanager_read()
         if not self._compose_file.exists():
             for path, data in self.program_files(seat).items():
                 put(path, data)
 
+    def _let_alertmanager_read(self) -> None:
+        for path in (self._receivers.parent, *self._receivers.parent.rglob("*")):
+            needed = 0o005 if path.is_dir() else 0o004
+            if path.exists() and not path.is_symlink() and ~path.stat().st_mode & needed:
+                os.chown(path, -1, MONITORING_GROUP)
+                path.chmod(path.stat().st_mode | needed << 3)
+
+    def _address(self, program: str, name: str, port: int) -> tuple[str, int]:
+        """A listener's address. Without a Compose file, it is the one that the new file gives."""
+        found = (
+            x.address for x in self._view.listeners() if (x.program, x.name) == (program, name)
+        )
+        return next(found, None) or (self._env.get("ADDRESS", "127.0.0.1"), port)
+
     def ops_address(self) -> tuple[str, int]:
-        """The Compose file fixes the port."""
-        return self._setting("ADDRESS", "127.0.0.1"), OPS_PORT
+        """An override file can change it."""
+        return self._address(NODE, "ops", OPS_PORT)
+
+    def _has_monitoring(self) -> bool:
+        if self._env.written("COMPOSE_PROFILES") is None:
+            return bool(self._images.monitoring)
+        return bool({"monitoring", "*"} & {*re.split(" *, *", self._env.get("COMPOSE_PROFILES"))})
+
+    def listeners(self, seat: int) -> list[Listener]:
+        """Compose 1.29 also reports the services of a profile that is switched off."""
+        monitors = ("prometheus", "alertmanager") if self._has_monitoring() else ()
+        programs = ("probe", *monitors) if seat == SERVICES else (NODE,)
+        return [each for each in self._view.listeners() if each.program in programs]
+
+    def runs(self, service: str) -> bool:
+        """Compose was asked before this process began."""
+        return service in self._view.running.split()
+
+    def service_checks(self) -> list[Step]:
+        """Alertmanager reads a receiver's secret only when it notifies, so amtool does not."""
+        if not self._has_monitoring():
+            return []
+        text = decode_text(content(self._receivers), str(self._receivers))
+        lines = re.sub(r"(?m)(^|\s)#.*", "", text)
+        secrets = re.findall(r"""_file["']?: +(?:"([^"]+)"|'([^']+)'|([^\s,}*&]+))""", lines)
+        amtool = ("sh", "-c", _CHECK_RECEIVERS, "sh", *map("".join, secrets))
+        promtool = ("promtool", "check", "config", "/etc/prometheus/prometheus.yml")
+        return [
+            ("check_service", "alertmanager", str(self._receivers), *amtool),
+            ("check_service", "prometheus", f"your rules in {self.folder}/prometheus", *promtool),
+        ]
 
     def _overrides(self) -> list[Path]:
         return sorted(self.folder.glob("*compose.override.y*ml"))
 
     def start_settings(self) -> list[bytes]:
         """The image's id counts too, because a new image may have the old one's name."""
-        files = (self._env, self._compose_file, self.folder / "alertmanager/alertmanager.yml")
-        return [self._images.id.encode(), *map(content, (*files, *self._overrides()))]
+        files = [self._env.path, self._compose_file, self._receivers, *self._overrides()]
+        files += sorted(self.folder.glob("prometheus/*rules.yml"))
+        return [self._images.id.encode(), os.fsencode(self._view.config), *map(content, files)]
 
     def program_files(self, seat: int) -> dict[Path, bytes]:
         """The image's name in `.env`, the Compose file, and the files of Prometheus."""
         self._require_unedited()
-        values, files = {"QUORUMVAULT_IMAGE": self._images.name}, {}
+        values: dict[str, str | None] = {"QUORUMVAULT_IMAGE": self._images.name}
+        files = {}
         if seat == SERVICES:
             files = self._monitoring_files()
+            if named := self._folder_in_backup_url():
+                values |= {"BACKUP_URL": None, "BACKUP_FOLDER": named}
             if self._images.monitoring:
                 values["MONITORING_IMAGE"] = self._images.monitoring
-                if not re.search(_assignment("COMPOSE_PROFILES"), self._env_text()):
+                if self._env.written("COMPOSE_PROFILES") is None:
                     values["COMPOSE_PROFILES"] = "monitoring"
         name = "services.yml" if seat == SERVICES else "docker-compose.yml"
         text = (TEMPLATES / "site" / name).read_text()
-        files[self._env] = self._env_with(values)
+        files[self._env.path] = self._env.with_values(values)
         files[self._compose_file] = f"{_HEAD} {_digest(text)}\n{text}".encode()
         return {path: data for path, data in files.items() if content(path) != data}
 
@@ -185,9 +268,11 @@ class ComposeHost(RunningHost):
     def _monitoring_files(self) -> dict[Path, bytes]:
         folder, cluster = self.folder / "prometheus", self.services_layout().cluster
         nodes = cluster_file.load(cluster).nodes if cluster.exists() else ()
+        host, port = self._address("probe", "", PROBE_PORT)
+        probe = join_address("127.0.0.1" if host == "0.0.0.0" else host, port)  # noqa: S104 - nothing is bound
         targets = {
             "nodes.json": [{"targets": [each.ops], "labels": {"dc": each.dc}} for each in nodes],
-            "probe.json": [{"targets": [f"{self.ops_address()[0]}:{PROBE_PORT}"]}],
+            "probe.json": [{"targets": [probe]}],
         }
         sources = {
             folder / "prometheus.yml": TEMPLATES / "site/prometheus.yml",
@@ -195,18 +280,20 @@ class ComposeHost(RunningHost):
         }
         for page in manual.FOLDER.rglob("*.md"):
             sources[folder / "manual" / page.relative_to(manual.FOLDER)] = page
-        if not (receivers := self.folder / "alertmanager/alertmanager.yml").exists():
-            sources[receivers] = TEMPLATES / "alertmanager/alertmanager.yml"
+        if not self._receivers.exists():
+            sources[self._receivers] = TEMPLATES / "alertmanager/alertmanager.yml"
         files = {path: source.read_bytes() for path, source in sources.items()}
         return files | {folder / name: json.dumps(each).encode() for name, each in targets.items()}
 
     def remarks(self, seat: int) -> list[str]:
         """Name a change of the image, and settings that will not do what the operator expects."""
-        lines, present = [], self._setting("QUORUMVAULT_IMAGE")
+        lines, present = [], self._env.get("QUORUMVAULT_IMAGE")
         if present != self._images.name:
             lines.append(f"use the image {self._images.name}" + (present and f", not {present}"))
-        if seat == SERVICES and not (self._images.monitoring or self._setting("MONITORING_IMAGE")):
-            lines.append("leave out Prometheus, because this machine lacks the monitoring image")
+        if not self._compose_file.exists():
+            lines.append(f"keep everything in {self.folder}")
+        if seat == SERVICES:
+            lines += self._services_remarks()
         if seat != SERVICES and self.services_layout().tls.exists():
             lines.append(
                 "warning: a node's Compose file has no backup service and no probe. Install them "
@@ -219,9 +306,22 @@ class ComposeHost(RunningHost):
             if b"type: bind" in content(path)
         ]
 
+    def _services_remarks(self) -> Iterator[str]:
+        if not (self._images.monitoring or self._env.written("MONITORING_IMAGE")):
+            yield "leave out Prometheus, because this machine lacks the monitoring image"
+        folder = self._backup_folder()
+        if self._folder_in_backup_url():
+            yield f"store the backups in {folder}, and name it in .env as BACKUP_FOLDER"
+        for other in {each.parent for each in self.folder.glob("backup/**/vault-*")} - {folder}:
+            yield (
+                f"warning: {other} has backups, which release 0.5.0 may have stored there by "
+                "mistake. Delete them when you no longer need to restore from them"
+            )
 
-def _assignment(name: str) -> str:
-    return rf"(?m)^[ \t]*(?:export +)?{name} *=(.*)\n?"
+
+def _has_others(folder: Path) -> bool:
+    """Whether a folder has more than backups. It would be handed over to the container's user."""
+    return any(not each.name.startswith(("vault-", "lost+found")) for each in folder.iterdir())
 
 
 def _digest(text: str) -> str:

@@ -7,18 +7,26 @@ from __future__ import annotations
 
 import pwd
 import re
+import shlex
+import subprocess
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from quorumvault.admin import local_node
 from quorumvault.admin.deploy.inventory import ETC, HOME, generated_settings
 from quorumvault.admin.deploy.plan import PIN_FILE
-from quorumvault.admin.site.host import RunningHost, hsm_table
+from quorumvault.admin.errors import InvalidInputError
+from quorumvault.admin.site.host import NODE, NODE_LISTENERS, Listener, RunningHost, hsm_table
 from quorumvault.admin.site.layout import Layout, content, put
-from quorumvault_engines.inputs.files import read_text
+from quorumvault.admin.site.site_file import SERVICES
+from quorumvault.admin.vault_backup import ONCE_VARIABLE
+from quorumvault_engines.inputs.files import decode_text, read_text, read_toml
+from quorumvault_engines.inputs.values import parse_address
 
 if TYPE_CHECKING:
-    from pathlib import Path
+    from collections.abc import Iterator
 
+    from quorumvault.admin.site.host import Step
     from quorumvault.admin.site.site_file import SiteFile
 
 RELEASE: Final = "opt/quorumvault/current"
@@ -35,6 +43,29 @@ COMMANDS: Final[dict[str, list[tuple[str, ...]]]] = {
     "stop_services": [("systemctl", "disable", "--quiet", "--now", *_SERVICES)],
 }
 """The commands that carry out each step of `apply`. They get the step's arguments."""
+
+
+def backup_trial() -> list[str]:
+    """The command that runs the backup service once, with the settings and sandbox of its unit."""
+    unit = subprocess.check_output(("systemctl", "cat", _SERVICES[0]), text=True)  # noqa: S607 - as in COMMANDS
+    options, command, section = [f"--setenv={ONCE_VARIABLE}=1"], "", ""
+    for line in map(str.strip, unit.replace("\\\n", " ").splitlines()):
+        key, _, value = map(str.strip, line.partition("="))
+        if line.startswith("["):
+            section = line
+        elif key == "ExecStart":
+            command = value
+        elif section == "[Service]" and re.match(r"(?!Type$|Restart|Exec)\w", key):
+            options.append(f"--property={key}={value}")
+    return [
+        "systemd-run",
+        "--quiet",
+        "--wait",
+        "--collect",
+        "--pipe",
+        *options,
+        *shlex.split(command),
+    ]
 
 
 def _user(name: str) -> tuple[int, int]:
@@ -98,9 +129,49 @@ class DebianHost(RunningHost):
             lines.append(hsm_table(PIN_FILE))
         put(path, "\n".join(lines).encode())
 
+    def _environment(self) -> dict[str, str]:
+        """The variables that the units get. They take precedence over node.toml."""
+        path = self.folder / "environment"
+        pairs = re.findall(r"(?m)^[ \t]*(\w+) *=(.*)", decode_text(content(path), str(path)))
+        return {name: value.strip().strip("\"'") for name, value in pairs}
+
     def ops_address(self) -> tuple[str, int]:
-        """The address in node.toml."""
-        return local_node.ops_address(self.folder / "node.toml")
+        """The address in the environment, or else in node.toml."""
+        found = (each.address for each in self._node_listeners() if each.name == "ops")
+        return next(found, None) or local_node.ops_address(self.folder / "node.toml")
+
+    def listeners(self, seat: int) -> list[Listener]:
+        """The node's listeners, or the probe's."""
+        if seat != SERVICES:
+            return list(self._node_listeners())
+        setting = f"PROBE_LISTEN in {self.folder}/environment"
+        address = self._environment().get("PROBE_LISTEN", "0.0.0.0:9091")
+        return [Listener("probe", parse_address(address, setting), setting)]
+
+    def _node_listeners(self) -> Iterator[Listener]:
+        path, environment = self.folder / "node.toml", self._environment()
+        table = read_toml(path, "configuration").get("listen") if path.exists() else None
+        for name, variable in NODE_LISTENERS.items():
+            address, setting = environment.get(variable), f"{variable} in {self.folder}/environment"
+            if not address and isinstance(table, dict):
+                address, setting = table.get(name), f"listen.{name} in {path}"
+            if address:
+                yield Listener(NODE, parse_address(str(address), setting), setting, name)
+
+    def runs(self, service: str) -> bool:
+        """Ask systemd."""
+        command = ("systemctl", "is-active", "--quiet", f"quorumvault-{service}.service")
+        return subprocess.call(command) == 0
+
+    def service_checks(self) -> list[Step]:
+        """Refuse a folder that seems to work, but exists only while the service runs."""
+        url = Path(self._environment().get("BACKUP_URL", "").removeprefix("file://"))
+        if url.is_relative_to("/tmp") or url.is_relative_to("/var/tmp"):  # noqa: S108 - refused
+            raise InvalidInputError(
+                f"{self.folder}/environment: BACKUP_URL is in a folder that systemd deletes when "
+                "the service stops. Nothing was changed: choose another folder"
+            )
+        return []
 
     def start_settings(self) -> list[bytes]:
         """The installed release, and the units' environment."""

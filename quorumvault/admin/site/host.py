@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from abc import ABC, abstractmethod
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from quorumvault.admin.site.layout import Layout
 from quorumvault.admin.site.site_file import SERVICES
@@ -17,10 +17,30 @@ if TYPE_CHECKING:
 SOFTHSM: Final = "/usr/lib/softhsm/libsofthsm2.so"
 NODE_HOME: Final = "/var/lib/quorumvault"
 """Where the node itself sees `Layout.home`, in a container too."""
+NODE: Final = "node"
+NODE_LISTENERS: Final = {
+    name: f"QUORUMVAULT_LISTEN_{name.upper()}" for name in ("client", "peer", "admin", "ops")
+}
+"""The keys of `[listen]`, each with the variable that takes precedence."""
+
+Step = tuple[str, ...]
+
+
+class Listener(NamedTuple):
+    """An address on which a program of the machine listens."""
+
+    program: str
+    address: tuple[str, int]
+    setting: str
+    """Tells the operator where the address is set."""
+    name: str = ""
 
 
 class Host:
     """A plain folder, from which Helm or `cluster deploy` takes the files."""
+
+    other_folder = ""
+    """Begins the advice for an empty machine, if an installation can be in another folder."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -72,6 +92,18 @@ class RunningHost(Host, ABC):
     @abstractmethod
     def ops_address(self) -> tuple[str, int]:
         """Where the node's ops listener is, according to the settings."""
+
+    @abstractmethod
+    def listeners(self, seat: int) -> list[Listener]:
+        """Where the programs will listen, as far as the machine has their settings yet."""
+
+    @abstractmethod
+    def runs(self, service: str) -> bool:
+        """Whether this program of the services' machine runs."""
+
+    @abstractmethod
+    def service_checks(self) -> list[Step]:
+        """Refuse wrong settings of the services, and return the steps that check the rest."""
 
     @abstractmethod
     def start_settings(self) -> list[bytes]:

@@ -77,6 +77,8 @@ class Record(Struct, frozen=True):
     """The tenants' tables in the last site file."""
     fingerprint: str = ""
     """That of the last site file. Release 0.5.0 has not recorded it."""
+    addresses: list[tuple[str, int]] = []
+    """Where the programs listened after their last start; empty if they are unknown."""
 
     def save(self, host: Host) -> None:
         """Write the record."""

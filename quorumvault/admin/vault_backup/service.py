@@ -10,7 +10,15 @@ import threading
 import time
 from typing import TYPE_CHECKING, Final, Protocol
 
-from quorumvault.admin.errors import AdminError, CancelledError
+from quorumvault.admin.errors import (
+    AdminError,
+    CancelledError,
+    DegradedError,
+    DeniedError,
+    IncompleteError,
+    NoQuorumError,
+    UnreachableError,
+)
 from quorumvault.backup.errors import BackupError
 from quorumvault_engines.inputs import InputError
 
@@ -72,6 +80,21 @@ class BackupService:
             raise AdminError("the service failed with the error above; start it again")
         for thread in threads:
             thread.join(STOP_S)
+
+    def run_once(self, every_s: float) -> None:
+        """Store the lists, and a backup if one is due. A wrong storage is reported first.
+
+        Raises:
+            IncompleteError: the settings may be right, but the vault gave no backup.
+
+        """
+        with self._job.fetcher() as fetcher:
+            fetcher.repository.ended_ids()
+        try:
+            self._log.turn_ended("lists", self._lists_turn(every_s)[1])
+            self._log.turn_ended("backups", self._backup_turn(every_s)[1])
+        except (DegradedError, DeniedError, NoQuorumError, UnreachableError) as error:
+            raise IncompleteError(str(error)) from error
 
     def _repeat(
         self,

@@ -9,7 +9,7 @@ from uuid import UUID
 
 import typer
 
-from quorumvault.admin.vault_backup import KEEP, PACE_S
+from quorumvault.admin.vault_backup import KEEP, ONCE_VARIABLE, PACE_S
 from quorumvault.cli.completion import node_ids
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.options import AdminConnection, Format, Output, OutputLines, StorageOption
@@ -75,6 +75,15 @@ def backup(
             help="Seconds between lists of locks and deletions, with --service.",
         ),
     ] = None,
+    once: Annotated[
+        bool,
+        typer.Option(
+            "--once",
+            envvar=ONCE_VARIABLE,
+            hidden=True,
+            help="Do what the service has due, and exit.",
+        ),
+    ] = False,
     output: OutputLines = Format.TABLE,
 ) -> None:
     """Store an encrypted backup of the vault, and each node's list of locks and deletions.
@@ -107,7 +116,9 @@ def backup(
             pace_s=pace,
             stop=stop,
         )
-        if service:
+        if service and once:
+            BackupService(job, report).run_once(every or EVERY_S)
+        elif service:
             # A mistake in the options ends the command now. The service retries later failures.
             job.connect()
             option_values(url, storage_option)

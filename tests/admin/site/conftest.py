@@ -7,7 +7,7 @@ import pytest
 from node.monitoring.judge import judge
 from node.monitoring.verdict import NodeLocation
 from quorumvault.admin import quorum
-from quorumvault.admin.site import compose, debian
+from quorumvault.admin.site import compose, debian, listeners
 from tests.support.deploy.site_folders import USER, Machine, compose_host, create
 from tests.support.node.five_reports import five
 
@@ -25,6 +25,14 @@ def _folder(ceremonies, tmp_path, monkeypatch):
     monkeypatch.chdir(shutil.copytree(ceremonies[0], tmp_path / "prod"))
     monkeypatch.setattr(compose, "CONTAINER_USER", USER)
     monkeypatch.setattr(debian, "_user", lambda _: USER)
+    monkeypatch.setattr(compose, "MONITORING_GROUP", USER[1])
+
+
+@pytest.fixture(autouse=True)
+def no_ports(monkeypatch):
+    """These machines start no program, and other tests may have their fixed ports."""
+    monkeypatch.setattr(listeners, "require_usable", lambda *_: None)
+    monkeypatch.setattr(listeners, "answers", lambda _: True)
 
 
 @pytest.fixture

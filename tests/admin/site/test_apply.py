@@ -247,9 +247,9 @@ def test_a_site_of_0_4_is_adopted_with_its_seat_and_settings(machine):
 @on_both
 @pytest.mark.sample(1)
 def test_the_services_restart_only_for_a_change_and_outlast_a_restore(machine):
-    anew = ["stop_services", "start_services"]
+    anew = ["try_backup", "stop_services", "start_services"]
     assert machine.apply(file_of(0)) == anew
-    assert machine.apply(file_of(0)) == ["start_services"]
+    assert machine.apply(file_of(0)) == ["try_backup", "start_services"]
     refused(machine, "is for seat 1", file_of(1))
     restore_vault()
     assert machine.apply(file_of(0, 2)) == anew

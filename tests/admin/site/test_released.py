@@ -86,7 +86,10 @@ def test_an_installed_machine_is_upgraded_and_keeps_its_keys_and_data(machine, b
     kept = files(layout.tls) | files(layout.home / "data")
     assert before.written == site_file.read(file_of(seat)).written
     assert "provision" not in machine.apply()
-    assert machine.apply(file_of(seat)) in (["validate", "reload"], ["start_services"])
+    assert machine.apply(file_of(seat)) in (
+        ["validate", "reload"],
+        ["try_backup", "start_services"],
+    )
     assert installed.read(machine.host).identity == before.identity
     assert kept.items() <= files(Path("machine")).items()
 

@@ -9,13 +9,14 @@ from pathlib import Path
 import pytest
 
 from tests.support import ROOT
-from tests.support.deploy.sites import BASH
+from tests.support.deploy.operator import BASH
 
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can apply a file")
 
 
-def run(*words, connection="", then=""):
-    Path("docker").write_text(f'#!/bin/sh\nprintf "%s\\n" "$@"\n{then}')
+def run(*words, connection="", then="", engine=""):
+    info = f'[ "$1" != info ] || {{ echo "{engine}"; exit; }}'
+    Path("docker").write_text(f'#!/bin/sh\n{info}\nprintf "%s\\n" "$@"\n{then}')
     Path("docker").chmod(0o755)
     return subprocess.run(
         [*BASH, ROOT / "deploy/site/quorumvault", *words],
@@ -41,13 +42,69 @@ def run(*words, connection="", then=""):
         ("vault/operator/connection.json", "vault"),
         ("spare/app.json", "spare/app.json"),
         ("offline/ca.key", "offline/ca.key"),
+        ("spare/new/app.json", "spare"),
     ],
 )
 def test_an_absolute_path_comes_with_the_files_that_belong_to_it(given, seen, as_variable):
     Path("spare/app.json").touch()
     path = f"{Path.cwd()}/{given}"
     done = run("status", connection=path) if as_variable else run("status", f"--option={path}")
-    assert re.findall(r'"target=(.*)"', done.stdout) == ["/work", str(Path(seen).absolute())]
+    assert re.findall(r'"target=(.*)"', done.stdout) == [
+        f"/work{Path.cwd()}",
+        str(Path(seen).absolute()),
+    ]
+
+
+@pytest.mark.parametrize("given", ["../offline/ca.key", "link/ca.key"])
+def test_a_relative_path_may_lead_out_of_the_current_folder(given, monkeypatch):
+    key = Path("offline/ca.key").absolute()
+    monkeypatch.chdir("spare")
+    Path("link").symlink_to("../offline")
+    assert re.findall(r'"target=(.*)"', run("status", given).stdout)[1:] == [
+        f"{key}",
+        f"/work{key}",
+    ]
+
+
+def test_a_path_that_the_container_cannot_have_is_named():
+    done = run("status", "/usr/new.json", "--storage-option", "key=@/run/secrets/key")
+    assert re.findall(r"container, which cannot reach (\S+)\.", done.stderr) == ["/usr/new.json"]
+    assert done.stdout.count("--mount") == 1
+
+
+@pytest.mark.parametrize(
+    ("words", "engine", "then", "name"),
+    [
+        ("cluster status", "  rootless", "", "rootless Docker"),
+        ("cluster status", "    rootless: true", "", "rootless Podman"),
+        pytest.param("site apply", "  userns", "", "userns-remap", marks=as_root),
+        pytest.param("site apply", "", "echo podman-compose 1.0", "podman-compose", marks=as_root),
+    ],
+)
+def test_an_engine_that_cannot_work_is_refused_by_name(words, engine, then, name):
+    done = run(*words.split(), engine=engine, then=then)
+    assert (done.returncode, done.stdout) == (2, "")
+    assert name in done.stderr
+
+
+def test_with_userns_remap_the_coordinators_commands_keep_the_users_id():
+    assert "--userns\nhost\n" in run("cluster", "status", engine="  userns").stdout
+    assert "--userns" not in run("cluster", "status", engine="    rootless: false").stdout
+
+
+@as_root
+@pytest.mark.parametrize(
+    ("code", "step", "goes_on"),
+    [(0, "", True), (9, "", True), (2, "", False), (3, "", False), (3, "force", True)],
+)
+def test_only_a_fault_of_the_vault_lets_the_services_restart_without_a_backup(code, step, goes_on):
+    docker = f"""case "$*" in
+        *SITE_STEP=finish*) echo "no backup: $SITE_NO_BACKUP" ;;
+        *SITE_FOLDER*) echo 'try_backup {step}; step finish' > machine/.steps ;;
+        *BACKUP_ONCE*) exit {code} ;;
+    esac"""
+    done = run("site", "apply", then=docker)
+    assert (f"no backup: {code or ''}\n" in done.stdout, done.returncode == 0) == (goes_on, goes_on)
 
 
 @pytest.mark.parametrize("name", ["docker.sock", "run/docker.sock"])

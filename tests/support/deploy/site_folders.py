@@ -17,6 +17,7 @@ from quorumvault.admin.members import new_node
 from quorumvault.admin.restore import next_life
 from quorumvault.admin.site import compose, debian, hand_out, site_file
 from quorumvault.admin.site.apply import Apply, Options
+from quorumvault.admin.site.compose_view import ComposeView
 from quorumvault.cli import app
 from quorumvault.cli.exits import Failure
 
@@ -55,9 +56,12 @@ def files(folder: Path = Path()) -> dict[str, bytes]:
     return {str(each): each.read_bytes() for each in folder.rglob("*") if each.is_file()}
 
 
-def compose_host(image: str = "quorumvault:1") -> compose.ComposeHost:
+def compose_host(
+    image: str = "quorumvault:1", config: str = "", running: str = ""
+) -> compose.ComposeHost:
     Path("machine").mkdir(exist_ok=True)
-    return compose.ComposeHost(Path("machine"), compose.Images(image, f"id of {image}"))
+    images = compose.Images(image, f"id of {image}")
+    return compose.ComposeHost(Path("machine"), images, ComposeView(config, running))
 
 
 def debian_host() -> debian.DebianHost:

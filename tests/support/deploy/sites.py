@@ -21,7 +21,6 @@ from urllib.request import ProxyHandler, build_opener
 
 from quorumvault._constants import VERSION
 from quorumvault.admin.site import site_file
-from stackctl.docker import compose_program
 from tests.support import ROOT
 from tests.support.deploy.compose_stack import (
     ENVIRONMENT,
@@ -31,6 +30,7 @@ from tests.support.deploy.compose_stack import (
     need_docker,
     wheel,
 )
+from tests.support.deploy.operator import Operator
 from tests.support.docs.pages import blocks
 from tests.support.machine import claim
 from tests.support.waiting import wait_until
@@ -45,22 +45,11 @@ SERVICES = 6
 """The number of the machine with the probe and the backup service."""
 HSM = f"{NAME}-hsm"
 """A container that stands for a host's `p11-kit server`."""
-BASH = ("/usr/bin/env", "--default-signal=INT", "/bin/bash")
-"""A test run in the background would otherwise pass on that it ignores Ctrl-C."""
+BESIDE_NODE, INSTEAD_OF_NODE, LOG, START = re.findall(
+    r"`([^`]*docker compose[^`]*)`", (ROOT / "docs/reference/local.md").read_text()
+)
 
 _PIPES = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
-# The test has no terminal, and its Compose may be the program docker-compose.
-_SHELL = """set -e
-sudo() {{ "$@"; }}
-docker() {{
-  case "$1 $2" in
-    "compose run" | "compose exec") {compose} $2 -T "${{@:3}}" ;;
-    compose*) {compose} "${{@:2}}" ;;
-    load*) ;; # the test has built the images
-    *) command docker "$@" ;;
-  esac
-}}
-"""
 
 
 def answers(url: str) -> str:
@@ -78,28 +67,21 @@ class Sites:
     def __init__(self, root: Path) -> None:
         self.root, self.files = root, root / "files"
         self.files.mkdir()
-        self._shell = _SHELL.format(compose=f"command {shlex.join(compose_program())}")
-        self._program = root / "bin/quorumvault"
-        self._program.parent.mkdir()
-        (get,) = CREATE["1. Get the command"]
-        get = get.replace(
-            f"quorumvault:{VERSION} site script", f"{IMAGE} site script --image {IMAGE}"
-        )
-        self.coordinator(get.replace("/usr/local/bin/quorumvault", str(self._program)))
+        self.operator = Operator(root)
+        self.operator.give(self.files)
+        self.coordinator(*CREATE["1. Get the command"])
 
     def folder(self, number: int) -> Path:
         return self.root / f"{NAME}-{number}"
 
     def _process(self, script: str, folder: Path, **streams) -> subprocess.Popen:
+        """The operators of the odd sites are in the group docker, and all others are not."""
         script = re.sub(r"vault(\d)\.example\.com", rf"{NET}.\1", script)
-        path = f"{self._program.parent}:{ENVIRONMENT['PATH']}"
-        return subprocess.Popen(
-            [*BASH, "-c", self._shell + script],
-            cwd=folder,
-            env=ENVIRONMENT | {"PATH": path, "QUORUMVAULT_SITE": str(folder)},
-            stderr=subprocess.STDOUT,
-            **streams,
+        script = script.replace(
+            f"quorumvault:{VERSION} site script", f"{IMAGE} site script --image {IMAGE}"
         )
+        in_group = folder.name.endswith(("1", "3", "5"))
+        return self.operator.start(script, folder, in_group=in_group, **streams)
 
     def _run(self, script: str, folder: Path, typed: str, *, succeeds: bool | None) -> str:
         with self._process(script, folder, **_PIPES) as process:
@@ -112,10 +94,16 @@ class Sites:
         """What the commands print on a machine."""
         return self._run(script, self.folder(seat), typed, succeeds=succeeds)
 
+    def as_root(
+        self, seat: int, script: str, typed: str = "", *, succeeds: bool | None = True
+    ) -> str:
+        """For what the manual says in words, such as editing a file."""
+        return self.at(seat, f"sudo bash -ec {shlex.quote(script)}", typed, succeeds=succeeds)
+
     def interrupt(self, seat: int, script: str, cue: str) -> str:
         """Press Ctrl-C when the commands print `cue`. The custodians' words are ready on stdin."""
         said = ""
-        with self._process(script, self.folder(seat), start_new_session=True, **_PIPES) as process:
+        with self._process(script, self.folder(seat), **_PIPES) as process:
             process.stdin.write(self.words(seat))
             process.stdin.close()
             while cue not in said and (character := process.stdout.read(1)):
@@ -174,14 +162,14 @@ class Sites:
 
     def local(self, seat: int, command: str, *, succeeds: bool | None = True) -> str:
         """Run `quorumvault-local` beside a running node."""
-        script = f"docker compose exec node quorumvault-local {command}"
+        script = f"{BESIDE_NODE} quorumvault-local {command}"
         return self.at(seat, script, succeeds=succeeds)
 
     def container(self, seat: int) -> str:
-        return self.at(seat, "docker compose ps -q node").strip()
+        return self.at(seat, "sudo docker compose ps -q node").strip()
 
     def logs(self, seat: int, service: str = "node") -> str:
-        return self.at(seat, f"docker compose logs {service}")
+        return self.at(seat, f"sudo docker compose logs {service}")
 
     def wait_until_healthy(self) -> None:
         status = "quorumvault cluster status"
@@ -220,7 +208,7 @@ class Sites:
         path.write_text(re.sub(rf"(?m)^{key} = .*", f'{key} = "{value}"', path.read_text()))
 
     def write_secret(self, seat: int, name: str, value: str) -> None:
-        self.at(seat, f"install -o 10001 -m 600 /dev/stdin seat/secrets/{name}", value)
+        self.as_root(seat, f"install -o 10001 -m 600 /dev/stdin seat/secrets/{name}", value)
 
 
 def _remove_containers() -> None:

@@ -1,0 +1,87 @@
+"""An ordinary user with the real sudo, who exists only in the mount namespace of each command.
+
+That namespace also has its own /usr/local/bin, where the manual installs the command.
+"""
+
+from __future__ import annotations
+
+import grp
+import os
+import shlex
+import shutil
+import subprocess
+from pathlib import Path
+
+from stackctl.docker import compose_program
+from tests.support.deploy.compose_stack import ENVIRONMENT
+
+BASH = ("/usr/bin/env", "--default-signal=INT", "/bin/bash")
+"""A test run in the background would otherwise pass on that it ignores Ctrl-C."""
+UID = 54321
+PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+_ACCOUNTS = {
+    "passwd": f"root:x:0:0::/root:/bin/bash\nada:x:{UID}:{UID}::/nonexistent:/bin/bash\n",
+    "shadow": "root:*:::::::\nada:*:::::::\n",
+    # Six machines share one Docker daemon, so each needs its own folder without a changed command.
+    "sudoers": f"""Defaults env_reset, use_pty, !fqdn, !syslog, secure_path="{PATH}"
+Defaults env_keep += QUORUMVAULT_SITE
+ada ALL=(ALL:ALL) NOPASSWD: ALL
+""",
+}
+# The machine's Compose may be the program docker-compose, which needs -T without a terminal.
+_DOCKER = """#!/bin/bash
+[ "$1" != load ] || exec {docker} version >/dev/null # The test has built the images.
+[ "$1" = compose ] || exec {docker} "$@"
+words=() has_terminal=
+[[ ! -t 0 && " $* " != *" -T "* ]] || has_terminal=yes
+for word in "${{@:2}}"; do
+    words+=("$word")
+    [[ $has_terminal || ($word != run && $word != exec) ]] || words+=(-T) has_terminal=yes
+done
+exec {compose} "${{words[@]}}"
+"""
+_ENTER = """for name in passwd shadow sudoers; do mount --bind "$0/etc/$name" /etc/$name; done
+mount --bind /usr/local/bin "$0/programs"
+mount --bind "$0/bin" /usr/local/bin
+exec "$@"
+"""
+
+
+class Operator:
+    """Has the files of the namespace in `root`."""
+
+    def __init__(self, root: Path) -> None:
+        assert shutil.which("sudo"), "these tests need sudo: deploy/system-packages.sh --release"
+        self.root = root
+        root.chmod(0o755)
+        for name in ("etc", "bin", "programs"):
+            (root / name).mkdir()
+        for name, text in _ACCOUNTS.items():
+            (root / "etc" / name).write_text(text)
+        docker, compose = self._outside(["docker"]), self._outside(compose_program())
+        (root / "bin/docker").write_text(_DOCKER.format(docker=docker, compose=compose))
+        (root / "bin/docker").chmod(0o755)
+
+    def _outside(self, command: list[str]) -> str:
+        program = shutil.which(command[0]).replace("/usr/local/bin", f"{self.root}/programs")
+        return shlex.join([program, *command[1:]])
+
+    def give(self, folder: Path) -> None:
+        """Make the operator the owner of files that the test has put there."""
+        for path in (folder, *folder.rglob("*")):
+            os.lchown(path, UID, UID)
+
+    def start(self, script: str, folder: Path, *, in_group: bool, **streams) -> subprocess.Popen:
+        """Start a shell in a session of its own. A terminal among `streams` controls it."""
+        groups = f"--groups={grp.getgrnam('docker').gr_gid}" if in_group else "--clear-groups"
+        enter = ["unshare", "--mount", "sh", "-ec", _ENTER, self.root]
+        user = ["setpriv", f"--reuid={UID}", f"--regid={UID}", groups]
+        session = ["setsid", *["--ctty"] * (streams["stdin"] != subprocess.PIPE)]
+        own = {"PATH": PATH, "HOME": "/nonexistent", "QUORUMVAULT_SITE": str(folder)}
+        return subprocess.Popen(
+            [*enter, *session, *user, *BASH, "-ec", script],
+            cwd=folder,
+            env={name: ENVIRONMENT[name] for name in ("LANG", "TERM") if name in ENVIRONMENT} | own,
+            stderr=subprocess.STDOUT,
+            **streams,
+        )
