@@ -32,7 +32,7 @@ _FOLLOWED: Final = re.compile(
 _HARMLESS: Final = re.compile(
     r"addkeystoagent|batchmode|compression|connecttimeout|control\w+|\w*forward\w*|gssapi\w+"
     r"|hashknownhosts|ignoreunknown|loglevel|requesttty|se(nd|t)env|serveralive\w+|tcpkeepalive"
-    r"|updatehostkeys|usekeychain|visualhostkey"
+    r"|updatehostkeys|usekeychain|visualhostkey|ciphers|kexalgorithms|macs"
 )
 """These choose neither the server nor the credentials that it gets."""
 _SETTING: Final = re.compile(r"\s*([A-Za-z0-9]+)[\s=]+(\S.*)")

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 
     from quorumvault.backup.storage.urls import StorageUrl
 
+NO_CREDENTIAL: Final = "accepted no key or password."
 TOO_MANY_KEYS: Final = "It hung up after too many attempts; set IdentitiesOnly."
 _NETWORK: Final = re.compile(
     r"Connection refused|timed out|is unreachable|is down|No route to host|Could not resolve"
@@ -28,18 +29,13 @@ _NOISE: Final = re.compile(r"[@*]|Warning: Permanently added")
 _KEY_PROBLEM: Final = re.compile(r"Load key |Permissions 0|.* disabled to avoid man-in-the-middle")
 
 
-class NoCredential(StorageDenied):
-    """The server accepted no key or password."""
-
-
-def no_credential(url: str, findings: Iterable[str]) -> NoCredential:
+def no_credential(url: str, findings: Iterable[str]) -> StorageDenied:
     """The error for a refused login, with the sentences that may explain it."""
     advice = (
         f"Check the credentials: name the key as IdentityFile in {USER_CONFIG}, or in the storage"
         " option key_filename. A key with a passphrase needs ssh-agent, or the option passphrase"
     )
-    what = f"{url} accepted no key or password."
-    return NoCredential(" ".join([what, *dict.fromkeys(findings), advice]))
+    return StorageDenied(" ".join([url, NO_CREDENTIAL, *dict.fromkeys(findings), advice]))
 
 
 def no_sftp(url: str, why: str) -> StorageDenied:

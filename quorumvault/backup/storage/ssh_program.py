@@ -56,8 +56,9 @@ def log_in(
             # ssh offers the agent's keys first, and they could use up the server's attempts.
             try:
                 return _Ssh(location, command, options, "-oIdentitiesOnly=yes").open(login_s)
-            except ssh_errors.NoCredential:
-                if not (options.get("allow_agent", True) and os.environ.get("SSH_AUTH_SOCK")):
+            except StorageDenied as error:
+                has_agent = options.get("allow_agent", True) and os.environ.get("SSH_AUTH_SOCK")
+                if not has_agent or ssh_errors.NO_CREDENTIAL not in str(error):
                     raise
         return _Ssh(location, command, options).open(login_s)
 

@@ -212,6 +212,7 @@ ROUTES = {
     "comment with quotes": (True, NAS + """sed -i '/^User/s/$/ # the "backup" account/' config"""),
     "no proxy": (True, NAS + "set_ 'ProxyCommand none' 'Host n*' ProxyJump=127.0.0.1:$C"),
     "settings of others": (True, NAS + "set_ 'SendEnv LANG' 'Host lab' 'ProxyCommand false'"),
+    "hardened": (True, NAS + "echo 'KexAlgorithms -ecdh-sha2-nistp256' >system"),
     "jump": (True, JUMP + "know gate host gates"),
     "jump, changed key": (False, JUMP + "know gate other gates"),
     "jump, unknown key": (False, JUMP),
@@ -222,7 +223,7 @@ ROUTES = {
 }
 
 
-@pytest.mark.sample(9)
+@pytest.mark.sample(10)
 @pytest.mark.parametrize("case", ROUTES)
 def test_routes(user, case):
     (expected, text), user.address = ROUTES[case], "nas"

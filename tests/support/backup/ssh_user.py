@@ -13,7 +13,7 @@ import shutil
 import socket
 import subprocess
 
-from quorumvault.backup.errors import StorageError, StorageUnreachable
+from quorumvault.backup.errors import StorageDenied, StorageError, StorageUnreachable
 from quorumvault.backup.storage import Storage, ssh_config
 from tests.support.backup.real_servers import ACCOUNT, INSTALLED, openssh, running
 
@@ -118,8 +118,11 @@ class User:
         except StorageUnreachable:
             raise
         except StorageError as error:
-            return str(error)
-        return ""
+            refusal = error
+        else:
+            return ""
+        assert type(refusal) in {StorageError, StorageDenied}  # the JSON output has this name
+        return str(refusal)
 
     def _address(self):
         return self.address or f"127.0.0.1:{self.port}"
