@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.state_machine import ledger
 from tests.support.liars.__main__ import CLIENTS
 from tests.support.liars.search import Run
 from tests.support.sdk.client_mistakes import apply, never
@@ -94,3 +95,15 @@ def test_the_search_finds_a_client_that(mistake, monkeypatch):
     found = next((run for run in runs if rule in run.judge.findings), None)
     assert found, f"no seed breaks the rule: {rule}"
     print(f"seed {found.seed}")  # noqa: T201
+
+
+@pytest.mark.slow
+def test_the_search_finds_too_many_counted_guesses_if_a_snapshot_empties_the_ledger(monkeypatch):
+    on_snapshot = ledger.on_snapshot
+    monkeypatch.setattr(
+        ledger,
+        "on_snapshot",
+        lambda rules, record_id, _row, record: on_snapshot(rules, record_id, None, record),
+    )
+    runs = (Run(seed, CLIENTS["python"]).play() for seed in SHORT)
+    assert any("counted guesses" in run.judge.findings for run in runs)
