@@ -85,7 +85,7 @@ def _race(session: Session, requests: Round, places: int, first: Round | None) -
             losers_s.append(verdict.now - began)
             if len(losers_s) == entrants - places:
                 tie_ends = began + _tie_ends_s(losers_s)
-        elif _learn(session, verdict):
+        elif isinstance(verdict, NoAnswer) and verdict.connected:
             connected += 1
             if first is not None:
                 yield from first.send(nodes.trusted(), 1)
@@ -134,15 +134,12 @@ def is_identified(session: Session, answer: Answer) -> Flow[bool]:
     return each.info is not None
 
 
-def _learn(session: Session, verdict: Verdict) -> bool:
-    """Take in a new connection, or a reply to `GET /v1/vault`; true if the node can be used."""
-    if isinstance(verdict, NoAnswer):
-        return verdict.connected
+def _learn(session: Session, verdict: Verdict) -> None:
+    """Take in a reply to `GET /v1/vault`."""
     if isinstance(verdict, Refusal):
         session.nodes.distrust(verdict.answer.endpoint)
-        return False
-    session.learn(verdict)
-    node = session.nodes[verdict.endpoint]
-    if node.info and node.info.overloaded:
-        session.record_overload()
-    return not node.distrusted
+    elif isinstance(verdict, Answer):
+        session.learn(verdict)
+        info = session.nodes[verdict.endpoint].info
+        if info and info.overloaded:
+            session.record_overload()

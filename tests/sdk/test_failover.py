@@ -6,7 +6,7 @@ import pytest
 
 from quorumvault import errors
 from quorumvault._protocol.effect import Answer
-from quorumvault._protocol.failover import GET_RECORD, ask_seats
+from quorumvault._protocol.failover import GET_RECORD, ask_any, ask_seats
 from quorumvault.conformance.wire import problem
 from quorumvault_engines.api import RecordAnswer
 from tests.support.sdk import python_flows
@@ -42,6 +42,16 @@ def test_a_wrong_password_is_reported_at_once_if_there_is_no_other_data_center(p
     phone.nodes = (1,)
     fail(errors.WrongPassword, phone.recover, b"typo")
     assert phone.now < 0.1
+
+
+@polls_directly
+def test_a_call_that_distrusts_all_nodes_is_not_worth_repeating(phone):
+    def ask(session):
+        for endpoint in session.nodes.trusted():
+            session.nodes.distrust(endpoint)
+        return ask_any(session, GET_RECORD)
+
+    fail(errors.Tampered, python_flows.PythonFlows(phone).run, ask)
 
 
 def test_a_refusal_of_the_request_itself_is_believed_from_one_node(phone):

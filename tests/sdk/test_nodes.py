@@ -215,5 +215,5 @@ def test_the_vault_is_out_of_reach_after_four_failures_at_each_trusted_node():
 def test_an_obstacle_is_named_if_more_than_half_of_the_nodes_have_it(count, obstacle):
     nodes = nodes_in(1, 2, 3, 4)
     for endpoint in range(count):
-        fail(nodes, 3 - endpoint, obstacle="proxy")
+        fail(nodes, endpoint, obstacle="proxy")
     assert nodes.obstacle == obstacle

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import OrderedDict, deque
+
 import pytest
 from msgspec import UNSET, structs
 
@@ -32,6 +34,12 @@ from tests.support.sdk.recoveries import (
 NFC, NFD = "caf\u00e9", "cafe\u0301"
 
 without_a_file = pytest.mark.only_python("the core always has a storage")
+
+
+@pytest.fixture(autouse=True)
+def new_process(monkeypatch):
+    monkeypatch.setattr(open_attempts, "_attempts", OrderedDict())
+    monkeypatch.setattr(open_attempts, "_used_up", deque())
 
 
 @pytest.fixture

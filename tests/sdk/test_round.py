@@ -2,77 +2,26 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 import pytest
 
 from quorumvault import errors
 from quorumvault._protocol.discovery import GET_INFO
-from quorumvault._protocol.effect import Answer, Clock, NoAnswer, Reply, Request, Send, Stage, Wait
+from quorumvault._protocol.effect import Answer, NoAnswer, Request, Stage
 from quorumvault._protocol.failover import GET_RECORD
-from quorumvault._protocol.nodes import Endpoint
 from quorumvault._protocol.phase import Phase
 from quorumvault._protocol.round import Round
-from quorumvault._protocol.session import Session
-from quorumvault._protocol.state import State
 from quorumvault.conformance.vault import CLUSTER, SEATS
+from tests.support.sdk.scripted_call import ScriptedCall
 
 ALL = range(len(SEATS))
 ATTEMPT = Request("POST", "/v1/attempts", charges=True, stage=Stage.BEGINS)
-LIMIT_S = 30.0
-
-
-@dataclass(eq=False)
-class Sending:
-    send: Send
-    began: float
-    reply: Reply | None
-    is_cancelled: bool = False
-
-    def cancel(self):
-        self.is_cancelled = True
-
-
-class Call:
-    """The endpoints in `replies` reply at once, and all others are silent."""
-
-    def __init__(self):
-        endpoints = tuple(Endpoint(f"https://node-{each}", each, each) for each in SEATS)
-        self.session = Session(endpoints, State())
-        self.session.limit_s = LIMIT_S
-        self.now, self.sent, self.replies = 0.0, [], {}
-
-    def run(self, flow):
-        result = None
-        try:
-            for _ in range(100):
-                result = self._perform(flow.send(result))
-        except StopIteration as done:
-            return done.value
-        raise AssertionError("the flow does not end")
-
-    def _perform(self, effect):
-        match effect:
-            case Clock():
-                return self.now, LIMIT_S - self.now
-            case Send():
-                self.sent.append(Sending(effect, self.now, self.replies.get(effect.endpoint)))
-                return self.sent[-1]
-            case Wait():
-                reply = next((each.reply for each in effect.requests if each.reply), None)
-                self.now = self.now if reply else effect.until
-                return reply
-        self.now += effect.seconds
-        return self.now
-
-    @property
-    def asked(self):
-        return [each.send.endpoint for each in self.sent]
 
 
 @pytest.fixture
 def call():
-    return Call()
+    return ScriptedCall()
 
 
 @pytest.fixture
@@ -154,7 +103,7 @@ def test_a_waiting_call_begins_at_one_node_and_only_with_time_to_finish(waiting,
 )
 def test_a_saved_attempt_is_owed_until_a_node_responds(waiting, is_owed, reply, stays_owed):
     requests = Round(waiting.session, replace(ATTEMPT, is_owed=is_owed))
-    waiting.replies[0] = reply
+    waiting.replies = [reply]
     waiting.run(requests.next([0]))
     waiting.now = 16.0
     assert waiting.run(requests.may_send()) == stays_owed
