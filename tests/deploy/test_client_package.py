@@ -189,6 +189,8 @@ def windows_python(tmp_path_factory):
 @pytest.mark.release
 @pytest.mark.timeout(1800)
 class TestUnderWine:
+    """Python does not start there if a standard stream is a file, so `cat` makes pipes of them."""
+
     def test_the_wheel_passes_its_check(self, windows_python):
         run(*windows_python, "-P", CHECK_WHEEL)
 
@@ -198,8 +200,10 @@ class TestUnderWine:
             run(*windows_python, "-P", "-c", program)
 
     def test_a_killed_process_is_continued_by_the_next(self, windows_python):
-        check_program(shlex.join([*windows_python, str(CONFORMANCE_CLIENT)]), "killed-*")
+        command = shlex.join([*windows_python, str(CONFORMANCE_CLIENT)])
+        check_program(f"cat | {command}", "killed-*")
 
     def test_all_scenarios_of_the_conformance_test_pass(self, windows_python):
         command = [*windows_python, "-P", "-c", PERFORM_EACH_LINE, CONFORMANCE_CLIENT]
-        check_remote(lambda url: relay(url, command), "*")
+        piped = ["bash", "-c", 'exec "$@" 2> >(cat >&2)', "bash", *command]
+        check_remote(lambda url: relay(url, piped), "*")
