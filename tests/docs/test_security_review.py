@@ -1,0 +1,42 @@
+"""The reading order for a security review names the right files, with their true sizes."""
+
+import re
+
+import pytest
+
+from tests.support import ROOT
+
+PAGE = (ROOT / "docs/internals/security-review.md").read_text()
+CORE = {name: int(size) for name, size in re.findall(r"(?m)^\| `(\S+)` .* \| (\d+) \|$", PAGE)}
+
+
+def lines(name):
+    return len((ROOT / name).read_text().splitlines())
+
+
+@pytest.mark.parametrize("name", sorted(set(re.findall(r"`(\w+/[\w./]*)`", PAGE))))
+def test_every_named_file_exists(name):
+    assert (ROOT / name).exists()
+
+
+@pytest.mark.parametrize("name", CORE)
+def test_the_size_of_each_file_is_right_within_a_fifth(name):
+    assert lines(name) == pytest.approx(CORE[name], rel=0.2)
+
+
+@pytest.mark.parametrize("page", ["README.md", "docs/internals/security-review.md"])
+def test_the_size_of_the_core_is_right_within_a_tenth(page):
+    stated = re.search(r"limits guesses has about ([\d,]+) lines", (ROOT / page).read_text())[1]
+    assert sum(map(lines, CORE)) == pytest.approx(int(stated.replace(",", "")), rel=0.1)
+
+
+@pytest.mark.parametrize("rule", ["I1", "I2"])
+def test_the_core_has_the_code_that_the_rules_name(rule):
+    section = (ROOT / "docs/spec/rules.md").read_text().partition(f"## {rule} ")[2]
+    code = section.partition("- Code:")[2].partition("- Tests:")[0]
+    assert set() < set(re.findall(r"`(\S+\.py)`", code)) <= CORE.keys()
+
+
+def test_only_the_listed_file_of_the_sdk_signs_proofs():
+    sources = (ROOT / "quorumvault/_protocol").glob("*.py")
+    assert [each.name for each in sources if "prove_message" in each.read_text()] == ["proof.py"]
