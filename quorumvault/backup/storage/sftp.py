@@ -13,7 +13,7 @@ from urllib.parse import unquote, urlsplit
 
 import paramiko  # type: ignore[import-untyped]
 from fsspec.implementations.sftp import SFTPFileSystem  # type: ignore[import-untyped]
-from fsspec.utils import infer_storage_options  # type: ignore[import-untyped]
+from fsspec.utils import infer_storage_options
 
 from quorumvault.backup.errors import StorageError
 from quorumvault.backup.storage import ssh_program
