@@ -19,6 +19,7 @@ PLACES = [
     ("clients/kotlin/build.gradle.kts", ASSIGNED),
     ("clients/kotlin/android/build.gradle.kts", ASSIGNED),
     ("clients/typescript/package.json", f'"version": "{NUMBER}"'),
+    ("clients/typescript/src/version.ts", f'VERSION = "{NUMBER}"'),
     ("deploy/client/pyproject.toml", ASSIGNED),
     ("deploy/helm/quorumvault/Chart.yaml", f"^version: {NUMBER}"),
     ("deploy/image/Dockerfile", f'image.version="{NUMBER}"'),

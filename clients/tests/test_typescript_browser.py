@@ -6,6 +6,8 @@ import hashlib
 import json
 import logging
 import uuid
+from functools import partial
+from http.server import SimpleHTTPRequestHandler
 
 import pytest
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
@@ -14,6 +16,8 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from clients.tests.support import ROOT, SELECTIONS, check_remote
 from quorumvault import Vault
+from quorumvault._constants import VERSION
+from tests.support.browser_tab import serving
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -91,6 +95,10 @@ def test_the_package_conforms(page, only):
     check_remote(lambda url: page.evaluate(program, url), only, tls=False)
 
 
+def test_the_storage_works_behind_a_proxy_as_in_vue(page):
+    assert page.evaluate("new Proxy(new sdk.IndexedDbStorage('alice'), {}).load()") is None
+
+
 def test_tabs_share_the_state_and_take_turns_until_one_is_closed(page, url):
     other = page.context.new_page()
     other.goto(url)
@@ -128,6 +136,29 @@ def test_a_file_that_the_server_lacks_is_named_and_tried_again(page, file):
     assert file in page.evaluate(check)
     page.context.unroute(f"**/{file}")
     assert page.evaluate(check) == 49
+
+
+@pytest.mark.release
+def test_a_module_of_another_release_in_the_browsers_cache_is_replaced(browser):
+    dist = ROOT / "clients/typescript/dist"
+    current = (dist / "quorumvault.wasm").read_bytes()
+    module = current.replace(VERSION.encode(), b"0" * len(VERSION))
+
+    class Files(SimpleHTTPRequestHandler):
+        def do_GET(self):
+            if self.path != "/quorumvault.wasm":
+                return super().do_GET()
+            self.send_response(200)
+            self.send_header("Cache-Control", "max-age=86400")
+            self.end_headers()
+            return self.wfile.write(module)
+
+    use = "import('/browser.js').then((sdk) => sdk.generateBackupKey()).then(() => 'ok', String)"
+    with serving(partial(Files, directory=dist)) as origin, browser.new_page() as page:
+        page.goto(origin)
+        assert f"is not that of release {VERSION}" in page.evaluate(use)
+        module = current
+        assert page.evaluate(use) == "ok"
 
 
 def test_a_passkey_beside_a_password_opens_the_key_that_python_recovers(page, vault):

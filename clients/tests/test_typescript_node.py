@@ -122,3 +122,24 @@ def test_the_state_of_another_account_is_told_from_an_attack(vault, tmp_path):
     tokens = vault.token("first"), vault.token("second")
     said = run_node(program, str(vault.connection_file), str(tmp_path / "state.json"), *tokens)
     assert said == "true true no none"
+
+
+def test_no_result_prints_its_key_and_every_copy_keeps_the_bytes(vault, tmp_path):
+    program = """
+        const { inspect, isDeepStrictEqual } = await import("node:util");
+        const [connection, token, state] = args;
+        const storage = new sdk.FileStorage(state);
+        const vault = await sdk.Vault.open({ connection, account: "printed", token, storage });
+        const backupKey = new Uint8Array(32).fill(173);
+        const results = [await vault.register("a", { backupKey }), await vault.recover("a")];
+        for (const result of results) {
+            const copies = [result, { ...result }, structuredClone(result)];
+            console.log(copies.every((copy) => isDeepStrictEqual(copy.backupKey, backupKey)));
+            for (const part of [result, { ...result }, result.backupKey]) {
+                console.log(inspect(part, { breakLength: Infinity }), JSON.stringify(part));
+            }
+        }
+    """
+    arguments = str(vault.connection_file), vault.token("printed"), str(tmp_path / "state.json")
+    lines = run_node(program, *arguments).splitlines()
+    assert [line.count("BackupKey(32 bytes)") or line for line in lines] == ["true", 2, 2, 2] * 2

@@ -133,6 +133,13 @@ def test_the_requests_of_a_recovery_with_five_nodes(evaluate, proxies):
     assert preflights.total() < requests
 
 
+def test_the_headers_that_a_pages_monitoring_adds_do_not_block_the_vault(evaluate):
+    tracing = """fetch = ((plain) => (url, init) => plain(url, !url.includes("/v1/") ? init : {
+        ...init, headers: { ...init.headers, traceparent: "1", "sentry-trace": "1" },
+    }))(fetch)"""
+    assert evaluate(f"({tracing}, {RECOVER})") == KEY
+
+
 @pytest.mark.parametrize("cache_control", [None, FOR_A_DAY], ids=["of the node", "of a proxy"])
 def test_no_answer_comes_from_the_cache(evaluate, proxies, cache_control):
     proxies.keep_one()

@@ -22,6 +22,7 @@ enum Object {
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Op {
+    Version,
     ReadConnection,
     Start,
     Step,
@@ -88,6 +89,7 @@ pub fn perform(json: &[u8], data: &[u8]) -> Result<Reply> {
     let key = || Key::from_bytes(data);
     let associated_data = request.associated_data.unwrap_or_default().into_bytes();
     Ok(match request.op {
+        Op::Version => Reply::ok(env!("CARGO_PKG_VERSION")),
         Op::ReadConnection => Reply::ok(read_connection(required(request.source, "source")?)?),
         Op::Start => open(Object::Call(
             Call::new(required(request.task, "task")?).into(),

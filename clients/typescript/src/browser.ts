@@ -18,6 +18,7 @@ export { IndexedDbStorage };
 usePlatform({
   workerFile: "quorumvault-worker.js",
   ...pageFiles,
+  maxWorkers: () => globalThis.navigator?.hardwareConcurrency ?? 1,
   fetch: fetchFromPage,
   omitsRequestId,
 

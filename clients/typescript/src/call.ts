@@ -1,13 +1,15 @@
 /** Runs one call of the core: starts each effect, and hands back its result. It decides nothing. */
 
-import { Background, checked, loadCore } from "./core.js";
-import { VaultError } from "./errors.js";
+import { checked, loadCore } from "./core.js";
+import { DeviceError, VaultError } from "./errors.js";
 import { sendByFetch } from "./fetch.js";
 import {
   type Effect,
   type EffectResult,
+  type Failure,
   isUnicode,
   type Send,
+  type SendResult,
   type Step,
   type Task,
   toError,
@@ -19,6 +21,7 @@ import type { StateStorage } from "./storage.js";
 import { reasonOf, StorageSession } from "./storage-session.js";
 import { unlessAborted } from "./waiting.js";
 import type { Instance } from "./wasm.js";
+import { Background } from "./workers.js";
 
 /** What the app provides for an account. */
 export interface Account {
@@ -59,6 +62,9 @@ class Call {
   #abortTimer: number | undefined;
   #waitsForStorage = true;
   #background: Background | undefined;
+  /** The setting of the host that has stopped a request. */
+  #setting: string | undefined;
+  #hasReachedNode = false;
 
   constructor(
     private readonly core: Instance,
@@ -101,10 +107,17 @@ class Call {
       const step = checked(this.core.invoke<Step<Outcome>>({ op: "step", handle, input })).ok;
       for (const id of step.cancel) this.#open.get(id)?.abort();
       for (const warning of step.warnings) this.account?.warn(warning);
-      if (step.error) throw toError(step.error, this.#causes.get(step.error.kind));
+      if (step.error) throw this.#error(step.error);
       if (step.outcome) return step.outcome;
       if (!signal?.aborted) for (const effect of step.start) this.#start(effect);
     }
+  }
+
+  /** The core would blame the network for a setting of the host, and advise trying again. */
+  #error(failure: Failure): VaultError {
+    const error = toError(failure, this.#causes.get(failure.kind));
+    if (failure.kind !== "unavailable" || !this.#setting || this.#hasReachedNode) return error;
+    return new DeviceError(this.#setting, { charged: error.charged, requestId: error.requestId });
   }
 
   async #nextFinished(signal?: AbortSignal): Promise<object> {
@@ -136,7 +149,7 @@ class Call {
     if (effect.type === "sleep") return sleep(effect.ms, signal);
     if (effect.type === "stretch") return this.#stretch(effect.input);
     if (!this.account || !this.#storage) throw new Error(`only an account has a ${effect.type}`);
-    if (effect.type === "send") return this.#send(effect, signal);
+    if (effect.type === "send") return this.#noted(await this.#send(effect, signal));
     if (effect.type !== "token") return this.#storage.perform(effect, signal);
     return { type: "token", token: await this.account.token(effect.vault, effect.renew, signal) };
   }
@@ -147,7 +160,15 @@ class Call {
     return { type: "stretched", output: ok.output };
   }
 
-  #send(request: Send, signal: AbortSignal): Promise<EffectResult> {
+  #noted(result: SendResult): SendResult {
+    this.#hasReachedNode ||= result.type === "answer" || result.cause === "connected";
+    if (result.type === "answer") return result;
+    const { setting, ...forCore } = result;
+    this.#setting ??= setting;
+    return forCore;
+  }
+
+  #send(request: Send, signal: AbortSignal): Promise<SendResult> {
     const authorityPem = this.task.connection?.[request.vault]?.ca_pem;
     if (!authorityPem) return sendByFetch(request, signal);
     if (!platform.sendPinned) throw new Error("this platform cannot pin an authority");

@@ -187,7 +187,10 @@ export class StorageError extends VaultError {
   }
 }
 
-/** This device cannot load or run the WebAssembly module or the worker, or it lacks the memory. */
+/**
+ * This device cannot load or run the WebAssembly module or the worker, or it lacks the memory. In
+ * Node, a setting of the process may also keep the package from every node.
+ */
 export class DeviceError extends VaultError {
   override name = "DeviceError";
 }

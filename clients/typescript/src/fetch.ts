@@ -1,7 +1,18 @@
 /** Requests whose certificates the platform checks: all those of a browser. */
 
+import type { Obstacle } from "./errors.js";
 import type { Send, SendResult } from "./messages.js";
 import { platform } from "./platform.js";
+
+const CERTIFICATE_CODES: Partial<Record<string, Obstacle>> = {
+  CERT_HAS_EXPIRED: "certificate-dates",
+  CERT_NOT_YET_VALID: "certificate-dates",
+  DEPTH_ZERO_SELF_SIGNED_CERT: "certificate",
+  ERR_TLS_CERT_ALTNAME_INVALID: "certificate",
+  SELF_SIGNED_CERT_IN_CHAIN: "certificate",
+  UNABLE_TO_GET_ISSUER_CERT_LOCALLY: "certificate",
+  UNABLE_TO_VERIFY_LEAF_SIGNATURE: "certificate",
+};
 
 export async function sendByFetch(request: Send, cancelled: AbortSignal): Promise<SendResult> {
   const stop = new AbortController();
@@ -26,15 +37,25 @@ export async function sendByFetch(request: Send, cancelled: AbortSignal): Promis
     const request_id = omitsId ? null : (response.headers.get("X-Request-Id") ?? "");
     const { status } = response;
     return { type: "answer", status, body, retry_after, request_id, certificate: null };
-  } catch {
+  } catch (error) {
     // fetch does not tell whether the request has left, so both causes mean "perhaps".
     if (stop.signal.aborted) return { type: "no-answer", cause: "timeout" };
-    const detail =
-      "it is unreachable, has no public certificate, does not allow this origin, or is not in connect-src";
-    return { type: "no-answer", cause: "network", detail };
+    return failureOf(error);
   } finally {
     clearTimeout(timer);
   }
+}
+
+/** Node's `fetch` gives the cause of a failure as a code. A browser hides it from the page. */
+function failureOf(error: unknown): SendResult {
+  const code: unknown = Object(Object(error).cause).code;
+  if (typeof code === "string") {
+    return { type: "no-answer", cause: CERTIFICATE_CODES[code] ?? "network", detail: code };
+  }
+  const detail =
+    "it is unreachable, has no public certificate, does not allow this origin or a header that" +
+    " the page adds to fetch, or is not in connect-src";
+  return { type: "no-answer", cause: "network", detail };
 }
 
 /** The body as text; null, without reading on, if it has more than `maxBytes`. */

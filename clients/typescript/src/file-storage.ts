@@ -28,27 +28,27 @@ const EXCLUSIVE_OPEN: Partial<Record<string, number>> = {
  * On Linux the lock needs the program `flock` of util-linux or BusyBox.
  */
 export class FileStorage implements StateStorage {
-  readonly #path: string;
+  private readonly path: string;
   /** The name is fixed, so that the next write removes what a killed process has left. */
-  readonly #temporary: string;
+  private readonly temporary: string;
 
   /** @param path - One file for each account. Missing folders are created. */
   constructor(path: string) {
-    this.#path = resolve(requireText(path, "the path of a FileStorage"));
-    this.#temporary = join(dirname(this.#path), `.${basename(this.#path)}.new`);
+    this.path = resolve(requireText(path, "the path of a FileStorage"));
+    this.temporary = join(dirname(this.path), `.${basename(this.path)}.new`);
   }
 
   /** {@inheritDoc StateStorage.tryLock} */
   async tryLock(): Promise<Unlock | null> {
-    await makeFolder(dirname(this.#path));
-    const file = await openLocked(`${this.#path}.lock`);
+    await makeFolder(dirname(this.path));
+    const file = await openLocked(`${this.path}.lock`);
     return file && (() => file.close());
   }
 
   /** {@inheritDoc StateStorage.load} */
   async load(): Promise<string | null> {
     try {
-      return await readText(this.#path, MAX_STATE_BYTES);
+      return await readText(this.path, MAX_STATE_BYTES);
     } catch (error) {
       if (hasCode(error, "ENOENT")) return null;
       if (error instanceof NotTextError)
@@ -59,22 +59,22 @@ export class FileStorage implements StateStorage {
 
   /** {@inheritDoc StateStorage.save} */
   async save(state: string): Promise<void> {
-    await rm(this.#temporary, { force: true });
+    await rm(this.temporary, { force: true });
     try {
-      await writeNewFile(this.#temporary, state);
-      await rename(this.#temporary, this.#path);
+      await writeNewFile(this.temporary, state);
+      await rename(this.temporary, this.path);
     } finally {
-      await rm(this.#temporary, { force: true });
+      await rm(this.temporary, { force: true });
     }
-    await syncFolder(dirname(this.#path));
+    await syncFolder(dirname(this.path));
   }
 
   /** {@inheritDoc StateStorage.removeState} */
   async removeState(): Promise<void> {
     // The empty lock file stays. If it were replaced, two processes could each hold a lock.
-    await rm(this.#temporary, { force: true });
-    await rm(this.#path, { force: true });
-    await syncFolder(dirname(this.#path));
+    await rm(this.temporary, { force: true });
+    await rm(this.path, { force: true });
+    await syncFolder(dirname(this.path));
   }
 }
 

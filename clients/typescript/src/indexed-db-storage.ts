@@ -13,11 +13,11 @@ const STORE = "states";
  * key is not lost then: the browser only looks like a new device.
  */
 export class IndexedDbStorage implements StateStorage {
-  readonly #name: string;
+  private readonly name: string;
 
   /** @param name - Tells the accounts of this origin apart, such as the user's id. */
   constructor(name: string) {
-    this.#name = requireText(name, "the name of an IndexedDbStorage");
+    this.name = requireText(name, "the name of an IndexedDbStorage");
   }
 
   /** {@inheritDoc StateStorage.tryLock} */
@@ -40,24 +40,24 @@ export class IndexedDbStorage implements StateStorage {
           }
         });
       const released = navigator.locks
-        .request(`${DATABASE}/${this.#name}`, { ifAvailable: true }, hold)
+        .request(`${DATABASE}/${this.name}`, { ifAvailable: true }, hold)
         .catch(reject);
     });
   }
 
   /** {@inheritDoc StateStorage.load} */
   async load(): Promise<string | null> {
-    return (await transact("readonly", (store) => store.get(this.#name))) ?? null;
+    return (await transact("readonly", (store) => store.get(this.name))) ?? null;
   }
 
   /** {@inheritDoc StateStorage.save} */
   async save(state: string): Promise<void> {
-    await transact("readwrite", (store) => store.put(state, this.#name));
+    await transact("readwrite", (store) => store.put(state, this.name));
   }
 
   /** {@inheritDoc StateStorage.removeState} */
   async removeState(): Promise<void> {
-    await transact("readwrite", (store) => store.delete(this.#name));
+    await transact("readwrite", (store) => store.delete(this.name));
   }
 }
 

@@ -71,7 +71,13 @@ export type NoAnswerCause =
   | "network";
 
 export type SendResult =
-  | { type: "no-answer"; cause: NoAnswerCause; detail?: string }
+  | {
+      type: "no-answer";
+      cause: NoAnswerCause;
+      detail?: string;
+      /** Not for the core: the setting of the host that stops every request, and its remedy. */
+      setting?: string;
+    }
   | {
       type: "answer";
       status: number;

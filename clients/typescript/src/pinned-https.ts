@@ -6,6 +6,7 @@ import type { Socket } from "node:net";
 import type { TLSSocket } from "node:tls";
 import { requireSignedBy } from "./chain.js";
 import { type NoAnswerCause, type Send, type SendResult, toBase64Url } from "./messages.js";
+import { MOCKED_SOCKETS, refusalToConnect, SETTING_BEHIND } from "./node-settings.js";
 import type { Pinning } from "./platform.js";
 import type { Races } from "./races.js";
 import { connectTcp } from "./tcp.js";
@@ -24,6 +25,7 @@ export function sendPinned(
   const trust: Trust = {
     ca: pinning.authorityPem,
     minVersion: "TLSv1.3",
+    maxVersion: "TLSv1.3", // The process may have a lower default.
     rejectUnauthorized: true, // Otherwise NODE_TLS_REJECT_UNAUTHORIZED could switch it off.
   };
   const url = new URL(send.url);
@@ -47,14 +49,19 @@ export function sendPinned(
       resolve(result);
     }
 
-    function fail(cause: NoAnswerCause, detail?: string): void {
-      finish({ type: "no-answer", cause, detail });
+    function fail(cause: NoAnswerCause, detail?: string, setting?: string): void {
+      finish({ type: "no-answer", cause, detail, ...(setting && { setting }) });
       connecting.abort();
       (request ?? socket)?.destroy();
     }
 
     function judgeAndSend(peer: TLSSocket): void {
       clearTimeout(connectTimer);
+      const raw = peer.getPeerCertificate?.()?.raw;
+      if (!raw) {
+        fail("not-connected", "no certificate", peer.destroyed ? undefined : MOCKED_SOCKETS);
+        return;
+      }
       if (!peer.authorized) {
         // The app has switched `rejectUnauthorized` off, but Node still tells what it has found.
         const code = String(peer.authorizationError);
@@ -63,7 +70,7 @@ export function sendPinned(
       }
       try {
         requireSignedBy(pinning.authorityPem, peer);
-        const presented = toBase64Url(peer.getPeerCertificate().raw);
+        const presented = toBase64Url(raw);
         pinning.checkCertificate(presented);
         certificate = presented;
       } catch (error) {
@@ -110,7 +117,7 @@ export function sendPinned(
       if (certificate) fail("lost", error.code);
       else if (WRONG_DATES.includes(error.code ?? "")) fail("certificate-dates", error.message);
       else if (socket?.authorizationError) fail("certificate", error.message);
-      else fail("not-connected", error.code);
+      else fail("not-connected", error.code, SETTING_BEHIND[error.code ?? ""]);
     }
 
     /** Goes on with a new TCP connection, or else with an idle one of the agent. */
@@ -137,7 +144,9 @@ export function sendPinned(
       request.on("response", receive).on("error", onError);
     }
 
-    if (agent.has(destination)) begin();
+    const refusal = refusalToConnect(host, port);
+    if (refusal) fail("not-connected", refusal, refusal);
+    else if (agent.has(destination)) begin();
     else connectTcp(host, Number(port), connecting.signal).then(begin).catch(onError);
   });
 }

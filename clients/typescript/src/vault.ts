@@ -9,7 +9,6 @@ import { type Account, runCall } from "./call.js";
 import { readConnection } from "./connection.js";
 import { InvalidArgumentError } from "./errors.js";
 import {
-  type Connection,
   fromBase64Url,
   isUnicode,
   type Operation,
@@ -52,15 +51,10 @@ const OPTIONS: readonly string[] = [
  * with a password may also throw `DeviceError`.
  */
 export class Vault {
-  readonly #connection: Connection;
-  readonly #account: Account;
-  readonly #timeoutMs: number | undefined;
-
-  private constructor(connection: Connection, account: Account, timeoutMs: number | undefined) {
-    this.#connection = connection;
-    this.#account = account;
-    this.#timeoutMs = timeoutMs;
-  }
+  /** A private field would fail behind a Proxy, as in Vue. A function also prints no token. */
+  private constructor(
+    private readonly run: <Outcome>(operation: Operation, options: CallOptions) => Promise<Outcome>,
+  ) {}
 
   /**
    * Loads the WebAssembly module and reads the connection file. It asks no node yet.
@@ -90,7 +84,11 @@ export class Vault {
       token: (vault, renew, signal) => (vault === "current" ? current : previous)(renew, signal),
       warn: (message) => warn(message, options.onWarning),
     };
-    return new Vault(connection, account, checkedTimeout(options.timeoutMs));
+    const defaultMs = checkedTimeout(options.timeoutMs);
+    return new Vault((operation, callOptions) => {
+      const timeout_ms = checkedTimeout(requireOptions(callOptions).timeoutMs) ?? defaultMs;
+      return runCall({ connection, timeout_ms, operation }, account, callOptions.signal);
+    });
   }
 
   /**
@@ -111,7 +109,7 @@ export class Vault {
         backupKey === undefined ? null : toBase64Url(requireBytes(backupKey, "backupKey")),
       replace: requireOneOf(replace, ["nothing", "own", "any"], "replace"),
     };
-    return toRegistered(await this.#call(operation, options));
+    return toRegistered(await this.run(operation, options));
   }
 
   /**
@@ -124,12 +122,12 @@ export class Vault {
    */
   async recover(password: string, options: CallOptions = {}): Promise<Recovered> {
     const operation = { type: "recover", password: requireString(password, "password") };
-    const outcome = await this.#call<{ backup_key: string; registration_id: string }>(
+    const outcome = await this.run<{ backup_key: string; registration_id: string }>(
       operation,
       options,
     );
     return {
-      backupKey: fromBase64Url(outcome.backup_key),
+      backupKey: unprintableKey(outcome.backup_key),
       registrationId: outcome.registration_id,
     };
   }
@@ -149,7 +147,7 @@ export class Vault {
       password: requireString(password, "password"),
       new_password: requireString(newPassword, "newPassword"),
     };
-    return toRegistered(await this.#call(operation, options));
+    return toRegistered(await this.run(operation, options));
   }
 
   /**
@@ -159,7 +157,7 @@ export class Vault {
    */
   async resumeRegistration(options: CallOptions = {}): Promise<Registration | null> {
     type Outcome = RegisteredOutcome | { type: "nothing-to-resume" };
-    const outcome = await this.#call<Outcome>({ type: "resume-registration" }, options);
+    const outcome = await this.run<Outcome>({ type: "resume-registration" }, options);
     return outcome.type === "registered" ? toRegistration(outcome) : null;
   }
 
@@ -169,12 +167,12 @@ export class Vault {
    */
   async abandonRegistration(options: CallOptions = {}): Promise<boolean> {
     const operation = { type: "abandon-registration" };
-    return (await this.#call<{ existed: boolean }>(operation, options)).existed;
+    return (await this.run<{ existed: boolean }>(operation, options)).existed;
   }
 
   /** Returns the state of the key and the guesses that remain. It costs no guess. */
   async status(options: CallOptions = {}): Promise<Status> {
-    const outcome = await this.#call<StatusOutcome>({ type: "status" }, options);
+    const outcome = await this.run<StatusOutcome>({ type: "status" }, options);
     return {
       state: outcome.state,
       registrationId: outcome.registration_id,
@@ -198,7 +196,7 @@ export class Vault {
     requireOptions(options, ["only", "signal", "timeoutMs"]);
     // An id that is null or undefined must not turn into the permission to delete any key.
     const only = "only" in options ? requireText(options.only, "only") : null;
-    await this.#call({ type: "delete", only }, options);
+    await this.run({ type: "delete", only }, options);
   }
 
   /**
@@ -211,13 +209,7 @@ export class Vault {
   async removeState(options: RemoveStateOptions = {}): Promise<void> {
     const { force = false } = requireOptions(options, ["force", "signal", "timeoutMs"]);
     requireOneOf(force, [true, false], "force");
-    await this.#call({ type: "remove-state", force }, options);
-  }
-
-  #call<Outcome>(operation: Operation, options: CallOptions): Promise<Outcome> {
-    const timeout_ms = checkedTimeout(requireOptions(options).timeoutMs) ?? this.#timeoutMs;
-    const task = { connection: this.#connection, timeout_ms, operation };
-    return runCall(task, this.#account, options.signal);
+    await this.run({ type: "remove-state", force }, options);
   }
 }
 
@@ -234,11 +226,7 @@ function tokenFunction(token: Token | undefined, clusterId: string, name: string
 
 /** A log that fails must not cost the caller its result, which may be a new key. */
 function warn(message: string, log = warnOnConsole): void {
-  try {
-    log(message);
-  } catch {
-    warnOnConsole(message);
-  }
+  (async () => log(message))().catch(() => warnOnConsole(message));
 }
 
 function warnOnConsole(message: string): void {
@@ -263,5 +251,19 @@ function toRegistration(outcome: RegisteredOutcome): Registration {
 }
 
 function toRegistered(outcome: RegisteredOutcome): Registered {
-  return { ...toRegistration(outcome), backupKey: fromBase64Url(outcome.backup_key) };
+  return { ...toRegistration(outcome), backupKey: unprintableKey(outcome.backup_key) };
+}
+
+/**
+ * The key of a result, which `console.log` and `JSON.stringify` do not show. The bytes themselves
+ * hide, because loggers such as pino take a result apart and print each field.
+ */
+function unprintableKey(base64Url: string): Uint8Array<ArrayBuffer> {
+  const key = fromBase64Url(base64Url);
+  const name = `BackupKey(${key.length} bytes)`;
+  const form = { value: () => name, writable: true, configurable: true };
+  return Object.defineProperties(key, {
+    toJSON: form,
+    [Symbol.for("nodejs.util.inspect.custom")]: form,
+  });
 }

@@ -32,7 +32,10 @@ export class Instance {
   hasTrapped = false;
   readonly #exports: Exports;
 
-  private constructor(instance: WebAssembly.Instance) {
+  private constructor(
+    readonly module: WebAssembly.Module,
+    instance: WebAssembly.Instance,
+  ) {
     this.#exports = instance.exports as unknown as Exports;
   }
 
@@ -41,6 +44,7 @@ export class Instance {
       crypto.getRandomValues(instance.#view(address, length));
     };
     const instance = new Instance(
+      module,
       await WebAssembly.instantiate(module, { quorumvault: { random } }),
     );
     return instance;

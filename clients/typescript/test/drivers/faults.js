@@ -45,7 +45,7 @@ class FaultyCall {
   constructor(sdk, storage, task) {
     this.task = task;
     platform.startWorker = (onReply, onError) => this.#startWorker(onReply, onError);
-    platform.compile = () => this.#work(real.compile());
+    platform.compile = (cache) => this.#work(real.compile(cache));
     if (real.sendPinned) {
       platform.sendPinned = (send, ...rest) => this.#send(send.url, real.sendPinned(send, ...rest));
     } else {
