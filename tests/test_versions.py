@@ -18,6 +18,7 @@ PLACES = [
     ("Cargo.lock", rf'^name = "quorumvault.*\n{ASSIGNED}'),
     ("clients/kotlin/build.gradle.kts", ASSIGNED),
     ("clients/kotlin/android/build.gradle.kts", ASSIGNED),
+    ("clients/kotlin/src/main/kotlin/quorumvault/Core.kt", f'VERSION = "{NUMBER}"'),
     ("clients/typescript/package.json", f'"version": "{NUMBER}"'),
     ("clients/typescript/src/version.ts", f'VERSION = "{NUMBER}"'),
     ("deploy/client/pyproject.toml", ASSIGNED),

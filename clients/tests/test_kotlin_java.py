@@ -13,6 +13,7 @@ import pytest
 
 from clients.tests.languages import JAVA, KOTLIN_BUILD
 from clients.tests.support import ROOT, first_example
+from quorumvault._constants import VERSION
 from quorumvault.admin import app_file
 
 pytestmark = pytest.mark.slow
@@ -66,11 +67,47 @@ def test_a_call_closes_its_tls_sockets(java, device):
 
 
 @pytest.mark.release
-def test_a_platform_whose_tls_is_broken_gives_a_vault_exception(java, device, tmp_path):
-    (tmp_path / "security").write_text("ssl.TrustManagerFactory.algorithm=missing\n")
+@pytest.mark.parametrize(
+    ("setting", "cause"),
+    [
+        ("ssl.TrustManagerFactory.algorithm=missing", "missing"),
+        ("jdk.tls.disabledAlgorithms=TLSv1.3", "jdk.tls.disabledAlgorithms"),
+    ],
+)
+def test_a_platform_whose_tls_is_broken_gives_a_vault_exception(
+    java, device, tmp_path, setting, cause
+):
+    (tmp_path / "security").write_text(f"{setting}\n")
     command = [*java, "-Djava.security.properties=security", "Main"]
     done = subprocess.run(command, capture_output=True, check=False, **device)
-    assert "VaultException$Internal: cannot set up TLS" in done.stderr
+    assert re.search(rf"VaultException\$Internal: cannot set up TLS .*{cause}", done.stderr)
+
+
+@pytest.mark.release
+def test_a_shutdown_hook_can_make_the_first_call(java):
+    assert lines(*java, "LastMoment") == ["49"]
+
+
+@pytest.mark.release
+def test_the_module_declaration_of_the_manual_is_enough(tmp_path):
+    page = (ROOT / "docs/apps/kotlin.md").read_text()
+    needs = " ".join(re.findall(r"requires [\w.]+;", page))
+    program = Path(__file__).with_name("java") / "Offline.java"
+    (tmp_path / "module-info.java").write_text(f"module app {{ {needs} }}")
+    (tmp_path / program.name).write_text(f"package app; {program.read_text()}")
+    path = f"{JAR}:{KOTLIN_BUILD}/lib"
+    lines("javac", "-p", path, "-d", tmp_path / "out", *tmp_path.glob("*.java"))
+    assert lines(*JAVA, "-p", f"{tmp_path}/out:{path}", "-m", "app/app.Offline") == [WORKS]
+
+
+@pytest.mark.release
+def test_the_core_of_another_release_is_refused(java, processor, tmp_path):
+    (core,) = (ROOT / "target/clients").glob("libquorumvault.[sd]*")
+    other = core.read_bytes().replace(VERSION.encode(), b"0" * len(VERSION))
+    (tmp_path / core.name).write_bytes(other)
+    options = f"-Djava.io.tmpdir={tmp_path}/missing", f"-Djava.library.path={tmp_path}"
+    errors = lines(*java, *options, "Offline", processor)
+    assert [f"not that of release {VERSION}" in each for each in errors] == [True, True]
 
 
 def test_a_missing_core_is_explained_and_looked_for_again(java, processor):

@@ -1,6 +1,5 @@
 package quorumvault
 
-import kotlinx.coroutines.Dispatchers
 import kotlinx.coroutines.ensureActive
 import kotlinx.coroutines.withContext
 import java.io.InputStream
@@ -76,7 +75,7 @@ public class BackupKey(bytes: ByteArray) {
     private suspend fun offline(operation: Json): Json = Call(null).run(json("operation" to operation))
 
     private suspend fun transform(op: String, input: InputStream, output: OutputStream, associatedData: String) =
-        withContext(Dispatchers.IO) {
+        withContext(ownThreads) {
             Handle(core(op, "associated_data" to associatedData, data = bytes)).use { stream ->
                 do {
                     ensureActive()
@@ -103,8 +102,6 @@ public class BackupKey(bytes: ByteArray) {
          * @throws VaultException.MistypedDigits if the text is not such a key.
          */
         public suspend fun fromDigits(text: String, keyIds: List<String>? = null): BackupKey =
-            detached(Dispatchers.Default) {
-                BackupKey(core("read_digits", "text" to text, "key_ids" to keyIds).data)
-            }
+            computing { BackupKey(core("read_digits", "text" to text, "key_ids" to keyIds).data) }
     }
 }

@@ -3,7 +3,6 @@
 package quorumvault
 
 import kotlinx.coroutines.CoroutineScope
-import kotlinx.coroutines.Dispatchers
 import kotlinx.coroutines.Job
 import kotlinx.coroutines.cancelChildren
 import kotlinx.coroutines.channels.Channel
@@ -15,7 +14,12 @@ import kotlinx.coroutines.launch
 import kotlinx.coroutines.withContext
 import java.util.logging.Logger
 
-internal val log = Logger.getLogger("quorumvault")
+private val log = Logger.getLogger("quorumvault")
+
+/** A handler of the log that fails must not cost the caller its result, which may be a new key. */
+internal fun warn(message: String) {
+    runCatching { log.warning(message) }
+}
 
 /** Four times as long as any token that a vault takes. */
 private const val MAX_TOKEN_LENGTH = 64 * 1024
@@ -55,7 +59,7 @@ internal class Call(private val account: Account?) {
         while (true) {
             val step: Json = call.request("step", "input" to input + ("now_ms" to System.nanoTime() / 1e6)).json["ok"]
             step.get<List<Long>>("cancel").forEach { running.remove(it)?.cancel() }
-            step.get<List<String>>("warnings").forEach(log::warning)
+            step.get<List<String>>("warnings").forEach(::warn)
             step.get<Json?>("error")?.let { throw exceptionFor(it, storage?.failure, tokenFailure) }
             step.get<Json?>("outcome")?.let { return it }
             for (effect in step.get<List<Json>>("start")) {
@@ -71,7 +75,7 @@ internal class Call(private val account: Account?) {
     private suspend fun perform(effect: Json): Json = when (val type: String = effect["type"]) {
         "send" -> transport.send(effect, account!!.connection.trust(effect["vault"]))
         "sleep" -> delay(effect.milliseconds("ms")).let { DONE }
-        "stretch" -> detached(Dispatchers.Default) { stretch(effect["input"]) }
+        "stretch" -> computing { stretch(effect["input"]) }
         "load" -> storage!!.load()
         "save" -> storage!!.save(effect["state"])
         "remove" -> storage!!.remove(effect["state"])

@@ -6,6 +6,7 @@ import java.io.Closeable
 import java.net.ConnectException
 import java.net.InetAddress
 import java.net.InetSocketAddress
+import java.net.Proxy
 import java.net.Socket
 import java.util.concurrent.LinkedBlockingQueue
 import java.util.concurrent.TimeUnit
@@ -25,6 +26,12 @@ internal class Dialer : Closeable {
             it.tcpNoDelay = true
             it.connect(address)
         }
+    }
+
+    /** The SOCKS proxy looks the name up, because this device may be unable to, or may want to hide it. */
+    fun connectThrough(proxy: Proxy, name: String, port: Int): Socket = own(Socket(proxy)).also {
+        it.tcpNoDelay = true
+        it.connect(InetSocketAddress.createUnresolved(name.removeSurrounding("[", "]"), port))
     }
 
     /** Returns the first socket that opens. The next choice begins after a failure, or after [headStartMs]. */

@@ -15,10 +15,10 @@ private const val NEXT_ROUTE_MS = 2_000L
 
 /** Opens a TCP connection or a tunnel to the node, and sends the node nothing. */
 internal fun Dialer.reach(origin: URL, port: Int): Socket = firstOf(routesTo(origin), NEXT_ROUTE_MS) { dialer, route ->
-    if (route.type() == Proxy.Type.HTTP) {
-        dialer.tunnel(route.address() as InetSocketAddress, "${origin.host}:$port")
-    } else {
-        dialer.connect(origin.host, port)
+    when (route.type()) {
+        Proxy.Type.HTTP -> dialer.tunnel(route.address() as InetSocketAddress, "${origin.host}:$port")
+        Proxy.Type.SOCKS -> dialer.connectThrough(route, origin.host, port)
+        else -> dialer.connect(origin.host, port)
     }
 }
 
@@ -26,7 +26,7 @@ internal fun Dialer.reach(origin: URL, port: Int): Socket = firstOf(routesTo(ori
 private fun routesTo(origin: URL): List<Proxy> {
     val direct = listOf(Proxy.NO_PROXY)
     val destination = runCatching { URI("https://${origin.authority}") }.getOrNull()
-    if (origin.protocol != "https" || destination?.host == null) return direct
+    if (origin.protocol != "https" || destination == null) return direct
     return try {
         ProxySelector.getDefault()?.select(destination).orEmpty().ifEmpty { direct }
     } catch (_: IllegalArgumentException) {

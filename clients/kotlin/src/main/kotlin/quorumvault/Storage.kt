@@ -56,7 +56,7 @@ internal class Storage(private val store: StateStore) {
             else -> CANCELLATION_WAIT
         }
         val release = detachedScope(thread.asCoroutineDispatcher()).launch {
-            runCatching { lock?.close() }.onFailure { log.warning("cannot unlock the state: ${it.javaClass.name}") }
+            runCatching { lock?.close() }.onFailure { warn("cannot unlock the state: ${it.javaClass.name}") }
         }
         thread.shutdown()
         withContext(NonCancellable) { withTimeoutOrNull(patience) { release.join() } }

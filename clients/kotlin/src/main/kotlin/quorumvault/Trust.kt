@@ -3,6 +3,7 @@
 package quorumvault
 
 import java.security.KeyStore
+import java.security.NoSuchAlgorithmException
 import java.security.cert.Certificate
 import java.security.cert.CertificateException
 import java.security.cert.CertificateFactory
@@ -39,7 +40,9 @@ internal class Trust(pem: String?) {
         val store = KeyStore.getInstance(KeyStore.getDefaultType()).apply { load(null, null) }
         authorities.forEachIndexed { index, each -> store.setCertificateEntry("authority-$index", each) }
         val factory = TrustManagerFactory.getInstance(TrustManagerFactory.getDefaultAlgorithm()).apply { init(store) }
-        return SSLContext.getInstance("TLSv1.3").apply { init(null, factory.trustManagers, null) }
+        val context = SSLContext.getInstance("TLSv1.3").apply { init(null, factory.trustManagers, null) }
+        if ("TLSv1.3" in context.defaultSSLParameters.protocols) return context
+        throw NoSuchAlgorithmException("the nodes need TLS 1.3, which jdk.tls.disabledAlgorithms or a provider forbids")
     }
 }
 

@@ -59,6 +59,7 @@ internal fun main() {
     races()
     calls()
     contexts()
+    hosts()
     networks()
     runtimes()
     exitProcess(if (failures == 0) 0 else 1)

@@ -20,7 +20,7 @@ import kotlin.coroutines.suspendCoroutine
 
 private val USERS = listOf("alice", "bob", "carol")
 
-private const val DESCRIPTION = """HTTP/1.1 200 OK
+internal const val DESCRIPTION = """HTTP/1.1 200 OK
 X-Request-Id: {id}
 
 {"cluster_id": "00112233-4455-6677-8899-aabbccddeeff", "name": "test", "limit": 10, "node": 1,

@@ -21,6 +21,7 @@ import java.net.ProxySelector
 import java.net.SocketAddress
 import java.net.URI
 import java.net.URLClassLoader
+import java.util.concurrent.FutureTask
 import java.util.concurrent.atomic.AtomicInteger
 import kotlin.concurrent.thread
 import kotlin.time.Duration.Companion.milliseconds
@@ -52,6 +53,27 @@ internal fun networks() {
                 check(reachesNode { proxies + Proxy.NO_PROXY })
                 same(1, refusing.requests.get())
                 check(silent.accept().use { it.getInputStream().reader().readText() }.startsWith("CONNECT"))
+            }
+        }
+    }
+    test("a SOCKS proxy is used, and gets the node's name") {
+        listen().use { proxy ->
+            val request = FutureTask {
+                proxy.accept().use { socket ->
+                    socket.getInputStream().read(ByteArray(16))
+                    socket.getOutputStream().write(byteArrayOf(5, 0)) // version 5, without authentication
+                    ByteArray(64).also(socket.getInputStream()::read).decodeToString()
+                }
+            }
+            thread(isDaemon = true, block = request::run)
+            check(!reachesNode { listOf(Proxy(Proxy.Type.SOCKS, proxy.localSocketAddress)) })
+            check("localhost" in request.get())
+        }
+    }
+    test("a node with an underscore in its name is asked through the proxy too") {
+        Server(listOf("HTTP/1.1 403 Forbidden\r\n\r\n")).use { refusing ->
+            withRoutes({ listOf(proxyAt(URI(refusing.url).port)) }) {
+                same("proxy", Transport().use { it.post("https://node_1.localhost:1/") })
             }
         }
     }
