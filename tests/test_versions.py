@@ -19,6 +19,7 @@ PLACES = [
     ("clients/kotlin/build.gradle.kts", ASSIGNED),
     ("clients/kotlin/android/build.gradle.kts", ASSIGNED),
     ("clients/kotlin/src/main/kotlin/quorumvault/Core.kt", f'VERSION = "{NUMBER}"'),
+    ("clients/swift/Sources/Quorumvault/Core.swift", f'let version = "{NUMBER}"'),
     ("clients/typescript/package.json", f'"version": "{NUMBER}"'),
     ("clients/typescript/src/version.ts", f'VERSION = "{NUMBER}"'),
     ("deploy/client/pyproject.toml", ASSIGNED),

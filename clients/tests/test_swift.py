@@ -120,6 +120,7 @@ def test_a_proxy_gets_no_request_without_tls(driver, tmp_path):
         assert select.select([proxy], [], [], 0)[0] == []
     assert result["outcome"] == "unavailable"
     assert "add 127.0.0.1 to no_proxy" in result["message"]
+    assert "Try again" not in result["message"]
 
 
 def test_a_malformed_url_fails_only_its_own_request(driver, tmp_path):

@@ -22,7 +22,7 @@ public struct BackupKey: Decodable, Equatable, Sendable, CustomStringConvertible
     ///
     /// - Throws: A ``VaultError`` of the kind ``VaultError/Kind/mistypedDigits(positions:)``.
     public init(digits: String, keyIDs: [String]? = nil) async throws {
-        data = try await inBackground { try core(["op": "read_digits", "text": digits, "key_ids": keyIDs]).data }
+        data = try await Cores.shared.run { try core(["op": "read_digits", "text": digits, "key_ids": keyIDs]).data }
     }
 
     /// Returns 32 random bytes as a key, for a backup that is protected by its digits alone.
@@ -91,17 +91,18 @@ public struct BackupKey: Decodable, Equatable, Sendable, CustomStringConvertible
         defer { try? input.close() }
         let output = try Replacement(of: destination, suffix: UUID().uuidString)
         defer { output.cleanUp() }
+        let queue = BlockingQueue()
         var isAtEnd = false
         while !isAtEnd {
             try Task.checkCancellation()
-            isAtEnd = try await inBackground {
+            isAtEnd = try await queue.run {
                 let chunk = try input.read(upToCount: Self.chunkBytes) ?? Data()
                 let request: Message = ["op": chunk.isEmpty ? "finish" : "feed", "handle": stream.handle]
                 try output.write(core(request, data: chunk).data)
                 return chunk.isEmpty
             }
         }
-        try await inBackground { try output.commit() }
+        try await queue.run { try output.commit() }
     }
 
     private struct Made: Decodable { let check: Data }

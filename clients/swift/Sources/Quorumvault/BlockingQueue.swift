@@ -1,6 +1,8 @@
 import Foundation
 
-/// Runs the app's blocking code on a queue of its own, but within the calling task, so that it has the task's local values.
+/// Runs blocking code on a queue of its own, but within the calling task, so that it has the task's local values.
+///
+/// A serial queue gets a thread even if the app has used up those of the global queues.
 actor BlockingQueue {
     private let executor = QueueExecutor()
 
@@ -10,7 +12,7 @@ actor BlockingQueue {
 }
 
 private final class QueueExecutor: SerialExecutor {
-    private let queue = DispatchQueue(label: "quorumvault.storage", qos: .userInitiated)
+    private let queue = DispatchQueue(label: "quorumvault.blocking", qos: .userInitiated)
 
     // The form with `ExecutorJob` needs iOS 17.
     func enqueue(_ job: UnownedJob) {

@@ -67,9 +67,20 @@ struct Reply {
     fileprivate struct Failure: Decodable { let error: CoreError? }
 }
 
+/// The release of this package. It runs only with the core of the same release.
+private let version = "0.6.0"
+private let isCoreOfSameRelease = (try? invoke(["op": "version"], data: Data()).value(String.self)) == version
+
 /// Performs a request, and throws its error.
 @discardableResult
 func core(_ request: Message, data: Data = Data()) throws -> Reply {
+    guard isCoreOfSameRelease else {
+        throw VaultError(.internal, "the core is not that of release \(version); link the library of this package")
+    }
+    return try invoke(request, data: data)
+}
+
+private func invoke(_ request: Message, data: Data) throws -> Reply {
     let json = [UInt8](try JSONEncoder().encode(request))
     let raw: UnsafeMutablePointer<quorumvault_reply> = data.withUnsafeBytes { bytes in
         quorumvault_invoke(json, json.count, bytes.bindMemory(to: UInt8.self).baseAddress, bytes.count)
@@ -88,13 +99,6 @@ final class Handle: Decodable, Sendable {
     let handle: Int64
 
     deinit { _ = try? core(["op": "close", "handle": handle]) }
-}
-
-/// Runs blocking work outside the threads of Swift's tasks.
-func inBackground<Value: Sendable>(_ work: @escaping @Sendable () throws -> Value) async throws -> Value {
-    try await withCheckedThrowingContinuation { continuation in
-        DispatchQueue.global(qos: .userInitiated).async { continuation.resume(with: Result(catching: work)) }
-    }
 }
 
 extension Data {

@@ -21,7 +21,8 @@ enum Probe {
             for socket in sockets { close(socket) }
         }
         // Nothing can interrupt the lookup of a name, so the caller does not wait for that thread.
-        DispatchQueue.global().asyncAfter(deadline: .now() + patience / .seconds(1)) { report.yield(false) }
+        let timers = DispatchQueue(label: "quorumvault.probe")
+        timers.asyncAfter(deadline: .now() + patience / .seconds(1)) { report.yield(false) }
         for await verdict in verdicts { return verdict }
         return false
     }

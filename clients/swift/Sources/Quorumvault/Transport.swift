@@ -42,9 +42,11 @@ actor Transport {
 
     /// Returns the result of the effect. With `authorities`, in DER, no others are trusted.
     func send(_ request: Request, authorities: [Data]?) async -> Message {
-        guard let url = URL(string: request.url), let host = url.host else { return notSent("the URL is malformed") }
+        guard let url = URL(string: request.url), let host = url.host else {
+            return notSent("not-connected", "the URL is malformed")
+        }
         if url.scheme == "http" && Self.hasProxy(for: host) {
-            return notSent("a proxy would get the token without TLS; add \(host) to no_proxy")
+            return notSent("proxy", "a proxy would get the token without TLS; add \(host) to no_proxy")
         }
         let origin = "\(request.vault) \(url.scheme ?? "") \(host) \(url.port ?? 0)"
         var request = request
@@ -81,8 +83,8 @@ actor Transport {
         return earlier < race.places
     }
 
-    private func notSent(_ detail: String) -> Message {
-        ["type": "no-answer", "cause": "not-connected", "detail": detail]
+    private func notSent(_ cause: String, _ detail: String) -> Message {
+        ["type": "no-answer", "cause": cause, "detail": detail]
     }
 
     /// libcurl takes a proxy from the environment even for localhost, and URLSession cannot tell it not to.

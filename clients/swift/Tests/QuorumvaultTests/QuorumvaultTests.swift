@@ -34,6 +34,44 @@ final class QuorumvaultTests: XCTestCase {
         XCTAssertNotEqual(try BackupKey.random(), try BackupKey.random())
     }
 
+    func testNeitherAResultNorAnErrorShowsASecret() async throws {
+        let key = BackupKey(Data(repeating: 173, count: 32))
+        let id = RegistrationID(rawValue: "id")
+        let connection = try Connection(text: connectionFile, platformTrust: true)
+        let vault = Vault(connection: connection, store: FileStore(file("state")), timeout: .milliseconds(100)) { _ in
+            "hunter2"
+        }
+        var values: [Any] = [
+            vault, Recovered(backupKey: key, registrationID: id),
+            Registered(backupKey: key, registration: Registration(id: id)),
+        ]
+        do { _ = try await vault.register(password: "hunter2", backupKey: key) } catch { values.append(error) }
+        do { _ = try await vault.recover(password: "hunter2") } catch { values.append(error) }
+        do { _ = try await key.checkPassword("hunter2", against: Data()) } catch { values.append(error) }
+        do { try key.checkDigits("hunter2") } catch { values.append(error) }
+        XCTAssertEqual(values.count, 7)
+        var printed = "\(values) \(String(reflecting: values))"
+        dump(values, to: &printed)
+        XCTAssertEqual(["hunter2", "- 173\n", "173, 173", "ra2tra2t"].filter { printed.contains($0) }, [])
+    }
+
+    func testNoMoreComputationsRunAtOnceThanThereAreCores() async throws {
+        let cores = ProcessInfo.processInfo.activeProcessorCount
+        let places = DispatchSemaphore(value: cores)
+        try await withThrowingTaskGroup(of: Void.self) { group in
+            for _ in 0..<4 * cores {
+                group.addTask {
+                    try await Cores.shared.run {
+                        guard places.wait(timeout: .now()) == .success else { return XCTFail("all cores are busy") }
+                        Thread.sleep(forTimeInterval: 0.01)
+                        places.signal()
+                    }
+                }
+            }
+            try await group.waitForAll()
+        }
+    }
+
     func testAFileOpensOnlyWholeAndLeavesNothingOtherwise() async throws {
         for size in [0, 256 * 1024, 1_100_000] {
             let plain = Data(repeating: 7, count: size)
