@@ -3,7 +3,8 @@
     python -m chaos.backup_bench --rounds 3 [--folder DIR]
 
 The data are a phone, many small files, one large file, and a messenger's month; a size or number of
-0 leaves one out. The month runs once, because it counts bytes and not time.
+0 leaves one out. The month runs once, because it counts bytes and not time. With `--against`, the
+messenger's database is also backed up over a slow link, by this checkout and by another build.
 
 In each round every program runs once on the same generated data and the same disk, so that other
 load affects all of them. `tar | age` is followed by a sync, because the others also return only
@@ -25,6 +26,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from chaos import backup_link_bench
+from chaos.bench.load import BenchError
 from chaos.messenger_data import MESSAGES_PER_MIB, Messenger
 from chaos.phone_data import MIB, a_day_later, files_below, make_phone
 from quorumvault.backup.page_cache import drop_cache
@@ -42,6 +45,8 @@ MONTH_DAYS: Final = 30
 WEEK_DAYS: Final = 7
 MAX_PICTURES_UPLOAD: Final = 1.5  # times restic's
 MAX_MEDIA_STORED: Final = 1.3  # times the data
+MAX_MESSAGES_UPLOAD: Final = 0.5  # times restic's
+MAX_DATABASE_STORED: Final = 0.8  # times restic's
 
 
 @dataclass
@@ -178,7 +183,7 @@ class Nights:
 
 
 def _month(root: Path, pictures: int, database_mib: int) -> bool:
-    """Print the table of a messenger's month; returns whether the pictures cost little enough."""
+    """Print the table of a messenger's month; returns whether it costs little enough."""
 
     def row(name: str, figures: list[float]) -> list[float]:
         sys.stdout.write(f"| {name} | {' | '.join(f'{each / MIB:,.1f}' for each in figures)} |\n")
@@ -206,15 +211,15 @@ def _month(root: Path, pictures: int, database_mib: int) -> bool:
     if database_mib:
         app.add_messages(database_mib * MESSAGES_PER_MIB)
         nights = Nights(app.database)
-        row(
-            "daily upload for 100 new messages",
-            nights.uploads(WEEK_DAYS, lambda: app.add_messages(100)),
-        )
+        daily = nights.uploads(WEEK_DAYS, lambda: app.add_messages(100))
+        ours, restic = row("daily upload for 100 new messages", daily)
+        is_cheap &= ours <= MAX_MESSAGES_UPLOAD * restic
         data = _size(files_below(app.database))
-        row(
+        ours, restic = row(
             f"stored after {WEEK_DAYS} days, for a database of {data / MIB:,.0f} MiB",
             nights.stored(),
         )
+        is_cheap &= ours <= MAX_DATABASE_STORED * restic
         nights.check_restore()
     return is_cheap
 
@@ -335,13 +340,14 @@ def _make_large_file(folder: Path, mib: int) -> None:
 
 
 def main() -> None:
-    """Print the tables; fail if unchanged files or new pictures cost too large an upload."""
+    """Print the tables; fail if unchanged files, new pictures or new messages cost too much."""
     parser = argparse.ArgumentParser(prog="python -m chaos.backup_bench", description=__doc__)
     parser.add_argument("--size", type=int, default=1024, help="MiB of the phone's folder")
     parser.add_argument("--files", type=int, default=100_000, help="number of small files")
     parser.add_argument("--large", type=int, default=3072, help="MiB of the large file")
     parser.add_argument("--pictures", type=int, default=5_000, help="of the messenger, at first")
     parser.add_argument("--database", type=int, default=100, help="MiB of the messenger's database")
+    parser.add_argument("--against", help="a commit or checkout to compare with over a slow link")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--folder", type=Path, default=None, help="on the disk to measure")
     given = parser.parse_args()
@@ -350,6 +356,8 @@ def main() -> None:
     missing = [name for name in needed if shutil.which(name) is None]
     if missing:
         parser.exit(2, f"{' and '.join(missing)} missing: apt-get install age restic\n")
+    if given.against and shutil.which("rclone") is None:
+        parser.exit(2, "rclone is missing: install version 1.65 or later, which serves S3\n")
     kinds: list[tuple[str, Callable[[Path, int], None], int]] = [
         (f"phone of {given.size:,} MiB", _make_phone, given.size),
         (f"{given.files:,} small files", _make_small_files, given.files),
@@ -370,10 +378,21 @@ def main() -> None:
         sys.stdout.flush()
         if bench.unchanged_bytes >= MAX_UNCHANGED_KIB * 1024:
             parser.exit(1, f"{name}: an unchanged backup uploaded over {MAX_UNCHANGED_KIB} KiB\n")
+    try:
+        _messenger(given)
+    except BenchError as error:
+        parser.exit(1, f"{error}\n")
+
+
+def _messenger(given: argparse.Namespace) -> None:
     if given.pictures or given.database:
         with tempfile.TemporaryDirectory(dir=given.folder) as root:
             if not _month(Path(root).resolve(), given.pictures, given.database):
-                parser.exit(1, "the messenger's pictures cost too much upload or storage\n")
+                raise BenchError("the messenger's month costs too much upload or storage")
+    if given.against and given.database:
+        with tempfile.TemporaryDirectory(dir=given.folder) as root:
+            if not backup_link_bench.compare(Path(root).resolve(), given.database, given.against):
+                raise BenchError(f"over the slow link, this is much slower than {given.against}")
 
 
 if __name__ == "__main__":

@@ -149,6 +149,8 @@ class Catalog:
         self._expected = tuple(expected)
         self._skip_refused = skip_refused
         self.threads = threads or default_threads(storage)
+        # The threads for small chunks and for questions about objects.
+        self.requests = threads or max(self.threads, storage.parallel_requests)
         # Backups share most pages, so intern them to save memory.
         self._pages: dict[Chunk, Chunk] = {}
         self._continued: dict[bytes, bytes] = {}

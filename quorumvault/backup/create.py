@@ -30,7 +30,6 @@ from quorumvault.backup.format.entries import Totals
 from quorumvault.backup.format.keys import BACKUP_ID_BYTES
 from quorumvault.backup.missing import missing_backups
 from quorumvault.backup.series import MAX_KEEP_DAYS, Series
-from quorumvault.backup.threads import default_threads
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -92,7 +91,7 @@ def make_backup(
     keep_days = options.keep_days
     if keep_days is not None and not 0 <= keep_days <= MAX_KEEP_DAYS:
         raise ValueError(f"backups are kept for 0 to {MAX_KEEP_DAYS:,} days, not {keep_days}")
-    threads = default_threads(storage) if controls.threads is None else max(1, controls.threads)
+    threads = None if controls.threads is None else max(1, controls.threads)
     controls.progress.phase("look", None)
     series = Series(device.folder)
     if keep_days is not None:
@@ -109,7 +108,7 @@ def make_backup(
             skip_refused=True,
         )
         catalog.damaged |= damage.found
-        lists = FileLists(storage, series.cache, threads, catalog.damaged)
+        lists = FileLists(storage, series.cache, catalog.threads, catalog.damaged)
         history = History(
             catalog, lists, series, damage, device=device.name, last_created_s=device.last_created_s
         )

@@ -20,6 +20,7 @@ from quorumvault.backup.format.objects import chunk_object_bytes
 from quorumvault.backup.messages import Message, Remedy
 from quorumvault.backup.paths import path_text
 from quorumvault.backup.restorer.damage import Losses, check_not_replaced
+from quorumvault.backup.small_chunks import for_each_chunk, is_small
 from quorumvault.backup.storage.errors import ObjectRefused
 from quorumvault.backup.stored import (
     damaged_copies,
@@ -28,7 +29,7 @@ from quorumvault.backup.stored import (
     read_chunk,
     spare_name,
 )
-from quorumvault.backup.threads import ThreadBuffer, run_all
+from quorumvault.backup.threads import ThreadBuffer
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -119,8 +120,9 @@ def _check_all(
         if controls.stop.is_set():
             raise Cancelled("cancelled; the objects that were not read yet may be damaged")
         name = keys.chunk_name(chunk.id, chunk.copy)
+        into = None if is_small(chunk.length) else buffer.data
         try:
-            content = read_chunk(storage, keys, chunk, into=buffer.data, check_id=True)
+            content = read_chunk(storage, keys, chunk, into=into, check_id=True)
         except (Damaged, ObjectRefused) as error:
             if isinstance(error, Damaged):
                 errors[name] = str(error)
@@ -139,13 +141,13 @@ def _check_all(
 
     pages, spares = set(manifest.pages), set(manifest.reserved if manifest.has_spares else ())
     controls.progress.phase("read", _object_bytes(pages))
-    run_all(pages, check, catalog.threads)
+    for_each_chunk(catalog, pages, check)
     if errors or refused:
         lists.download(backup, partial=True)
     files = (entry for entry in lists.entries(backup, losses.gaps) if isinstance(entry, File))
     chunks = spares.union(chunk for file in files for chunk, _, _ in file.parts if chunk)
     controls.progress.phase("check", _object_bytes(chunks))
-    run_all(chunks, check, catalog.threads)
+    for_each_chunk(catalog, chunks, check)
     if not (errors or refused):
         return chunks | pages
     losses.add_files(lists.entries(backup, losses.gaps))

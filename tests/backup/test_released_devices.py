@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import shutil
 import subprocess
@@ -12,6 +13,7 @@ import pytest
 from chaos.bench.builds import Build
 from quorumvault.backup import Damaged
 from tests.support.backup.damage_kit import Home, files_in, harm
+from tests.support.backup.live_app import Writer
 from tests.support.backup.mishaps import mounted
 from tests.support.releases import COMMITS, since
 
@@ -174,3 +176,19 @@ def test_a_backup_of_the_old_release_is_restored_in_part(both):
     ] == ["papers/letter"]
     harm(*page)
     assert both.phone.restore(both.root / "none", device="laptop", partial=True).partial
+
+
+def test_either_release_restores_the_pieces_of_a_database_and_shares_their_storage(both):
+    app = Writer("sqlcipher3", both.data / "chat.db", "delete", 3)
+    with contextlib.closing(app.database):
+        for _ in range(2):
+            app.commit()
+            made = both.back_up()
+    assert made.chunks > 40
+    both.nights(phone=False)  # the old release removes unused chunks
+    both.old("verify", "--device", "phone")
+    both.old("restore", both.target, "--device", "phone")
+    assert files_in(both.target) == both.files()
+    both.old("create", both.papers, both.target / "data")
+    both.phone.restore(both.root / "back", device="laptop")
+    assert files_in(both.root / "back") == both.files() | files_in(both.papers.parent)

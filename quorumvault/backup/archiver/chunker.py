@@ -1,22 +1,25 @@
 """Reads files and splits them into chunks: large files at fixed offsets, small ones in packs.
 
-A file above `SMALL_BYTES` is split every `CONTENT_BYTES`, so a database that is changed in place
-keeps its other chunks. Small files stay in their earlier packs where `kept_packs` allows that. The
-others are packed together in the order of the walk. A hash of a file's content decides whether its
-pack ends after it, so an interrupted backup makes the same packs again, and finds them stored.
+A file above `SMALL_BYTES` is split every `CONTENT_BYTES`, or as `database_pieces` says, so a change
+in place keeps its other chunks. Small files stay in their earlier packs where `kept_packs` allows
+that. The others are packed together in the order of the walk. A hash of a file's content decides
+whether its pack ends after it, so an interrupted backup makes the same packs again, and finds them
+stored.
 """
 
 from __future__ import annotations
 
 import contextlib
+import functools
 import os
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 from quorumvault.backup.archiver.database_detection import (
     is_database,
     may_be_database,
     resembles_database,
 )
+from quorumvault.backup.archiver.database_pieces import Progress, is_cut_into_pieces, piece_bytes
 from quorumvault.backup.archiver.databases import check_not_half_written, is_log_index
 from quorumvault.backup.archiver.entry_builder import EntryBuilder
 from quorumvault.backup.archiver.open_files import OPEN_FILES
@@ -38,6 +41,7 @@ from quorumvault.backup.threads import check_stop
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
+    from concurrent.futures import Future
 
     from quorumvault.backup.archiver.chunk_index import ChunkIndex
     from quorumvault.backup.archiver.databases import Databases
@@ -46,7 +50,7 @@ if TYPE_CHECKING:
     from quorumvault.backup.archiver.spool import Spooled
     from quorumvault.backup.archiver.upload import Uploads
     from quorumvault.backup.archiver.walk import Found, Walk
-    from quorumvault.backup.format.entries import Entry
+    from quorumvault.backup.format.entries import Entry, Path
     from quorumvault.backup.options import Controls
 
 SMALL_BYTES: Final = 524_288
@@ -68,6 +72,8 @@ BATCH_ENTRIES: Final = 256
 TRIES: Final = 4
 """Attempts to read a file that changes meanwhile."""
 RETRY_AFTER_S: Final = 0.1
+
+_Read: TypeAlias = "Callable[[memoryview, int], None]"  # fills a buffer from an offset of a file
 
 
 class Chunker:
@@ -94,7 +100,8 @@ class Chunker:
         controls: Controls,
     ) -> None:
         self._walk = walk
-        self._found = snapshots.substitute(walk, _unchanged_in(known))
+        self._earlier = _Earlier(known)
+        self._found = snapshots.substitute(walk, self._earlier.unchanged)
         self._snapshots = snapshots
         self._kept = kept
         self._pads = pads
@@ -110,6 +117,7 @@ class Chunker:
         self._pack_entries = self._kept_entries = 0
         self._pack_is_bulk = True
         self._promising: Found | None = None  # a changing file that is worth uploading
+        self._progress = Progress()  # of the file that is being read
 
     def __iter__(self) -> Iterator[Entry]:
         """The entries in the order of the walk; raises Cancelled, SourceError or StorageError."""
@@ -163,11 +171,13 @@ class Chunker:
     # ------------------------------------------------------------ reading
 
     def _read_until_unchanged(self, found: Found) -> None:
+        self._progress = Progress()
         if found.copy is not None:
             self._read_copy(found, *found.copy)
             return
         is_sqlite = can_copy = False
-        for attempt in range(TRIES):
+        attempt = failures = 0
+        while failures < TRIES:
             if attempt:
                 self._stop.wait(RETRY_AFTER_S)
                 check_stop(self._stop)
@@ -188,9 +198,13 @@ class Chunker:
                 return
             finally:
                 OPEN_FILES.release(descriptor)
+            attempt += 1
+            failures += not self._progress.end_attempt()
             if can_copy and self._switch_to_copy(found):
                 return
-        self._walk.problems.changing(found.path, TRIES, found.database, is_sqlite=is_sqlite)
+            if self._progress.is_in_vain(found.size):
+                break
+        self._walk.problems.changing(found.path, attempt, found.database, is_sqlite=is_sqlite)
 
     def _can_copy(self, found: Found, descriptor: int) -> bool:
         """Whether the file belongs to a database of which no copy has been tried yet."""
@@ -211,13 +225,15 @@ class Chunker:
         return True
 
     def _read_copy(self, found: Found, file: File, content: Spooled) -> None:
+        read = content.reader()
         try:
             if 0 < file.size <= SMALL_BYTES:
                 space = self._space_in_pack(file.size)
-                content.fill(space, 0)
+                read(space, 0)
                 self._add_packed(found, file, space)
             else:
-                self._read_large(file.size, content.fill, sparse=None)
+                in_pieces = self._is_cut_into_pieces(found, file, read)
+                self._read_large(file.size, read, sparse=None, in_pieces=in_pieces)
                 self._builder.end_large(file)
         except OSError as error:
             self._walk.problems.unreadable(found.path, error, found.database)
@@ -236,14 +252,22 @@ class Chunker:
             self._add_packed(found, file, space)
             return
 
+        in_pieces = self._is_cut_into_pieces(found, file, functools.partial(fill, descriptor))
+
         def read(buffer: memoryview, offset: int) -> None:
             fill(descriptor, buffer, offset)
+            if in_pieces and start is None:
+                check_unchanged(descriptor, before)
             self._check_worth_uploading(found, descriptor, file.size, start)
 
-        has_holes = before.st_blocks * 512 < file.size
-        self._read_large(file.size, read, sparse=descriptor if has_holes else None)
+        sparse = descriptor if before.st_blocks * 512 < file.size else None
+        self._read_large(file.size, read, sparse=sparse, in_pieces=in_pieces)
         self._finish(found, descriptor, before, start)
         self._builder.end_large(file)
+
+    def _is_cut_into_pieces(self, found: Found, file: File, read: _Read) -> bool:
+        earlier = self._earlier.file(found.path)
+        return file.size > 0 and is_cut_into_pieces(found, file, earlier, read)
 
     def _space_in_pack(self, size: int) -> memoryview:
         if self._pack_bytes + size > CONTENT_BYTES:
@@ -263,25 +287,37 @@ class Chunker:
         if self._pack_bytes >= PACK_MIN_BYTES and self._is_boundary(content):
             self._end_pack()
 
-    def _read_large(
-        self, size: int, read: Callable[[memoryview, int], None], *, sparse: int | None
-    ) -> None:
+    def _read_large(self, size: int, read: _Read, *, sparse: int | None, in_pieces: bool) -> None:
         """Upload the chunks of a file; `sparse` is its descriptor if it may have holes."""
         self._builder.begin_large()
-        for start in range(0, size, CONTENT_BYTES):
+        step = piece_bytes(size) if in_pieces else CONTENT_BYTES
+        upload = self._upload_piece if in_pieces else self._upload_chunk
+        for start in range(0, size, step):
             if start:
                 self._schedule.within_file()
             check_stop(self._stop)
-            length = min(CONTENT_BYTES, size - start)
+            length = min(step, size - start)
             if ranges := [(0, length)] if sparse is None else data_ranges(sparse, start, length):
-                buffer = self._uploads.get_buffer()
-                try:
-                    read(memoryview(buffer)[:length], start)
-                except BaseException:
-                    self._uploads.release_buffer(buffer)
-                    raise
-                self._builder.add_piece(start, self._uploads.submit(buffer, length), ranges)
+                self._builder.add_chunk(start, upload(read, start, length), ranges)
             self._advance(length)
+
+    def _upload_chunk(self, read: _Read, start: int, length: int) -> Chunk | Future[Chunk]:
+        buffer = self._uploads.get_buffer()
+        try:
+            read(memoryview(buffer)[:length], start)
+        except BaseException:
+            self._uploads.release_buffer(buffer)
+            raise
+        return self._uploads.submit(buffer, length)
+
+    def _upload_piece(self, read: _Read, start: int, length: int) -> Chunk | Future[Chunk]:
+        piece = bytearray(length)
+        read(memoryview(piece), start)
+        chunk = self._uploads.submit_piece(piece)
+        self._progress.position = start + length
+        if not isinstance(chunk, Chunk):
+            self._progress.uploads.append((chunk, length))
+        return chunk
 
     def _check_worth_uploading(
         self, found: Found, descriptor: int, size: int, hashed: bytes | None
@@ -354,21 +390,20 @@ class Chunker:
         return draw * PACK_SPREAD_BYTES < (content.nbytes + FILE_WEIGHT_BYTES) << 64
 
 
-def _unchanged_in(known: Iterator[Entry]) -> Callable[[Found], File | None]:
-    """A function that finds the earlier entry of an unchanged file, in the order of the walk."""
-    old = next(known, None)
+class _Earlier:
+    """Finds the earlier entries of files, in the order of the walk."""
 
-    def unchanged(found: Found) -> File | None:
-        nonlocal old
-        while old is not None and old.path < found.path:
-            old = next(known, None)
-        if (
-            isinstance(old, File)
-            and old.path == found.path
-            and (found.database is None or found.database == found.path)  # a log is always read
-            and is_unchanged(old, found.status)
-        ):
-            return old
-        return None
+    def __init__(self, known: Iterator[Entry]) -> None:
+        self._known = known
+        self._next = next(known, None)
 
-    return unchanged
+    def file(self, path: Path) -> File | None:
+        old = self._next
+        while old is not None and old.path < path:
+            old = self._next = next(self._known, None)
+        return old if isinstance(old, File) and old.path == path else None
+
+    def unchanged(self, found: Found) -> File | None:
+        old = self.file(found.path)
+        is_log = found.database is not None and found.database != found.path  # it is always read
+        return old if old and not is_log and is_unchanged(old, found.status) else None

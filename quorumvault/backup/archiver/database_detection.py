@@ -3,19 +3,35 @@
 from __future__ import annotations
 
 import os
-from typing import Final
+import re
+from typing import TYPE_CHECKING, Final
 
 from quorumvault.backup.archiver.sqlite_locks import holder
 
+if TYPE_CHECKING:
+    from quorumvault.backup.format.entries import Path
+
 SQLITE_MAGIC: Final = b"SQLite format 3\0"
 MIN_PAGE_BYTES: Final = 512
+HEAD_BYTES: Final = MIN_PAGE_BYTES
 MIN_DISTINCT_BYTES: Final = 180
 """The smallest page has 221 different bytes if it is encrypted, give or take 5."""
+_NAME: Final = re.compile(rb"[._-]db3?(?:$|[._-])|sqlite|sqlcipher|database", re.IGNORECASE)
 
 
 def may_be_database(size: int) -> bool:
     """Whether the size is a whole number of pages, as it is even for an encrypted database."""
     return not size % MIN_PAGE_BYTES
+
+
+def looks_encrypted(head: bytes | bytearray) -> bool:
+    """Whether the first `HEAD_BYTES` of a file are like random bytes."""
+    return len(set(head)) >= MIN_DISTINCT_BYTES
+
+
+def is_named_like_database(path: Path) -> bool:
+    """Whether the file has a name such as `chat.db` or `signal.sqlite`."""
+    return _NAME.search(path[-1]) is not None
 
 
 def is_database(descriptor: int) -> bool:
@@ -26,6 +42,5 @@ def is_database(descriptor: int) -> bool:
 def resembles_database(descriptor: int) -> bool:
     """Whether the file is a SQLite database, or could be an encrypted one."""
     return may_be_database(os.fstat(descriptor).st_size) and (
-        is_database(descriptor)
-        or len(set(os.pread(descriptor, MIN_PAGE_BYTES, 0))) >= MIN_DISTINCT_BYTES
+        is_database(descriptor) or looks_encrypted(os.pread(descriptor, HEAD_BYTES, 0))
     )

@@ -7,6 +7,7 @@ the length of a pack, not by the size of the backup.
 from __future__ import annotations
 
 from collections import deque
+from concurrent.futures import Future
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
@@ -14,7 +15,6 @@ from msgspec.structs import replace
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
-    from concurrent.futures import Future
 
     from quorumvault.backup.format.entries import Chunk, Entry, File, Part
 
@@ -49,14 +49,21 @@ class _Large:
 
     parts: list[Part] = field(default_factory=list)
     size: int = 0
-    pending: deque[tuple[int, Future[Chunk], list[tuple[int, int]]]] = field(default_factory=deque)
+    pending: deque[tuple[int, Chunk | Future[Chunk], list[tuple[int, int]]]] = field(
+        default_factory=deque
+    )
 
     def ready(self, *, wait: bool) -> bool:
-        while self.pending and (wait or self.pending[0][1].done()):
-            start, upload, ranges = self.pending.popleft()
+        while self.pending:
+            start, chunk, ranges = self.pending[0]
+            if isinstance(chunk, Future):
+                if not (wait or chunk.done()):
+                    break
+                chunk = chunk.result()
+            self.pending.popleft()
             for offset, length in ranges:
                 self._hole_until(start + offset)
-                self.parts.append((upload.result(), offset, length))
+                self.parts.append((chunk, offset, length))
                 self.size += length
         return not self.pending
 
@@ -96,16 +103,18 @@ class EntryBuilder:
         self._pack.dropped, self._pack = True, _Pack()
 
     def begin_large(self) -> None:
-        """Start a file with chunks of its own, and discard the pieces of an unfinished one."""
+        """Start a file with chunks of its own, and discard the chunks of an unfinished one."""
         self._large = _Large()
 
-    def add_piece(self, start: int, upload: Future[Chunk], ranges: list[tuple[int, int]]) -> None:
+    def add_chunk(
+        self, start: int, chunk: Chunk | Future[Chunk], ranges: list[tuple[int, int]]
+    ) -> None:
         """Add the chunk at `start` of the file; all but `ranges` (offset, length) are holes."""
-        self._large.pending.append((start, upload, ranges))
+        self._large.pending.append((start, chunk, ranges))
         self._large.ready(wait=False)
 
     def end_large(self, file: File) -> None:
-        """Add the large file whose pieces were just added."""
+        """Add the large file whose chunks were just added."""
         self._waiting.append((file, self._large, 0))
 
     def completed(self, *, wait: bool = False) -> Iterator[Entry]:

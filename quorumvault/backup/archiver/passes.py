@@ -74,7 +74,7 @@ class Passes:
         self._damaged = history.catalog.damaged
         self._index = index
         self._schedule = schedule
-        self._threads = history.catalog.threads
+        self._catalog = history.catalog
         self._controls = controls
         self._pages: dict[bytes, Chunk] = {}  # keyed by the hash of the page body
         # Maps each chunk of the last backup to its new copy, or to None if it is lost.
@@ -108,7 +108,7 @@ class Passes:
             unchanged, last = read_twice(lambda: self._entries(known))
         with (
             self._scope.walk() as walk,
-            Uploads(index, threads=self._threads, stop=self._controls.stop) as uploads,
+            Uploads(index, self._catalog, stop=self._controls.stop) as uploads,
         ):
             databases = Databases(walk)
             kept = KeptPacks(

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from quorumvault.backup.errors import BackupError, Damaged
 from quorumvault.backup.format.objects import chunk_object_bytes
+from quorumvault.backup.small_chunks import for_each_chunk, is_small
 from quorumvault.backup.storage.errors import ObjectRefused
 from quorumvault.backup.stored import has_chunk, read_chunk
 from quorumvault.backup.threads import ThreadBuffer, check_stop, run_all
@@ -30,7 +31,7 @@ BATCH_BYTES: Final = 50_331_648
 
 
 def damaged_chunks(
-    index: ChunkIndex, chunks: Collection[Chunk], threads: int, controls: Controls
+    catalog: Catalog, index: ChunkIndex, chunks: Collection[Chunk], controls: Controls
 ) -> set[Chunk]:
     """Read chunks back; returns the missing, damaged or refused ones. Each thread needs 8 MiB.
 
@@ -47,8 +48,9 @@ def damaged_chunks(
         check_stop(controls.stop)
         # The id of a chunk that this backup uploaded was just computed, and needs no second check.
         check_id = chunk not in index.uploaded
+        into = None if is_small(chunk.length) else buffer.data
         try:
-            read_chunk(index.storage, index.keys, chunk, into=buffer.data, check_id=check_id)
+            read_chunk(index.storage, index.keys, chunk, into=into, check_id=check_id)
         except Damaged:
             damaged.add(chunk)
         except ObjectRefused:
@@ -56,7 +58,7 @@ def damaged_chunks(
             index.refused.add((chunk.id, chunk.copy))
         controls.progress.advance(chunk_object_bytes(chunk.length))
 
-    run_all(chunks, check, min(threads, len(chunks)))
+    for_each_chunk(catalog, chunks, check)
     return damaged
 
 
@@ -71,7 +73,7 @@ def missing_chunks(catalog: Catalog, chunks: set[Chunk], stop: threading.Event) 
                 return
         missing.add(chunk)
 
-    run_all(sorted(chunks), check, min(catalog.threads, len(chunks)))
+    run_all(sorted(chunks), check, min(catalog.requests, len(chunks)))
     return missing
 
 
@@ -80,7 +82,7 @@ class BackgroundReadback:
 
     Args:
         index: has the storage and the keys.
-        run: runs a task in some other thread, with a buffer of 4 MiB.
+        run: runs the task for a chunk in some other thread, with a buffer if the chunk is large.
         fail: called with the error of a failed sync. The sync is not repeated, because a disk
             reports lost writes only once.
 
@@ -93,7 +95,7 @@ class BackgroundReadback:
         self,
         index: ChunkIndex,
         *,
-        run: Callable[[Callable[[bytearray], None]], None],
+        run: Callable[[Chunk, Callable[[bytearray | None], None]], None],
         fail: Callable[[BaseException], None],
     ) -> None:
         self._storage = index.storage
@@ -139,9 +141,9 @@ class BackgroundReadback:
                 self._fail(error)
                 return
             for chunk in batch:
-                self._run(functools.partial(self._read_back, chunk))
+                self._run(chunk, functools.partial(self._read_back, chunk))
 
-    def _read_back(self, chunk: Chunk, buffer: bytearray) -> None:
+    def _read_back(self, chunk: Chunk, buffer: bytearray | None) -> None:
         with contextlib.suppress(BackupError):
             read_chunk(self._storage, self._keys, chunk, into=buffer)
             self.verified.add(chunk)

@@ -52,7 +52,7 @@ PASSES: Final = 3
 REPAIRS: Final = 5
 """Attempts to store a backup whose chunks turn out damaged, missing or named for removal."""
 MAX_RESERVED: Final = 100_000
-"""The most chunks that a checkpoint reserves for unfinished files: about 400 GiB."""
+"""The most chunks that a checkpoint reserves for unfinished files: up to 400 GiB."""
 
 
 class Run:
@@ -295,8 +295,8 @@ class Run:
         """Return the missing or damaged chunks; raises Damaged if a second upload failed too."""
         index = self._index
         index.storage.sync()
-        threads = self._history.catalog.threads
-        damaged = damaged_chunks(index, sorted(chunks - index.verified), threads, self._controls)
+        unverified = sorted(chunks - index.verified)
+        damaged = damaged_chunks(self._history.catalog, index, unverified, self._controls)
         index.verified |= chunks - damaged
         uploaded = {chunk.id for chunk in damaged & index.uploaded}
         if uploaded & self._damaged_once:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import functools
 import os
 import shutil
 import tempfile
@@ -18,14 +19,13 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from quorumvault.backup.archiver.source_file import fill
-from quorumvault.backup.format.entries import CONTENT_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
-PIECE_BYTES: Final = CONTENT_BYTES // 4
-"""The unit of encryption. A chunk is a whole number of pieces."""
+BLOCK_BYTES: Final = 1 << 20
+"""The unit of encryption."""
 SPARE_BYTES: Final = 64 << 20
 """A copy leaves at least this much of the disk free, so that the app can go on writing."""
 _TAG_BYTES: Final = 16
@@ -42,18 +42,31 @@ class Spooled:
 
     descriptor: int
     offset: int
+    size: int
     cipher: AESGCM
 
-    def fill(self, buffer: memoryview, start: int) -> None:
-        """Fill the buffer with the whole chunk that begins at `start`; raises OSError."""
-        for done in range(0, buffer.nbytes, PIECE_BYTES):
-            piece, number = buffer[done : done + PIECE_BYTES], (start + done) // PIECE_BYTES
-            offset = self.offset + number * (PIECE_BYTES + _TAG_BYTES)
-            sealed = os.pread(self.descriptor, piece.nbytes + _TAG_BYTES, offset)
-            try:
-                self.cipher.decrypt_into(number.to_bytes(_NONCE_BYTES), sealed, None, piece)
-            except (InvalidTag, ValueError) as error:
-                raise OSError(errno.EIO, "its temporary copy in the profile is damaged") from error
+    def reader(self) -> Callable[[memoryview, int], None]:
+        """A function that fills a buffer with the bytes from an offset; it raises OSError."""
+        block = functools.lru_cache(maxsize=1)(self._block)
+
+        def read(buffer: memoryview, start: int) -> None:
+            while buffer:
+                number, skipped = divmod(start, BLOCK_BYTES)
+                part = block(number)[skipped : skipped + buffer.nbytes]
+                buffer[: part.nbytes] = part
+                buffer, start = buffer[part.nbytes :], start + part.nbytes
+
+        return read
+
+    def _block(self, number: int) -> memoryview:
+        length = min(BLOCK_BYTES, self.size - number * BLOCK_BYTES) + _TAG_BYTES
+        sealed = os.pread(
+            self.descriptor, length, self.offset + number * (BLOCK_BYTES + _TAG_BYTES)
+        )
+        try:
+            return memoryview(self.cipher.decrypt(number.to_bytes(_NONCE_BYTES), sealed, None))
+        except InvalidTag as error:
+            raise OSError(errno.EIO, "its temporary copy in the profile is damaged") from error
 
 
 class Spool:
@@ -102,7 +115,7 @@ class Spool:
             raise
 
     def add(self, descriptor: int, size: int, check: Callable[[], None]) -> Spooled:
-        """Copy the first `size` bytes of a file, and call `check` after each piece.
+        """Copy the first `size` bytes of a file, and call `check` after each block.
 
         Raises:
             SpoolError: the copy cannot be written.
@@ -113,14 +126,14 @@ class Spool:
         if self._file is None:
             with self._own_errors():
                 self._file = tempfile.TemporaryFile(buffering=0, dir=self._folder)  # noqa: SIM115 - see close
-        copy = Spooled(self._file.fileno(), self._size, AESGCM(AESGCM.generate_key(256)))
-        plain = memoryview(bytearray(min(size, PIECE_BYTES)))
+        copy = Spooled(self._file.fileno(), self._size, size, AESGCM(AESGCM.generate_key(256)))
+        plain = memoryview(bytearray(min(size, BLOCK_BYTES)))
         buffer = memoryview(bytearray(plain.nbytes + _TAG_BYTES))
-        for number, start in enumerate(range(0, size, PIECE_BYTES)):
-            piece, sealed = plain[: size - start], buffer[: size - start + _TAG_BYTES]
-            fill(descriptor, piece, start)
+        for number, start in enumerate(range(0, size, BLOCK_BYTES)):
+            block, sealed = plain[: size - start], buffer[: size - start + _TAG_BYTES]
+            fill(descriptor, block, start)
             check()
-            copy.cipher.encrypt_into(number.to_bytes(_NONCE_BYTES), piece, None, sealed)
+            copy.cipher.encrypt_into(number.to_bytes(_NONCE_BYTES), block, None, sealed)
             with self._own_errors():
                 while sealed:
                     written = os.pwrite(copy.descriptor, sealed, self._size)

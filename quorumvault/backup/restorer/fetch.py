@@ -19,19 +19,20 @@ import os
 import threading
 from collections import OrderedDict
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 from quorumvault.backup.errors import Damaged
 from quorumvault.backup.format.entries import CONTENT_BYTES, File, Folder
 from quorumvault.backup.page_cache import LARGE_BYTES, write_and_drop
 from quorumvault.backup.paths import path_text
 from quorumvault.backup.restorer.safe_moves import Parents, sync_disk
+from quorumvault.backup.small_chunks import chunk_pool, is_small
 from quorumvault.backup.storage.errors import ObjectRefused
 from quorumvault.backup.stored import read_any_copy
-from quorumvault.backup.threads import ThreadBuffer, ThreadPool, check_stop
+from quorumvault.backup.threads import ThreadBuffer, check_stop
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
 
     from quorumvault.backup.catalog import Catalog
     from quorumvault.backup.format.entries import Chunk, Entry
@@ -76,8 +77,11 @@ class _Job:
         return file.entry.ends_pack or start + length == self.chunk.length
 
 
+_Put: TypeAlias = "Callable[[Chunk, _Job], None]"
+
+
 class _CachedChunk(ThreadBuffer):
-    """The chunk that a thread downloaded last."""
+    """The large chunk that a thread downloaded last."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -128,8 +132,8 @@ class Fetcher:
             StorageError: the provider refused or failed.
 
         """
-        threads, left_out = self._catalog.threads, self._left_out
-        with ThreadPool(threads, self._do) as pool, Parents(self._tree.descriptor) as parents:
+        left_out = self._left_out
+        with chunk_pool(self._catalog, self._do) as put, Parents(self._tree.descriptor) as parents:
             for entry in entries:
                 if left_out.paths and left_out.covers(entry.path):
                     continue
@@ -139,9 +143,9 @@ class Fetcher:
                     left_out.add(entry.path, error)
                     continue
                 if file is not None:
-                    self._add_parts(file, pool)
-            for job in self._jobs.values():
-                pool.put(job)
+                    self._add_parts(file, put)
+            for chunk, job in self._jobs.items():
+                put(chunk, job)
 
     # ------------------------------------------------------------ making jobs
 
@@ -167,35 +171,35 @@ class Fetcher:
             tree.add_symlink(parent, entry)
         return None
 
-    def _add_parts(self, file: _OutputFile, pool: ThreadPool[_Job]) -> None:
+    def _add_parts(self, file: _OutputFile, put: _Put) -> None:
         offset = 0
         for chunk, start, length in file.entry.parts:
             if chunk is not None:
                 job = self._latest
                 if job is None or job.chunk != chunk:
-                    job = self._latest = self._job_of(chunk, pool)
+                    job = self._latest = self._job_of(chunk, put)
                 job.parts.append((file, offset, start, length))
                 job.bytes += length
                 self._waiting_parts += 1
                 if len(job.parts) >= _MAX_JOB_PARTS or job.bytes >= _MAX_JOB_BYTES:
                     self._latest = None
-                    self._queue(chunk, pool)
+                    self._queue(chunk, put)
             offset += length
 
-    def _job_of(self, chunk: Chunk, pool: ThreadPool[_Job]) -> _Job:
+    def _job_of(self, chunk: Chunk, put: _Put) -> _Job:
         """Switch to the job of this chunk, and queue the jobs that are probably complete."""
         if self._latest is not None and self._latest.reaches_end:
-            self._queue(self._latest.chunk, pool)
+            self._queue(self._latest.chunk, put)
         while self._waiting_parts >= _MAX_WAITING_PARTS:
-            self._queue(next(iter(self._jobs)), pool)
+            self._queue(next(iter(self._jobs)), put)
         if chunk not in self._jobs:
             self._jobs[chunk] = _Job(chunk)
         return self._jobs[chunk]
 
-    def _queue(self, chunk: Chunk, pool: ThreadPool[_Job]) -> None:
+    def _queue(self, chunk: Chunk, put: _Put) -> None:
         job = self._jobs.pop(chunk)
         self._waiting_parts -= len(job.parts)
-        pool.put(job)
+        put(chunk, job)
 
     # ------------------------------------------------------------ running a job in a thread
 
@@ -255,18 +259,22 @@ class Fetcher:
                 self._unsynced = 0
 
     def _content(self, job: _Job) -> memoryview:
-        cache = self._cache
+        cache, storage, damaged = self._cache, self._catalog.storage, self._catalog.damaged
+        if is_small(job.chunk.length):
+            return read_any_copy(storage, self._keys, job.chunk, damaged)
         if cache.chunk_id != job.chunk.id:
             cache.chunk_id = b""
-            storage, damaged = self._catalog.storage, self._catalog.damaged
             cache.content = read_any_copy(storage, self._keys, job.chunk, damaged, into=cache.data)
             cache.chunk_id = job.chunk.id
         return cache.content
 
     def _is_written(self, job: _Job) -> bool:
         """Whether the files of an earlier call already contain this whole chunk."""
-        self._cache.chunk_id = b""
-        content = memoryview(self._cache.data)[: job.chunk.length]
+        if is_small(job.chunk.length):
+            content = memoryview(bytearray(job.chunk.length))
+        else:
+            self._cache.chunk_id = b""
+            content = memoryview(self._cache.data)[: job.chunk.length]
         filled = 0
         with Parents(self._tree.descriptor) as parents:
             for file, offset, start, length in sorted(job.parts, key=lambda part: part[2]):

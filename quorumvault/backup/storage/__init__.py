@@ -40,6 +40,10 @@ if TYPE_CHECKING:
     from quorumvault.backup.storage.urls import StorageUrl
 
 MAX_NEARBY: Final = 30  # the folders that `Storage.nearby` looks into
+PARALLEL_REQUESTS: Final = {"folder": 1, "s3": 16, "s3a": 16, "webdav": 16}
+"""Sixteen requests for 64 KiB fill a link of 20 Mbit/s with a round trip of up to 200 ms."""
+OTHER_PARALLEL_REQUESTS: Final = 8
+"""An SFTP server may limit its logins to 10, and Google Drive limits the rate of requests."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,6 +101,7 @@ class Storage:
         safe_url: the URL without credentials.
         folder: the folder on this device; None for other providers.
         refusals: knows which objects the storage has refused.
+        parallel_requests: how many small requests should run at once to hide its latency.
 
     Raises:
         StorageError: the URL can't be used, or the provider's package is not installed.
@@ -113,6 +118,7 @@ class Storage:
         location = parse_url(url, options)
         self._url, self._options = url, options
         self.safe_url = location.safe_url
+        self.parallel_requests = PARALLEL_REQUESTS.get(location.protocol, OTHER_PARALLEL_REQUESTS)
         self.folder: Path | None = None
         self._store: _Store
         if location.protocol == "folder":

@@ -215,6 +215,7 @@ def _open_s3(url: str, options: dict[str, Any], traffic: Traffic) -> tuple[Abstr
     config = {
         "retries": {"total_max_attempts": 1},
         "connect_timeout": CONNECT_S,
+        "max_pool_connections": 32,  # the default of 10 would hold up `Storage.parallel_requests`
         "read_timeout": None,  # it would begin while the upload is still in buffers
         **(given if isinstance(given, dict) else {}),
     }

@@ -25,13 +25,13 @@ def home(ground, monkeypatch):
 
 
 def write_during_reads(home, monkeypatch, *, grow):
-    """Change the file after each read of a chunk, or of a piece for a copy."""
+    """Change the file after each read of a chunk, or of a block for a copy."""
 
     def changing(read):
         def call(descriptor, *arguments):
             result = read(descriptor, *arguments)
             size = result if isinstance(result, int) else len(result)
-            if size >= spool.PIECE_BYTES and os.fstat(descriptor).st_size >= 4 * CONTENT_BYTES:
+            if size >= spool.BLOCK_BYTES and os.fstat(descriptor).st_size >= 4 * CONTENT_BYTES:
                 with (home.data / "disk.img").open("r+b") as file:
                     file.write(os.urandom(8))
                     file.truncate(os.fstat(descriptor).st_size + grow)

@@ -204,7 +204,9 @@ def test_a_database_is_uploaded_once_however_many_passes_there_are(home, open_ap
     home.write({"video.mp4": 600_000})
     after_each(monkeypatch, Storage, "put", app.commit)
     home.back_up()
-    assert sum(each.stat().st_size > 1_000_000 for each in home.storage.rglob("*")) == 1
+    stored = {*home.storage.glob("*/chunks/*/*")}
+    unused = stored.difference(home.layout(1)[1])
+    assert len(unused) <= 4  # a page and its spare for each pass
     assert restored(home)[0] == "ok"
 
 

@@ -85,7 +85,7 @@ class Connection(Storage):
     """Calls `before(operation, name)` at each request."""
 
     def __init__(self, provider: Provider, before=lambda *_: None) -> None:
-        self.safe_url, self.folder = "memory", None
+        self.safe_url, self.folder, self.parallel_requests = "memory", None, 1
         self._provider, self._before = provider, before
         self.refusals = Refusals(self.get, lambda *_: iter(()))
 

@@ -22,9 +22,9 @@ from quorumvault.backup import Backup
 from quorumvault.backup.storage import Storage
 
 BACKUPS = 2
-PAGE_OBJECT_BYTES = 70_000  # larger objects hold files
 COMMITS_PER_UPLOAD = 40
-"""The uplink is so slow that every upload of a chunk lasts for a checkpoint or more."""
+UPLOAD_BYTES = 2 << 20
+"""The uplink is so slow that the upload of this much lasts for a checkpoint or more."""
 
 
 def connect(driver, path):
@@ -101,7 +101,10 @@ class Writer:
 
 def back_up(folder, writer):
     def slow_put(storage, name, data, put=Storage.put):
-        if len(data) > PAGE_OBJECT_BYTES:
+        nonlocal until_wait
+        until_wait -= len(data)
+        if until_wait < 0:
+            until_wait = UPLOAD_BYTES
             writer.wait_for_commits()
         put(storage, name, data)
 
@@ -110,7 +113,7 @@ def back_up(folder, writer):
         backup.enable_with_digits(backup.make_digits())
         for _ in range(BACKUPS):
             writer.wait_for_commits()
-            before = writer.commits
+            before, until_wait = writer.commits, 0
             with patch.object(Storage, "put", slow_put):
                 made = backup.create([folder / "app"])
             kept = [str(each.message) for each in made.kept]
