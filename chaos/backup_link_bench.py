@@ -110,7 +110,10 @@ def _storage(protocol: str, port: int, secret: Path) -> list[str]:
 
 async def _measure(build: Build, protocol: str, place: Path, mib: int) -> list[Cost]:
     """The cost of each of `STEPS`."""
-    environment = build.environment() | {"XDG_STATE_HOME": str(place / "state")}
+    environment = build.environment() | {
+        "AWS_EC2_METADATA_DISABLED": "true",
+        "XDG_STATE_HOME": str(place / "state"),
+    }
     app = Messenger(place)
 
     async def run(*command: object) -> Cost:

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from quorumvault.backup.archiver.database_detection import may_be_database
-from quorumvault.backup.archiver.databases import is_log_index
+from quorumvault.backup.archiver.databases import is_log_index, is_super_journal
 from quorumvault.backup.format.entries import (
     INT64,
     File,
@@ -182,7 +182,7 @@ class Comparison:
         if database is not None and self._walk.is_file(database):
             return None  # an old log would damage the database as it is now
         if cause is None or not has_parent:
-            if not is_log_index(self._walk, path):
+            if not (is_log_index(self._walk, path) or is_super_journal(path)):
                 counts.earlier += 1
                 counts.deleted += 1
             return None

@@ -8,7 +8,9 @@ change until its log has been read.
 
 from __future__ import annotations
 
+import contextlib
 import os
+import re
 import time
 from typing import TYPE_CHECKING, Final
 
@@ -21,26 +23,59 @@ if TYPE_CHECKING:
     from quorumvault.backup.format.entries import Path
 
 LOG_INDEX: Final = b"-shm"
+JOURNAL_MAGIC: Final = bytes.fromhex("d9d505f920a163d7")
+"""A journal that can roll a transaction back begins with this."""
 IDLE_S: Final = 60.0
 """A transaction hardly ever pauses for this long once it has written to the database."""
+_SUPER_JOURNAL: Final = re.compile(rb".-mj[0-9A-F]{8,9}$")
 
 
 def check_not_half_written(walk: Walk, path: Path, descriptor: int) -> None:
     """Raise ChangedError if SQLite seems to be writing a transaction that no log could undo.
 
     With `locking_mode=EXCLUSIVE` it holds the same lock between transactions. So an idle database
-    is accepted, and its owner is told.
+    is accepted, and its owner is told. So is one whose program has crashed during such a write.
     """
-    if holder(descriptor) == "writer" and not any(map(walk.is_file, logs_of(path))):
+    if _needs_super_journal(walk, path):
+        # The second look tells a crash from a commit that has just ended.
+        if holder(descriptor) == "writer" or not _needs_super_journal(walk, path):
+            raise ChangedError
+        walk.problems.interrupted.add(path)
+    elif holder(descriptor) == "writer" and not any(map(walk.is_file, logs_of(path))):
         if time.time() - os.fstat(descriptor).st_ctime < IDLE_S:
             raise ChangedError
         walk.problems.locked.add(path)
+
+
+def _needs_super_journal(walk: Walk, path: Path) -> bool:
+    """Whether the journal is that of a commit to several databases.
+
+    It then ends with the full path of a super-journal, and with the magic number. SQLite rolls it
+    back only if that file exists, which it does not where a backup is restored.
+    """
+    length = len(JOURNAL_MAGIC)
+    # An unreadable journal is reported when it is copied or uploaded.
+    with contextlib.suppress(OSError), walk.opened(logs_of(path)[0], beside=path) as journal:
+        if journal is not None:
+            ends = (0, max(length, os.fstat(journal).st_size - length))
+            return all(os.pread(journal, length, offset) == JOURNAL_MAGIC for offset in ends)
+    return False
+
+
+def index_of(database: Path) -> Path:
+    """The path of a database's `-shm` file."""
+    return (*database[:-1], database[-1] + LOG_INDEX)
 
 
 def is_log_index(walk: Walk, path: Path) -> bool:
     """Whether this is a database's `-shm` file, which SQLite rebuilds, and deletes on close."""
     database = path[-1].removesuffix(LOG_INDEX)
     return database != path[-1] and walk.is_file((*path[:-1], database))
+
+
+def is_super_journal(path: Path) -> bool:
+    """Whether this is named like the file that exists during a commit to several databases."""
+    return _SUPER_JOURNAL.search(path[-1]) is not None
 
 
 class Databases:

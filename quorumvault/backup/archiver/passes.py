@@ -141,6 +141,7 @@ class Passes:
                 entries = comparison.add_moved(entries, self._entries(known), index.resolve)
             pages, totals = self._write_pages(entries, uploads)
             self._scope.snapshots.wanted.update(databases.inconsistent)
+            self._scope.snapshots.check_moment(walk)
             return PassResult(
                 pages, totals, comparison, walk.folders_changed(), databases.inconsistent
             )

@@ -52,6 +52,8 @@ class Problems:
             neither is usable alone.
         growing: files that grew while they were read; the backup has their beginning.
         locked: idle databases that were read under a writer's lock and without a log.
+        interrupted: databases whose program crashed during a commit to several of them.
+        kept_locked: databases that have no local copy because no lock was granted.
         not_copied: why there is no local copy of a database; empty if it changed despite the locks.
 
     """
@@ -64,6 +66,8 @@ class Problems:
         self.databases: dict[Path, Problem] = {}
         self.growing: set[Path] = set()
         self.locked: set[Path] = set()
+        self.interrupted: set[Path] = set()
+        self.kept_locked: set[Path] = set()
         self.not_copied: dict[Path, str] = {}
 
     def text(self, path: Path) -> str:
@@ -186,6 +190,14 @@ class Problems:
                 " both",
                 exclude_remedy(text, self.text(path)),
             )
+        if kind is SourceChanged and (database or path) in self.kept_locked:
+            # No other program can open it, and so none can make a snapshot.
+            advice = (
+                "close its program during the backup. Or have that program write a snapshot"
+                " (SQLite: VACUUM INTO), and exclude the database"
+            )
+            remedy = exclude_remedy(self.text(database or path))
+            problem = Problem(problem.reason, problem.why, advice, remedy)
         is_in_use = kind is SourceChanged and (database is not None or path in self.not_copied)
         if self._first and not (self._skip or is_in_use):
             raise kind(Message(f"{problem.why}; {problem.advice}", problem.remedy))

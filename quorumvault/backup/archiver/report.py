@@ -178,16 +178,27 @@ class Report:
         scope, comparison = self._scope, self._comparison
         growing = "These files were growing, and are saved as far as they were read"
         problems = scope.problems
-        saved_locked = problems.locked.difference(problems.found, problems.databases)
+        unsaved = {*problems.found, *problems.databases}
         locked = (
             "These databases were idle, but locked and without a log, so their backup is damaged if"
             " a transaction was open. To be sure, close their program or use WAL mode"
+        )
+        interrupted = (
+            "The program of these databases ended during a commit to several of them, so they may"
+            " be damaged after a restore. Open them with that program, and back up again"
+        )
+        apart = (
+            "These databases kept changing, and may not be saved as of the same moment as the"
+            " others. Rows that moved between databases meanwhile may be missing after a restore."
+            " To be sure, back up again while their program rests"
         )
         times = "Times before 1677 or after 2262 are saved as the nearest possible time for"
         links = "These symlinks lead out of the backup; to back up their targets, name those too"
         for code, what, paths in (
             ("file-growing", growing, sorted(problems.growing)),
-            ("database-locked", locked, sorted(saved_locked)),
+            ("database-locked", locked, sorted(problems.locked - unsaved)),
+            ("database-interrupted", interrupted, sorted(problems.interrupted - unsaved)),
+            ("databases-apart", apart, sorted(scope.snapshots.apart)),
             ("time-not-kept", times, comparison.new_times),
             ("link-not-followed", links, [*filter(scope.leads_outside, comparison.new_links)]),
         ):

@@ -87,13 +87,14 @@ class Run:
 
     def complete(self) -> Made:
         """Make the backup, and remove what has expired."""
-        self._look()
+        in_use = self._look()
         unmatched = [*unmatched_patterns(self._scope, self._history)]
         if self._controls.on_notice is not None:
             for notice in unmatched:
                 self._controls.on_notice(notice)
             check_stop(self._controls.stop)
         store_gate(self._history.catalog)
+        self._take_moment(in_use)
         try:
             backup, report = self._publish()
         except StorageFull as error:
@@ -143,19 +144,26 @@ class Run:
             notices=notices,
         )
 
-    def _look(self) -> None:
-        """Measure the sources, and refuse unusable ones before anything is written."""
+    def _look(self) -> set[Path]:
+        """Measure the sources, and refuse unusable ones before anything is written.
+
+        Returns the databases that have a log, and have changed since the last backup.
+        """
         scope, standing = self._scope, self._history.standing
         since_s = 0 if standing is None else standing.manifest.created_s
         files = new_bulk = new_other = 0
         survey = self._new_survey(self._known)
+        in_use: set[Path] = set()
         with scope.walk() as walk:
             for found in walk:
                 check_stop(self._controls.stop)
                 survey.add(found)
+                scope.snapshots.add(walk, found)
                 files += type(found.entry) is not Folder
                 self._total += found.size
                 if found.status.st_ctime >= since_s:
+                    if found.database is not None:
+                        in_use.add(found.database)
                     if schedule.is_bulk(found):
                         new_bulk += found.size
                     else:
@@ -184,6 +192,11 @@ class Run:
             others = self._history.of_other_devices({each.name for each in scope.sources})
             survey = max([survey, *self._survey(others)], key=lambda each: each.kept_bytes)
         self._first_packs = survey.packs()
+        return in_use
+
+    def _take_moment(self, in_use: set[Path]) -> None:
+        with self._scope.walk() as walk:
+            self._scope.snapshots.take_moment(walk, in_use)
 
     def _new_survey(self, backup: StoredBackup | None) -> Survey:
         files = functools.partial(self._history.lists.placed_files, backup)
@@ -232,6 +245,8 @@ class Run:
                 self._lost = result.comparison.lost  # the next pass carries these folders over
             elif not consistent or (result.folders_changed and not is_last):
                 attempt += 1  # the sources changed while they were read
+            elif self._scope.snapshots.needs_new_moment:
+                self._take_moment(self._scope.snapshots.apart)
             else:
                 self._scope.problems.check_something_saved(result.totals.files)
                 return backup, report

@@ -85,10 +85,11 @@ class Spool:
         self.upload_bytes = 0
 
     def close(self) -> None:
-        """Free all copies."""
-        if self._file is not None:
-            with contextlib.suppress(OSError), self._file:  # its content is no longer needed
-                self._file.truncate(0)  # a forked child of the app may still have it open
+        """Free all copies. A later copy begins a new file."""
+        file, self._file, self._size = self._file, None, 0
+        if file is not None:
+            with contextlib.suppress(OSError), file:  # its content is no longer needed
+                file.truncate(0)  # a forked child of the app may still have it open
 
     def _check_room(self, size: int) -> None:
         """Raise SpoolError if a copy would take room that the app or the storage needs."""

@@ -28,6 +28,10 @@ SHARED: Final = range(PENDING_BYTE + 2, PENDING_BYTE + 512)
 """In the database. It stops commits, or in WAL mode only the deletion of the log."""
 NO_CHECKPOINT: Final = range(123, 124)
 """In the `-shm` file: the first read mark, which a checkpoint needs to write to the database."""
+WAL_WRITER: Final = range(120, 121)
+"""In the `-shm` file. A backup only looks at this lock, because a writer may not wait for it."""
+CONNECTED: Final = range(128, 129)
+"""In the `-shm` file: every connection has a read lock on it."""
 WAIT_S: Final = 10.0
 """How long a backup waits for a commit or a checkpoint to end."""
 POLL_S: Final = 0.0005
@@ -44,11 +48,18 @@ else:
 
 def holder(descriptor: int) -> Literal["reader", "writer"] | None:
     """Who else has SQLite's lock on this file; None also if the file system has no locks."""
+    return lock_on(descriptor, SHARED, not_before=PENDING_BYTE)
+
+
+def lock_on(
+    descriptor: int, span: range, *, not_before: int = 0
+) -> Literal["reader", "writer"] | None:
+    """Who else has a lock on these bytes; one that starts too early is not SQLite's."""
     try:
-        lock = _call(descriptor, _GET, fcntl.F_WRLCK, SHARED)
+        lock = _call(descriptor, _GET, fcntl.F_WRLCK, span)
     except OSError:
         return None
-    if lock["kind"] == fcntl.F_UNLCK or lock["start"] < PENDING_BYTE:
+    if lock["kind"] == fcntl.F_UNLCK or lock["start"] < not_before:
         return None
     return "writer" if lock["kind"] == fcntl.F_WRLCK else "reader"
 
@@ -62,17 +73,19 @@ def may_be_locked(descriptor: int) -> bool:
 
 
 @contextlib.contextmanager
-def read_lock(descriptor: int, span: range, stop: threading.Event) -> Iterator[bool]:
-    """Hold a read lock if it is granted within `WAIT_S`; yields whether it was."""
+def read_lock(
+    descriptor: int, span: range, stop: threading.Event, wait_s: float | None = None
+) -> Iterator[bool]:
+    """Hold a read lock if it is granted within `wait_s` or `WAIT_S`; yields whether it was."""
     try:
-        yield _acquire(descriptor, span, stop)
+        yield _acquire(descriptor, span, stop, WAIT_S if wait_s is None else wait_s)
     finally:
         with contextlib.suppress(OSError):  # the file system has no locks
             _call(descriptor, _SET, fcntl.F_UNLCK, span)
 
 
-def _acquire(descriptor: int, span: range, stop: threading.Event) -> bool:
-    deadline = time.monotonic() + WAIT_S
+def _acquire(descriptor: int, span: range, stop: threading.Event, wait_s: float) -> bool:
+    deadline = time.monotonic() + wait_s
     while True:
         try:
             _call(descriptor, _SET, fcntl.F_RDLCK, span)

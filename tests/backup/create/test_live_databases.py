@@ -10,6 +10,7 @@ import os
 import subprocess
 import sys
 import threading
+from collections import Counter
 from pathlib import Path
 
 import pytest
@@ -23,6 +24,8 @@ from quorumvault.backup.archiver import (
     spool,
     sqlite_locks,
 )
+from quorumvault.backup.archiver.database_pieces import piece_bytes
+from quorumvault.backup.format.objects import chunk_object_bytes
 from quorumvault.backup.storage import Storage
 from tests.support.abilities import skip_on_an_overlay
 from tests.support.backup.damage_kit import Home
@@ -204,9 +207,16 @@ def test_a_database_is_uploaded_once_however_many_passes_there_are(home, open_ap
     home.write({"video.mp4": 600_000})
     after_each(monkeypatch, Storage, "put", app.commit)
     home.back_up()
-    stored = {*home.storage.glob("*/chunks/*/*")}
-    unused = stored.difference(home.layout(1)[1])
-    assert len(unused) <= 4  # a page and its spare for each pass
+    objects = [*home.storage.glob("*/chunks/*/*")]
+    copies = Counter(each.name.partition("-")[0] for each in objects)  # a page has two
+    pieces = {
+        each
+        for each in objects
+        if each.stat().st_size == chunk_object_bytes(piece_bytes(0))
+        and copies[each.name.partition("-")[0]] == 1
+    }
+    assert pieces
+    assert pieces <= home.layout(1)[1].keys()
     assert restored(home)[0] == "ok"
 
 

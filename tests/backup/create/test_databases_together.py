@@ -1,0 +1,231 @@
+"""The databases of one backup are from one moment, or else the owner is told."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import sqlite3
+import subprocess
+import sys
+
+import pytest
+
+from quorumvault.backup.archiver import chunker, database_copy, moment, spool, sqlite_locks
+from quorumvault.cli.backup.advice import with_advice
+from tests.support import ROOT
+from tests.support.backup.archiving_app import MESSAGES, Archiver, messages_in
+from tests.support.backup.damage_kit import Home
+from tests.support.backup.live_app import Writer
+from tests.support.waiting import wait_until
+
+ALL = [*range(MESSAGES)]
+MODES = ("wal+wal", "delete+delete", "truncate+persist", "wal+delete", "memory+wal", "off+off")
+APPS = [*(("sqlite3", each) for each in MODES), *(("sqlcipher3", each) for each in MODES[:2])]
+
+
+@pytest.fixture
+def home(ground, monkeypatch):
+    monkeypatch.setattr(chunker, "RETRY_AFTER_S", 0)
+    home = Home(ground)
+    home.write({"media/picture": 600_000})  # it is read between the two databases
+    return home
+
+
+@pytest.fixture
+def open_app(home):
+    with contextlib.ExitStack() as stack:
+
+        def start(modes, driver="sqlite3"):
+            app = Archiver(driver, home.data, modes)
+            stack.callback(app.database.close)
+            return app
+
+        yield start
+
+
+def at_each_picture(monkeypatch, act, times=99):
+    """Call `act` whenever a pass is between the two databases."""
+    real, left = chunker.Chunker._file, iter(range(times))
+
+    def file(self, found, unchanged):
+        if found.path[-1] == b"picture" and next(left, None) is not None:
+            act()
+        real(self, found, unchanged)
+
+    monkeypatch.setattr(chunker.Chunker, "_file", file)
+
+
+def restored(home, made, driver="sqlite3"):
+    assert (made.kept, [each.message for each in made.notices]) == ((), [])
+    target = home.root / f"restored-{made.generation}"
+    home.phone.restore(target, generation=made.generation)
+    return messages_in(driver, target / "data")
+
+
+@pytest.mark.parametrize(("driver", "modes"), APPS)
+@pytest.mark.parametrize("is_first", [True, False])
+def test_messages_that_move_during_every_pass_are_all_saved(
+    home, open_app, monkeypatch, driver, modes, is_first
+):
+    app = open_app(modes, driver)
+    if not is_first:
+        home.back_up()
+    at_each_picture(monkeypatch, app.move)
+    assert restored(home, home.back_up(), driver) == ALL
+
+
+@pytest.mark.parametrize(("driver", "modes"), APPS)
+def test_messages_that_move_during_every_read_are_all_saved(
+    home, open_app, monkeypatch, driver, modes
+):
+    app, preadv = open_app(modes, driver), os.preadv
+    # In WAL mode a commit must never find a database locked.
+    move = app.move if modes == "wal+wal" else app.move_unless_locked
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "preadv", lambda *given: (preadv(*given), move())[0])
+        made = home.back_up()
+    assert restored(home, made, driver) == ALL
+    app.move()
+
+
+@pytest.mark.parametrize("change", ["created", "deleted"])
+def test_a_database_may_be_created_or_deleted_during_the_backup(home, monkeypatch, change):
+    main, other = home.data / "chat.db", home.data / "old.db"
+    with contextlib.closing(sqlite3.connect(main, isolation_level=None)) as app:
+        app.executescript("PRAGMA journal_mode = wal; CREATE TABLE chats AS SELECT 'Anna'")
+
+        def move(source, target):
+            app.executescript(f"""
+                ATTACH '{other}' AS other; BEGIN;
+                CREATE TABLE {target}.chats AS SELECT * FROM {source}.chats;
+                DROP TABLE {source}.chats; COMMIT; DETACH other
+            """)  # noqa: S608 - our own words
+
+        if change == "created":
+            at_each_picture(monkeypatch, lambda: move("main", "other"), times=1)
+        else:
+            move("main", "other")
+            at_each_picture(monkeypatch, lambda: (move("other", "main"), other.unlink()), times=1)
+        assert not home.back_up().notices
+    home.phone.restore(home.target)
+    tables = []
+    for path in home.target.glob("data/*.db"):
+        with contextlib.closing(sqlite3.connect(path)) as database:
+            tables += database.execute("SELECT name FROM sqlite_master")
+    assert tables == [("chats",)]
+
+
+def test_resting_databases_are_not_copied_and_need_one_pass(home, open_app, monkeypatch):
+    open_app("delete+delete")
+    passes = []
+    at_each_picture(monkeypatch, lambda: passes.append(1))
+    monkeypatch.setattr(spool.Spool, "add", None)
+    assert restored(home, home.back_up()) == ALL
+    assert passes == [1]
+
+
+@pytest.mark.parametrize("modes", MODES[:2])
+@pytest.mark.parametrize("moves", [1, 99])
+def test_without_room_for_copies_the_owner_is_told_unless_the_app_comes_to_rest(
+    home, open_app, monkeypatch, modes, moves
+):
+    monkeypatch.setattr(spool, "SPARE_BYTES", 2**60)
+    at_each_picture(monkeypatch, open_app(modes).move, times=moves)
+    made = home.back_up()
+    if moves == 1:
+        assert restored(home, made) == ALL
+    else:
+        assert [each.code for each in made.notices] == ["databases-apart"]
+        assert "archive.db" in made.notices[0].message
+
+
+def test_a_database_that_stays_locked_does_not_keep_the_others_apart(home, open_app, monkeypatch):
+    monkeypatch.setattr(sqlite_locks, "WAIT_S", 0)
+    app, preadv = open_app("delete+delete"), os.preadv
+    browser = Writer("sqlite3", home.data / "history.db", "persist", 1)
+    browser.database.executescript("PRAGMA locking_mode = EXCLUSIVE; PRAGMA synchronous = OFF")
+    browser.commit()
+
+    def read_and_write(*given):
+        app.move_unless_locked()
+        browser.commit()
+        return preadv(*given)
+
+    with contextlib.closing(browser.database), monkeypatch.context() as patch:
+        patch.setattr(os, "preadv", read_and_write)
+        made = home.back_up()
+    [advice] = [with_advice(each) for each in made.kept]
+    assert "history.db is a SQLite database in use" in advice
+    assert "Close its program" in advice
+    assert ".backup" not in advice  # it would say "database is locked"
+    assert not made.notices
+    home.phone.restore(home.target)
+    assert messages_in("sqlite3", home.target / "data") == ALL
+
+
+def test_databases_that_are_too_large_to_lock_together_are_saved_one_by_one(
+    home, open_app, monkeypatch
+):
+    app, preadv, lock = open_app("truncate+truncate"), os.preadv, database_copy.DatabaseCopy.lock
+
+    def lock_without_time(*given):
+        with monkeypatch.context() as patch:
+            patch.setattr(database_copy, "MAX_BLOCKED_S", 0)
+            return lock(*given)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(database_copy.DatabaseCopy, "lock", lock_without_time)
+        patch.setattr(os, "preadv", lambda *given: (preadv(*given), app.move_unless_locked())[0])
+        made = home.back_up()
+    assert (made.kept, [each.code for each in made.notices]) == ((), ["databases-apart"])
+
+
+@contextlib.contextmanager
+def other_process(home, driver, modes, action):
+    command = [sys.executable, "-m", Archiver.__module__, home.data, driver, modes, action]
+    with subprocess.Popen(command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as app:
+        try:
+            assert app.stdout.readline()
+            if action != "move":
+                files = [home.data / "archive.db", home.data / "archive.db-wal"]
+                wait_until(
+                    lambda: any(each.exists() and each.stat().st_size == 1 << 20 for each in files),
+                    "the commit stops",
+                )
+            if action == "crash":
+                app.wait()
+            yield app
+        finally:
+            app.kill()
+
+
+@pytest.mark.slow
+@pytest.mark.sample(3)
+@pytest.mark.parametrize(("driver", "modes"), APPS)
+def test_an_app_that_never_stops_moving_messages_loses_none(home, driver, modes):
+    with other_process(home, driver, modes, "move") as app:
+        backups = [home.back_up() for _ in range(3)]
+        assert app.poll() is None
+    assert [restored(home, made, driver) for made in backups] == [ALL] * 3
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("driver", ["sqlite3", "sqlcipher3"])
+@pytest.mark.parametrize(
+    ("modes", "action", "told"),
+    [
+        ("wal+wal", "hang", ["databases-apart"]),
+        ("delete+delete", "hang", ["changing", "changing"]),
+        ("delete+delete", "crash", ["database-interrupted"]),
+    ],
+)
+def test_half_a_commit_to_two_databases_is_never_saved_silently(
+    home, monkeypatch, driver, modes, action, told
+):
+    for module in (moment, sqlite_locks):
+        monkeypatch.setattr(module, "WAIT_S", 0)
+    with other_process(home, driver, modes, action):
+        made = home.back_up()
+    assert [*(each.code for each in made.notices), *(each.reason for each in made.kept)] == told
+    assert len(messages_in(driver, home.data)) >= MESSAGES - 1  # the advice: open them
+    assert not home.back_up().notices

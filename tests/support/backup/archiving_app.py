@@ -1,0 +1,91 @@
+"""A messenger that moves messages between two attached databases, in one transaction each time.
+
+`python -m tests.support.backup.archiving_app FOLDER DRIVER MODES ACTION` prints a line when it is
+ready. It then moves messages without a pause until its input ends (`move`), or it stops in the
+middle of a commit, after it has written to the first database (`hang` and `crash`).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import importlib
+import resource
+import select
+import signal
+import sys
+from pathlib import Path
+
+KEY = f"x'{'5a' * 32}'"  # plain SQLite ignores it
+MESSAGES = 100
+NAMES = ("messages.db", "archive.db")
+
+
+def connect(driver, folder, timeout_s=0):
+    database = importlib.import_module(driver).connect(
+        str(folder / NAMES[0]), isolation_level=None, timeout=timeout_s, check_same_thread=False
+    )
+    database.execute(f'PRAGMA key = "{KEY}"')
+    database.execute("ATTACH ? AS archive KEY ?", (str(folder / NAMES[1]), KEY))
+    return database
+
+
+def messages_in(driver, folder):
+    """The numbers of the messages in both databases, which must be sound."""
+    with contextlib.closing(connect(driver, folder)) as database:
+        assert database.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
+        query = "SELECT number FROM main.messages UNION ALL SELECT number FROM archive.messages"
+        return sorted(number for (number,) in database.execute(query))
+
+
+class Archiver:
+    """`modes` are the journal modes of the two databases, such as `wal+delete`."""
+
+    def __init__(self, driver, folder, modes, timeout_s=0):
+        self.database, self.moves = connect(driver, folder, timeout_s), 0
+        for schema, mode in zip(("main", "archive"), modes.split("+"), strict=True):
+            self.database.executescript(f"""
+                PRAGMA {schema}.journal_mode = {mode};
+                CREATE TABLE {schema}.messages(number, body);
+            """)
+        self.database.executescript(f"""
+            PRAGMA wal_autocheckpoint = 100;
+            WITH RECURSIVE n(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n WHERE i < {MESSAGES - 1})
+            INSERT INTO main.messages SELECT i, randomblob(900) FROM n;
+        """)  # noqa: S608 - a number
+
+    def move(self, also=""):
+        """Move the next message to the other database."""
+        laps, number = divmod(self.moves, MESSAGES)
+        source, target = ("archive", "main") if laps % 2 else ("main", "archive")
+        self.database.executescript(f"""
+            BEGIN IMMEDIATE;
+            INSERT INTO {target}.messages SELECT * FROM {source}.messages WHERE number = {number};
+            DELETE FROM {source}.messages WHERE number = {number};
+            {also};
+            COMMIT;
+        """)  # noqa: S608 - our own words
+        self.moves += 1
+
+    def move_unless_locked(self):
+        try:
+            self.move()
+        except self.database.OperationalError:
+            self.database.rollback()
+
+
+def main(folder, driver, modes, action):
+    app = Archiver(driver, folder, modes, timeout_s=600)
+    print(flush=True)  # noqa: T201
+    while action == "move" and not select.select([sys.stdin], [], [], 0)[0]:
+        app.move()
+    if action != "move":
+        # The write that exceeds this limit raises a signal, whose handler never returns.
+        resource.setrlimit(resource.RLIMIT_FSIZE, (1 << 20, 1 << 20))
+        libc = ctypes.CDLL(None)
+        libc.signal(signal.SIGXFSZ, libc.pause if action == "hang" else libc._exit)
+        app.move("UPDATE archive.messages SET body = randomblob(1500000)")
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]), *sys.argv[2:])
