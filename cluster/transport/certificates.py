@@ -42,6 +42,8 @@ if TYPE_CHECKING:
 MFD_CLOEXEC: Final = 1
 """From linux/memfd.h."""
 AUTHORITY_DAYS: Final = 3650
+AUTHORITY_NOTICE_DAYS: Final = 730
+"""The warning about a CA's end comes this early, because every installed app needs the next CA."""
 MAX_LEAF_DAYS: Final = 3650
 CLOCK_SKEW: Final = dt.timedelta(minutes=10)
 """How much the clocks of data centers and operators may differ."""

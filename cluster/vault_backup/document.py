@@ -21,7 +21,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from msgspec import Meta, Struct
 
-from cluster.transport.certificates import CertificateError, NodeIdentity, peer_identity
+from cluster.transport.certificates import CLOCK_SKEW, CertificateError, NodeIdentity, peer_identity
 from cluster.transport.chains import MAX_INTERMEDIATES, authorities_of, intermediates_of
 from quorumvault_engines.encoding import enc
 from quorumvault_engines.stream import Opener, Sealer
@@ -66,6 +66,16 @@ class Summary(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True, tag
     epoch: Number
     node: Number
     time: UnixTime
+
+    @property
+    def is_postdated(self) -> bool:
+        """Whether the id is later than the node's time, as if the command's clock was ahead."""
+        return time_of(self.id) > self.time + CLOCK_SKEW.total_seconds()
+
+    @property
+    def not_before(self) -> float:
+        """The time in the id, or the node's if that is postdated. No node can make it later."""
+        return self.time if self.is_postdated else time_of(self.id)
 
 
 S = TypeVar("S", bound=Summary)

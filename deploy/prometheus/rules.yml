@@ -410,6 +410,18 @@ groups:
             Node {{ $labels.node }} ({{ $labels.dc }}) refused an evaluation because its shares
             disagree. Too few seats answered to say which one is wrong.
           runbook_url: "{{ $externalURL }}/user/runbooks/ShareDisagreement.md"
+      - alert: AuthorityExpires
+        expr: |-
+          min(quorumvault_tls_not_after_timestamp_seconds{certificate="authority"}) - time() < 730 * 86400
+          and min(quorumvault_tls_not_after_timestamp_seconds{certificate="authority"}) - time() >= 30 * 86400
+        labels:
+          severity: ticket
+        annotations:
+          summary: "The vault's CA expires within two years"
+          description: >-
+            A CA that the nodes trust expires within two years. Every installed app needs the next
+            CA before that day.
+          runbook_url: "{{ $externalURL }}/user/runbooks/AuthorityExpires.md"
       - alert: CertificateExpires
         expr: |-
           quorumvault_tls_not_after_timestamp_seconds{certificate!="public"} - time() < 30 * 86400

@@ -72,6 +72,12 @@ class TlsPair:
         return self.chain[0]
 
     @property
+    def first_to_expire(self) -> x509.Certificate:
+        """The node's own certificate, or an intermediate one that ends before it."""
+        chain = (self.own, *intermediates_of(self.chain))
+        return min(chain, key=lambda each: each.not_valid_after_utc)
+
+    @property
     def alias(self) -> x509.Certificate | None:
         """The certificate with the id of a former node: a second one of the same key."""
         key = self.own.public_key()

@@ -13,6 +13,7 @@ from statistics import median_low
 from typing import TYPE_CHECKING, Final
 
 from cluster.raft.alarms import critical_runbook
+from cluster.transport.certificates import AUTHORITY_NOTICE_DAYS
 from node.monitoring.untrusted import cut
 from node.monitoring.verdict import OVERLOADED, Alarm, ranges
 from quorumvault_engines.text import printable
@@ -70,7 +71,7 @@ def alarms(
     found += [*_of_shards(shards), *_of_links(answering, links), *_of_clocks(answering, reports)]
     found += _of_readiness(answering, shards, links)
     found += _of_refused_tenants([reports[node.node] for node in answering if node.ready], links)
-    found += _of_overload(reports)
+    found += [*_of_overload(reports), *_of_authority(reports)]
     found += _of_disks(reports, links)
     newest = max((report.revision for report in reports.values()), default=0)
     level = max((report.level for report in reports.values()), default=0)
@@ -320,6 +321,15 @@ def _of_performance(
     if (report.fsync_p99_ms or 0.0) > FSYNC_MS and (disk is None or disk.ok):
         text = f"{node.name}: its disk is slow: the p99 of fsync is {report.fsync_p99_ms:.0f} ms"
         yield Alarm("warning", text, "DiskSlow", degrades=False)
+
+
+def _of_authority(reports: Mapping[int, StatusReport]) -> Iterator[Alarm]:
+    """One alarm for the whole vault. In the last 30 days, each node has its own instead."""
+    lines = (line for report in reports.values() for line in report.certificates)
+    days = min((each.days_left for each in lines if each.name == "authority"), default=0)
+    if TICKET_DAYS <= days < AUTHORITY_NOTICE_DAYS:
+        text = f"the CA expires within {days + 1} days, and every app needs the next one before"
+        yield Alarm("warning", text, "AuthorityExpires", degrades=False)
 
 
 def _of_certificates(node: NodeLine, report: StatusReport) -> Iterator[Alarm]:

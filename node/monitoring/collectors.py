@@ -215,7 +215,7 @@ def certificate_metrics(running: RunningConfig, backup: dt.datetime | None) -> I
     """When the certificates in use expire; for several authorities, the earliest date."""
     pair = running.pair
     ends = {
-        "node": pair.own.not_valid_after_utc,
+        "node": pair.first_to_expire.not_valid_after_utc,
         "authority": min(each.not_valid_after_utc for each in pair.authorities),
     }
     if backup is not None:  # The backup service has no metrics of its own.

@@ -150,7 +150,9 @@ class Reporter:
             space=SpaceReport(space.map_used, space.map_total, space.disk_free, space.disk_total),
             alarms=[*status.alarms, *self._reloader.alarms],
             uptime_s=round(time.monotonic() - self._started_at, 1),
-            certificates=certificate_lines(running.pair.own, running.pair.authorities, now),
+            certificates=certificate_lines(
+                running.pair.first_to_expire, running.pair.authorities, now
+            ),
             fsync_p99_ms=activity.fsync_p99_ms,
             loop_lag_ms=activity.loop_lag_ms,
             log_level=config.log.level,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, TypeVar
 from uuid import UUID
@@ -309,8 +310,9 @@ class AdminClient:
     def _unanswered(self, node: int, answer: Silent) -> AdminError:
         if isinstance(answer, https.Expired):
             return CertificateExpiredError(
-                f"the certificate of {self.label(node)} has expired: run 'quorumvault certs renew' "
-                "and copy the pair to the node, which loads it or logs why not "
+                f"the certificate of {self.label(node)} has expired, if today is "
+                f"{time.strftime('%Y-%m-%d', time.gmtime())}: run 'quorumvault certs renew' and "
+                "copy the pair to the node, which loads it or logs why not "
                 "(docs/operate/certificates.md)"
             )
         if isinstance(answer, https.OtherNode):

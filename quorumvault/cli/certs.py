@@ -51,6 +51,7 @@ def issue(
     )
     print_message(f"{uri}: {out}/cert.pem and {out}/key.pem, valid for {days} days")
     warn_if_too_long(out / "cert.pem")
+    _warn_about_authority(directory)
     hand_out_changes(directory)
 
 
@@ -79,6 +80,7 @@ def sign(
     written = sign_requests(directory, requests, authority_key=authority_key, approve=approve)
     print_message(f"The certificate in {directory}/operator is renewed too.")
     show_written(written)
+    _warn_about_authority(directory)
 
 
 @app.command("renew")
@@ -116,6 +118,12 @@ def renew(
     ] = None,
     authority_key: AuthorityKey = None,
     days: Days = None,
+    trust_clock: Annotated[
+        bool,
+        typer.Option(
+            "--trust-clock", help="Renew even if certificates date from this machine's future."
+        ),
+    ] = False,
     output: Output = Format.TABLE,
 ) -> None:
     """Replace certificates and their keys, and keep the previous files as *.old.
@@ -145,6 +153,7 @@ def renew(
         sign_command=sign_command,
         days=days,
         if_due=if_due,
+        trust_clock=trust_clock,
         report=_report_renewal,
     )
     if directory is not None:
@@ -153,6 +162,7 @@ def renew(
             each.renewed and each.holder.entry for each in outcomes
         ):
             print_message(f"Next, copy each node's new cert.pem and key.pem to it, {_RELOAD}.")
+        _warn_about_authority(directory)
     else:
         outcomes = (renewal.of_config if config else renewal.of_connection)(sources[0])
     if output is Format.JSON:
@@ -182,6 +192,13 @@ def warn_if_too_long(path: Path) -> None:
     from node.config.tls_files import validity_warning
 
     if warning := validity_warning(path):
+        print_message(f"warning: {warning}")
+
+
+def _warn_about_authority(directory: Path) -> None:
+    from quorumvault.admin.certs import listing
+
+    if warning := listing.authority_warning(directory):
         print_message(f"warning: {warning}")
 
 
@@ -298,6 +315,7 @@ def list_all(
         typer.echo("\n".join(table(("certificate", "days left", "file"), cells)))
     for each in found:
         warn_if_too_long(each.file)
+    _warn_about_authority(directory)
     soonest = min((each.days_left for each in found if each.days_left is not None), default=0)
     raise typer.Exit(Exit.DEGRADED if soonest < ENDS_SOON_DAYS else Exit.OK)
 

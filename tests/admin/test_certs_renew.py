@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+import dataclasses
+import datetime as dt
 import json
 import shutil
+from types import SimpleNamespace
 
 import msgspec
 import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from cluster.membership import cluster_file
 from cluster.membership.restore_point import Restore
@@ -14,6 +20,7 @@ from cluster.transport.certificates import Authority, in_use_from
 from cluster.transport.chains import authorities_of
 from cluster.vault_backup.document import Author, Summary, new_id, read_document
 from node.config import tls_files
+from node.monitoring.collectors import certificate_metrics
 from quorumvault.admin.certs import key_pair, sign_command
 from quorumvault.admin.client import AdminClient
 from quorumvault.admin.create import issue_for_node
@@ -176,6 +183,29 @@ def test_the_certificate_of_a_backup_chains_through_its_intermediate_to_the_root
     by_node = issue_for_node(Authority(tls.cert_pem, tls.key_pem), cluster, cluster.node(3))
     key_pair.exchange(directory / "nodes/3", by_node)
     assert not authorities_of(read_tls_files(directory, "nodes/3").own, tls.chain, tls.authorities)
+
+
+def test_a_node_reports_the_end_of_an_intermediate_that_expires_first(directory, external):
+    ends = dt.datetime.now(dt.UTC).replace(microsecond=0) + dt.timedelta(days=20)
+    renewed(directory, "--node", 2, "--sign-command", external.command())
+    tls = read_tls_files(directory, "nodes/2")
+    own, old = tls.chain
+    assert tls.first_to_expire == own
+    builder = x509.CertificateBuilder(
+        old.issuer,
+        old.subject,
+        old.public_key(),
+        1,
+        old.not_valid_before_utc,
+        ends,
+        [*old.extensions],
+    )
+    key = load_pem_private_key(external.root.private_key_pem.bytes(), None)
+    pair = dataclasses.replace(tls, chain=(own, builder.sign(key, hashes.SHA256())))
+    (metric,) = certificate_metrics(SimpleNamespace(pair=pair, public=None), None)
+    assert {each.labels["certificate"]: each.value for each in metric.samples}[
+        "node"
+    ] == ends.timestamp()
 
 
 def test_an_external_root_survives_a_rotation_and_keeps_the_names_of_state_files(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import datetime as dt
 import errno
 import itertools
 import os
@@ -27,7 +28,7 @@ from quorumvault.admin.restore.restore_set import DAY_S, FIRST_DAY, MAX_EPOCH_BY
 from quorumvault.cli.exits import Failure
 from tests.support.admin.admin_servers import AdminServers
 from tests.support.admin.lost_vault import ADA, cut, flip
-from tests.support.admin.vault_backup_kit import NOON
+from tests.support.admin.vault_backup_kit import Writer
 from tests.support.node import five_reports
 
 
@@ -269,9 +270,49 @@ def test_a_clock_outside_the_validity_of_the_operator_certificate_is_refused(
     lost.refuses(2, "set the clock", *lost.restore)
 
 
-def test_a_clock_earlier_than_the_backup_is_refused(lost):
-    lost.backup(hour=(time.time() - NOON) // 3600 + 48)
-    lost.refuses(2, "set the clock", *lost.restore)
+@pytest.mark.parametrize("ahead_s", [8 * 3600, 200 * DAY_S, 9000 * DAY_S])
+@pytest.mark.parametrize("postdated", range(3))
+def test_a_backup_of_a_fast_clock_does_not_change_the_choice(lost, postdated, ahead_s):
+    ids = [
+        lost.backup(hour + 1, hour, 10 + hour, ahead_s=ahead_s * (hour == postdated))
+        for hour in range(3)
+    ]
+    plan = lost.prepare()
+    assert ([each["id"] for each in plan["backups"]], plan["warnings"]) == ([ids[2], ids[1]], [])
+    listed = lost.run("cluster", "backups", lost.storage).stdout
+    assert f"backup {ids[postdated]} is from 2023-11-1" in listed
+    assert "does not continue" not in listed
+
+
+def test_survivors_are_combined_after_a_backup_of_a_fast_clock(lost):
+    lost.backup(1, 0, 10, ahead_s=200 * DAY_S)
+    survivor = lost.backup(2, 1, (10, 12), barrier=False)
+    assert lost.prepare()["backups"][0]["id"] == survivor
+
+
+def test_a_damaged_backup_after_that_of_a_fast_clock_is_not_passed_over(lost):
+    lost.backup(1, 0, 10, ahead_s=200 * DAY_S)
+    cut(lost.shard_file(lost.backup(2, 1, 11)))
+    lost.refuses(4, "go on without it with --backup", *lost.restore)
+
+
+def test_a_clock_that_the_survivors_contradict_is_refused(lost, monkeypatch):
+    lost.backup()
+    answering(monkeypatch, 4)
+    reports = {4: replace(AdminClient.statuses(None)[4], clock_s=time.time() - DAY_S)}
+    monkeypatch.setattr(AdminClient, "statuses", lambda _: reports)
+    lost.refuses(2, "but node 4 says", *lost.restore)
+    assert lost.prepare("--without", 4)
+
+
+def test_a_clock_earlier_than_the_certificate_of_the_backup_is_refused(lost, monkeypatch):
+    """The cluster directory is an old spare copy, so its own certificates show nothing."""
+    newer = shutil.copytree(lost.directory, lost.root / "newer")
+    with monkeypatch.context() as later:
+        later.setattr(certificates, "_now", lambda: dt.datetime.now(dt.UTC) + dt.timedelta(300))
+        lost.run("certs", "renew", newer, "--node", 1)
+    lost.backup(writer=Writer(newer, lost.cluster, lost.writer.key))
+    lost.refuses(2, "the certificate in backup", *lost.restore)
 
 
 @pytest.mark.parametrize(

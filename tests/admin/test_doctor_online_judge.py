@@ -69,6 +69,12 @@ def test_five_healthy_nodes_have_one_finding_per_check():
     assert text(findings, "cluster") == "healthy: 2 more nodes may fail; "
 
 
+def test_the_end_of_the_ca_is_a_warning_two_years_before():
+    ending = [CertificateLine("authority", "CN=x", "", 729)]
+    findings = judge(saying(lambda told: changed(told, certificates=ending)), NOW)
+    assert wrong(findings) == {"authority dates": "warn"}
+
+
 def test_a_dead_node_is_reported_once_per_listener():
     gone = {"client": "refused", "admin": "refused", "ops": "refused"}
     findings = judge(five(**gone, report=None, not_after=None, clock_ahead_s=None), NOW)

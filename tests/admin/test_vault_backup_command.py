@@ -611,3 +611,33 @@ def test_one_turn_of_the_service_tells_a_wrong_storage_from_a_silent_vault(vault
     assert vault.run(refusal_of, "--service", "--once")[0] == Exit.PARTIAL
     (tmp_path / "storage").write_text("a file in place of the folder")
     assert vault.run(refusal_of, "--service", "--once")[0] == Exit.USAGE
+
+
+def set_clocks(vault, ahead_s, *nodes):
+    reports = vault.servers.reports
+    for node, report in reports.items():
+        clock_s = time.time() + ahead_s * (node in nodes)
+        reports[node] = msgspec.structs.replace(report, clock_s=clock_s)
+
+
+@pytest.mark.parametrize("options", [["--keep", 1], ["--ended-only"], ["--node", 2]])
+def test_a_clock_that_the_nodes_contradict_stores_and_removes_nothing(vault, options):
+    vault.run(result_of)
+    before = files(vault)
+    set_clocks(vault, -8 * 3600, 1, 2, 3)
+    code, line = vault.run(refusal_of, *options)
+    assert (code, line.count(" UTC"), files(vault)) == (Exit.USAGE, 2, before)
+
+
+def test_two_nodes_with_wrong_clocks_stop_no_backup(vault):
+    set_clocks(vault, -8 * 3600, 1, 2)
+    vault.run(result_of)
+    assert len(vault.repository.backups()) == 1
+
+
+def test_a_node_gets_no_second_turn_by_dating_its_backup_earlier(vault, monkeypatch):
+    vault.run(result_of)
+    monkeypatch.setattr("node.vault_backup.source.time", SimpleNamespace(time=lambda: 1))
+    vault.run(result_of)
+    vault.run(result_of)
+    assert sorted(each.manifest.summary.node for each in vault.repository.backups()) == [1, 2, 3]

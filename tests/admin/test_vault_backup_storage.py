@@ -63,6 +63,39 @@ def left(repository, manifests):
     return [place for place, each in enumerate(manifests) if each.summary.id in ids]
 
 
+# ---------------------------------------------------------------- wrong clocks
+
+
+@pytest.mark.parametrize("ahead_s", [8 * 3600, 200 * 86_400, 9000 * 86_400])
+def test_a_backup_of_a_fast_clock_is_removed_in_its_turn(writer, repository, ahead_s):
+    made = [writer.backup(repository, 1, NOON, 10, ahead_s=ahead_s)]
+    made += [writer.backup(repository, n, NOON + 3600 * n, 10 + n) for n in (2, 3)]
+    assert prune(repository, 2, unknown).spared == {}
+    assert left(repository, made) == [1, 2]
+
+
+@pytest.mark.parametrize("ahead_s", [-9000 * 86_400, 9000 * 86_400])
+def test_a_node_displaces_no_backup_by_misstating_its_time(writer, repository, ahead_s):
+    made = series(writer, repository, (1, 10), (2, 11), (3, 12))
+    writer.backup(repository, 4, NOON - 3600 - ahead_s, 9, ahead_s=ahead_s)
+    prune(repository, 3, unknown)
+    assert (left(repository, made), len(repository.backups())) == ([0, 1, 2], 3)
+
+
+def test_no_file_stays_because_its_id_is_in_the_future(writer, repository):
+    future = time.time() + 200 * 86_400
+    unfinished, damaged = (writer.backup(repository, n, future, 5).summary.id for n in (1, 2))
+    repository.storage.delete(
+        [repository.manifest_name(unfinished), repository.shard_name(damaged, 0)]
+    )
+    covered, needed = (writer.ended(repository, n, future, through=5 * n) for n in (1, 5))
+    made = series(writer, repository, (1, 10), (2, 11))
+    remove_leftovers(repository, repository.backups(), time.time())
+    prune(repository, 2, unknown)
+    assert [each.manifest for each in repository.backups()] == made[::-1]
+    assert repository.ended_ids() == [needed.summary.id] != [covered.summary.id]
+
+
 # ---------------------------------------------------------------- format
 
 

@@ -542,6 +542,20 @@ ShareDisagreement:
     at 30m: ['{$1}']
     at 100m: []
 
+AuthorityExpires:
+  fires:
+    quorumvault_tls_not_after_timestamp_seconds{$1,certificate="authority"}: "62985600x90"
+    quorumvault_tls_not_after_timestamp_seconds{$2,certificate="authority"}: "62985600x90"
+    at 30m: ['{}']
+  near miss:
+    quorumvault_tls_not_after_timestamp_seconds{$1,certificate="authority"}: "63158400x90"
+    quorumvault_tls_not_after_timestamp_seconds{$1,certificate="node"}: "31536000x90"
+    at 30m: []
+  clears:
+    quorumvault_tls_not_after_timestamp_seconds{$1,certificate="authority"}: "62985600x30 315360000x60"
+    at 30m: ['{}']
+    at 60m: []
+
 CertificateExpires:
   fires:
     quorumvault_tls_not_after_timestamp_seconds{$1,certificate="node"}: "2505600x90"

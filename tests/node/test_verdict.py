@@ -13,7 +13,7 @@ from cluster.types import ShardId
 from node.console.state import cluster_state
 from node.monitoring.alarms import MAX_LINE
 from node.monitoring.judge import judge
-from node.monitoring.status_report import Counts, NodeView, TenantLine
+from node.monitoring.status_report import CertificateLine, Counts, NodeView, TenantLine
 from node.monitoring.verdict import Silent
 from quorumvault.admin.doctor import judge_online
 from quorumvault.admin.doctor.gather_online import NodeFacts
@@ -485,6 +485,22 @@ def test_a_public_certificate_is_an_alarm_only_in_its_last_week(days, runbooks):
     told = f.five()
     told[2] = f.changed(told[2], public_certificate_days_left=days)
     assert [alarm.runbook for alarm in judge(f.PLACES, told).alarms] == runbooks
+
+
+@pytest.mark.parametrize(
+    ("days", "runbooks"),
+    [
+        (730, []),
+        (729, ["AuthorityExpires"]),
+        (30, ["AuthorityExpires"]),
+        (29, ["CertificateExpires"] * 5),
+    ],
+)
+def test_the_end_of_the_ca_is_one_alarm_from_two_years_before(days, runbooks):
+    lines = [CertificateLine(name="authority", subject="CA", not_after="", days_left=days)]
+    told = {node: f.changed(each, certificates=lines) for node, each in f.five().items()}
+    found = judge(f.PLACES, told)
+    assert (found.verdict, [alarm.runbook for alarm in found.alarms]) == ("healthy", runbooks)
 
 
 def test_a_handover_does_not_degrade_the_cluster():

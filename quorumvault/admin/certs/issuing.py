@@ -5,6 +5,7 @@ A renewal works in a cluster's directory, or on a holder's own machine.
 
 from __future__ import annotations
 
+import datetime as dt
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
@@ -21,7 +22,6 @@ from quorumvault.admin.errors import ConflictError, InvalidInputError, translati
 from quorumvault_engines.inputs.keys import read_certificates
 
 if TYPE_CHECKING:
-    import datetime as dt
     from collections.abc import Callable
     from pathlib import Path
 
@@ -51,6 +51,8 @@ class Renewal:
     days: int | None
     """How long the new certificates are valid. None gives each holder its default."""
     if_due: bool
+    trust_clock: bool = False
+    """Renew even if certificates date from this machine's future."""
     report: Callable[[Outcome], None]
     """Called after each certificate, so that a later failure does not hide what was done."""
 
@@ -64,6 +66,7 @@ class Renewal:
             if folder:
                 found[0].check_owner()
             sign = self._signer(directory / "ca.pem", directory)
+            self._check_clock(*(each.cert for each in found), *key_pair.issued_in(directory))
             return [self._renew(each, sign, directory) for each in found]
 
     @translating(_FILE_ERRORS)
@@ -79,7 +82,13 @@ class Renewal:
     def _in_place(self, holder: Holder, ca: Path) -> list[Outcome]:
         with exclusive(holder.cert.parent):
             holder.check_owner()
-            return [self._renew(holder, self._signer(ca, None), None)]
+            sign = self._signer(ca, None)
+            self._check_clock(holder.cert)
+            return [self._renew(holder, sign, None)]
+
+    def _check_clock(self, *certificates: Path) -> None:
+        if self.sign_command is None and not self.trust_clock:  # An external CA has its own clock.
+            key_pair.check_clock(*certificates)
 
     def _signer(self, ca: Path, directory: Path | None) -> Callable[[Holder, int], Issued]:
         """Load the authority's key, or look for the signing command.
@@ -93,7 +102,7 @@ class Renewal:
         if command is None and key is not None:
             authority = key_pair.read_authority(ca, key)
         elif command is None and directory is not None:
-            authority = key_pair.authority(directory)
+            authority = key_pair.read_authority(ca, directory / "offline" / "ca.key")
         else:
             raise InvalidInputError("give either --sign-command or --authority-key")
         return lambda holder, days: holder.issue(authority, days)
@@ -128,7 +137,8 @@ def issue(
 ) -> tuple[str, int]:
     """Write the certificate and key of either a node or an operator to the folder `out`.
 
-    Returns the URI in the certificate, and the number of days for which it is valid.
+    Returns the URI in the certificate, and the number of days for which it is valid. That is less
+    than `days` if the authority ends earlier.
     """
     if (node is None) == (operator is None):
         raise InvalidInputError("give either --node or --operator")
@@ -143,10 +153,11 @@ def issue(
         holder = holders.of_operator(cluster.cluster_id, operator or "", *key_pair.files(out))
     else:
         holder = holders.of_node(cluster, node, *key_pair.files(out))
-    days = days or holder.days
+    days, began = days or holder.days, dt.datetime.now(dt.UTC).replace(microsecond=0)
     record_command(directory, "certs issue", holder=holder.name, days=days)
     try:
         write_pair(out, holder.issue(authority, days))
     except FileExistsError as error:
         raise ConflictError(f"{error.filename} exists: choose a new folder with --out") from error
-    return holder.uri, days
+    left = key_pair.certificate(holder.cert).not_valid_after_utc - began
+    return holder.uri, min(days, left.days)

@@ -23,6 +23,7 @@ from cluster.transport.certificates import (
     in_use_from,
     peer_identity,
 )
+from quorumvault.admin import clock
 from quorumvault.admin.errors import InvalidInputError
 from quorumvault_engines.durable_file import sync_directory
 from quorumvault_engines.inputs import InputError
@@ -63,8 +64,23 @@ def uris(found: x509.Certificate) -> list[str]:
 
 
 def authority(directory: Path, key_file: Path | None = None) -> Authority:
-    """Load the authority in the directory of 'cluster create'."""
-    return read_authority(directory / "ca.pem", key_file or directory / "offline" / "ca.key")
+    """Load the authority in the directory of 'cluster create', and check the clock for issuing."""
+    found = read_authority(directory / "ca.pem", key_file or directory / "offline" / "ca.key")
+    check_clock(*issued_in(directory))
+    return found
+
+
+def issued_in(directory: Path) -> list[Path]:
+    """Return the paths at which a cluster's directory has the certificates of their holders."""
+    return [directory / "operator" / CERT_NAME, *sorted(directory.glob(f"nodes/*/{CERT_NAME}"))]
+
+
+def check_clock(*paths: Path) -> None:
+    """Refuse a clock that is behind one of these certificates; unreadable ones are no evidence."""
+    for path in paths:
+        with contextlib.suppress(InputError):
+            step = "replace that certificate with 'quorumvault certs renew --trust-clock'"
+            clock.check_certificate(str(path), certificate(path), step)
 
 
 def read_authority(path: Path, key_file: Path) -> Authority:
@@ -78,12 +94,14 @@ def read_authority(path: Path, key_file: Path) -> Authority:
             " 'cluster create'"
         )
     newest = max(own, key=lambda each: each.not_valid_after_utc)
-    if newest.not_valid_after_utc <= dt.datetime.now(dt.UTC):
+    if newest.not_valid_after_utc <= (now := dt.datetime.now(dt.UTC)):
         raise InputError(
             f"the CA certificate {path} expired {newest.not_valid_after_utc:%Y-%m-%d}, so it can"
-            " issue nothing valid; check this machine's clock, or if it is right, replace the"
-            " authority with 'quorumvault certs authority' (docs/operate/rotation.md)"
+            f" issue nothing valid; the clock here says {now:%Y-%m-%d}: if that is right, replace"
+            " the authority with 'quorumvault certs authority' (docs/operate/rotation.md)"
         )
+    step = "discard that CA, because a wrong clock has dated it (docs/operate/rotation.md)"
+    clock.check_certificate(f"the CA in {path}", newest, step)
     return Authority(newest.public_bytes(Encoding.PEM), private_pem(key))
 
 

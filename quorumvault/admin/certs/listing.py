@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from cryptography import x509
 
 from cluster.membership.cluster_file import ClusterFileError, load
-from cluster.transport.certificates import generation
+from cluster.transport.certificates import AUTHORITY_NOTICE_DAYS, generation
 from quorumvault.admin.certs import key_pair
 from quorumvault.admin.errors import InvalidInputError, translating
 from quorumvault_engines.inputs.keys import read_certificates
@@ -61,6 +61,20 @@ def expiries(directory: Path) -> list[Expiry]:
             if generation(each) > generation(first)
         ]
     return found
+
+
+def authority_warning(directory: Path) -> str:
+    """Return a warning if a CA in the directory expires too soon for a calm rotation, or ""."""
+    path = directory / "ca.pem"
+    trusted = read_certificates(path, "CA certificate") if path.exists() else []
+    first = min(trusted, key=lambda each: each.not_valid_after_utc, default=None)
+    if first is None or _days_left(first) >= AUTHORITY_NOTICE_DAYS:
+        return ""
+    return (
+        f"the CA expires on {first.not_valid_after_utc:%Y-%m-%d}, and so do all its certificates "
+        "at the latest. Every app needs the next CA before that day, so rotate it now "
+        "(docs/operate/rotation.md)"
+    )
 
 
 def describe(path: Path) -> Description:

@@ -27,9 +27,10 @@ from cluster.transport.certificates import (
     to_pem,
 )
 from node.monitoring.verdict import Silent
-from quorumvault.admin import https
+from quorumvault.admin import clock, https
 from quorumvault.admin.audit.commands import record_command
 from quorumvault.admin.certs import key_pair
+from quorumvault.admin.client import AdminClient
 from quorumvault.admin.create import issue_for_node, issue_for_operator
 from quorumvault.admin.directory import FILE_ERRORS, exclusive
 from quorumvault.admin.errors import ConflictError, DegradedError, UnreachableError, translating
@@ -87,7 +88,9 @@ def rotate(
                     f"--{step} is out of order: {STATES[due]}; the next step is --{due} "
                     "(docs/operate/rotation.md)"
                 )
+            key_pair.check_clock(*key_pair.issued_in(directory))
             if step != "next":
+                rotation.new_authority()  # Refuse one whose dates contradict the clock.
                 if not offline:
                     _check_nodes(rotation, step)
                 confirm(step, cluster.name)
@@ -104,6 +107,8 @@ def _check_nodes(rotation: Rotation, step: Step) -> None:
     Before `finish`, the node's own certificate must be from the new authority, too.
     """
     new, nodes = rotation.new_authority(), rotation.cluster.nodes
+    if key_pair.match(*key_pair.files(rotation.directory / "operator")):
+        clock.check_nodes(AdminClient.from_directory(rotation.directory, nodes).statuses())
     pair = issue_for_operator(new, rotation.cluster.cluster_id, "rotation", days=1)
     with files_in_memory(new.cert_pem, pair.cert_pem, pair.key_pem) as files:
         trusted = files.ca if step == "finish" else rotation.directory / "ca.pem"

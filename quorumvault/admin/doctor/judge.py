@@ -17,7 +17,7 @@ from cluster.limits import MAX_STAMP_MS
 from cluster.membership.cluster_file import split_address
 from cluster.storage.data_dir import FORMATS
 from cluster.storage.disk_space import SpaceLevel, bytes_to_start, space_level
-from cluster.transport.certificates import in_use_from
+from cluster.transport.certificates import AUTHORITY_NOTICE_DAYS, in_use_from
 from cluster.transport.chains import authorities_of
 from hsm.speed import describe_hmac
 from node.config import tls_files
@@ -271,14 +271,14 @@ def tls(pair: TlsPair, cluster: ClusterFile, entry: NodeEntry, now: dt.datetime)
         findings.append(fail("certificate names", found, renew))
     else:
         findings.append(ok("certificate names", ", ".join(sorted(hosts))))
-    begins, ends = pair.own.not_valid_before_utc, pair.own.not_valid_after_utc
+    begins, ends = pair.own.not_valid_before_utc, pair.first_to_expire.not_valid_after_utc
     findings.append(_dates("certificate dates", begins, ends, now, renew))
     findings += too_long("certificate validity", "tls.cert_file", tls_files.validity(pair.own))
     step = (
         "rotate it with 'quorumvault certs authority' before it expires (docs/operate/rotation.md)"
     )
     ends = max(each.not_valid_after_utc for each in _issuers(pair) or pair.authorities)
-    findings.append(_dates("authority dates", None, ends, now, step))
+    findings.append(_dates("authority dates", None, ends, now, step, AUTHORITY_NOTICE_DAYS))
     return findings
 
 
@@ -314,7 +314,12 @@ def _certificate(
 
 
 def _dates(
-    check: str, begins: dt.datetime | None, ends: dt.datetime, now: dt.datetime, step: str
+    check: str,
+    begins: dt.datetime | None,
+    ends: dt.datetime,
+    now: dt.datetime,
+    step: str,
+    warn_days: int = CERTIFICATE_WARN_DAYS,
 ) -> Finding:
     if begins is not None and now < begins:
         found = f"not valid before {begins:%Y-%m-%d %H:%M} UTC"
@@ -324,7 +329,7 @@ def _dates(
         return fail(check, found, f"if the clock is right: {step}")
     days = (ends - now).days
     found = f"{days} days left"
-    return warn(check, found, step) if days < CERTIFICATE_WARN_DAYS else ok(check, found)
+    return warn(check, found, step) if days < warn_days else ok(check, found)
 
 
 def port(facts: PortFacts, holder: int) -> Finding:

@@ -10,6 +10,7 @@ import statistics
 from typing import TYPE_CHECKING, Final
 
 from cluster.raft.elections import preferred_node
+from cluster.transport.certificates import AUTHORITY_NOTICE_DAYS
 from cluster.types import NodeId, Seat, ShardId
 from node.monitoring.alarms import unequal_settings
 from node.monitoring.capacity import WARNING_SHARE
@@ -145,7 +146,7 @@ def certificates(nodes: Sequence[NodeFacts], now: dt.datetime) -> list[Finding]:
     if authorities:
         check, text = "authority dates", f"{min(authorities)} days left"
         step = "rotate it with 'quorumvault certs authority' (docs/operate/rotation.md)"
-        good = min(authorities) >= CERTIFICATE_WARN_DAYS
+        good = min(authorities) >= AUTHORITY_NOTICE_DAYS
         findings.append(ok(check, text) if good else warn(check, text, step))
     return findings
 

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from cluster.membership.cluster_file import ClusterFile, NodeEntry, encode
+from quorumvault.admin import clock
 from quorumvault.admin.audit.commands import record_command
 from quorumvault.admin.certs import key_pair
 from quorumvault.admin.client import AdminClient
@@ -150,6 +151,7 @@ def _checked_statuses(directory: Path, change: Change) -> dict[int, StatusReport
                 "no node answers at its admin address, so the quorum is unknown; nothing was "
                 "changed"
             )
+        clock.check_nodes(statuses)
         _check(directory, change, client, statuses)
     check_level(directory, change.after, statuses)
     return statuses

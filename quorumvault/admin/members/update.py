@@ -20,6 +20,7 @@ from cluster.membership.cluster_file import (
     save,
     split_address,
 )
+from quorumvault.admin import clock
 from quorumvault.admin.audit.commands import record_command
 from quorumvault.admin.certs import key_pair
 from quorumvault.admin.client import AdminClient
@@ -136,6 +137,7 @@ def _check_others(directory: Path, cluster: ClusterFile, node: int, *, force: bo
     """Check that the other nodes have a quorum, because this one may become unreachable."""
     client = AdminClient.from_directory(directory, cluster.peers_of(node))
     statuses = client.answering()
+    clock.check_nodes(statuses)
     check_files(cluster, client, statuses)
     check_level(directory, cluster, statuses)
     if len(statuses) <= len(cluster.nodes) // 2 and not force:

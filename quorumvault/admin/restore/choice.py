@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from cluster.levels import HIGHEST_LEVEL, unknown_level
 from cluster.limits import MAX_SNAPSHOT_BYTES
 from cluster.state_machine.restore import filling_bytes
-from cluster.vault_backup.document import BackupDamagedError, node_of
+from cluster.vault_backup.document import BackupDamagedError, node_of, time_of
 from cluster.vault_backup.ended_list import complete_until
 from cluster.vault_backup.manifest import reaches
 from quorumvault.admin.errors import (
@@ -79,7 +79,7 @@ def choose(
 
     # A faulty backup that is newer than a chosen one may have keys that the chosen ones lack.
     for backup_id, problem in faulty.items():
-        if not wanted and backup_id > min(each.summary.id for each in sources):
+        if not wanted and time_of(backup_id) >= min(each.summary.not_before for each in sources):
             raise _damaged(problem, whole)
     for each in whole:
         _check_not_outdated(repository, cluster, each)

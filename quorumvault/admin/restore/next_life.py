@@ -20,11 +20,11 @@ from cluster.membership.cluster_file import (
     save,
     split_address,
 )
-from cluster.vault_backup.document import time_of
+from quorumvault.admin import clock
 from quorumvault.admin.certs import key_pair
 from quorumvault.admin.create import issue_for_node
 from quorumvault.admin.errors import ConflictError, InvalidInputError, translating
-from quorumvault.admin.restore.restore_set import DAY_S, next_epoch
+from quorumvault.admin.restore.restore_set import next_epoch
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.values import join_address, parse_host
 
@@ -109,13 +109,14 @@ def _free_epoch(repository: Repository, before: ClusterFile, chosen: Choice) -> 
 
     Two lives with the same epoch would accept each other's proofs and certificates.
     """
-    now, newest = time.time(), max(each.summary.id for each in chosen.backups.sources)
-    if now < time_of(newest) - DAY_S:
-        raise InvalidInputError(
-            f"backup {newest} is in the future of this machine's clock, from which the restore "
-            "takes its number: set the clock, or if it is right, choose another with --backup"
+    for each in chosen.backups.sources:
+        # The certificate was valid when the node signed, even if a fast clock had issued it.
+        name, begins = (
+            f"the certificate in backup {each.summary.id}",
+            each.certificate.not_valid_before_utc,
         )
-    first = next_epoch(before.epoch, now)
+        clock.check_not_before(name, begins, "choose another backup with --backup")
+    first = next_epoch(before.epoch, time.time())
     for epoch in range(first, first + MAX_TAKEN_EPOCHS):
         if repository.storage.size(repository.restore_name(epoch)) is None:
             return epoch

@@ -10,8 +10,8 @@ import datetime as dt
 import time
 from typing import TYPE_CHECKING
 
-from cluster.transport.certificates import in_use_from
 from node.monitoring.verdict import Silent
+from quorumvault.admin import clock
 from quorumvault.admin.certs import key_pair
 from quorumvault.admin.client import AdminClient
 from quorumvault.admin.errors import ConflictError, InvalidInputError
@@ -34,12 +34,12 @@ def find_survivors(
     path = directory / "operator" / key_pair.CERT_NAME
     own, now = key_pair.certificate(path), dt.datetime.fromtimestamp(time.time(), dt.UTC)
     # Nodes refuse an operator's certificate that is not valid, so a healthy vault would look lost.
-    # The restore takes its number from this clock, so the backdating for phones does not count.
-    if not in_use_from(own) <= now <= own.not_valid_after_utc:
+    key_pair.check_clock(path)
+    if now > own.not_valid_after_utc:
         raise InvalidInputError(
-            f"{path} is valid from {in_use_from(own):%Y-%m-%d} to "
-            f"{own.not_valid_after_utc:%Y-%m-%d}, and the clock here says {now:%Y-%m-%d %H:%M}"
-            " UTC: set the clock, or if it is right, run 'quorumvault certs renew'"
+            f"{path} is valid until {own.not_valid_after_utc:%Y-%m-%d}, and the clock here says "
+            f"{now:%Y-%m-%d %H:%M} UTC: set the clock, or if it is right, run 'quorumvault certs "
+            "renew'"
         )
     statuses = client.statuses()
     for node, each in statuses.items():
@@ -53,7 +53,9 @@ def find_survivors(
                 "or use the current directory; to restore without what it has, stop it"
             )
         warn(f"{client.label(node)} hangs up ({each.reason}); make sure that it is lost")
-    return {node: each for node, each in statuses.items() if not isinstance(each, Silent)}
+    survivors = {node: each for node, each in statuses.items() if not isinstance(each, Silent)}
+    clock.check_nodes({node: each for node, each in survivors.items() if node not in without})
+    return survivors
 
 
 def check_no_quorum(

@@ -35,7 +35,8 @@ def find_rivals(
     # The newest backup is behind another one, although a quorum confirmed it. In one history, that
     # happens only to backups that ran at the same time.
     oldest, newest = chosen[min(chosen)], chosen[max(chosen)]
-    if not wanted and newest.barrier and not continues(newest, oldest):
+    is_later = newest.barrier and newest.not_before >= time_of(oldest.id)
+    if not wanted and is_later and not continues(newest, oldest):
         raise _undecided(oldest, newest)
     return rivals
 
@@ -44,8 +45,8 @@ def _undecided(older: BackupSummary, newer: BackupSummary) -> ConflictError:
     return ConflictError(
         f"backup {newer.id} does not continue backup {older.id} (records: {newer.records:,} and "
         f"{older.records:,}), so nothing was changed: if the nodes were installed again between "
-        f"them, name one with --backup ({GUIDE}); if node {newer.node} or {older.node} is faulty, "
-        "restore --without it"
+        f"them, or a slow clock dated the second, name one with --backup ({GUIDE}); if node "
+        f"{newer.node} or {older.node} is faulty, restore --without it"
     )
 
 

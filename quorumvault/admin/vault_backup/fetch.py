@@ -147,7 +147,9 @@ class BackupFetcher:
         """
         backups = self.repository.backups()
         remove_leftovers(self.repository, backups, time.time())
-        last = next((node_of(each.id) for each in backups if time_of(each.id) <= time.time()), 0)
+        # Only the ids decide, so that no node can take another turn by misstating its time.
+        past = [each.id for each in backups if time_of(each.id) <= time.time()]
+        last = node_of(max(past)) if past else 0
         failures: list[AdminError] = []
         for node in sorted(self._nodes, key=lambda each: each <= last):
             try:

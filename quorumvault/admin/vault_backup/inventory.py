@@ -5,7 +5,7 @@ from __future__ import annotations
 from itertools import pairwise
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from cluster.vault_backup.document import BackupDamagedError, time_of
+from cluster.vault_backup.document import BackupDamagedError
 from quorumvault.admin.errors import DegradedError, NotFoundError
 from quorumvault.admin.vault_backup.histories import continues, contradict
 from quorumvault.admin.vault_backup.repository import (
@@ -39,7 +39,7 @@ def are_rivals(one: BackupSummary, other: BackupSummary) -> bool:
     """Whether the summaries and times of two backups show that they are not from one history."""
     older, newer = sorted((one, other), key=lambda each: each.id)
     # No file says when a backup ended, but it cannot have run for longer than it takes to stall.
-    is_later = newer.barrier and has_stalled(older.id, older.size, time_of(newer.id))
+    is_later = newer.barrier and has_stalled(older.id, older.size, newer.not_before)
     if is_later and newer.epoch == older.epoch:
         return not continues(newer, older)
     return contradict(newer, older)

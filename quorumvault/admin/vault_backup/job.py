@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 from uuid import UUID
 
+from quorumvault.admin import clock
 from quorumvault.admin.client import AdminClient
 from quorumvault.admin.errors import InvalidInputError
 from quorumvault.admin.vault_backup import PACE_S
@@ -117,8 +118,10 @@ class BackupJob:
 
     @contextmanager
     def fetcher(self) -> Iterator[BackupFetcher]:
-        """Connect to the nodes and to the storage for one run."""
+        """Connect to the nodes and to the storage for one run, if this machine's clock is right."""
         client, cluster_id = self.connect()
+        asked = (each for node, each in client.nodes.items() if self.node in {None, node})
+        clock.check_nodes(AdminClient(client.name, asked, client.context).statuses())
         with self.open_storage() as storage:
             repository = Repository(storage, cluster_id)
             yield BackupFetcher(client, repository, self.stop, self.node, self._last_round)

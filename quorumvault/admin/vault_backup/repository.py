@@ -64,6 +64,11 @@ class VaultBackup:
     stored_bytes: int = 0
     """The size of an unfinished backup so far."""
 
+    @property
+    def not_before(self) -> float:
+        """When the backup began, at the earliest."""
+        return self.manifest.summary.not_before if self.manifest else time_of(self.id)
+
 
 def vaults_in(storage: Storage) -> list[UUID]:
     """The cluster ids of all vaults that have a folder in the storage."""
@@ -94,7 +99,8 @@ class Repository:
 
     def backups(self) -> list[VaultBackup]:
         """All backups, newest first; reads no shard file."""
-        return [self._judge(*each) for each in self._list("backups", _BACKUP_FILE).items()]
+        found = (self._judge(*each) for each in self._list("backups", _BACKUP_FILE).items())
+        return sorted(found, key=lambda each: each.not_before, reverse=True)
 
     def age_s(self, now: float, epoch: int = 0) -> float | None:
         """The age of the newest whole backup that a quorum confirmed; None if there is none.

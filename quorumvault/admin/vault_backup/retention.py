@@ -1,15 +1,16 @@
 """Removes old backups and lists from the storage (docs/spec/vault-backup.md, Removal).
 
 A faulty or compromised node must not be able to displace good backups. So backups are ordered by
-their ids, which no node chooses. A node can still lie about its log indices, so a backup is removed
-only when newer backups from two nodes have reached at least the same log index in every shard, and
-the vault continues its history.
+`not_before`, which no node can raise. A node can still lie about its log indices, so a backup is
+removed only when newer backups from two nodes have reached at least the same log index in every
+shard, and the vault continues its history.
 
 A storage may refuse to delete young files. That never stops a backup, so it is only a warning.
 """
 
 from __future__ import annotations
 
+import time
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, TypeVar
@@ -69,6 +70,11 @@ def has_stalled(backup_id: str, stored_bytes: int, now: float) -> bool:
     return now - time_of(backup_id) > GRACE_S + stored_bytes / SLOWEST_BYTES_PER_S
 
 
+def _is_in_future(document_id: str, now: float) -> bool:
+    """Whether a wrong clock made the id. The command has compared its own with those of nodes."""
+    return time_of(document_id) > now + CLOCK_SKEW.total_seconds()
+
+
 def remove_leftovers(repository: Repository, backups: Sequence[VaultBackup], now: float) -> None:
     """Remove the unfinished backups that killed commands have left behind.
 
@@ -77,8 +83,12 @@ def remove_leftovers(repository: Repository, backups: Sequence[VaultBackup], now
     newest = next((each.id for each in backups if each.state is BackupState.WHOLE), "")
     for backup in backups:
         stored = backup.stored_bytes if backup.id > newest else 0
-        abandoned = backup.state is BackupState.UNFINISHED and has_stalled(backup.id, stored, now)
-        if abandoned and not repository.is_pinned(backup.id):
+        abandoned = has_stalled(backup.id, stored, now) or _is_in_future(backup.id, now)
+        if (
+            backup.state is BackupState.UNFINISHED
+            and abandoned
+            and not repository.is_pinned(backup.id)
+        ):
             with suppress(StorageError):  # The next run tries again.
                 repository.remove_backup(backup.id)
 
@@ -98,6 +108,8 @@ def prune(
         for each in repository.backups()
         if each.state in {BackupState.WHOLE, BackupState.DAMAGED}
     ]
+    # A damaged backup has no other date than its id. If that is in the future, it counts as oldest.
+    backups.sort(key=lambda each: not each.manifest and _is_in_future(each.id, time.time()))
     pinned = {each.id for each in backups if repository.is_pinned(each.id)}
     outdated, pruned.spared = _outdated(backups, keep, pinned)
 
@@ -186,8 +198,9 @@ def _prune_lists(repository: Repository, backups: Sequence[BackupSummary]) -> li
         if not _is_needed(repository, list_id, backups):
             repository.storage.delete([repository.ended_name(list_id)])
 
-    oldest = min(each.id for each in backups)
-    return _remove_each([each for each in repository.ended_ids() if each < oldest], remove)
+    oldest, now = min(each.id for each in backups), time.time()
+    old = [each for each in repository.ended_ids() if each < oldest or _is_in_future(each, now)]
+    return _remove_each(old, remove)
 
 
 def _is_needed(repository: Repository, list_id: str, backups: Sequence[BackupSummary]) -> bool:
@@ -199,6 +212,6 @@ def _is_needed(repository: Repository, list_id: str, backups: Sequence[BackupSum
     # the list. That holds even if a lying node gave the list too high an index.
     later = time_of(list_id) + CLOCK_SKEW.total_seconds()
     return not all(
-        reaches(each.indices, through) or (each.barrier and time_of(each.id) > later)
+        reaches(each.indices, through) or (each.barrier and each.not_before > later)
         for each in backups
     )

@@ -12,7 +12,7 @@ from quorumvault.admin.vault_backup.histories import GUIDE
 from quorumvault.admin.vault_backup.inventory import age, history_breaks
 from quorumvault.cli.options import Format
 from quorumvault.cli.output import one_line, print_json, table
-from quorumvault_engines.text import size
+from quorumvault_engines.text import size, timestamp
 
 if TYPE_CHECKING:
     from cluster.vault_backup.manifest import BackupSummary
@@ -80,6 +80,11 @@ def _lines(repository: Repository, backups: list[VaultBackup], now: float) -> li
         f"Vault {repository.cluster_id}",
         *table(HEAD, [_row(repository, each, now) for each in backups]),
         *(one_line(f"Note: {each.problem}.") for each in backups if each.problem),
+        *(
+            f"Note: by its node's clock, backup {each.id} is from {timestamp(each.not_before)}."
+            for each in backups
+            if each.manifest and each.manifest.summary.is_postdated
+        ),
         *(
             f"Note: backup {newer} does not continue backup {older} ({GUIDE})."
             for newer, older in history_breaks(backups).items()

@@ -2,6 +2,7 @@
 
 import re
 import shutil
+import time
 from pathlib import Path
 
 import pytest
@@ -149,6 +150,14 @@ def test_a_renewal_changes_the_key_although_none_travels(seat, tls):
     assert (new.subject, hosts(new)) == (old.subject, hosts(old))
     assert files(VAULT / "operator") != own
     assert request() != asked
+
+
+def test_a_clock_that_is_behind_the_directory_signs_nothing(monkeypatch):
+    unpack(file_of(1))
+    asked, before, slow = request(), files(VAULT), time.time() - 3600
+    monkeypatch.setattr(time, "time", lambda: slow)
+    code, said = sign(*asked)
+    assert (code, "set the clock" in said, files(VAULT)) == (2, True, before)
 
 
 @pytest.mark.parametrize(

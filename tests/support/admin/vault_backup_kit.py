@@ -72,9 +72,14 @@ class Writer:
         folder = self.directory / "nodes" / str(node)
         return Author(self.key, *((folder / name).read_bytes() for name in ("cert.pem", "key.pem")))
 
-    def backup(self, repository, node=1, at=NOON, index=10, records=None, *, barrier=True):
-        """`records`: encoded records by id; `index`: one for all shards, or one for each."""
-        backup_id, files = new_id(at, node), []
+    def backup(
+        self, repository, node=1, at=NOON, index=10, records=None, *, barrier=True, ahead_s=0
+    ):
+        """`records`: encoded records by id; `index`: one for all shards, or one for each.
+
+        The command's clock is `ahead_s` ahead of the node's, which says `at`.
+        """
+        backup_id, files = new_id(at + ahead_s, node), []
         with tempfile.TemporaryDirectory() as folder:
             store = LmdbStore.open(Path(folder), KEY)
             store.commit(self.batch(self._indices(index), records or {}))
