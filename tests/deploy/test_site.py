@@ -468,7 +468,7 @@ def test_the_services_store_where_the_operator_says_and_outlast_each_wrong_setti
     settings, empty = env.read_text(), receivers.read_text()
     for line, name in (
         ("BACKUP_OPTIONS=--kep 48", "--kep"),
-        ("BACKUP_OPTIONS=--storage-option key=@absent", "absent"),
+        ("BACKUP_OPTIONS=--storage-option key=@absent", "key cannot be read"),
         ("BACKUP_URL=s4://bucket", "s4"),
         (f"BACKUP_URL={sites.root}/unmounted", "mount or create"),
         ("MEMORY=much", "Compose refuses"),
