@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 from fsspec import get_filesystem_class
 from fsspec.core import url_to_fs
-from fsspec.utils import get_protocol
 
 from quorumvault.backup.errors import StorageError
 from quorumvault.backup.storage.errors import PATCHED_SSL, classify, provider_error
@@ -172,7 +171,8 @@ def require_package(location: StorageUrl) -> None:
 
 
 def _open_url(url: str, options: dict[str, Any]) -> tuple[AbstractFileSystem, str]:
-    if "loop" in inspect.signature(get_filesystem_class(get_protocol(url)).__init__).parameters:
+    kind = get_filesystem_class(url.partition("://")[0])
+    if "loop" in inspect.signature(kind.__init__).parameters:
         options = {"loop": storage_loop(), **options}
     fs, root = url_to_fs(url, **options)
     fs.dircache.use_listings_cache = False
