@@ -68,7 +68,9 @@ class StoppedNode:
         self.enrol_again()
         self._edit_cluster(shards=shards)
         ids = [hashlib.sha256(b"%d" % number).digest() for number in range(accounts)]
-        batch = Batch()
+        batch, by_shard = Batch(), [[] for _ in range(shards)]
+        for key in ids:
+            by_shard[shard_of(key, shards)].append(key)
 
         def add(table: str, prefix: bytes, keys: list[bytes]) -> bytes:
             state = state_hash.EMPTY_HASH
@@ -90,7 +92,7 @@ class StoppedNode:
                 ("marks", schema.marks_key(2), schema.MarkRow(7, bytes(16), marks)),
             ]
             for shard, group in enumerate(only.state.groups):
-                own, slot = [key for key in ids if shard_of(key, shards) == shard], shard % 2
+                own, slot = by_shard[shard], shard % 2
                 state = add("records", schema.record_prefix(shard, slot), own)
                 row = replace(group.row, term=2 + shard, slot=slot, records=len(own), hash=state)
                 rows.append(("group", schema.group_key(shard), row))
