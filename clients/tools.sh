@@ -14,6 +14,7 @@
 #   windows-python  python.exe for Wine; it is in the folder itself
 #   cargo-audit     cargo-audit, for `make audit`
 #   mermaid         mermaid.min.js, for the diagrams of `make site`; it is in the folder itself
+#   python-3.12     that Python with uWSGI, for the tests of hosts; also python-3.14 and python-3.15
 #   swift           with-swift, which runs a command with Swift 6
 # They come from conda-forge (Swift from Debian), and go into $QUORUMVAULT_TOOLS (default: ~/.cache/quorumvault/tools).
 set -eu
@@ -115,6 +116,9 @@ actionlint) from_conda actionlint actionlint=1.7.12 ;;
 windows-python) dependencies="--platform win-64" && from_conda windows-python python=3.11.16 ;; # from 3.12 on, `platform` crashes Wine 8
 cargo-audit) from_conda cargo-audit cargo-audit=0.22.1 ;;
 mermaid) for_mermaid ;;
+python-3.12) dependencies="" && from_conda "$1" python=3.12.15 uwsgi=2.0.31 ;;
+python-3.14) dependencies="" && from_conda "$1" python=3.14.8 ;;
+python-3.15) dependencies="" && from_conda "$1" python=3.15.1 ;;
 swift) "$(dirname "$0")/swift/toolchain.sh" "$tools/swift" && echo "$tools/swift" ;;
 *) say "usage: $0 NAME, which is one of these:" && sed -n 's/^#   /  /p' "$0" >&2 && exit 2 ;;
 esac
