@@ -1,6 +1,6 @@
 """Runs `ssh -s HOST sftp`, as `sftp` and restic do, and speaks SFTP over its input and output.
 
-`ssh` gets no terminal. It asks through ssh_askpass.sh, which passes each prompt to this module.
+`ssh` gets no terminal. It asks through `ASKPASS`, which passes each prompt to this module.
 """
 
 from __future__ import annotations
@@ -24,7 +24,13 @@ from quorumvault.backup.storage.ssh_command import Command, NotWithSshError, as_
 if TYPE_CHECKING:
     from quorumvault.backup.storage.urls import StorageUrl
 
-ASKPASS: Final = Path(__file__).with_name("ssh_askpass.sh")
+ASKPASS: Final = r"""#!/bin/sh
+[ "${SSH_ASKPASS_PROMPT:-}" != none ] || exit 0 # a notice, such as "touch your key"
+printf '\0%s %s\0' "$PPID" "$1" >&2
+IFS= read -r answer <&2 && printf '%s\n' "$answer"
+"""
+"""Asks for a password or a passphrase. Its standard error is a socket on which this module answers,
+so the secret is in no file, command line or environment. Bundlers would leave out a file."""
 MAX_OUTPUT_BYTES: Final = 16 << 10  # the end of what ssh has printed is kept
 EXIT_S: Final = 5.0  # for ssh and its proxy to end, after the connection has ended
 _PROMPT: Final = re.compile(rb"\0(\d+) ([^\0]*)\0")
@@ -44,30 +50,43 @@ def log_in(
 
     """
     program = find_ssh(host, options)
-    if not os.access(ASKPASS, os.X_OK):
-        raise NotWithSshError(f"which cannot run {ASKPASS}. Make that file executable")
     try:
         temporary = tempfile.TemporaryDirectory(prefix="quorumvault-ssh-")
     except OSError:
         raise NotWithSshError("which needs a temporary folder. Name one in TMPDIR") from None
     with temporary as folder:
+        askpass = Path(folder, "askpass")
+        askpass.write_text(ASKPASS)
+        askpass.chmod(0o700)
+        has_secret = options.get("password") or options.get("passphrase")
+        if has_secret and not os.access(askpass, os.X_OK):
+            raise NotWithSshError(
+                "which needs a temporary folder in which programs may run. Name one in TMPDIR"
+            )
         command = Command(program, location, host, options, Path(folder))
         if options["key_filename"]:
             # ssh offers the agent's keys first, and they could use up the server's attempts.
             try:
-                return _Ssh(location, command, options, "-oIdentitiesOnly=yes").open(login_s)
+                return _Ssh(location, command, askpass, options, "-oIdentitiesOnly=yes").open(
+                    login_s
+                )
             except StorageDenied as error:
                 has_agent = options.get("allow_agent", True) and os.environ.get("SSH_AUTH_SOCK")
                 if not has_agent or ssh_errors.NO_CREDENTIAL not in str(error):
                     raise
-        return _Ssh(location, command, options).open(login_s)
+        return _Ssh(location, command, askpass, options).open(login_s)
 
 
 class _Ssh:
     """One process of `ssh`. It serves paramiko as the channel."""
 
     def __init__(
-        self, location: StorageUrl, command: Command, options: dict[str, Any], *more: str
+        self,
+        location: StorageUrl,
+        command: Command,
+        askpass: Path,
+        options: dict[str, Any],
+        *more: str,
     ) -> None:
         self._location, self._command, self._options = location, command, options
         self._output, self._unanswered = b"", ""
@@ -84,7 +103,7 @@ class _Ssh:
                 stdin=their_data.fileno(),
                 stdout=their_data.fileno(),
                 stderr=their_messages.fileno(),
-                env=environment | {"SSH_ASKPASS": str(ASKPASS)},
+                env=environment | {"SSH_ASKPASS": str(askpass)},
                 start_new_session=True,
             )
         self._listener = threading.Thread(
