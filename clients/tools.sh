@@ -116,7 +116,7 @@ actionlint) from_conda actionlint actionlint=1.7.12 ;;
 windows-python) dependencies="--platform win-64" && from_conda windows-python python=3.11.16 ;; # from 3.12 on, `platform` crashes Wine 8
 cargo-audit) from_conda cargo-audit cargo-audit=0.22.1 ;;
 mermaid) for_mermaid ;;
-python-3.12) dependencies="" && from_conda "$1" python=3.12.15 uwsgi=2.0.31 ;;
+python-3.12) dependencies="" && from_conda "$1" python=3.12.12 uwsgi=2.0.31 ;; # uWSGI contains this release
 python-3.14) dependencies="" && from_conda "$1" python=3.14.8 ;;
 python-3.15) dependencies="" && from_conda "$1" python=3.15.1 ;;
 swift) "$(dirname "$0")/swift/toolchain.sh" "$tools/swift" && echo "$tools/swift" ;;

@@ -6,6 +6,7 @@ pip installs the newest release of each host, and each test prints the versions 
 from __future__ import annotations
 
 import os
+import signal
 import socket
 import subprocess
 import sys
@@ -63,7 +64,7 @@ PROGRAMS = {
 }
 
 GUNICORN = "{python} -m gunicorn -t 180 -b fd://{fd} --no-control-socket"
-UWSGI = "{uwsgi} --http-socket fd://{fd} --home {home} --module web --master --die-on-term"
+UWSGI = "{uwsgi} --http-socket fd://{fd} --home {home} --module web --master --need-app"
 UVICORN = "{python} -m uvicorn asgi:application --fd {fd} --loop uvloop --lifespan off"
 SERVERS = {
     "gunicorn sync": ("hosts", "gunicorn django", f"{GUNICORN} web"),
@@ -163,4 +164,4 @@ def test_the_app_works_in_a_server(host, environment, place):
         try:
             assert list(visitors.map(visit, range(4))) == [b"fine" for _ in range(4)]
         finally:
-            server.terminate()
+            server.send_signal(signal.SIGINT if host == "uWSGI" else signal.SIGTERM)
