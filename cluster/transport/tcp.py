@@ -41,7 +41,7 @@ class Dialer:
     """A `socket_factory` for aiohttp that remembers whether TCP has connected.
 
     aiohttp has one timeout for TCP and TLS, and closes its socket when that expires. So this keeps
-    a copy of each socket, until `close`.
+    a copy of each socket, until `close` or `abort`.
     """
 
     def __init__(self) -> None:
@@ -52,10 +52,17 @@ class Dialer:
         while self._copies:
             self._copies.pop().close()
 
+    def abort(self) -> None:
+        """End the connections in any state, also one whose TLS shutdown waits for the server."""
+        for each in self._copies:
+            with suppress(OSError):
+                each.shutdown(socket.SHUT_RDWR)
+        self.close()
+
     def __call__(self, address: AddrInfoType) -> socket.socket:
         """A new socket with small segments."""
         made = new_socket(address)
-        with suppress(OSError):  # without a free descriptor, only the explanation is lost
+        with suppress(OSError):  # without a free descriptor, the request goes on without a copy
             self._copies.append(made.dup())
         return made
 

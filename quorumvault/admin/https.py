@@ -231,7 +231,6 @@ class _Connector(aiohttp.TCPConnector):
         self.dialer = Dialer()
         super().__init__(ssl=context, resolver=names.Resolver(), socket_factory=self.dialer)
         self._context, self._node = context, node
-        self.socket: socket.socket | None = None
         self.certificate: bytes | None = None
 
     async def connect(self, req: aiohttp.ClientRequest, *args: Any, **kwargs: Any) -> Connection:
@@ -240,7 +239,6 @@ class _Connector(aiohttp.TCPConnector):
         if transport is None:
             connection.close()
             raise _UnansweredError(Rejected(_CLOSED))
-        self.socket = transport.get_extra_info("socket")
         if req.url.scheme == "https":
             tls = transport.get_extra_info("ssl_object")
             if tls is None or tls.context is not self._context:
@@ -300,10 +298,7 @@ async def _send(
     except (aiohttp.ClientError, aiohttp.http.HttpProcessingError, OSError, ValueError) as error:
         raise _UnansweredError(_silent(error)) from error
     finally:
-        connector.dialer.close()
-        if connector.socket is not None:
-            with contextlib.suppress(OSError):  # An orderly TLS shutdown would wait for the server.
-                connector.socket.shutdown(socket.SHUT_RDWR)
+        connector.dialer.abort()  # The event loop ends before an orderly TLS shutdown would.
         await session.close()
 
 

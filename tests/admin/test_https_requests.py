@@ -4,20 +4,25 @@ answers.
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import email.utils
 import socket
 import ssl
 import threading
 import time
+from asyncio.sslproto import SSLProtocol
+from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING
 
 import pytest
+import trustme
 
 from node.monitoring.verdict import Silent
 from quorumvault.admin import debug_bundle
 from quorumvault.admin.client import ClusterNode
 from quorumvault.admin.https import HttpResponse, Rejected, get_all, request
+from quorumvault_engines.tls import new_context
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -137,6 +142,36 @@ def test_a_request_is_not_repeated_when_the_server_closes_the_connection(method)
         found = request(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), listener.url, method, None, 30)
     assert isinstance(found, Rejected)
     assert len(listener.asked) == 1
+
+
+def test_a_timeout_in_the_last_moment_of_the_handshake_leaves_no_socket_open(monkeypatch):
+    """asyncio then begins an orderly TLS shutdown, of which aiohttp knows nothing."""
+    authority, server, client = trustme.CA(), new_context(server=True), new_context()
+    authority.issue_cert("127.0.0.1").configure_cert(server)
+    authority.configure_trust(client)
+    sockets, complete = [], SSLProtocol._on_handshake_complete
+    ended = threading.Event()
+
+    def complete_and_time_out(protocol, error):
+        complete(protocol, error)
+        sockets.append(protocol._transport.get_extra_info("socket"))
+        for timer in protocol._loop._scheduled:
+            if isinstance(getattr(timer._callback, "__self__", None), asyncio.Timeout):
+                timer._run()
+
+    def serve():
+        with server.wrap_socket(listener.accept()[0], server_side=True):
+            ended.wait()
+
+    monkeypatch.setattr(SSLProtocol, "_on_handshake_complete", complete_and_time_out)
+    with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor() as pool:
+        pool.submit(serve)
+        try:
+            (answer,) = get_all(client, [f"https://127.0.0.1:{listener.getsockname()[1]}"])
+        finally:
+            ended.set()
+    assert answer.reason.startswith("no answer within")
+    assert [each.fileno() for each in sockets] == [-1]
 
 
 async def test_a_request_works_inside_a_running_event_loop():
