@@ -94,6 +94,7 @@ class Webhook:
         self.status = ReceiverStatus(f"the webhook of {feed.tenant}", events)
         self.streams: dict[int, ShardStream] = {}
         self.unsaved = asyncio.Event()
+        self._saved: dict[int, Progress] = {}
         self._events = events
 
     async def run(self, files: ProgressFiles) -> None:
@@ -118,14 +119,16 @@ class Webhook:
                 await self.unsaved.wait()
                 await asyncio.sleep(SAVE_S)
         finally:
-            if self.unsaved.is_set():
-                await self._save(files)
+            await self._save(files)
 
     async def _save(self, files: ProgressFiles) -> None:
         self.unsaved.clear()
         progress = {shard: each.progress for shard, each in self.streams.items()}
+        if progress == self._saved:
+            return
         try:
             await files.save(self.feed.tenant, progress)
+            self._saved = progress
         except OSError as error:
             self._warn(f"cannot be saved ({error.strerror}); a restart may repeat events")
 

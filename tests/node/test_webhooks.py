@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import json
 from types import SimpleNamespace
 
@@ -89,6 +90,34 @@ async def test_pruning_is_a_gap_only_if_it_may_have_removed_an_unsent_event(app,
     await append(nodes, event(5))
     await saved(nodes, 5)
     assert first_arrivals(app) == ([3, "expired", 5] if lost else [3, 5])
+
+
+async def test_peers_prevent_a_false_gap_if_pruning_passes_a_saved_position(app, nodes):
+    await append(nodes, event(2, tenant="other"), event(3, shard=1))
+    await until(lambda: app.events)
+    await nodes[0].stop()
+    await nodes[0].trail.run(lambda database: database.prune_before("9999"))
+    await nodes[0].start(subscriptions=hook(app))
+    await saved(nodes[:1], 2)
+    assert first_arrivals(app) == [3]
+
+
+async def test_a_position_that_could_not_be_saved_is_saved_at_the_stop(app, nodes, monkeypatch):
+    """A quiet tenant has no further event that would cause another write."""
+    failed = []
+
+    def disk_is_full(_path, data):
+        failed.append(json.loads(data)["0"][1][0])
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    for node in nodes[1:]:
+        await node.stop()
+    with monkeypatch.context() as patch:
+        patch.setattr("node.delivery.progress.replace_file", disk_is_full)
+        await append(nodes[:1], event(2))
+        await until(lambda: 2 in failed)
+    await nodes[0].stop()
+    assert json.loads(next(nodes[0].folder.glob("webhook-*")).read_text())["0"][1][0] == 2
 
 
 async def test_a_follower_continues_where_the_dead_leader_stopped(app, nodes):
