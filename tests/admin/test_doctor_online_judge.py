@@ -7,6 +7,7 @@ import datetime as dt
 import pytest
 from msgspec.structs import replace
 
+from cluster.transport.tcp import NO_TLS
 from node.monitoring.status_report import CertificateLine, HsmReport, SpaceReport
 from quorumvault.admin.doctor.facts import Finding, Level
 from quorumvault.admin.doctor.gather_online import NodeFacts
@@ -98,6 +99,17 @@ def test_without_reports_only_the_listeners_are_judged():
 def test_an_untrusted_certificate_has_its_own_next_step():
     reason = "[SSL: CERTIFICATE_VERIFY_FAILED] certificate has expired"
     assert "ca_file" in text(judge(five(client=reason), NOW), "client listener node 3")
+
+
+def test_tls_that_does_not_finish_leads_to_the_test_of_large_packets():
+    reason = f"no answer within 4 s: {NO_TLS}"
+    cut_off = saying(lambda told: with_peers(told, {1}, connected=False, last_error=reason))
+    for nodes, check in (
+        (five(client=reason), "client listener node 3"),
+        (five(admin=reason), "admin listener node 3"),
+        (cut_off, "link node 3 to 1"),
+    ):
+        assert "PeerLinkDown.md, Large packets" in text(judge(nodes, NOW), check)
 
 
 def test_missing_ops_addresses_are_not_a_problem():

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.raft.elections import preferred_node
 from cluster.transport.certificates import AUTHORITY_NOTICE_DAYS
+from cluster.transport.tcp import NO_TLS
 from cluster.types import NodeId, Seat, ShardId
 from node.monitoring.alarms import unequal_settings
 from node.monitoring.capacity import WARNING_SHARE
@@ -35,6 +36,10 @@ CLOCK_WARN_S: Final = 2.0
 CLOCK_FAIL_S: Final = 10.0
 """At this clock difference, `cluster status` reports a degraded cluster."""
 ON_ITS_MACHINE: Final = "run 'quorumvault-local doctor' on its machine"
+TEST_THE_MTU: Final = (
+    "check that the node is running, then test the path with large packets"
+    " (docs/runbooks/PeerLinkDown.md, Large packets)"
+)
 CONFIGURATION: Final = "configuration: "
 """The beginning of the alarm about a refused reload (node.reload)."""
 
@@ -113,6 +118,8 @@ def key_exchanges(nodes: Sequence[NodeFacts]) -> list[Finding]:
 
 
 def _next_step(error: str) -> str:
+    if NO_TLS in error:
+        return TEST_THE_MTU
     if "certificate" in error.lower():
         return f"its certificate does not match its address or your ca_file: {ON_ITS_MACHINE}"
     return f"check that it runs and that no firewall blocks it: {ON_ITS_MACHINE}"
@@ -225,7 +232,9 @@ def links(reports: Reports) -> list[Finding]:
         fail(
             f"link node {each.node} to {peer.node}",
             f"{each.name} does not reach {names[peer.node]}: {peer.last_error or 'not connected'}",
-            "check the network from the first node to the peer port of the second",
+            TEST_THE_MTU
+            if NO_TLS in peer.last_error
+            else "check the network from the first node to the peer port of the second",
         )
         for each, report in reports
         for peer in report.peers
