@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 PAGE_LINES: Final = 400
 """Lines per request. Even this many of the longest lines fit into one HTTP answer."""
 PAGE_S: Final = 600.0
-"""Enough for a page at 1 kB/s. Without a limit, a faulty node could send for ever."""
+"""Enough for a page at 2 kB/s. Without a limit, a faulty node could send for ever."""
 MAX_LINE: Final = 1 << 16
 
 
