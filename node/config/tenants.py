@@ -189,7 +189,8 @@ def _name(table: TenantTable) -> str:
     if isinstance(table.iss, str):
         return table.iss
     raise ValueError(
-        "has a list as iss and needs a name; if it has accounts, set name to the iss that it had"
+        "has a list as iss and needs a name; if it has accounts, set name to the iss that it had. "
+        "All issuers in a list share their accounts, so give another app a table of its own"
     )
 
 
@@ -272,9 +273,9 @@ def _check_together(
     if (tenant.name, tenant.claims) != (other.name, other.claims):
         raise ValueError(
             "shares an iss with an earlier table, but one issuer is one tenant, with one key for "
-            "each user. Give two apps two issuers, or each could delete the other's keys. If both "
-            "tables are for the same accounts, give both the same name and claims, and the same "
-            "max_token_bytes and max_lifetime_s"
+            "each user. Give two apps two issuers and two names, or each could delete the other's "
+            "keys. If both tables are for the same accounts, give both the same name and claims, "
+            "and the same max_token_bytes and max_lifetime_s"
         )
     if table.public_key_file and other_table.public_key_file and table.kid == other_table.kid:
         raise ValueError(f"appears twice with kid {table.kid!r}; give each of its keys another kid")

@@ -108,7 +108,8 @@ MEANINGS: Final = {
     "listen.peer": "The links to other nodes, over mutual TLS 1.3.",
     "listen.admin": "The [admin API](admin-api.md), over mutual TLS 1.3.",
     "listen.ops": "Health checks, metrics and the console, over plain HTTP.",
-    "tenants.iss": "The accepted values of the claim `iss`. If you give a list, also set `name`.",
+    "tenants.iss": "The accepted values of the claim `iss`. If you give a list, also set `name`. "
+    "**All issuers in a list share their accounts.**",
     "tenants.name": "The tenant's name; by default its `iss`. **It is part of every account's identity, so never change it.**",
     "tenants.public_key_file": "One public key that verifies tokens.",
     "tenants.alg": "The key's algorithm; required with `public_key_file`. An RSA key must have at least 2,048 bits.",
