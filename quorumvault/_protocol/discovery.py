@@ -46,7 +46,8 @@ HANDSHAKE_WORK_S: Final = 0.075
 def discover(session: Session, seats: int, first: Round | None = None) -> Flow[None]:
     """Connect to so many of the nearest nodes, and make sure that so many data centers are known.
 
-    One copy of the request `first` leaves as soon as one connection is ready.
+    One copy of the request `first` leaves as soon as one connection is ready, unless that
+    connection must first describe the vault.
 
     Raises:
         Refused: the endpoint list has too few data centers.
@@ -87,7 +88,7 @@ def _race(session: Session, requests: Round, places: int, first: Round | None) -
                 tie_ends = began + _tie_ends_s(losers_s)
         elif isinstance(verdict, NoAnswer) and verdict.connected:
             connected += 1
-            if first is not None:
+            if first is not None and session.known_seats >= places:
                 yield from first.send(nodes.trusted(), 1)
         else:
             entrants -= 1

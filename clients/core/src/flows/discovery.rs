@@ -38,7 +38,8 @@ pub(super) async fn discover(session: &mut Session, seats: usize) -> Result<()> 
     discover_and_send(session, seats, None).await
 }
 
-/// As `discover`. One copy of the request `first` leaves as soon as one connection is ready.
+/// As `discover`. One copy of the request `first` leaves as soon as one connection is ready, unless
+/// that connection must first describe the vault.
 pub(super) async fn discover_and_send(
     session: &mut Session,
     seats: usize,
@@ -89,7 +90,8 @@ async fn race(
             Some(verdict) => {
                 if learn(session, verdict)? {
                     connected += 1;
-                    if let Some(first) = &mut first {
+                    if let Some(first) = first.as_mut().filter(|_| session.known_seats() >= places)
+                    {
                         first.send(session, &trusted(session), 1).await?;
                     }
                 } else {
