@@ -116,16 +116,16 @@ class JointCopy:
         """Lock all of them at once; returns those whose locks were granted in time."""
         for copy in copies.values():
             stack.callback(copy.unlock)
-        deadline = time.monotonic() + sqlite_locks.WAIT_S
-        while True:
-            missing = {path for path, copy in copies.items() if not copy.lock(HOLD_S)}
-            if not missing or time.monotonic() >= deadline:
-                break
+        deadline, never_granted = time.monotonic() + sqlite_locks.WAIT_S, set(copies)
+        while missing := {path for path, copy in copies.items() if not copy.lock(HOLD_S)}:
             for copy in copies.values():
                 copy.unlock()
+            never_granted &= missing
+            if time.monotonic() >= deadline:
+                # A lock that only this round has missed gets its chance once the others are gone.
+                self._without_lock |= never_granted or missing
+                copies = {path: copies[path] for path in copies if path not in self._without_lock}
+                deadline, never_granted = time.monotonic() + sqlite_locks.WAIT_S, set(copies)
             self._stop.wait(HOLD_S)
             check_stop(self._stop)
-        self._without_lock |= missing
-        for path in missing:
-            copies.pop(path).unlock()
         return copies

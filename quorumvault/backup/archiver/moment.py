@@ -2,7 +2,8 @@
 
 One commit can change several attached databases. SQLite locks all of them, writes to one after
 the other, and only then releases them ("Atomic Commit In SQLite", section 5). So such a commit may
-be half done only while two write-ahead logs have a writer, or a writer has a journal to roll back.
+be half done only while a writer has a journal to roll back, or while a write-ahead log and one more
+database have a writer.
 
 A write-ahead log that is in use changes with every commit. Its index, the `-shm` file, tells where
 the last commit ends ("WAL-mode File Format", section 2.1), even if the database is encrypted.
@@ -40,6 +41,7 @@ WAIT_S: Final = 2.0
 """How long a backup waits for a moment between two commits."""
 WAL_HEADER_BYTES: Final = 32
 _FRAME_HEADER_BYTES: Final = 24
+_JOURNAL_HEADER_BYTES: Final = 28  # between transactions they are zeros, or the file is empty
 # The index begins with two copies of this: whether it is ready, page size, frames, salt.
 _INDEX_HEADER: Final = struct.Struct("=12x?xHI12x8s8x")
 
@@ -93,36 +95,46 @@ def observe(walk: Walk, databases: Iterable[Path], stop: threading.Event) -> Mom
                 index = stack.enter_context(walk.opened(index_of(path), beside=path))
                 if index is not None:
                     indexes[path] = index
-        journaled = [path for path in files if files[path].journal]
         while True:
             check_stop(stop)
-            committing = {path for path in journaled if _is_writing_with_journal(walk, path)}
-            wal_ends, unsure = _wal_ends(indexes)
-            committing |= unsure
+            # A commit may end, or begin, while the ends of the logs are read.
+            journals = _journals_of_writers(walk, files)
+            wal_ends, writers, committing = _wal_ends(indexes)
+            journals += _journals_of_writers(walk, files)
+            committing.update(path for path, header in journals if header.startswith(JOURNAL_MAGIC))
+            if writers and len(writers := writers.union(path for path, _ in journals)) > 1:
+                committing |= writers
             if not committing or time.monotonic() >= deadline:
                 return Moment(files, wal_ends, committing)
             stop.wait(POLL_S)
 
 
-def _is_writing_with_journal(walk: Walk, path: Path) -> bool:
-    with (
-        contextlib.suppress(OSError),  # the copy or the upload reports it
-        walk.opened(path, beside=path) as database,
-        walk.opened(logs_of(path)[0], beside=path) as journal,
-    ):
-        if database is not None and journal is not None and holder(database) == "writer":
-            return os.pread(journal, len(JOURNAL_MAGIC), 0) == JOURNAL_MAGIC
-    return False
+def _journals_of_writers(walk: Walk, databases: Iterable[Path]) -> list[tuple[Path, bytes]]:
+    """The databases that a transaction has locked exclusively, each with its journal's header.
+
+    The header gets its magic number only after a sync. A write-ahead log that takes part in the
+    same commit may have that commit long before.
+    """
+    found = []
+    for path in databases:
+        with (
+            contextlib.suppress(OSError),  # the copy or the upload reports it
+            walk.opened(logs_of(path)[0], beside=path) as journal,
+        ):
+            if journal is not None and any(header := os.pread(journal, _JOURNAL_HEADER_BYTES, 0)):
+                with walk.opened(path, beside=path) as database:
+                    if database is not None and holder(database) == "writer":
+                        found.append((path, header))
+    return found
 
 
-def _wal_ends(indexes: dict[Path, int]) -> tuple[dict[Path, WalEnd], set[Path]]:
-    """The ends of the logs, and the databases that keep this from being one moment."""
+def _wal_ends(indexes: dict[Path, int]) -> tuple[dict[Path, WalEnd], set[Path], set[Path]]:
+    """The ends of the logs, the logs that have a writer, and those whose end has just moved."""
     # The index of a database that no program has open may be out of date.
     indexes = {path: each for path, each in indexes.items() if lock_on(each, CONNECTED) == "reader"}
     headers = {path: _read_headers(index) for path, index in indexes.items()}
     writers = {path for path, index in indexes.items() if lock_on(index, WAL_WRITER) == "writer"}
-    unsure = writers if len(writers) > 1 else set()
-    unsure |= {path for path, index in indexes.items() if _read_headers(index) != headers[path]}
+    unsure = {path for path, index in indexes.items() if _read_headers(index) != headers[path]}
     ends = {}
     for path, (header, second) in headers.items():
         if header != second:
@@ -132,7 +144,7 @@ def _wal_ends(indexes: dict[Path, int]) -> tuple[dict[Path, WalEnd], set[Path]]:
             frame_bytes = _FRAME_HEADER_BYTES + (65_536 if page_bytes == 1 else page_bytes)
             if is_ready:
                 ends[path] = WalEnd(frames and WAL_HEADER_BYTES + frames * frame_bytes, salt)
-    return ends, unsure
+    return ends, writers, unsure
 
 
 def _read_headers(index: int) -> tuple[bytes, bytes]:

@@ -24,6 +24,8 @@ if TYPE_CHECKING:
 
 PENDING_BYTE: Final = 0x4000_0000
 """SQLite locks no byte of a database before this one."""
+PENDING: Final = range(PENDING_BYTE, PENDING_BYTE + 1)
+"""In the database. A commit that waits for readers has this lock, and new readers wait for it."""
 SHARED: Final = range(PENDING_BYTE + 2, PENDING_BYTE + 512)
 """In the database. It stops commits, or in WAL mode only the deletion of the log."""
 NO_CHECKPOINT: Final = range(123, 124)
@@ -88,13 +90,15 @@ def _acquire(descriptor: int, span: range, stop: threading.Event, wait_s: float)
     deadline = time.monotonic() + wait_s
     while True:
         try:
-            _call(descriptor, _SET, fcntl.F_RDLCK, span)
-        except OSError as error:
-            is_taken = isinstance(error, BlockingIOError | PermissionError)
-            if not is_taken or time.monotonic() >= deadline:
-                return False
-        else:
-            return True
+            if span != SHARED or lock_on(descriptor, PENDING) != "writer":
+                _call(descriptor, _SET, fcntl.F_RDLCK, span)
+                return True
+        except (BlockingIOError, PermissionError):
+            pass  # somebody else has the lock
+        except OSError:
+            return False
+        if time.monotonic() >= deadline:
+            return False
         stop.wait(POLL_S)
         check_stop(stop)
 

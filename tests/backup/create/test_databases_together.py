@@ -7,6 +7,7 @@ import os
 import sqlite3
 import subprocess
 import sys
+import threading
 
 import pytest
 
@@ -163,6 +164,50 @@ def test_a_database_that_stays_locked_does_not_keep_the_others_apart(home, open_
     assert messages_in("sqlite3", home.target / "data") == ALL
 
 
+@pytest.mark.slow
+def test_a_waiting_commit_goes_first_when_the_copies_are_made_again(home, monkeypatch):
+    """Otherwise it waits for all attempts together, each of which may take 4 s."""
+    monkeypatch.setattr(sqlite_locks, "WAIT_S", 2)
+    app = Archiver("sqlite3", home.data, "truncate+truncate", timeout_s=60)
+    app.database.executescript("PRAGMA main.synchronous = OFF; PRAGMA archive.synchronous = OFF")
+    browser = Writer("sqlite3", home.data / "history.db", "persist", 1)
+    browser.database.executescript("PRAGMA locking_mode = EXCLUSIVE; PRAGMA synchronous = OFF")
+    browser.commit()
+    take_at, done, moves = database_copy.DatabaseCopy.take_at, threading.Event(), []
+
+    def keep_moving():
+        while not done.wait(0.01):
+            app.move()
+
+    def take_when_the_app_waits(copy, *given, **more):
+        browser.commit()  # so that every attempt with it fails
+        if not copy.blocks_commits:
+            before = app.moves
+            wait_until(lambda: moves or app.moves > before, "the app moves a message")
+        elif copy._path[-1] == b"archive.db":
+            with copy._walk.opened((b"data", b"messages.db"), beside=copy._path) as messages:
+                both = (copy._descriptor, messages)
+                wait_until(
+                    lambda: any(sqlite_locks.lock_on(each, sqlite_locks.PENDING) for each in both),
+                    "a commit waits",
+                )
+            moves.append(app.moves)
+        return take_at(copy, *given, **more)
+
+    monkeypatch.setattr(database_copy.DatabaseCopy, "take_at", take_when_the_app_waits)
+    with contextlib.closing(app.database), contextlib.closing(browser.database):
+        thread = threading.Thread(target=keep_moving)
+        thread.start()
+        try:
+            home.back_up()
+        finally:
+            done.set()
+            thread.join()
+    assert len(set(moves)) == len(moves) > 2
+    home.phone.restore(home.target)
+    assert messages_in("sqlite3", home.target / "data") == ALL
+
+
 def test_databases_that_are_too_large_to_lock_together_are_saved_one_by_one(
     home, open_app, monkeypatch
 ):
@@ -186,7 +231,7 @@ def other_process(home, driver, modes, action):
     with subprocess.Popen(command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as app:
         try:
             assert app.stdout.readline()
-            if action != "move":
+            if action in {"hang", "crash"}:
                 files = [home.data / "archive.db", home.data / "archive.db-wal"]
                 wait_until(
                     lambda: any(each.exists() and each.stat().st_size == 1 << 20 for each in files),
@@ -229,3 +274,30 @@ def test_half_a_commit_to_two_databases_is_never_saved_silently(
     assert [*(each.code for each in made.notices), *(each.reason for each in made.kept)] == told
     assert len(messages_in(driver, home.data)) >= MESSAGES - 1  # the advice: open them
     assert not home.back_up().notices
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("modes", ["wal+delete", "wal+truncate", "wal+persist"])
+@pytest.mark.parametrize("begins", ["before the backup", "just before the moment"])
+def test_a_commit_that_has_reached_only_the_write_ahead_log_is_never_saved_silently(
+    home, monkeypatch, modes, begins
+):
+    """The other database's journal gets its magic number only after a sync, which may be slow."""
+    for module in (moment, sqlite_locks):
+        monkeypatch.setattr(module, "WAIT_S", 0)
+    wal_ends = moment._wal_ends
+
+    def messages_left():
+        with contextlib.closing(sqlite3.connect(home.data / "messages.db")) as database:
+            return database.execute("SELECT count(*) FROM messages").fetchone()[0]
+
+    def begin():
+        app.stdin.close()
+        wait_until(lambda: messages_left() < MESSAGES, "the commit reaches the log")
+
+    monkeypatch.setattr(moment, "_wal_ends", lambda indexes: (begin(), wal_ends(indexes))[1])
+    with other_process(home, "sqlite3", modes, "stall") as app:
+        if begins == "before the backup":
+            begin()
+        made = home.back_up()
+    assert [each.code for each in made.notices] == ["databases-apart"]

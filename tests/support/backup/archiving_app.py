@@ -2,7 +2,8 @@
 
 `python -m tests.support.backup.archiving_app FOLDER DRIVER MODES ACTION` prints a line when it is
 ready. It then moves messages without a pause until its input ends (`move`), or it stops in the
-middle of a commit, after it has written to the first database (`hang` and `crash`).
+middle of a commit, after it has written to the first database (`hang` and `crash`). With `stall` it
+begins that commit when its input ends, and stops before the second database's journal is complete.
 """
 
 from __future__ import annotations
@@ -54,7 +55,7 @@ class Archiver:
             INSERT INTO main.messages SELECT i, randomblob(900) FROM n;
         """)  # noqa: S608 - a number
 
-    def move(self, also=""):
+    def move(self, also="", end="COMMIT"):
         """Move the next message to the other database."""
         laps, number = divmod(self.moves, MESSAGES)
         source, target = ("archive", "main") if laps % 2 else ("main", "archive")
@@ -63,7 +64,7 @@ class Archiver:
             INSERT INTO {target}.messages SELECT * FROM {source}.messages WHERE number = {number};
             DELETE FROM {source}.messages WHERE number = {number};
             {also};
-            COMMIT;
+            {end};
         """)  # noqa: S608 - our own words
         self.moves += 1
 
@@ -74,16 +75,29 @@ class Archiver:
             self.database.rollback()
 
 
+def stop_at_file_size(size, action):
+    """The write that exceeds this size raises a signal, whose handler never returns."""
+    resource.setrlimit(resource.RLIMIT_FSIZE, (size, size))
+    libc = ctypes.CDLL(None)
+    libc.signal(signal.SIGXFSZ, libc._exit if action == "crash" else libc.pause)
+
+
 def main(folder, driver, modes, action):
     app = Archiver(driver, folder, modes, timeout_s=600)
+    if action == "stall":
+        app.database.execute("CREATE TABLE archive.filler AS SELECT randomblob(500000) AS body")
     print(flush=True)  # noqa: T201
-    while action == "move" and not select.select([sys.stdin], [], [], 0)[0]:
-        app.move()
-    if action != "move":
-        # The write that exceeds this limit raises a signal, whose handler never returns.
-        resource.setrlimit(resource.RLIMIT_FSIZE, (1 << 20, 1 << 20))
-        libc = ctypes.CDLL(None)
-        libc.signal(signal.SIGXFSZ, libc.pause if action == "hang" else libc._exit)
+    if action == "move":
+        while not select.select([sys.stdin], [], [], 0)[0]:
+            app.move()
+    elif action == "stall":
+        sys.stdin.read()
+        app.move("UPDATE archive.filler SET body = randomblob(500000)", end="")
+        # The commit adds the first page to the journal, because it has the change counter.
+        stop_at_file_size((folder / f"{NAMES[1]}-journal").stat().st_size, action)
+        app.database.execute("COMMIT")
+    else:
+        stop_at_file_size(1 << 20, action)
         app.move("UPDATE archive.messages SET body = randomblob(1500000)")
 
 
