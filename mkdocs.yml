@@ -69,9 +69,7 @@ nav:
           - adr/README.md
           - adr/*
 
-# The short pages at the top only forward the paths that released messages print.
 not_in_nav: |
-  /*.md
   /repository/
 
 validation:
