@@ -67,7 +67,7 @@ def _check_pins(vaults: Vaults) -> None:
             raise _missing_pin(each, "opaque_public_key", "copy it from cluster.json")
     # Only a registration uses the signing keys, and clients register only at the current vault.
     if vaults.current.connection.signing_keys is None:
-        remedy = "get them from the five sites (docs/operate/upgrade.md)"
+        remedy = "get them from the five sites (docs/reference/older-releases.md)"
         raise _missing_pin(vaults.current, "signing_keys", remedy)
 
 

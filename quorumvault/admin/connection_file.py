@@ -66,7 +66,7 @@ def warn_if_missing(directory: Path, warn: Callable[[str], None]) -> None:
             f"{path} is missing, so the new connection file has no signing_keys, and its clients"
             " rely on TLS alone when they register. Before you give it to anybody, take"
             " signing_keys and nfd_guess from another copy, or get the keys from the five sites"
-            " (docs/operate/upgrade.md, Give clients the signing keys)"
+            " (docs/reference/older-releases.md, Give clients the signing keys)"
         )
 
 

@@ -27,7 +27,7 @@ def test_a_file_without_keys_gets_advice_and_no_warning(fields):
     finding, keys = of_file(**fields)
     assert (finding.level, keys) == ("ok", None)
     assert finding.found.startswith("app.json has no signing_keys")
-    assert "upgrade.md" in finding.next_step
+    assert "older-releases.md" in finding.next_step
 
 
 @pytest.mark.parametrize(

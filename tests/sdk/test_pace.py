@@ -1,4 +1,4 @@
-"""The times of the Python SDK are those of docs/protocol/client.md, Slow links."""
+"""The times of the Python SDK are those of docs/protocol/client-tuning.md, Slow links."""
 
 from __future__ import annotations
 

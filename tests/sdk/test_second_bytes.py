@@ -1,17 +1,14 @@
-"""The cryptography of the second client produces the vector of docs/protocol/client.md."""
+"""The cryptography of the second client produces the vector of docs/vectors.json."""
 
 from __future__ import annotations
 
-import re
+import json
 
 from tests.support import ROOT
 from tests.support.sdk import second_bytes as second
 
-PAGE = (ROOT / "docs/protocol/client.md").read_text(encoding="utf-8")
-V = {
-    name: bytes.fromhex("".join(lines.split()))
-    for name, lines in re.findall(r"^(\w+) \(\d+\)\n((?:  [0-9a-f]+\n)+)", PAGE, re.MULTILINE)
-}
+VALUES = json.loads((ROOT / "docs/vectors.json").read_text(encoding="utf-8"))["values"]
+V = {name: bytes.fromhex(digits) for name, digits in VALUES.items()}
 CLUSTER = "00112233-4455-6677-8899-aabbccddeeff"
 PASSWORD, RID, KE1, KE2 = V["password"], V["registration_id"], V["ke1"], V["ke2"]
 

@@ -21,7 +21,7 @@ from quorumvault_engines.text import printable
 if TYPE_CHECKING:
     from pathlib import Path
 
-GUIDE: Final = "docs/operate/upgrade.md, Give clients the signing keys"
+GUIDE: Final = "docs/reference/older-releases.md, Give clients the signing keys"
 
 
 class _Fields(msgspec.Struct):

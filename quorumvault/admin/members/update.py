@@ -106,7 +106,7 @@ def _moved(
         raise ConflictError(
             f"the vault is at level {cluster.level}, and 'member update' needs level "
             f"{ADDRESS_LEVEL}: run 'quorumvault cluster finalize' first, or see 'Before the vault "
-            "is finalized' in docs/operate/upgrade.md"
+            "is finalized' in docs/reference/older-releases.md"
         )
     if host is not None:
         host = parse_host(host, f"--host {host!r}")

@@ -95,7 +95,7 @@ def show_plan(change: Change, statuses: Mapping[int, StatusReport], output: Form
     if old is not None and old.client == entry.client and entry.public_id == entry.id:
         print_message(
             f"Clients that pin node ids (SDK 0.1.0) will refuse node {entry.id}, unless you add "
-            "--keep-client-id (docs/operate/upgrade.md)."
+            "--keep-client-id (docs/reference/older-releases.md)."
         )
     begun = f"Node {change.old} is already being replaced by node {change.new}. "
     print_message(f"{begun if change.begun else ''}Nothing was changed.")

@@ -2,7 +2,7 @@
 
 The arithmetic is that of sodium_client.py (libsodium and OpenSSL, none of the code under test), and
 the vault's side is written here from RFC 9807. test_client_page.py compares the results with the
-page and with the product. `python -m tests.support.sdk.mobile_vector` prints them.
+page and with the product. test_vectors_file.py writes them to docs/vectors.json.
 """
 
 from __future__ import annotations
@@ -26,7 +26,6 @@ BIRTH_ERA = 4
 ATTEMPT_ERA = 5
 """The era after the activation, which increases it by one."""
 
-WIDTH = 64
 """Hex digits in a line of the page."""
 
 
@@ -52,7 +51,7 @@ def u64(value: int) -> bytes:
 
 @functools.cache
 def sections() -> dict[str, Section]:
-    """Every section of the page's vector, in its order."""
+    """Every section of the vector, in its order."""
     given = _given()
     server = _server(given)
     registration = _registration(given, server)
@@ -433,20 +432,3 @@ def _document(fields: dict[str, Any]) -> str:
 
 
 # ------------------------------------------------------------------ as the page shows it
-
-
-def shown(section: Section) -> str:
-    """A section in the format of the page: name, length, and hex in lines of 32 bytes."""
-    lines = []
-    for name, value in section.items():
-        lines.append(f"{name} ({len(value)})")
-        digits = value.hex()
-        lines += [f"  {digits[at : at + WIDTH]}" for at in range(0, len(digits), WIDTH)]
-    return "\n".join(lines)
-
-
-if __name__ == "__main__":
-    for title, part in sections().items():
-        print(f"### {title}\n\n```text\n{shown(part)}\n```\n")  # noqa: T201
-    for name, each in exchanges().items():
-        print(f"### {name}\n\n```http\n{shown_exchange(each)}\n```\n")  # noqa: T201
