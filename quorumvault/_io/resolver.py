@@ -38,7 +38,8 @@ class Resolver(AbstractResolver):
         if lookup is None or now - began >= _life_s(lookup):
             lookup = in_own_thread(partial(_look_up, *key), "quorumvault-lookup")
             self._newest[key] = now, lookup
-        return await asyncio.shield(lookup)
+        await asyncio.wait([lookup])  # `shield` would log a late failure, from Python 3.14 on
+        return lookup.result()
 
     async def close(self) -> None:
         """Forget the lookups; a running one cannot be interrupted."""

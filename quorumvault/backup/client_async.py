@@ -12,6 +12,7 @@ import contextlib
 import functools
 import inspect
 import threading
+from contextvars import copy_context
 from itertools import islice
 from typing import TYPE_CHECKING, Concatenate, Final, ParamSpec, Self, TypeVar
 
@@ -39,14 +40,15 @@ _BATCH: Final = 1000
 async def _in_thread(work: Callable[[], T], stop: threading.Event | None = None) -> T:
     """Run a call in a thread; if cancelled, set `stop` and wait until it ends."""
     try:
-        asyncio.get_running_loop()
+        loop = asyncio.get_running_loop()
     except RuntimeError:
         raise BackupError(
             "AsyncBackup needs asyncio. With Trio or another library, call Backup in a thread"
         ) from None
-    running = asyncio.ensure_future(asyncio.to_thread(work))
+    # The error of a task, or of a future behind `shield`, would be reported with the password.
+    running = loop.run_in_executor(None, copy_context().run, work)
     try:
-        return await asyncio.shield(running)
+        await asyncio.wait([running])
     except asyncio.CancelledError:
         if stop is not None:
             stop.set()
@@ -56,6 +58,7 @@ async def _in_thread(work: Callable[[], T], stop: threading.Event | None = None)
         if not running.cancelled():
             running.exception()  # mark it as retrieved; the caller gets the cancellation
         raise
+    return running.result()
 
 
 def _async(

@@ -14,6 +14,7 @@ from fsspec.implementations.memory import MemoryFileSystem
 
 from quorumvault import AsyncVault, Vault, backup, connection, errors, events
 from quorumvault._io.transport import Transport
+from quorumvault._protocol import registration
 from quorumvault.backup import AsyncBackup, Backup, FileKeyStore, MemoryKeyStore
 from quorumvault.backup.key import verifier
 from quorumvault.backup.operations import devices
@@ -367,3 +368,53 @@ async def test_no_call_of_a_backup_shows_a_secret(served, tmp_path, monkeypatch,
     assert not any(secret in f"{shown} {client}" for secret in ("canary", *secrets))
     assert {"recover_with_digits", "enable_with_password"} <= failed
     assert ("new_key" in failed) == (failure != "only refusals")
+
+
+# ---------------------------------------------------------------- the app's event loop
+
+
+@pytest.fixture
+async def reported():
+    """What Sentry's integration for asyncio sees: the error with which each task ends."""
+    loop, leaks, seen = asyncio.get_running_loop(), [], []
+
+    async def watch(coroutine):
+        try:
+            return await coroutine
+        except Exception as error:
+            seen.append(type(error))
+            for each in chain_of(error):
+                frames = (frame for frame, _ in traceback.walk_tb(each.__traceback__))
+                leaks.extend(frame.f_code for frame in frames if "canary" in repr(frame.f_locals))
+            raise
+
+    loop.set_task_factory(lambda loop, call, **more: asyncio.Task(watch(call), loop=loop, **more))
+    yield seen, leaks
+    loop.set_task_factory(None)
+
+
+@pytest.mark.parametrize("part", ["a request", "Argon2id"])
+async def test_the_tasks_of_a_vault_show_no_secret(served, monkeypatch, reported, part):
+    send = Transport._send
+
+    async def fail_with_token(transport, endpoint, request, *more):
+        if request.token:
+            raise KeyError
+        return await send(transport, endpoint, request, *more)
+
+    if part == "a request":
+        monkeypatch.setattr(Transport, "_send", fail_with_token)
+    else:
+        monkeypatch.setattr(registration, "opaque_registration_finish", raises(KeyError))
+    async with open_vault(served, kind=AsyncVault, token=TOKEN) as vault:
+        with pytest.raises(KeyError):
+            await vault.register(PASSWORD, KEY)
+    seen, leaks = reported
+    assert (set(seen), leaks) == ({KeyError}, [])
+
+
+async def test_an_error_of_a_backup_reaches_only_its_caller(tmp_path, reported):
+    async with AsyncBackup(tmp_path / "copies", tmp_path / "profile") as client:
+        with pytest.raises(backup.BackupError):
+            await client.check_password(PASSWORD)
+    assert reported == ([], [])
