@@ -12,6 +12,7 @@ import sys
 from dataclasses import replace
 from uuid import UUID
 
+import msgspec
 import pytest
 
 from quorumvault import Endpoint, RecordStatus, Registered
@@ -43,3 +44,8 @@ def test_a_process_that_has_not_imported_the_sdk_can_load_them():
 def test_a_status_keeps_its_newest_fields_when_it_is_pickled_or_copied():
     status = replace(STATUS, moved_from=b"old", unfinished_registration=True)
     assert pickle.loads(pickle.dumps(status)) == copy.copy(status) == status  # noqa: S301
+
+
+def test_libraries_that_read_annotations_still_take_a_registrations_key_for_bytes():
+    result = Registered(b"id", b"key", True, ("doubt",))
+    assert msgspec.json.decode(msgspec.json.encode(result), type=Registered) == result
