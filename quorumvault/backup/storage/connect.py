@@ -38,11 +38,11 @@ SFTP: Final = frozenset({"sftp", "ssh"})
 SINGLE: Final = SFTP | {"ftp"}
 """Protocols whose package has one connection, which two threads must not use at once."""
 _PACKAGES: Final = {
-    **dict.fromkeys(S3, "quorumvault[s3]"),
-    **dict.fromkeys(SFTP, "quorumvault[sftp]"),
+    **dict.fromkeys(S3, "'aiobotocore>=3.1' 's3fs>=2026.1'"),
+    **dict.fromkeys(SFTP, "'paramiko>=5.1,<6'"),
     **dict.fromkeys(("gs", "gcs"), "gcsfs"),
     **dict.fromkeys(("az", "abfs", "abfss"), "adlfs"),
-    "webdav": "quorumvault[webdav]",
+    "webdav": "'webdav4[fsspec]>=0.10'",
     "smb": "smbprotocol",
     "dropbox": "dropboxdrivefs",
     "oci": "ocifs",
@@ -159,7 +159,7 @@ def require_package(location: StorageUrl) -> None:
         get_filesystem_class(protocol)
     except ImportError as error:
         package = _PACKAGES.get(protocol)
-        hint = f"pip install '{package}'" if package else location.redact(str(error))
+        hint = f"pip install {package}" if package else location.redact(str(error))
         raise StorageError(
             f"{location.safe_url} needs a package that is not installed: {hint}"
         ) from error

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import shlex
 import subprocess
 import sys
+import tomllib
 
 import pytest
 import typer
@@ -12,6 +14,7 @@ from quorumvault.backup.errors import StorageError
 from quorumvault.backup.storage import Storage
 from quorumvault.backup.storage.urls import parse_url
 from quorumvault.cli.backup.saved_settings import check_url, parse_options
+from tests.support import ROOT
 
 SECRETS = {
     "secret": "her-s3-secret",
@@ -148,14 +151,17 @@ def test_options_that_a_package_refuses_are_reported(options: dict[str, object])
 
 
 @pytest.mark.parametrize(
-    ("missing", "url", "hint"),
+    ("missing", "url", "extra"),
     [
-        ("s3fs", "s3://bucket/phone", "pip install 'quorumvault[s3]'"),
-        ("webdav4", "webdavs://cloud.example/dav", "pip install 'quorumvault[webdav]'"),
-        ("paramiko", "sftp://host/backups", "pip install 'quorumvault[sftp]'"),
+        ("s3fs", "s3://bucket/phone", "s3"),
+        ("webdav4", "webdavs://cloud.example/dav", "webdav"),
+        ("paramiko", "sftp://host/backups", "sftp"),
     ],
 )
-def test_a_missing_package_is_reported_with_its_pip_name(missing: str, url: str, hint: str) -> None:
+def test_a_missing_package_is_reported_with_its_pip_name(missing, url, extra) -> None:
+    """The client package has no such extra, so the advice names the packages themselves."""
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    hint = shlex.join(["pip", "install", *project["optional-dependencies"][extra]])
     code = (
         f"import sys; sys.modules[{missing!r}] = None\n"
         "from quorumvault.backup.errors import StorageError\n"
