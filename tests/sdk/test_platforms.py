@@ -130,7 +130,8 @@ def test_an_application_may_have_packages_with_the_names_of_ours(tmp_path):
 @pytest.mark.slow
 def test_the_client_wheel_works_without_the_operators_library_and_the_command_line(tmp_path):
     project = tomllib.loads((ROOT / "deploy/client/pyproject.toml").read_text())
-    patterns = project["tool"]["maturin"]["exclude"]
+    excluded = project["tool"]["maturin"]["exclude"]
+    patterns = [each if isinstance(each, str) else each["path"] for each in excluded]
     for source in (ROOT / "quorumvault").rglob("*.py"):
         if not any(fnmatch(f"/{source.relative_to(ROOT)}", each) for each in patterns):
             copy = tmp_path / source.relative_to(ROOT)
