@@ -130,9 +130,9 @@ class AccountVault(Vault):
         record = self._record
         if if_absent and record.registration_id is not None:
             raise AlreadyRegistered(record.registration_id, if_absent=True)
-        record.key, record.registration_id = backup_key, os.urandom(32)
+        record.key, record.registration_id = backup_key or os.urandom(32), os.urandom(32)
         self._state_file.write_bytes(record.registration_id)
-        return Registered(record.registration_id, backup_key, confirmed=True, doubts=())
+        return Registered(record.registration_id, record.key, confirmed=True, doubts=())
 
     def resume_registration(self) -> Registered | None:
         """None is ever interrupted."""
