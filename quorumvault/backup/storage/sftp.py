@@ -59,7 +59,7 @@ def open_sftp(
             # OpenSSH drops new connections while ten wait for their login, so ours is closed.
             fs.client = on_failure.enter_context(paramiko.SSHClient())
             fs.client.set_missing_host_key_policy(fs.host_key_policy)
-            fs.ftp = Login(location.safe_url, fs.host, fs.ssh_kwargs, advice).open(fs.client)
+            fs.ftp = Login(location, fs.host, fs.ssh_kwargs, advice).open(fs.client)
         fs.ftp.get_channel().settimeout(call_s)  # for each piece of 32 KiB
         root = _from_home(fs, url["path"])
         on_failure.pop_all()

@@ -6,11 +6,13 @@ result. One decision is ours: a host about which the user has said nothing is tr
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import math
 import os
 import re
 import shutil
+import signal
 import subprocess
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -19,8 +21,6 @@ from quorumvault.backup.storage import ssh_config, ssh_errors, ssh_host_keys
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
-
-    from quorumvault.backup.storage.urls import StorageUrl
 
 _FIXED: Final = (
     *("ForwardX11=no", "ForwardAgent=no", "PermitLocalCommand=no", "ClearAllForwardings=yes"),
@@ -63,6 +63,13 @@ def as_bytes(secret: object) -> bytes:
     return secret if isinstance(secret, bytes) else str(secret).encode(errors="surrogateescape")
 
 
+def kill(process: subprocess.Popen[bytes]) -> None:
+    """End `ssh` and the commands of its configuration, which are in its process group."""
+    with contextlib.suppress(OSError):  # they have ended already
+        os.killpg(process.pid, signal.SIGTERM)
+    process.kill()
+
+
 class Command:
     """The command for one login, whose temporary files are in the private `folder`.
 
@@ -72,20 +79,19 @@ class Command:
 
     Raises:
         NotWithSshError: `ssh` does not work for this user or with these files.
-        StorageError: the configuration is wrong.
+        OSError: the configuration needs the network, or a command in it hangs for `limit_s`.
 
     """
 
     def __init__(
-        self, program: str, location: StorageUrl, host: str, options: dict[str, Any], folder: Path
+        self, program: str, host: str, options: dict[str, Any], folder: Path, limit_s: float
     ) -> None:
-        self._location, self._folder = location, folder
+        self._folder = folder
         self._end = ["-s", "--", host, "sftp"]
-        self._files = ssh_config.config_files(options.get("ssh_config"))
         self._start = [program, *self._config(options.get("ssh_config"))]
         self._start += ["-l", str(options["username"])] if options.get("username") else []
         self._add(*_FIXED, *_translate(options))
-        found = self._look_up()
+        found = self._look_up(limit_s)
         alias = found.get("hostkeyalias", [None])[0]
         self.name = ssh_host_keys.known_name(found["hostname"][0], int(found["port"][0]), alias)
         self.known: list[ssh_host_keys.Entry] = []
@@ -112,7 +118,7 @@ class Command:
         `ssh` refuses an included file that another user can change, but does not check the file of
         `-F`. So root includes that file, and no command or library of another user ever runs.
         """
-        files = self._files
+        files = ssh_config.config_files(option)
         if option is None and _home() == _home_for_ssh():
             return []
         if option is not None and os.geteuid():
@@ -123,36 +129,39 @@ class Command:
         (self._folder / "config").write_text("".join(f'Include "{each}"\n' for each in links))
         return ["-F", str(self._folder / "config")]
 
-    def _look_up(self) -> dict[str, list[str]]:
-        done = subprocess.run(
-            self.words("-G"), input=b"", capture_output=True, check=False, start_new_session=True
-        )
-        found: dict[str, list[str]] = {}
-        for line in os.fsdecode(done.stdout).splitlines():
-            found.setdefault(line.partition(" ")[0], []).append(line.partition(" ")[2])
-        if not done.returncode and "hostname" in found:
-            return found
-        output = re.sub(
-            rf"{re.escape(str(self._folder))}/config\d",
-            lambda link: str(Path(link[0]).readlink()),
-            os.fsdecode(done.stderr),
-        )
-        if unsafe := re.search(r"Bad owner or permissions on ([^\r\n]+)", output):
-            raise NotWithSshError(
-                f"which refuses {unsafe[1]}, because another user can change it. Run this command"
-                " as that user, or let only its owner write to the file"
+    def _look_up(self, limit_s: float) -> dict[str, list[str]]:
+        """The settings for the host. If `ssh` cannot tell them, the built-in login gets a turn."""
+        # These are files, because a command of `Match exec` may keep a pipe open for ever.
+        settings, messages = self._folder / "settings", self._folder / "messages"
+        with settings.open("wb") as stdout, messages.open("wb") as stderr:
+            process = subprocess.Popen(
+                self.words("-G"),
+                stdin=subprocess.DEVNULL,
+                stdout=stdout,
+                stderr=stderr,
+                start_new_session=True,
             )
-        if "No user exists for uid" in output:
-            raise NotWithSshError("which needs an entry for this user in /etc/passwd. Add one")
-        if wrong := re.search(r"(?m)^(/.+?):? line (\d+):", output):
-            why = "".join(re.findall(r"Unsupported Match attribute \w+", output)[:1])
-            line = f"line {wrong[2]} ({why})" if why else f"line {wrong[2]}"
-            raise ssh_config.unusable(wrong[1], f"this version of ssh does not accept {line}")
-        if "configuration includes" in output:
-            raise ssh_config.unusable(" or ".join(self._files), "a file includes itself")
-        if re.search(r"(?i)usage:|dropbear|command-line", output):
-            raise NotWithSshError("but this ssh is too old or another program. Install OpenSSH")
-        raise ssh_errors.explain(self._location, output, 255, "", [])
+        try:
+            process.wait(limit_s)
+        except subprocess.TimeoutExpired:
+            kill(process)
+            process.wait()
+            raise TimeoutError from None
+        found: dict[str, list[str]] = {}
+        for line in os.fsdecode(settings.read_bytes()).splitlines():
+            found.setdefault(line.partition(" ")[0], []).append(line.partition(" ")[2])
+        if not process.returncode and "hostname" in found:
+            return found
+        why = messages.read_text(errors="replace").partition("\n")[0]
+        why = re.sub(r"( line \d+):.*", r"\1", why)  # the rest could quote a secret
+        if ssh_errors.NETWORK.search(why):
+            raise ConnectionError(why)
+        for link in self._folder.glob("config?"):
+            why = why.replace(str(link), str(link.readlink()))
+        raise NotWithSshError(
+            f'which fails here at "{why}". Correct that. If the SSH configuration belongs to'
+            " another user, run this command as that user"
+        )
 
     def _trust(self, found: dict[str, list[str]]) -> Iterator[str]:
         of_user, strict = found["userknownhostsfile"][0], found["stricthostkeychecking"][0]
@@ -183,7 +192,8 @@ class Command:
     def _identities(self, found: dict[str, list[str]], named: list[str]) -> Iterator[str]:
         for number, file in enumerate(named):
             yield f"IdentityFile={_quoted(_literal(self._private(file, number)))}"
-        # A named key would replace the default ones, so these are named too.
+        # A named key would replace the default ones, so these are named too. ssh ignores a
+        # repeated path only if it is spelled the same.
         for setting in ("identityfile", "certificatefile", "identityagent"):
             for path in found.get(setting, []):
                 yield f"{setting}={_quoted(_in_home(path))}"
@@ -232,6 +242,8 @@ def _home_for_ssh() -> str:
 
 def _in_home(path: str) -> str:
     """The path with $HOME as the home folder, if it was written with `~` or exists there."""
+    if _home() == _home_for_ssh():
+        return path
     moved = re.sub(rf"^(~|{re.escape(_home_for_ssh())})(?=/)", lambda _: _home(), path)
     return moved if path.startswith("~/") or os.path.lexists(moved) else path
 
@@ -240,7 +252,7 @@ def _existing(paths: str) -> list[str]:
     """The files in a list that `ssh -G` has joined with spaces, which a path may contain too."""
     words = paths.split(" ")
     runs = (" ".join(words[a:b]) for a, b in itertools.combinations(range(len(words) + 1), 2))
-    both = (each for run in runs for each in (_in_home(run), run))
+    both = (each for run in runs for each in (os.path.expanduser(_in_home(run)), run))  # noqa: PTH111
     return [*filter(os.path.isfile, dict.fromkeys(both))]
 
 

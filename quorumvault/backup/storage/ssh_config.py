@@ -73,7 +73,10 @@ def look_up(host: str, files: list[str], advice: str) -> dict[str, list[str]]:
                 continue  # the first value counts
             if not _FOLLOWED.fullmatch(" ".join([key, *words])):
                 what = " ".join([name, *filter(str.isalpha, words)]) if key == "match" else name
-                raise StorageDenied(f"{what} in {place} needs OpenSSH's program ssh, {advice}")
+                raise StorageDenied(
+                    f"{what} in {place} needs OpenSSH's program ssh, {advice}. If this server needs"
+                    f" none of your SSH settings, set the storage option ssh_config={NO_CONFIG}"
+                )
             found.setdefault(key, []).extend(words)
             if key.startswith("proxy"):
                 found["proxycommand"] = found["proxyjump"] = words

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from typing import TYPE_CHECKING, Final
+from urllib.parse import urlsplit
 
 from quorumvault.backup.errors import StorageDenied, StorageError
 from quorumvault.backup.storage import ssh_host_keys
@@ -19,23 +20,26 @@ if TYPE_CHECKING:
 
 NO_CREDENTIAL: Final = "accepted no key or password."
 TOO_MANY_KEYS: Final = "It hung up after too many attempts; set IdentitiesOnly."
-_NETWORK: Final = re.compile(
+NETWORK: Final = re.compile(
     r"Connection refused|timed out|is unreachable|is down|No route to host|Could not resolve"
     r"|in name resolution|Name or service not known|not responding",
     re.IGNORECASE,
 )
 _CUT: Final = re.compile(r"Connection (to .* )?(closed|reset)|Broken pipe|connection abort")
-_NOISE: Final = re.compile(r"[@*]|Warning: Permanently added")
+_NOISE: Final = re.compile(r"[@*]|Warning: Permanently added|no such identity")
 _KEY_PROBLEM: Final = re.compile(r"Load key |Permissions 0|.* disabled to avoid man-in-the-middle")
 
 
-def no_credential(url: str, findings: Iterable[str]) -> StorageDenied:
+def no_credential(location: StorageUrl, findings: Iterable[str]) -> StorageDenied:
     """The error for a refused login, with the sentences that may explain it."""
     advice = (
         f"Check the credentials: name the key as IdentityFile in {USER_CONFIG}, or in the storage"
         " option key_filename. A key with a passphrase needs ssh-agent, or the option passphrase"
     )
-    return StorageDenied(" ".join([url, NO_CREDENTIAL, *dict.fromkeys(findings), advice]))
+    if urlsplit(location.address).password:
+        advice += ". A password in the URL is not percent-decoded, so prefer the option password"
+    sentences = [location.safe_url, NO_CREDENTIAL, *dict.fromkeys(findings), advice]
+    return StorageDenied(" ".join(sentences))
 
 
 def no_sftp(url: str, why: str) -> StorageDenied:
@@ -71,7 +75,7 @@ def explain(
     if refusal := re.search(r".*: Permission denied \(.*|.*Too many authentication fail", output):
         findings = [each for each in lines if _KEY_PROBLEM.match(each)]
         findings.append(TOO_MANY_KEYS if "Too many" in refusal[0] else refusal[0])
-        return no_credential(url, map(location.redact, findings))
+        return no_credential(location, map(location.redact, findings))
     if "Unable to negotiate" in output:
         return StorageDenied(
             f"{url} shares no algorithm with ssh: {quoted}. Update the server, or allow its"
@@ -81,7 +85,7 @@ def explain(
         return no_sftp(url, quoted)
     # A proxy that fails says why, and ssh then only sees a closed connection without an address.
     has_proxy_failed = bool(causes) and "UNKNOWN port 65535" in output
-    if _NETWORK.search(output) or (_CUT.search(output) and not has_proxy_failed):
+    if NETWORK.search(output) or (_CUT.search(output) and not has_proxy_failed):
         return ConnectionError(quoted)
     return StorageError(
         f"ssh cannot connect to {url}: {quoted}. Check the address and the SSH settings with sftp"

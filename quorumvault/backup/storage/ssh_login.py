@@ -27,6 +27,8 @@ from quorumvault.backup.storage import ssh_config, ssh_errors, ssh_host_keys
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterator
 
+    from quorumvault.backup.storage.urls import StorageUrl
+
 USER_FILES: Final = ("~/.ssh/known_hosts", "~/.ssh/known_hosts2")
 SYSTEM_FILES: Final = ("/etc/ssh/ssh_known_hosts", "/etc/ssh/ssh_known_hosts2")
 DEFAULT_KEYS: Final = ("~/.ssh/id_rsa", "~/.ssh/id_ecdsa", "~/.ssh/id_ed25519")
@@ -44,15 +46,17 @@ class Login:
     """One login; it serves paramiko as `transport_factory` and `auth_strategy`.
 
     Args:
-        url: the storage, for messages.
+        location: the storage, for messages.
         host: as the URL names it.
         options: the storage options; `key_filename` is a list of paths.
         advice: why `ssh` is not used and what to do about it, for whatever needs `ssh`.
 
     """
 
-    def __init__(self, url: str, host: str, options: dict[str, Any], advice: str) -> None:
-        self._url, self._options, self._advice = url, dict(options), advice
+    def __init__(
+        self, location: StorageUrl, host: str, options: dict[str, Any], advice: str
+    ) -> None:
+        self._location, self._options, self._advice = location, dict(options), advice
         files = ssh_config.config_files(self._options.pop("ssh_config", None))
         self._settings = ssh_config.look_up(host, files, advice)
         self._host = self._word("hostname") or host
@@ -73,6 +77,7 @@ class Login:
 
     def open(self, client: paramiko.SSHClient) -> paramiko.SFTPClient:
         """Log in; raises StorageError, or an error of the connection."""
+        url = self._location.safe_url
         ours = {"username": self._user, "port": self._port, "auth_strategy": self}
         try:
             client.connect(
@@ -84,13 +89,13 @@ class Login:
             return client.open_sftp()
         except paramiko.ssh_exception.IncompatiblePeer as error:
             raise StorageDenied(
-                f"{self._url} shares no algorithm with the built-in login: {error}. Update the"
+                f"{url} shares no algorithm with the built-in login: {error}. Update the"
                 f" server. Allowing its algorithms needs OpenSSH's program ssh, {self._advice}"
             ) from None
         except (paramiko.SSHException, paramiko.SFTPError) as error:
             transport = client.get_transport()
             if transport and transport.is_authenticated() and "Timeout" not in str(error):
-                raise ssh_errors.no_sftp(self._url, str(error)) from None
+                raise ssh_errors.no_sftp(url, str(error)) from None
             raise
 
     def _word(self, setting: str) -> str:
@@ -141,7 +146,7 @@ class Login:
         with contextlib.closing(self._keys()) as keys:
             self._try_all(transport, keys)
         if not transport.is_authenticated():
-            raise ssh_errors.no_credential(self._url, self._findings)
+            raise ssh_errors.no_credential(self._location, self._findings)
 
     def _try_all(self, transport: paramiko.Transport, keys: Iterator[paramiko.PKey]) -> None:
         user, password = self._user, self._options.get("password")

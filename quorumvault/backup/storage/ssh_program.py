@@ -19,18 +19,24 @@ import paramiko  # type: ignore[import-untyped]
 
 from quorumvault.backup.errors import StorageDenied
 from quorumvault.backup.storage import ssh_errors
-from quorumvault.backup.storage.ssh_command import Command, NotWithSshError, as_bytes, find_ssh
+from quorumvault.backup.storage.ssh_command import (
+    Command,
+    NotWithSshError,
+    as_bytes,
+    find_ssh,
+    kill,
+)
 
 if TYPE_CHECKING:
     from quorumvault.backup.storage.urls import StorageUrl
 
 ASKPASS: Final = r"""#!/bin/sh
 [ "${SSH_ASKPASS_PROMPT:-}" != none ] || exit 0 # a notice, such as "touch your key"
-printf '\0%s %s\0' "$PPID" "$1" >&2
-IFS= read -r answer <&2 && printf '%s\n' "$answer"
+printf '\0%s %s\0' "$PPID" "$1" >&2 && IFS= read -r answer <"$0.answers" && printf '%s\n' "$answer"
 """
-"""Asks for a password or a passphrase. Its standard error is a socket on which this module answers,
-so the secret is in no file, command line or environment. Bundlers would leave out a file."""
+"""Asks for a password or a passphrase on its standard error, which a proxy may make non-blocking.
+So the answer comes through a FIFO, and is in no file, command line or environment. The script is
+here because bundlers would leave out a file."""
 MAX_OUTPUT_BYTES: Final = 16 << 10  # the end of what ssh has printed is kept
 EXIT_S: Final = 5.0  # for ssh and its proxy to end, after the connection has ended
 _PROMPT: Final = re.compile(rb"\0(\d+) ([^\0]*)\0")
@@ -50,6 +56,9 @@ def log_in(
 
     """
     program = find_ssh(host, options)
+    # ssh has no time limit for the authentication, so one limit covers all steps.
+    steps = ("timeout", "banner_timeout", "auth_timeout")
+    login_s = min(login_s, sum(float(options.get(name) or login_s) for name in steps))
     try:
         temporary = tempfile.TemporaryDirectory(prefix="quorumvault-ssh-")
     except OSError:
@@ -58,12 +67,13 @@ def log_in(
         askpass = Path(folder, "askpass")
         askpass.write_text(ASKPASS)
         askpass.chmod(0o700)
+        os.mkfifo(f"{askpass}.answers", 0o600)
         has_secret = options.get("password") or options.get("passphrase")
         if has_secret and not os.access(askpass, os.X_OK):
             raise NotWithSshError(
                 "which needs a temporary folder in which programs may run. Name one in TMPDIR"
             )
-        command = Command(program, location, host, options, Path(folder))
+        command = Command(program, host, options, Path(folder), login_s)
         if options["key_filename"]:
             # ssh offers the agent's keys first, and they could use up the server's attempts.
             try:
@@ -97,6 +107,7 @@ class _Ssh:
         self.settimeout = self._data.settimeout
         # Before version 8.4, ssh runs the askpass program only if there is a display.
         environment = {"DISPLAY": "none", **os.environ, "SSH_ASKPASS_REQUIRE": "force"}
+        self._answers = Path(f"{askpass}.answers").open("r+b", buffering=0)  # noqa: SIM115 - `open` closes it
         with their_data, their_messages:
             self._process = subprocess.Popen(
                 command.words(*more),
@@ -114,7 +125,7 @@ class _Ssh:
     def open(self, login_s: float) -> paramiko.SFTPClient:
         """Wait for the login and the start of SFTP."""
         self.settimeout(login_s)
-        with contextlib.ExitStack() as on_failure:
+        with self._answers, contextlib.ExitStack() as on_failure:
             on_failure.callback(self.close)
             try:
                 client = paramiko.SFTPClient(self)
@@ -133,9 +144,10 @@ class _Ssh:
         return "ssh"
 
     def close(self) -> None:
-        """End the process, even if its network is silent."""
+        """End the process and its proxy, even if the network is silent."""
         self._data.close()
-        self._process.kill()
+        if self._listener.is_alive():  # otherwise they have ended, or this is a forked process
+            kill(self._process)
 
     def _failure(self) -> Exception:
         self._listener.join(EXIT_S)
@@ -151,7 +163,7 @@ class _Ssh:
 
     def _listen(self, messages: socket.socket) -> None:
         """Collect the messages of `ssh`, and answer the prompts among them."""
-        with messages, contextlib.suppress(OSError):
+        with messages, contextlib.suppress(OSError, ValueError):  # the FIFO closes after the login
             while data := messages.recv(MAX_OUTPUT_BYTES):
                 self._output = self._output[-MAX_OUTPUT_BYTES:] + data
                 if asked := _PROMPT.search(self._output):
@@ -159,19 +171,19 @@ class _Ssh:
                     prompt = asked[2].decode(errors="replace")
                     if (answer := self._answer(prompt, int(asked[1]))) is None:
                         self._unanswered = prompt
-                        self._process.kill()  # or it would send an empty password
+                        kill(self._process)  # or it would send an empty password
                         break
-                    messages.sendall(answer + b"\n")
+                    self._answers.write(answer + b"\n")
         self._process.wait()
 
     def _answer(self, prompt: str, asker: int) -> bytes | None:
         """The answer to a prompt of the process `asker`, which may be the `ssh` of a jump host."""
-        password = self._options.get("password")
+        password = self._options.get("password") if asker == self._process.pid else None
         if prompt.startswith("Enter passphrase for key"):  # a server's prompts begin with "("
             passphrase = self._options.get("passphrase", password)
             return b"" if passphrase is None else as_bytes(passphrase)
         asked = _PASSWORD.fullmatch(prompt)
-        if not asked or password is None or asker != self._process.pid:
+        if not asked or password is None:
             return None
         if _NEW_PASSWORD.search(prompt) or bool(asked["plain"]) in self._answered:
             return None

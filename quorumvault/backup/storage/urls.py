@@ -196,7 +196,7 @@ def check_url(url: str) -> None:
     ):
         raise StorageError(
             f"{url.partition('://')[0]}://… is not a valid URL: its host and port are ambiguous."
-            " In a user name or password write %2F for /, %3F for ? and %23 for #"
+            " Give a user name or password that has /, ? or # as a storage option, not in the URL"
         )
 
 

@@ -6,6 +6,7 @@ import contextlib
 import os
 import pwd
 import re
+import select
 import socket
 import subprocess
 import threading
@@ -14,8 +15,8 @@ from pathlib import Path
 import paramiko
 import pytest
 
-from quorumvault.backup.errors import StorageDenied, StorageUnreachable
-from quorumvault.backup.storage import ssh_program
+from quorumvault.backup.errors import StorageDenied, StorageError, StorageUnreachable
+from quorumvault.backup.storage import Storage, connect, ssh_program
 from tests.support.abilities import needs_root
 from tests.support.backup import ssh_user
 from tests.support.backup.real_servers import ACCOUNT
@@ -112,6 +113,28 @@ def test_the_settings_of_the_system_apply_after_those_of_the_user(user):
     assert "not confirmed by a known_hosts file" in user.refusal()
     user.prepare("set_ 'StrictHostKeyChecking no'")
     user.connect()
+
+
+@with_ssh
+def test_a_key_of_the_configuration_is_offered_once(user, monkeypatch):
+    """Unlike in the other tests, $HOME is the account's own home, as it is for most users."""
+    monkeypatch.setenv("HOME", home := pwd.getpwuid(os.getuid()).pw_dir)
+    folder = os.path.relpath(user.folder, os.path.realpath(home))
+    user.prepare(f"""set_ "UserKnownHostsFile $PWD/known_hosts"
+        for key in 1 2; do take $key; set_ "IdentityFile ~/{folder}/$key"; done""")
+    offered, server = [], Asking()
+    server.check_auth_publickey = lambda _, key: offered.append(key) or paramiko.AUTH_FAILED
+    with server.port(user) as user.port:
+        assert "accepted no key" in user.refusal(ssh_config=str(user.folder / "config"))
+    assert len(offered) == 2
+
+
+@with_ssh
+def test_a_setting_that_ssh_does_not_know_is_left_to_the_built_in_login(user):
+    user.prepare("add user; set_ 'Host lab' 'Unheard of'")
+    user.connect()
+    user.prepare("set_ 'Host *' 'RevokedHostKeys none'")
+    assert re.search(r"RevokedHostKeys .*/\.ssh/config:? line 2\b", user.refusal())
 
 
 # ---------------------------------------------------------------- first use
@@ -215,6 +238,49 @@ def test_a_jump_host_does_not_get_the_password(user):
             set_ 'Host 127.0.0.1' 'ProxyJump gate'""")
         assert "Only the server itself" in user.refusal(password=SECRET)
     assert not any(gate.answers)
+
+
+@with_ssh
+def test_the_password_passes_a_proxy_that_runs_a_command_on_the_jump_host(user):
+    """Such a proxy makes the standard error that it shares with our `ssh` non-blocking."""
+    gate = "-F none -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null"
+    server, jump = Asking("Password:"), Asking()
+    jump.check_auth_publickey = lambda *_: paramiko.AUTH_SUCCESSFUL
+
+    def relay(channel, _command):
+        def forward():
+            with contextlib.suppress(OSError, EOFError), target:
+                while data := (ready := select.select([channel, target], [], [])[0][0]).recv(4096):
+                    (target if ready is channel else channel).sendall(data)
+
+        target = socket.create_connection(("127.0.0.1", user.port))
+        threading.Thread(target=forward, daemon=True).start()
+        return True
+
+    jump.check_channel_exec_request = relay
+    with server.port(user) as user.port, jump.port(user) as port:
+        user.prepare(f'add user; set_ "ProxyCommand ssh {gate} -p {port} 127.0.0.1 nc %h %p"')
+        user.connect(password=SECRET)
+    assert server.answers == [SECRET]
+
+
+@with_ssh
+def test_a_jump_host_does_not_get_the_password_as_a_passphrase(user):
+    """Before version 8.5, `ssh` does not mark a server's prompts, so a server can ask this way."""
+    ask = """$SSH_ASKPASS "Enter passphrase for key k" >~/.ssh/answer"""
+    (user.folder / "config").write_text(f"ProxyCommand sh -c '{ask}; true'")
+    with pytest.raises(StorageError):
+        user.connect(password=SECRET)
+    assert (user.folder / "answer").read_text() == "\n"
+
+
+def test_a_password_in_the_url_is_sent_as_it_is_written_and_a_refusal_says_so(user):
+    user.prepare("add user")
+    server = Asking("Password:")
+    with server.port(user) as port, pytest.raises(StorageDenied, match="percent-dec") as refused:
+        Storage(f"sftp://anna:cobalt%2Dferry@127.0.0.1:{port}/x")
+    assert server.answers == ["cobalt%2Dferry"]
+    assert "cobalt" not in str(refused.value)
 
 
 def ssh_processes(folder):
@@ -335,3 +401,38 @@ def test_a_jump_host_that_is_away_is_temporary(user):
     user.prepare("set_ 'Host 127.0.0.1' ProxyJump=gate 'Host gate' HostName=127.0.0.1 Port=$C")
     with pytest.raises(StorageUnreachable, match=r"Connection refused.*Try again"):
         user.connect()
+
+
+@with_ssh
+@pytest.mark.parametrize("line", ["ProxyCommand {}", "Match exec {}", "KnownHostsCommand {}"])
+def test_a_command_that_hangs_ends_with_the_login(user, line, monkeypatch):
+    monkeypatch.setattr(connect, "LOGIN_S", 2)
+    os.mkfifo(user.folder / "alive")
+    alive = os.open(user.folder / "alive", os.O_RDONLY | os.O_NONBLOCK)
+    (hang := user.folder / "hang").write_text(f"#!/bin/sh\nexec sleep 100 3>{user.folder}/alive")
+    user.prepare(f"add user; chmod +x hang; set_ '{line.format(hang)}'")
+    with open(alive, "rb", buffering=0) as pipe:  # noqa: PTH123 - a descriptor
+        with pytest.raises(StorageUnreachable):
+            user.connect()
+        wait_until(lambda: pipe.read() == b"", "the command has closed the pipe")
+
+
+def test_the_time_limits_of_the_options_end_a_login_that_stalls(user):
+    user.prepare("add user")
+    ended, server = threading.Event(), Asking()
+    server.check_auth_publickey = lambda *_: ended.wait(20) and paramiko.AUTH_FAILED
+    with server.port(user) as user.port, pytest.raises(StorageUnreachable):
+        user.connect(timeout=1, banner_timeout=1, auth_timeout=1)
+    ended.set()
+
+
+@with_ssh
+def test_a_cut_behind_a_proxy_is_temporary_although_some_default_keys_do_not_exist(user):
+    user.prepare("take user id_ed25519")
+    server = Asking("Password:")
+    server.at_a_prompt = lambda: threading.current_thread().sock.shutdown(socket.SHUT_RDWR)
+    with server.port(user) as user.port:
+        relay = "exec 3<>/dev/tcp/%h/%p; cat <&0 >&3 2>&- & exec cat <&3"
+        (user.folder / "config").write_text(f"ProxyCommand bash -c '{relay}'")
+        with pytest.raises(StorageUnreachable):
+            user.connect(password=SECRET)

@@ -103,6 +103,14 @@ def test_no_part_of_a_password_with_url_delimiters_is_shown(url: str) -> None:
         assert not any(part in said for part in SECRET), said
 
 
+@pytest.mark.parametrize("protocol", ["sftp", "ftp", "smb", "webdavs"])
+def test_the_advice_for_such_a_password_works_with_every_protocol(protocol: str) -> None:
+    """Only WebDAV decodes a password, so the others would send `%2F` as it is."""
+    with pytest.raises(StorageError, match="storage option") as caught:
+        parse_url(f"{protocol}://anna:zebra/password@host/a")
+    assert "%2F" not in str(caught.value)
+
+
 @pytest.mark.parametrize(
     "url",
     [
