@@ -26,6 +26,7 @@ SCHEMA = """
     PRAGMA user_version = 7;
     CREATE VIRTUAL TABLE messages USING fts5(body);
     CREATE TABLE attachments(object, path);
+    CREATE TABLE identity AS SELECT hex(randomblob(16)) AS id;
 """
 
 
@@ -154,6 +155,18 @@ def test_only_the_phone_that_made_or_restored_the_backup_changes_it(old, phone_w
     assert empty.contents() == ([], [])
     phone_with_key().run("database")
     assert "another installation" in refuses(old, "back-up")
+
+
+@pytest.mark.release
+def test_a_phone_that_has_lost_its_database_keeps_the_backup_and_restores_it(old):
+    """Android deletes a database that is corrupt, and the app then creates an empty one."""
+    (old.folder / "chat.db").unlink()
+    with old.open() as database:
+        database.executescript(SCHEMA)
+    assert "another installation or database" in old.start("back-up").stderr
+    (old.folder / "chat.db").unlink()
+    old.run("database", "back-up")
+    assert old.contents()[0] == ["a"]
 
 
 @pytest.mark.release

@@ -50,6 +50,8 @@ private class Messenger : App {
         query(copy, key, "SELECT object || ' ' || path FROM attachments")
             .associate { it.substringBefore(' ') to File(it.substringAfter(' ')) }
 
+    override fun idIn(copy: File, key: ByteArray) = query(copy, key, "SELECT id FROM identity").single()
+
     private fun query(file: File, key: ByteArray, vararg statement: String): List<String> {
         val command = System.getenv("SQL").split('\n') + file.path + statement
         val process = ProcessBuilder(command).redirectError(ProcessBuilder.Redirect.INHERIT).start()

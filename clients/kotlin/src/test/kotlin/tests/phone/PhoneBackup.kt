@@ -31,6 +31,9 @@ internal interface App {
 
     /** Opens a copy of the database with this key, and returns the file of each attachment by its object name. */
     fun attachmentsIn(copy: File, key: ByteArray): Map<String, File>
+
+    /** Opens such a copy, and returns the random text that the app stored in the database when it created it. */
+    fun idIn(copy: File, key: ByteArray): String
 }
 
 internal class PhoneBackup(val key: BackupKey, val app: App, val cloud: Cloud, folder: File) {
@@ -42,10 +45,10 @@ internal class PhoneBackup(val key: BackupKey, val app: App, val cloud: Cloud, f
     suspend fun backUp(): List<File> = withScratch {
         val stored = cloud.names()
         val last = numbers(stored).firstOrNull() ?: 0
-        if (last == 0L) put("owner", app.installation.byteInputStream())
-        check(read("owner").decodeToString() == app.installation) { "The backup belongs to another installation." }
-
         app.execute("VACUUM INTO ?", plain.path)
+        if (last == 0L) put("owner", owner().byteInputStream())
+        check(read("owner").decodeToString() == owner()) { "The backup belongs to another installation or database." }
+
         val attachments = app.attachmentsIn(plain, app.databaseKey)
         val missing = attachments.filter { (name, file) -> name !in stored && !putIfPresent(name, file) }
         val (keyName, databaseName) = "key-${last + 1}" to "database-${last + 1}"
@@ -66,7 +69,7 @@ internal class PhoneBackup(val key: BackupKey, val app: App, val cloud: Cloud, f
             unlessDamaged { read("key-$number").also { fetch("database-$number") } }
         }
         app.databaseKey = checkNotNull(databaseKey) { "The storage has no intact backup for this key." }
-        put("owner", app.installation.byteInputStream())
+        put("owner", owner().byteInputStream())
         for (suffix in listOf("-wal", "-shm", "-journal")) File(app.database.path + suffix).delete()
         moveTo(app.database)
     }
@@ -79,6 +82,9 @@ internal class PhoneBackup(val key: BackupKey, val app: App, val cloud: Cloud, f
         }
         attachments.values.filterNot { it.exists() }
     }
+
+    // With the database in it, an empty one that is made after a loss or a failed restore cannot replace the backup.
+    private fun owner() = "${app.installation} ${app.idIn(plain, app.databaseKey)}"
 
     private fun numbers(names: Set<String>) =
         names.mapNotNull { it.substringAfter("database-", "").toLongOrNull() }.sortedDescending()
