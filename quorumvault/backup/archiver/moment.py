@@ -91,10 +91,12 @@ def observe(walk: Walk, databases: Iterable[Path], stop: threading.Event) -> Mom
     with contextlib.ExitStack() as stack:
         indexes: dict[Path, int] = {}
         for path in files:
-            with contextlib.suppress(OSError):  # then its log has to rest
-                index = stack.enter_context(walk.opened(index_of(path), beside=path))
-                if index is not None:
+            # Without an index in use, its log has to rest.
+            with contextlib.suppress(OSError), contextlib.ExitStack() as own:
+                index = own.enter_context(walk.opened(index_of(path), beside=path))
+                if index is not None and lock_on(index, CONNECTED):
                     indexes[path] = index
+                    stack.push(own.pop_all())
         while True:
             check_stop(stop)
             # A commit may end, or begin, while the ends of the logs are read.

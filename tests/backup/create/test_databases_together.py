@@ -125,6 +125,21 @@ def test_resting_databases_are_not_copied_and_need_one_pass(home, open_app, monk
     assert passes == [1]
 
 
+def test_the_indexes_of_closed_databases_do_not_use_up_the_descriptors(home, open_app, monkeypatch):
+    """On macOS a closed database keeps its `-shm` file, and a process may open only 256 files."""
+    open_app("wal+wal")
+    home.write({f"closed/{n}.db{end}": 4096 for n in range(100) for end in ("", "-shm")})
+    wal_ends, counts = moment._wal_ends, [len(os.listdir("/dev/fd"))]  # noqa: PTH208
+
+    def count_descriptors(indexes):
+        counts.append(len(os.listdir("/dev/fd")))  # noqa: PTH208
+        return wal_ends(indexes)
+
+    monkeypatch.setattr(moment, "_wal_ends", count_descriptors)
+    assert restored(home, home.back_up()) == ALL
+    assert max(counts[1:]) < counts[0] + 20
+
+
 @pytest.mark.parametrize("modes", MODES[:2])
 @pytest.mark.parametrize("moves", [1, 99])
 def test_without_room_for_copies_the_owner_is_told_unless_the_app_comes_to_rest(
