@@ -124,22 +124,37 @@ def test_the_state_of_another_account_is_told_from_an_attack(vault, tmp_path):
     assert said == "true true no none"
 
 
-def test_no_result_prints_its_key_and_every_copy_keeps_the_bytes(vault, tmp_path):
+def test_no_result_prints_its_key_and_the_key_is_an_ordinary_array(vault, tmp_path):
     program = """
-        const { inspect, isDeepStrictEqual } = await import("node:util");
+        const { strict: assert } = await import("node:assert");
+        const { inspect } = await import("node:util");
         const [connection, token, state] = args;
         const storage = new sdk.FileStorage(state);
         const vault = await sdk.Vault.open({ connection, account: "printed", token, storage });
         const backupKey = new Uint8Array(32).fill(173);
-        const results = [await vault.register("a", { backupKey }), await vault.recover("a")];
+        const results = [
+            await vault.register("a", { backupKey }),
+            await vault.recover("a"),
+            await vault.changePassword("a", "b"),
+        ];
         for (const result of results) {
-            const copies = [result, { ...result }, structuredClone(result)];
-            console.log(copies.every((copy) => isDeepStrictEqual(copy.backupKey, backupKey)));
-            for (const part of [result, { ...result }, result.backupKey]) {
-                console.log(inspect(part, { breakLength: Infinity }), JSON.stringify(part));
+            for (const print of [inspect, JSON.stringify]) {
+                assert.equal(print(result.backupKey), print(backupKey));
+                for (const whole of [result, { result }, new Proxy(result, {})]) {
+                    assert.doesNotMatch(print(whole), /173\\W.*173\\W.*173\\W/s);
+                    assert.ok(print(whole).includes(result.registrationId));
+                }
             }
+            assert.deepEqual(Reflect.ownKeys(result.backupKey), Reflect.ownKeys(backupKey));
+            assert.deepEqual(Buffer.from(result.backupKey), Buffer.from(backupKey));
+            const plain = { ...result, backupKey };
+            for (const copy of [{ ...result }, structuredClone(result)]) {
+                assert.deepEqual(copy, result);
+                assert.equal(JSON.stringify(copy), JSON.stringify(plain));
+            }
+            result.backupKey = "encoded by the app";
+            console.log(JSON.parse(JSON.stringify(result)).backupKey);
         }
     """
     arguments = str(vault.connection_file), vault.token("printed"), str(tmp_path / "state.json")
-    lines = run_node(program, *arguments).splitlines()
-    assert [line.count("BackupKey(32 bytes)") or line for line in lines] == ["true", 2, 2, 2] * 2
+    assert run_node(program, *arguments).splitlines() == ["encoded by the app"] * 3

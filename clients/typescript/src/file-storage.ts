@@ -21,6 +21,10 @@ const EXCLUSIVE_OPEN: Partial<Record<string, number>> = {
   win32: WINDOWS_UV_FS_O_EXLOCK,
 };
 
+// A `#private` field would fail behind a Proxy, as in Vue, and an app's subclass may use any name.
+const PATH = Symbol("path");
+const TEMPORARY = Symbol("temporary");
+
 /**
  * Keeps the state of one account in a file with mode 0600. The Python SDK and the `quorumvault`
  * command can use the same file: they take the same lock, on the file `PATH.lock`.
@@ -28,27 +32,27 @@ const EXCLUSIVE_OPEN: Partial<Record<string, number>> = {
  * On Linux the lock needs the program `flock` of util-linux or BusyBox.
  */
 export class FileStorage implements StateStorage {
-  private readonly path: string;
+  private readonly [PATH]: string;
   /** The name is fixed, so that the next write removes what a killed process has left. */
-  private readonly temporary: string;
+  private readonly [TEMPORARY]: string;
 
   /** @param path - One file for each account. Missing folders are created. */
   constructor(path: string) {
-    this.path = resolve(requireText(path, "the path of a FileStorage"));
-    this.temporary = join(dirname(this.path), `.${basename(this.path)}.new`);
+    this[PATH] = resolve(requireText(path, "the path of a FileStorage"));
+    this[TEMPORARY] = join(dirname(this[PATH]), `.${basename(this[PATH])}.new`);
   }
 
   /** {@inheritDoc StateStorage.tryLock} */
   async tryLock(): Promise<Unlock | null> {
-    await makeFolder(dirname(this.path));
-    const file = await openLocked(`${this.path}.lock`);
+    await makeFolder(dirname(this[PATH]));
+    const file = await openLocked(`${this[PATH]}.lock`);
     return file && (() => file.close());
   }
 
   /** {@inheritDoc StateStorage.load} */
   async load(): Promise<string | null> {
     try {
-      return await readText(this.path, MAX_STATE_BYTES);
+      return await readText(this[PATH], MAX_STATE_BYTES);
     } catch (error) {
       if (hasCode(error, "ENOENT")) return null;
       if (error instanceof NotTextError)
@@ -59,22 +63,22 @@ export class FileStorage implements StateStorage {
 
   /** {@inheritDoc StateStorage.save} */
   async save(state: string): Promise<void> {
-    await rm(this.temporary, { force: true });
+    await rm(this[TEMPORARY], { force: true });
     try {
-      await writeNewFile(this.temporary, state);
-      await rename(this.temporary, this.path);
+      await writeNewFile(this[TEMPORARY], state);
+      await rename(this[TEMPORARY], this[PATH]);
     } finally {
-      await rm(this.temporary, { force: true });
+      await rm(this[TEMPORARY], { force: true });
     }
-    await syncFolder(dirname(this.path));
+    await syncFolder(dirname(this[PATH]));
   }
 
   /** {@inheritDoc StateStorage.removeState} */
   async removeState(): Promise<void> {
     // The empty lock file stays. If it were replaced, two processes could each hold a lock.
-    await rm(this.temporary, { force: true });
-    await rm(this.path, { force: true });
-    await syncFolder(dirname(this.path));
+    await rm(this[TEMPORARY], { force: true });
+    await rm(this[PATH], { force: true });
+    await syncFolder(dirname(this[PATH]));
   }
 }
 

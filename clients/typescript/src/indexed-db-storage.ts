@@ -5,6 +5,9 @@ import type { StateStorage, Unlock } from "./storage.js";
 const DATABASE = "quorumvault";
 const STORE = "states";
 
+// A `#private` field would fail behind a Proxy, as in Vue, and an app's subclass may use any name.
+const NAME = Symbol("name");
+
 /**
  * Keeps the state of one account in the IndexedDB database `quorumvault` of this origin. A Web Lock
  * lets the tabs and workers of the origin take turns.
@@ -13,11 +16,11 @@ const STORE = "states";
  * key is not lost then: the browser only looks like a new device.
  */
 export class IndexedDbStorage implements StateStorage {
-  private readonly name: string;
+  private readonly [NAME]: string;
 
   /** @param name - Tells the accounts of this origin apart, such as the user's id. */
   constructor(name: string) {
-    this.name = requireText(name, "the name of an IndexedDbStorage");
+    this[NAME] = requireText(name, "the name of an IndexedDbStorage");
   }
 
   /** {@inheritDoc StateStorage.tryLock} */
@@ -40,24 +43,24 @@ export class IndexedDbStorage implements StateStorage {
           }
         });
       const released = navigator.locks
-        .request(`${DATABASE}/${this.name}`, { ifAvailable: true }, hold)
+        .request(`${DATABASE}/${this[NAME]}`, { ifAvailable: true }, hold)
         .catch(reject);
     });
   }
 
   /** {@inheritDoc StateStorage.load} */
   async load(): Promise<string | null> {
-    return (await transact("readonly", (store) => store.get(this.name))) ?? null;
+    return (await transact("readonly", (store) => store.get(this[NAME]))) ?? null;
   }
 
   /** {@inheritDoc StateStorage.save} */
   async save(state: string): Promise<void> {
-    await transact("readwrite", (store) => store.put(state, this.name));
+    await transact("readwrite", (store) => store.put(state, this[NAME]));
   }
 
   /** {@inheritDoc StateStorage.removeState} */
   async removeState(): Promise<void> {
-    await transact("readwrite", (store) => store.delete(this.name));
+    await transact("readwrite", (store) => store.delete(this[NAME]));
   }
 }
 

@@ -1,6 +1,7 @@
 /** The settings of a Node process that keep this package from every node, and what to do about them. */
 
 import https from "node:https";
+import net from "node:net";
 
 export const MOCKED_SOCKETS =
   "this process's sockets are mocks, as under nock or msw, so no node's certificate can be" +
@@ -24,18 +25,29 @@ export function refusalToConnect(host: string, port: string): string | undefined
 
 /**
  * Node ignores `HTTPS_PROXY` unless it is told to use it, as by `NODE_USE_ENV_PROXY`. This package
- * makes its own connections, and they must not go around a proxy that the app has chosen.
+ * makes its own connections, and they must not go around a proxy that the app has chosen. Wherever
+ * Node itself connects directly, so does this package.
  */
 function proxyInTheWay(host: string, port: string): string | undefined {
-  const settings = https.globalAgent?.options?.proxyEnv;
-  if (!settings?.https_proxy && !settings?.HTTPS_PROXY) return undefined;
+  const settings = https.globalAgent?.options?.proxyEnv ?? {};
+  if (!/^https?:\/\//.test(settings.https_proxy || settings.HTTPS_PROXY || "")) return undefined;
   const exceptions = (settings.no_proxy || settings.NO_PROXY || "").toLowerCase().split(",");
   const covers = (entry: string) =>
     ["*", host, `${host}:${port}`, `.${host}`].includes(entry) ||
-    (/^\*?\./.test(entry) && host.endsWith(entry.replace("*", "")));
+    (/^\*?\./.test(entry) && host.endsWith(entry.replace("*", ""))) ||
+    isInRange(host, entry);
   if (exceptions.some((entry) => covers(entry.trim()))) return undefined;
   return (
     "Node is set to use HTTPS_PROXY, but this package cannot pin the vault's authority through a" +
     ` proxy; add the nodes' names, such as ${host}, to NO_PROXY`
   );
+}
+
+/** A range is written as `10.0.0.1-10.0.0.9`. */
+function isInRange(host: string, range: string): boolean {
+  const [first = "", last = ""] = range.split("-").map((end) => end.trim());
+  if (![first, host, last].every(net.isIPv4)) return false;
+  const number = (address: string) =>
+    address.split(".").reduce((sum, part) => sum * 256 + +part, 0);
+  return number(first) <= number(host) && number(host) <= number(last);
 }

@@ -10,13 +10,13 @@ export interface Registration {
 
 /** An active registration and its key. */
 export interface Registered extends Registration {
-  /** The key that the vault keeps now. `console.log` and `JSON.stringify` do not show it. */
+  /** The key that the vault keeps now. The printed form and the JSON of the result omit it. */
   backupKey: Uint8Array<ArrayBuffer>;
 }
 
 /** The result of the right password. */
 export interface Recovered {
-  /** The key that was registered. `console.log` and `JSON.stringify` do not show it. */
+  /** The key that was registered. The printed form and the JSON of the result omit it. */
   backupKey: Uint8Array<ArrayBuffer>;
   /** The registration that keeps it. */
   registrationId: string;

@@ -42,6 +42,11 @@ const OPTIONS: readonly string[] = [
   "onWarning",
 ] satisfies (keyof VaultOptions)[];
 
+/** A `#private` field would fail behind a Proxy, as in Vue. */
+const RUN = Symbol("run");
+
+type Run = <Outcome>(operation: Operation, options: CallOptions) => Promise<Outcome>;
+
 /**
  * One account of a vault. It needs no closing.
  *
@@ -51,10 +56,12 @@ const OPTIONS: readonly string[] = [
  * with a password may also throw `DeviceError`.
  */
 export class Vault {
-  /** A private field would fail behind a Proxy, as in Vue. A function also prints no token. */
-  private constructor(
-    private readonly run: <Outcome>(operation: Operation, options: CallOptions) => Promise<Outcome>,
-  ) {}
+  /** A function does not print the token that it holds. */
+  private readonly [RUN]: Run;
+
+  private constructor(run: Run) {
+    this[RUN] = run;
+  }
 
   /**
    * Loads the WebAssembly module and reads the connection file. It asks no node yet.
@@ -109,7 +116,7 @@ export class Vault {
         backupKey === undefined ? null : toBase64Url(requireBytes(backupKey, "backupKey")),
       replace: requireOneOf(replace, ["nothing", "own", "any"], "replace"),
     };
-    return toRegistered(await this.run(operation, options));
+    return toRegistered(await this[RUN](operation, options));
   }
 
   /**
@@ -122,14 +129,14 @@ export class Vault {
    */
   async recover(password: string, options: CallOptions = {}): Promise<Recovered> {
     const operation = { type: "recover", password: requireString(password, "password") };
-    const outcome = await this.run<{ backup_key: string; registration_id: string }>(
+    const outcome = await this[RUN]<{ backup_key: string; registration_id: string }>(
       operation,
       options,
     );
-    return {
-      backupKey: unprintableKey(outcome.backup_key),
+    return hidingKey({
+      backupKey: fromBase64Url(outcome.backup_key),
       registrationId: outcome.registration_id,
-    };
+    });
   }
 
   /**
@@ -147,7 +154,7 @@ export class Vault {
       password: requireString(password, "password"),
       new_password: requireString(newPassword, "newPassword"),
     };
-    return toRegistered(await this.run(operation, options));
+    return toRegistered(await this[RUN](operation, options));
   }
 
   /**
@@ -157,7 +164,7 @@ export class Vault {
    */
   async resumeRegistration(options: CallOptions = {}): Promise<Registration | null> {
     type Outcome = RegisteredOutcome | { type: "nothing-to-resume" };
-    const outcome = await this.run<Outcome>({ type: "resume-registration" }, options);
+    const outcome = await this[RUN]<Outcome>({ type: "resume-registration" }, options);
     return outcome.type === "registered" ? toRegistration(outcome) : null;
   }
 
@@ -167,12 +174,12 @@ export class Vault {
    */
   async abandonRegistration(options: CallOptions = {}): Promise<boolean> {
     const operation = { type: "abandon-registration" };
-    return (await this.run<{ existed: boolean }>(operation, options)).existed;
+    return (await this[RUN]<{ existed: boolean }>(operation, options)).existed;
   }
 
   /** Returns the state of the key and the guesses that remain. It costs no guess. */
   async status(options: CallOptions = {}): Promise<Status> {
-    const outcome = await this.run<StatusOutcome>({ type: "status" }, options);
+    const outcome = await this[RUN]<StatusOutcome>({ type: "status" }, options);
     return {
       state: outcome.state,
       registrationId: outcome.registration_id,
@@ -196,7 +203,7 @@ export class Vault {
     requireOptions(options, ["only", "signal", "timeoutMs"]);
     // An id that is null or undefined must not turn into the permission to delete any key.
     const only = "only" in options ? requireText(options.only, "only") : null;
-    await this.run({ type: "delete", only }, options);
+    await this[RUN]({ type: "delete", only }, options);
   }
 
   /**
@@ -209,7 +216,7 @@ export class Vault {
   async removeState(options: RemoveStateOptions = {}): Promise<void> {
     const { force = false } = requireOptions(options, ["force", "signal", "timeoutMs"]);
     requireOneOf(force, [true, false], "force");
-    await this.run({ type: "remove-state", force }, options);
+    await this[RUN]({ type: "remove-state", force }, options);
   }
 }
 
@@ -251,19 +258,22 @@ function toRegistration(outcome: RegisteredOutcome): Registration {
 }
 
 function toRegistered(outcome: RegisteredOutcome): Registered {
-  return { ...toRegistration(outcome), backupKey: unprintableKey(outcome.backup_key) };
+  return hidingKey({ ...toRegistration(outcome), backupKey: fromBase64Url(outcome.backup_key) });
 }
 
 /**
- * The key of a result, which `console.log` and `JSON.stringify` do not show. The bytes themselves
- * hide, because loggers such as pino take a result apart and print each field.
+ * Keeps the key out of what `console.log` and `JSON.stringify` make of a result. Apps store, copy
+ * and compare the key and the result, so both stay ordinary objects in every other way.
  */
-function unprintableKey(base64Url: string): Uint8Array<ArrayBuffer> {
-  const key = fromBase64Url(base64Url);
-  const name = `BackupKey(${key.length} bytes)`;
-  const form = { value: () => name, writable: true, configurable: true };
-  return Object.defineProperties(key, {
-    toJSON: form,
-    [Symbol.for("nodejs.util.inspect.custom")]: form,
+function hidingKey<Result extends Recovered>(result: Result): Result {
+  const key = result.backupKey;
+  function printed(this: Result): object {
+    const isReplaced = this.backupKey !== key;
+    return isReplaced ? { ...this } : { ...this, backupKey: `BackupKey(${key.length} bytes)` };
+  }
+  const method = { value: printed, writable: true, configurable: true };
+  return Object.defineProperties(result, {
+    toJSON: method,
+    [Symbol.for("nodejs.util.inspect.custom")]: method,
   });
 }

@@ -102,6 +102,12 @@ test("the package's objects and arguments work behind a Proxy", async (t) => {
   assert.deepEqual(await sdk.parseDigits(await sdk.formatDigits(KEY), ids), KEY);
 });
 
+test("no field of the package can clash with one of an app's subclass", async (t) => {
+  const { IndexedDbStorage } = await import("../dist/indexed-db-storage.js");
+  const objects = [new sdk.FileStorage("state.json"), new IndexedDbStorage("a"), await open(t)];
+  assert.deepEqual(objects.flatMap(Object.getOwnPropertyNames), []);
+});
+
 test("neither a vault nor any kind of error prints a secret", async (t) => {
   const fail = () => Promise.reject(new Error("of the app"));
   const hosts = [
@@ -150,7 +156,8 @@ const SETTINGS = {
       socket.destroy(Object.assign(new Error(), { code: "ENOTCONN" })),
     ),
   NO_PROXY: (t) => {
-    change(t, https.globalAgent.options, "proxyEnv", { ...PROXY, NO_PROXY: "27.0.0.1" });
+    const NO_PROXY = "27.0.0.1,127.0.0.2-127.0.1.0,10.0.0.0-127.0.0.0,my-host";
+    change(t, https.globalAgent.options, "proxyEnv", { ...PROXY, NO_PROXY });
     const connect = t.mock.method(net, "connect");
     t.after(() => assert.equal(connect.mock.callCount(), 0));
   },
@@ -175,10 +182,17 @@ for (const [name, apply] of Object.entries(SETTINGS)) {
 test("a node that NO_PROXY names is asked directly", async (t) => {
   const vault = await open(t);
   const settings = { ...PROXY };
+  const range = "99.0.0.9-127.0.0.1";
   change(t, https.globalAgent.options, "proxyEnv", settings);
-  for (settings.NO_PROXY of ["*", "other, 127.0.0.1", ".0.0.1", "*.0.0.1"]) {
+  for (settings.NO_PROXY of ["*", "other, 127.0.0.1", ".0.0.1", "*.0.0.1", range]) {
     assert.equal((await vault.status()).state, "none");
   }
+});
+
+test("a proxy that Node itself ignores does not stop a call", async (t) => {
+  const vault = await open(t);
+  change(t, https.globalAgent.options, "proxyEnv", { HTTPS_PROXY: "socks5://localhost:1" });
+  assert.equal((await vault.status()).state, "none");
 });
 
 test("a lower default version of TLS does not stop a call", async (t) => {
