@@ -11,6 +11,7 @@ from cluster.storage.store import LmdbStore
 from cluster.vault_backup.comparison import compare_shard
 from cluster.vault_backup.document import node_of
 from cluster.vault_backup.shard_file import HEAD_BYTES
+from quorumvault.admin.restore.restore_set import DAY_S
 from quorumvault_engines.identifiers import shard_of
 from tests.support.admin.lost_vault import ADA, BOB
 from tests.support.admin.vault_backup_kit import KEY
@@ -89,19 +90,28 @@ def test_a_restore_does_not_combine_two_confirmed_backups_unasked(lost):
     assert {each["id"]: each["shards"] for each in plan["backups"]} == {one: [1], other: [0]}
 
 
-def test_a_deletion_in_the_later_history_destroys_no_key_of_the_earlier_one(lost):
-    real = lost.backup(1, 0, 10)
-    lost.backup(2, 24, 20, [])
+@pytest.mark.parametrize("ahead_s", [0, 200 * DAY_S])
+def test_a_deletion_in_the_later_history_destroys_no_key_of_the_earlier_one(lost, ahead_s):
+    real = lost.backup(1, 0, 10, ahead_s=ahead_s)
+    lost.backup(2, 24, 10, [])
     lost.deleted(ADA, hour=25, through=30)
     lost.refuses(8, "give --ended-until", *lost.restore, "--backup", real)
     lost.prepare("--backup", real, "--ended-until", "2023-11-15T12:00:00Z")
     assert (len(lost.cluster.restore.ended), len(lost.cluster.restore.left_out)) == (0, 2)
 
 
-def test_a_deletion_in_the_earlier_history_destroys_no_key_of_the_later_one(lost):
+@pytest.mark.parametrize("ahead_s", [0, 200 * DAY_S])
+def test_a_deletion_in_the_earlier_history_destroys_no_key_of_the_later_one(lost, ahead_s):
     lost.backup(1, 0, 100)
     lost.deleted(ADA, nodes=(1, 2), hour=1, through=110)
-    later = lost.backup(2, 24, 20)
+    later = lost.backup(2, 24, 20, ahead_s=ahead_s)
     lost.deleted(BOB, nodes=(3, 4), hour=25, through=30)
     assert "are not applied" in " ".join(lost.prepare("--backup", later)["warnings"])
     assert [node_of(each.name) for each in lost.cluster.restore.ended] == [3, 4]
+
+
+def test_an_earlier_history_counts_as_earlier_even_if_a_fast_clock_has_dated_it(lost):
+    lost.backup(1, 0, 20, [ADA], ahead_s=200 * DAY_S)
+    lost.deleted(ADA, hour=1, through=30)
+    lost.prepare("--backup", lost.backup(2, 24, 20))
+    assert not lost.cluster.restore.ended

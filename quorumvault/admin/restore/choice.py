@@ -86,11 +86,12 @@ def choose(
     rivals = find_rivals(sources, whole, wanted)
     # Older rivals stay in the comparison below, because a forged backup has them too.
     oldest = min(each.summary.id for each in sources)
-    whole = [each for each in whole if each.summary.id not in rivals or each.summary.id < oldest]
+    whole = [each for each in whole if each.summary not in rivals or each.summary.id < oldest]
     checks = OptionChecks(history, trust, revival, whole)
     doubts = checks.check_backups(best, named=bool(wanted))
     if rivals:
-        doubts.append(f"backup {rivals[0]} is from another history than --backup, or one is forged")
+        rival = rivals[0].id
+        doubts.append(f"backup {rival} is from another history than --backup, or one is forged")
 
     # To detect forgery, the chosen backups are later compared with other backups. Only those from
     # the same life that are not ahead of the chosen ones are suitable for that.

@@ -41,7 +41,7 @@ class OptionChecks:
 
     def check_backups(self, best: RestoreSet, *, named: bool) -> list[str]:
         """Refuse backups that defeat an option, and return warnings about those that may."""
-        warnings = [*self._check_before_cutoff(best), *self._distrusted_origin(best)]
+        warnings = [*self._check_before_cutoff(best, named=named), *self._distrusted_origin(best)]
         if self.revival.moved and not named:
             self._check_moves_not_applied(best)
             # Only the operator knows which backup the new vault was restored from.
@@ -92,7 +92,7 @@ class OptionChecks:
             )
         return None
 
-    def _check_before_cutoff(self, best: RestoreSet) -> list[str]:
+    def _check_before_cutoff(self, best: RestoreSet, *, named: bool) -> list[str]:
         """Refuse a backup that already contains the endings which the cutoff is meant to undo.
 
         An id has the time at which its backup began, and no file says when the backup ended.
@@ -103,7 +103,9 @@ class OptionChecks:
         limit = min(cutoff, time_of(newest))
         older = [each for each in self.whole if time_of(each.summary.id) < limit]
         use = f"use {backup_options(latest_life(best.cluster, older).files)}" if older else ""
-        if self.revival.leaves_out(newest):
+        # A node may lie about its time, so that counts only if the operator names its backup.
+        began = max(each.summary.not_before for each in best.sources) if named else time_of(newest)
+        if began >= cutoff:
             raise ConflictError(
                 f"backup {newest} is not older than --ended-until, and the locks and deletions in "
                 f"a backup cannot be undone: {use or 'there is no earlier one; give a later time'}"

@@ -24,14 +24,14 @@ if TYPE_CHECKING:
 
 def find_rivals(
     sources: Sequence[Manifest], whole: Sequence[Manifest], wanted: Sequence[str]
-) -> list[str]:
-    """Return the ids of the rivals of `sources`. Fail unless `wanted` leaves all of them out."""
+) -> list[BackupSummary]:
+    """Return the rivals of `sources`. Fail unless `wanted` leaves all of them out."""
     chosen, rivals = {each.summary.id: each.summary for each in sources}, []
     for other in (each.summary for each in whole):
         if own := next((each for each in chosen.values() if are_rivals(each, other)), None):
             if not wanted or other.id in wanted:
                 raise _undecided(*sorted((own, other), key=lambda each: each.id))
-            rivals.append(other.id)
+            rivals.append(other)
     # The newest backup is behind another one, although a quorum confirmed it. In one history, that
     # happens only to backups that ran at the same time.
     oldest, newest = chosen[min(chosen)], chosen[max(chosen)]
@@ -51,14 +51,15 @@ def _undecided(older: BackupSummary, newer: BackupSummary) -> ConflictError:
 
 
 def without_rival_lists(
-    lists: ChosenLists, sources: Sequence[Manifest], rivals: Sequence[str]
+    lists: ChosenLists, sources: Sequence[Manifest], rivals: Sequence[BackupSummary]
 ) -> ChosenLists:
     """Keep the locks and deletions of another history from destroying the chosen one's keys.
 
     Only --ended-until may leave out later lists, because the custodians must consent to that (I3).
     """
-    first = min((each.summary for each in sources), key=lambda each: each.id)
-    if later := [each for each in rivals if each > first.id]:
+    first = min((each.summary for each in sources), key=lambda each: each.not_before)
+    # The two dates of a rival may disagree. It then counts both as later and as earlier.
+    if later := [each.id for each in rivals if time_of(each.id) > first.not_before]:
         for summary in (each.summary for each in lists.applied):
             if summary.entries and summary.epoch == first.epoch and summary.id > min(later):
                 raise ConflictError(
@@ -67,10 +68,11 @@ def without_rival_lists(
                     f"with a time between the loss of the vault and the new installation ({GUIDE})"
                     "; if that backup's node is faulty, restore --without it"
                 )
-    if len(later) == len(rivals) or not all(each.summary.barrier for each in sources):
+    has_earlier = any(each.not_before <= first.not_before for each in rivals)
+    if not has_earlier or not all(each.summary.barrier for each in sources):
         return lists
     # A backup that a quorum confirmed has all earlier endings of its own history.
-    since = time_of(first.id) - CLOCK_SKEW.total_seconds()
+    since = first.not_before - CLOCK_SKEW.total_seconds()
     applied = [each for each in lists.applied if time_of(each.summary.id) >= since]
     warning = (
         f"the lists from before backup {first.id} are not applied, because they may be from the "
