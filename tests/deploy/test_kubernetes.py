@@ -166,6 +166,7 @@ def stop_two(sites: Sites, key: str) -> None:
 
     assert not sites.wait_for_pod(1)["ready"]
     assert "no node runs" in sites.local(1, "doctor", succeeds=None)
+    assert "is compacted" in sites.local(1, "compact")
     assert sites.record("recover") == key
     sites.at(1, "deploy")
     sites.at(3, "secret quorumvault-pin --from-file=pin && kubectl delete pod $POD")

@@ -170,6 +170,7 @@ def survive_down_v(sites: Sites, key: str) -> None:
     )
     destroy = f"{APART} quorumvault-local destroy --yes"
     assert "the node is running" in sites.at(3, destroy, succeeds=False)
+    assert "is compacted" in sites.at(1, f"{INSTEAD_OF_NODE} quorumvault-local compact")
     sites.at(1, START)
     wait_until(lambda: answers(f"http://{NET}.1:9090/readyz"), "node 1 is ready", READY_S)
     assert "node 2 (amsterdam) is not ready" in upgrade(sites, 4, SECOND_IMAGE, succeeds=False)

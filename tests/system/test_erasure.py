@@ -17,12 +17,13 @@ import pytest
 from typer.testing import CliRunner
 
 from cluster.storage.layout import data_files
-from quorumvault import Locked, Vault, WrongPassword
+from quorumvault import Denied, Locked, Vault, WrongPassword
 from quorumvault.cli import app
 from quorumvault.events import EventReader, account_hash
 from quorumvault_engines.text import timestamp
 from tests.support import forked
 from tests.support.docs.pages import ROOT, blocks
+from tests.support.system.admin_session import AdminSession
 from tests.support.system.harness import vault5
 from tests.support.system.membership import until_linked
 from tests.support.system.subscriptions import subscribed, token_of
@@ -34,6 +35,7 @@ PAGE = "docs/operate/accounts.md"
 CLOSE, BOTH_VAULTS = blocks(PAGE)["Close an account"]
 (PRUNE,) = blocks(PAGE)["Prune the audit trail"]
 (REQUEST,) = blocks(PAGE)["A request for one's data"]
+(NEW_PROVIDER,) = blocks(PAGE)["A new identity provider"]
 (COMPACT,) = re.findall(r"(?m)^   ```sh\n(.*)", (ROOT / PAGE).read_text())
 LIMIT = 3
 
@@ -79,6 +81,69 @@ def test_a_user_gets_their_data_and_the_name_is_recycled(shared_vault):
     status, *events = shown.splitlines()
     assert json.loads(status)["state"] == "active"
     assert [each.split()[1] for each in events] == ["registered", "deleted", "registered"]
+
+
+@contextmanager
+def further_tables(vault):
+    """Yield a function that gives all nodes these tables, and returns their answers' statuses."""
+    original = {node.config: node.config.read_text() for node in vault.cluster.nodes.values()}
+
+    def configure(tables):
+        for file, text in original.items():
+            file.write_text(f"{text}\n{tables}")
+        return {desk.post(node, "reload")[0] for node in vault.ids}
+
+    desk = AdminSession(vault)
+    with desk.session:
+        try:
+            yield configure
+        finally:
+            configure("")
+
+
+def own_key(vault):
+    return f'alg = "EdDSA"\npublic_key_file = "{vault.root}/tenant/public.pem"'
+
+
+def signed_in(vault, issuer, sub, **claims):
+    token = vault.token(sub, iss=issuer, auth_time=int(time.time()), **claims)
+    return Vault.from_connection(
+        vault.connection_file, token=token, state_file=None, hazmat_identity_ksf=True
+    )
+
+
+def test_a_key_is_recovered_with_the_token_of_a_new_provider(shared_vault):
+    new = re.sub(r"jwks_url.*", own_key(shared_vault), NEW_PROVIDER)
+    old = re.sub(r"account_claim.*", "", new).replace("//new.", "//old.")
+    with further_tables(shared_vault) as configure:
+        assert configure(old) == {200}
+        with signed_in(shared_vault, "https://old.example.com", "old-id") as before:
+            key = before.register("right").backup_key
+        assert configure(f"{old}\n{new}") == {200}
+        with signed_in(shared_vault, "https://new.example.com", "2", vault_id="old-id") as after:
+            assert after.recover("right") == key
+        with signed_in(shared_vault, "https://new.example.com", "old-id", vault_id="3") as other:
+            assert other.status().state == "none"
+
+
+def test_a_tenant_that_leaves_keeps_the_keys_that_it_has_not_deleted(shared_vault):
+    table = f'[[tenants]]\nname = "leaving"\niss = "leaver"\n{own_key(shared_vault)}\n'
+    Path("token").write_text(os.urandom(16).hex())
+    subscription = f'[[subscriptions]]\ntenant = "leaving"\ntoken_file = "{Path.cwd()}/token"\n'
+    write_backend("backend.json", shared_vault, "leaver")
+    with further_tables(shared_vault) as configure:
+        assert configure(table + subscription) == {200}
+        for name in ("closed", "left"):
+            with phone("backend.json", name) as account:
+                account.register("right")
+        assert json.loads(shell(CLOSE, USER_ID="closed"))["had_key"] is True
+        assert [configure(each) for each in (subscription, table, "")] == [{422}, {200}, {200}]
+        with phone("backend.json", "left") as account, pytest.raises(Denied):
+            account.status()
+        assert configure(table.replace("leaver", "stranger")) == {200}
+        for name, state in (("closed", "none"), ("left", "active")):
+            with signed_in(shared_vault, "stranger", name) as account:
+                assert account.status().state == state
 
 
 def test_an_account_is_closed_in_both_vaults_of_a_move(shared_vault, small_vault):
