@@ -16,31 +16,44 @@ from node.monitoring.verdict import Silent
 from quorumvault.admin.errors import InvalidInputError
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Callable, Mapping
 
     from cryptography import x509
 
     from node.monitoring.status_report import StatusReport
 
 
-def check_nodes(statuses: Mapping[int, StatusReport | Silent]) -> None:
+def check_nodes(
+    statuses: Mapping[int, StatusReport | Silent], warn: Callable[[str], None] = lambda _: None
+) -> None:
     """Refuse a clock that most of the answering nodes contradict.
 
-    If several nodes were asked, it takes two of them, so that one node cannot stop a command.
+    If only one node answers, it causes only a warning. Otherwise one wrong clock could block the
+    backup of the last survivor, or a restore.
     """
-    now = time.time()
     clocks = {
         node: each.clock_s
         for node, each in statuses.items()
         if not isinstance(each, Silent) and each.clock_s is not None
     }
-    others = {node: at for node, at in clocks.items() if abs(at - now) > CLOCK_SKEW.total_seconds()}
-    if len(others) > len(clocks) / 2 and len(others) >= min(2, len(statuses)):
+    found = contradiction(clocks)
+    if found and len(clocks) == 1:
+        warn(f"{found}: if the clock here is wrong, set it and repeat the command")
+    elif found:
         raise InvalidInputError(
-            f"the clock here says {_text(now)}, but node {', '.join(map(str, others))} "
-            f"{'say' if len(others) > 1 else 'says'} {_text(median_low(others.values()))}, so "
-            "nothing was changed: set the clock, or if it is right, that of the nodes"
+            f"{found}, so nothing was changed: set the clock, or if it is right, that of the nodes"
         )
+
+
+def contradiction(clocks: Mapping[int, float]) -> str:
+    """Name both dates if most of these nodes' clocks differ from this machine's, or return ""."""
+    now = time.time()
+    others = {node: at for node, at in clocks.items() if abs(at - now) > CLOCK_SKEW.total_seconds()}
+    if len(others) <= len(clocks) / 2:
+        return ""
+    ids = ", ".join(map(str, others))
+    who = f"nodes {ids} say" if len(others) > 1 else f"node {ids} says"
+    return f"the clock here says {_text(now)}, but {who} {_text(median_low(others.values()))}"
 
 
 def check_certificate(name: str, certificate: x509.Certificate, otherwise: str) -> None:

@@ -122,8 +122,10 @@ def files(directory: Annotated[Path, typer.Argument(help="The cluster directory.
     Private keys of nodes move from the directory into these files. From then on, each command that
     changes the directory writes new files by itself.
     """
+    from quorumvault.admin.certs import key_pair
     from quorumvault.admin.site import hand_out
 
+    key_pair.check_clock(*key_pair.issued_in(directory))
     show_written(hand_out.write(directory, every=True))
 
 

@@ -296,13 +296,15 @@ def test_a_damaged_backup_after_that_of_a_fast_clock_is_not_passed_over(lost):
     lost.refuses(4, "go on without it with --backup", *lost.restore)
 
 
-def test_a_clock_that_the_survivors_contradict_is_refused(lost, monkeypatch):
+def test_two_survivors_can_refuse_the_clock_and_one_only_warns(lost, monkeypatch):
     lost.backup()
-    answering(monkeypatch, 4)
-    reports = {4: replace(AdminClient.statuses(None)[4], clock_s=time.time() - DAY_S)}
-    monkeypatch.setattr(AdminClient, "statuses", lambda _: reports)
-    lost.refuses(2, "but node 4 says", *lost.restore)
-    assert lost.prepare("--without", 4)
+    answering(monkeypatch, 4, 5)
+    reports = AdminClient.statuses(None)
+    for node, each in reports.items():
+        reports[node] = replace(each, clock_s=time.time() - DAY_S)
+    lost.refuses(2, "but nodes 4, 5 say", *lost.restore)
+    del reports[5]
+    assert "but node 4 says" in " ".join(lost.run(*lost.restore).stderr.split())
 
 
 def test_a_clock_earlier_than_the_certificate_of_the_backup_is_refused(lost, monkeypatch):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import datetime as dt
 import time
-from contextlib import contextmanager, nullcontext
+from contextlib import closing, contextmanager, nullcontext
 
 import pytest
 from typer.testing import CliRunner
@@ -17,6 +17,7 @@ from quorumvault.admin.client import AdminClient
 from quorumvault.admin.create import create_cluster
 from quorumvault.admin.errors import InvalidInputError
 from quorumvault.cli import app
+from tests.support.admin.admin_servers import AdminServers
 from tests.support.admin.directory_commands import file_contents, run, take_rotation_steps
 from tests.support.node.five_reports import changed, five, group
 
@@ -61,7 +62,7 @@ def nodes_say(created, monkeypatch):
         ([DAY_S, DAY_S, DAY_S, 0, 0], True),
         ([DAY_S, DAY_S, None, None, None], True),
         ([DAY_S, None, None, None, None], False),
-        ([DAY_S], True),
+        ([DAY_S], False),
         ([1e300] * 5, True),
         ([None] * 5, False),
     ],
@@ -143,3 +144,16 @@ def test_the_commands_warn_two_years_before_the_ca_ends(created, tmp_path, days_
     left = key_pair.certificate(directory / "ada/cert.pem").not_valid_after_utc
     assert round((left.timestamp() - time.time()) / DAY_S) == min(398, days_left)
     assert f"valid for {min(398, days_left)} days" in said
+
+
+@pytest.mark.parametrize("ahead_s", [-365 * DAY_S, 365 * DAY_S])
+def test_a_node_with_another_clock_prunes_nothing(tmp_path, ahead_s):
+    """It would take recent lines for misdated ones, or accept a date in the future."""
+    with closing(AdminServers(tmp_path)) as servers:
+        servers.reports[2] = changed(servers.reports[2], clock_s=time.time() + ahead_s)
+        servers.set("POST /v1/audit/prune", (200, {"removed": 1, "oldest": "", "more": False}))
+        servers.set("POST /v1/audit/checkpoint", (200, {"seq": 1}))
+        options = ("--connection", servers.connection_file(), "--before", "2020-01-01", "--yes")
+        done = CliRunner().invoke(app, ["audit", "prune", *map(str, options)])
+    assert (done.exit_code, done.stderr.count(" UTC")) == (4, 2), done.output
+    assert {node for node, call, _ in servers.calls if "prune" in call} == {1, 3, 4, 5}

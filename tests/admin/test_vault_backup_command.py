@@ -629,9 +629,19 @@ def test_a_clock_that_the_nodes_contradict_stores_and_removes_nothing(vault, opt
     assert (code, line.count(" UTC"), files(vault)) == (Exit.USAGE, 2, before)
 
 
-def test_two_nodes_with_wrong_clocks_stop_no_backup(vault):
+@pytest.mark.parametrize("options", [[], ["--node", 2]])
+def test_two_nodes_with_wrong_clocks_stop_no_backup(vault, options):
     set_clocks(vault, -8 * 3600, 1, 2)
-    vault.run(result_of)
+    vault.run(result_of, *options)
+    assert len(vault.repository.backups()) == 1
+
+
+def test_the_last_survivor_is_backed_up_with_a_warning_if_its_clock_differs(vault):
+    set_clocks(vault, -8 * 3600, 2)
+    for node in (1, 3, 4, 5):
+        vault.servers.stop(node)
+    done = vault.run(run, "--node", 2)
+    assert (done.exit_code, "but node 2 says" in " ".join(done.stderr.split())) == (0, True)
     assert len(vault.repository.backups()) == 1
 
 

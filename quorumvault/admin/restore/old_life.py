@@ -54,7 +54,7 @@ def find_survivors(
             )
         warn(f"{client.label(node)} hangs up ({each.reason}); make sure that it is lost")
     survivors = {node: each for node, each in statuses.items() if not isinstance(each, Silent)}
-    clock.check_nodes({node: each for node, each in survivors.items() if node not in without})
+    clock.check_nodes({node: each for node, each in survivors.items() if node not in without}, warn)
     return survivors
 
 

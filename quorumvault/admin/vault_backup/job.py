@@ -52,7 +52,7 @@ class BackupJob:
         connection: the vault's connection file, with admin access.
         open_storage: opens the storage for one run.
         warn: receives a problem that does not end the run.
-        node: if set, only this node is asked, and its backup needs no quorum.
+        node: if set, only this node is backed up, and its backup needs no quorum.
         keep: how many whole backups stay in the storage; None keeps all.
         pace_s: the longest time over which a node spreads a backup to spare its clients.
         stop: setting it ends a run with `CancelledError`, and the unfinished backup is removed.
@@ -120,8 +120,7 @@ class BackupJob:
     def fetcher(self) -> Iterator[BackupFetcher]:
         """Connect to the nodes and to the storage for one run, if this machine's clock is right."""
         client, cluster_id = self.connect()
-        asked = (each for node, each in client.nodes.items() if self.node in {None, node})
-        clock.check_nodes(AdminClient(client.name, asked, client.context).statuses())
+        clock.check_nodes(client.statuses(), self.warn)
         with self.open_storage() as storage:
             repository = Repository(storage, cluster_id)
             yield BackupFetcher(client, repository, self.stop, self.node, self._last_round)

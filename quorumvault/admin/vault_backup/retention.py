@@ -71,7 +71,7 @@ def has_stalled(backup_id: str, stored_bytes: int, now: float) -> bool:
 
 
 def _is_in_future(document_id: str, now: float) -> bool:
-    """Whether a wrong clock made the id. The command has compared its own with those of nodes."""
+    """Whether a wrong clock made the id, if the clock here is right."""
     return time_of(document_id) > now + CLOCK_SKEW.total_seconds()
 
 

@@ -152,12 +152,12 @@ def test_a_renewal_changes_the_key_although_none_travels(seat, tls):
     assert request() != asked
 
 
-def test_a_clock_that_is_behind_the_directory_signs_nothing(monkeypatch):
+def test_a_clock_that_is_behind_the_directory_signs_and_writes_nothing(monkeypatch):
     unpack(file_of(1))
     asked, before, slow = request(), files(VAULT), time.time() - 3600
     monkeypatch.setattr(time, "time", lambda: slow)
-    code, said = sign(*asked)
-    assert (code, "set the clock" in said, files(VAULT)) == (2, True, before)
+    for code, said in (sign(*asked), command("site", "files", VAULT)):
+        assert (code, "set the clock" in said, files(VAULT)) == (2, True, before)
 
 
 @pytest.mark.parametrize(
