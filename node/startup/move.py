@@ -16,6 +16,7 @@ a rename makes it count. It converts a store from before level 5, and compacts a
 
 from __future__ import annotations
 
+import dataclasses
 import os
 import shutil
 import time
@@ -286,7 +287,12 @@ class ShardMover:
         self._progress(f"checking {path}")
         config = self.config.for_worker(WorkerSlot(index, len(stamped), self.config.shards))
         key, incarnation = self.hsm.state_key, next_incarnation(stamped)
-        return open_store(undo, self.node, config, key, stamped[index], incarnation, path=path)
+        store, state = open_store(
+            undo, self.node, config, key, stamped[index], incarnation, path=path
+        )
+        # Only a running node needs these entries, whose size grows with the deleted accounts.
+        groups = tuple(dataclasses.replace(each, ended=b"") for each in state.groups)
+        return store, dataclasses.replace(state, groups=groups)
 
     def _copy(self, sources: _Stores, paths: Mapping[int, Path]) -> None:
         """Make the stores of the workers in `paths`, which must get all shards of the sources."""

@@ -47,7 +47,7 @@ def measure(node, name, program, workers):
     disk_mib = sum(file.stat().st_size for file in data_files(node.data)) >> 20
     sys.stdout.write(f"{name} {workers=} {wall_s=:.1f} {cpu_s=:.1f} {peak_mib=} {disk_mib=}\n")
     assert process.returncode == 0
-    assert peak_mib < 200
+    assert peak_mib < 200 + (64 * ACCOUNTS >> 20)  # All are locked, so a start lists each one.
     return cpu_s
 
 
