@@ -133,7 +133,7 @@ def refuse_unless_possible(driver: Driver, schedule: Schedule) -> None:
 def refusals(driver: Driver, kinds: Iterable[str]) -> list[str]:
     """A sentence for each unsupported kind."""
     return [
-        f"driver {driver.name!r} cannot do {kind}: {driver.impossible[kind]}"
+        f"driver {driver.name!r} cannot inject {kind}: {driver.impossible[kind]}"
         for kind in sorted(kinds)
         if kind in driver.impossible
     ]

@@ -66,15 +66,15 @@ def _operate(connection_file: Path, fault: OperatorFault) -> str:
 def _transfer(client: AdminClient, heir: int, shard: int) -> str:
     reports = [each for each in client.statuses().values() if not isinstance(each, Silent)]
     if not reports:
-        return "nobody answers"
+        return "no node answers"
     shard %= len(reports[0].groups)
     for report in reports:
         if report.groups[shard].role == LEADER:
-            wish = json.dumps({"shard": shard, "to": heir}).encode()
+            request = json.dumps({"shard": shard, "to": heir}).encode()
             leader = report.node
-            answer = client.call(leader, "POST", "/v1/leader/transfer", wish, CALL_S)
-            return f"shard {shard} of node {leader}: {_told(answer)}"
-    return f"nobody leads shard {shard}"
+            answer = client.call(leader, "POST", "/v1/leader/transfer", request, CALL_S)
+            return f"node {leader} led shard {shard}; its answer: {_told(answer)}"
+    return f"shard {shard} has no leader"
 
 
 def _told(answer: bytes | CallRefused | Silent) -> str:

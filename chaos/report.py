@@ -11,18 +11,20 @@ from msgspec import Struct
 
 from chaos.checkers.progress import Call, completed_per_second
 from chaos.driver import Death  # noqa: TC001 - msgspec reads the annotations
-from chaos.faults import Fault, Schedule, kind
+from chaos.fault_text import describe
+from chaos.faults import Cut, Fault, Partition, Schedule, kind
+from chaos.page.chart import Mark
 from chaos.page.document import Figure, Page, Section, Tone, service_figures
 from chaos.timeline import Timeline, clock, describe_outages
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Iterable, Mapping, Sequence
 
     from chaos.history import Event
     from chaos.witness import Testimony
     from node.audit.lines import Line
 
-SHOWN_VIOLATIONS: Final = 40
+CHARGES: Final = {"yes": "counted", "no": "not counted", "replayed": "already counted"}
 SHOWN_LINE: Final = 400
 """Characters of a node's last log line; enough for the next step that it names."""
 
@@ -36,7 +38,7 @@ class Done(Struct, frozen=True):
     seen: str
     """What the driver observed, or why the fault failed."""
     outage_ms: int
-    """The longest time without a success in any shard, until the next fault."""
+    """The longest gap between two successes in one shard, until the next fault (`chaos.gaps`)."""
 
 
 class RunReport(Struct, frozen=True):
@@ -129,65 +131,42 @@ def as_json(report: RunReport) -> str:
     return msgspec.json.format(msgspec.json.encode(report), indent=1).decode()
 
 
-def as_text(report: RunReport) -> str:
-    """The report as text."""
-    lines = [
-        f"Chaos run {report.name}, seed {report.seed}: "
-        + ("no rule was broken" if report.good else f"{len(report.violations)} VIOLATIONS"),
-        f"  ground      driver {report.driver}, WAN {report.wan}, {report.shards} shards"
-        + (f", workers {','.join(map(str, report.workers))}" if report.workers else ""),
-        f"  load        {report.clients} clients, {report.limit} guesses each",
-        f"  time        {report.seconds:.0f} s; all ready {report.healed_s:.1f} s after healing",
-        f"  attempts    {report.attempts} sent, {report.evaluated} evaluated (three seats)",
-        f"  proofs      {report.proofs} acknowledged",
-        f"  shares      {report.shares_given} given, {report.shares_refused} refused",
-        f"  charged     {_pairs(report.charges)}",
-        f"  answers     {_pairs(report.codes)}",
-        f"  audit       {_pairs(report.audit)}",
-        *_calls(report.calls),
-        "",
-        "  operation     done  refused  unknown",
-    ]
+def as_text(report: RunReport, timeline: Timeline) -> str:
+    """The report for the terminal. Its figures and lists are those of the HTML page."""
+    page = as_page(report, timeline)
+    verdict = "no rule was broken" if report.good else "the checks found violations"
+    lines = [f"Chaos run {report.name}, seed {report.seed}: {verdict}", ""]
+    rows = [(each.label, f"{each.value}. {each.note}".strip()) for each in page.figures]
+    lines += [f"  {label:<17}{text}" for label, text in (*rows, *_details(report))]
+    lines += ["", f"  {'Requests':<10}{'succeeded':>16}{'refused':>9}{'outcome unknown':>17}"]
     for op, phases in report.operations.items():
-        counts = (phases.get(phase, 0) for phase in ("ok", "fail", "info"))
-        lines.append(f"  {op:<10}" + "".join(f"{count:>9}" for count in counts))
-    lines += ["", "  fault           times   outage median    longest (worst shard, ms)"]
-    spans: dict[str, list[int]] = defaultdict(list)
-    for done in report.done:
-        spans[kind(done.fault)].append(done.outage_ms)
-    for name, each in sorted(spans.items()):
-        lines.append(f"  {name:<15}{len(each):>6}{median(each):>16.0f}{max(each):>11}")
-    if report.impossible:
-        lines += ["", "  not on this ground:"]
-        lines += [f"    {name}: {reason}" for name, reason in sorted(report.impossible.items())]
-    if report.deaths:
-        lines += ["", "  nodes that ended unexpectedly:"]
-        lines += [
-            f"    node {death.node}, exit code {death.exit_code}, "
-            f"{death.excused_by or 'UNEXPLAINED'}: {death.line[:SHOWN_LINE]}"
-            for death in report.deaths
-        ]
-    lines += ["", "  what was done:"]
-    lines += [
-        f"    {done.at_ms / 1000:8.1f} s  {describe(done.fault):<48} {done.seen}"
-        for done in report.done
-    ]
-    if report.violations:
-        lines += ["", "  VIOLATIONS:"]
-        lines += [f"    {each}" for each in report.violations[:SHOWN_VIOLATIONS]]
-        more = len(report.violations) - SHOWN_VIOLATIONS
-        lines += [f"    … and {more} more"] if more > 0 else []
+        done, refused, unknown = (phases.get(phase, 0) for phase in ("ok", "fail", "info"))
+        lines.append(f"  {op:<10}{done:>16}{refused:>9}{unknown:>17}")
+    # The violations come last, where a terminal still shows them.
+    for section in sorted(page.sections, key=lambda each: each.tone == "bad"):
+        if section.items:
+            lines += ["", f"{section.title}:", *(f"  {each}" for each in section.shown)]
     return "\n".join(lines) + "\n"
+
+
+def _details(report: RunReport) -> list[tuple[str, str]]:
+    workers = f", workers {','.join(map(str, report.workers))}" if report.workers else ""
+    return [
+        ("Vault", f"driver {report.driver}, WAN {report.wan}, shards {report.shards}{workers}"),
+        ("Load", f"{report.seconds:.0f} s, clients {report.clients}, guess limit {report.limit}"),
+        ("Kinds of faults", _pairs(report.faults)),
+        ("Guesses", f"{report.attempts} sent, {report.proofs} proofs of a password accepted"),
+        ("Guess requests", _pairs({CHARGES.get(k, k): n for k, n in report.charges.items()})),
+        ("Key shares", f"{report.shares_given} given, {report.shares_refused} refused"),
+        ("Error codes", _pairs(report.codes)),
+        ("Audit events", _pairs(report.audit)),
+    ]
 
 
 def as_page(report: RunReport, timeline: Timeline) -> Page:
     """The report for the HTML file."""
     tone: Tone = "ok" if report.good else "bad"
-    faults = [(each.at_ms, f"{describe(each.fault)}: {each.seen}") for each in report.done]
-    deaths = [
-        f"Node {each.node}, with exit code {each.exit_code}: {each.excused_by or 'unexplained'}"
-        for each in report.deaths
-    ]
+    faults = [_mark(each) for each in report.done]
     evaluated = f"Guesses evaluated: {report.evaluated:,}"
     return Page(
         title="Chaos run",
@@ -198,23 +177,43 @@ def as_page(report: RunReport, timeline: Timeline) -> Page:
         summary="No rule was broken." if report.good else "The checks found violations.",
         figures=(
             Figure("Violations", str(len(report.violations) or "None"), evaluated, tone),
-            Figure("Faults", str(len(faults)), f"All ready {report.healed_s:.1f} s after healing"),
+            Figure("Faults", str(len(faults)), f"Healing took {report.healed_s:.1f} s"),
             *service_figures(timeline),
         ),
         timeline=timeline,
         faults=faults,
         sections=(
-            Section("Violations", report.violations, "bad"),
+            Section("Violations of the rules in docs/spec/rules.md", report.violations, "bad"),
             Section("Outages", describe_outages(timeline)),
-            Section("Faults", [f"{clock(at_ms)} {text}" for at_ms, text in faults]),
+            Section("Faults", [f"{clock(each.at_ms)} {each.text}" for each in faults]),
             Section("Users with the SDK", _calls(report.calls)),
-            Section("Nodes that ended by themselves", deaths),
-            Section(
-                "Faults that this driver cannot inject",
-                [f"{name}: {reason}" for name, reason in sorted(report.impossible.items())],
-            ),
+            Section("Nodes that exited by themselves", [_exit(each) for each in report.deaths]),
+            Section("Faults that are not available in this setup", _unavailable(report.impossible)),
         ),
     )
+
+
+def _mark(done: Done) -> Mark:
+    fault = done.fault
+    node = fault.sender if isinstance(fault, Cut) else getattr(fault, "node", None)
+    row = "reconnect" if isinstance(fault, Partition) and len(fault.sides) == 1 else kind(fault)
+    return Mark(done.at_ms, row, node, f"{describe(fault)} ({done.seen})")
+
+
+def _exit(death: Death) -> str:
+    cause = f"as expected after {death.excused_by}" if death.excused_by else "for no known reason"
+    return (
+        f"Node {death.node} exited with code {death.exit_code}, {cause}. "
+        f"Its log ends with: {death.line[:SHOWN_LINE]}"
+    )
+
+
+def _unavailable(reasons: Mapping[str, str]) -> list[str]:
+    """One line for each reason, with all the faults that it rules out."""
+    names: dict[str, list[str]] = defaultdict(list)
+    for name, reason in sorted(reasons.items()):
+        names[reason].append(name)
+    return [f"{', '.join(each)}: {reason}" for reason, each in names.items()]
 
 
 def _calls(calls: Sequence[Call]) -> list[str]:
@@ -223,17 +222,11 @@ def _calls(calls: Sequence[Call]) -> list[str]:
     waits_s = [(each.ended_ms - each.began_ms) / 1000 for each in calls]
     failed, costly = sum(bool(each.error) for each in calls), sum(each.cost_guess for each in calls)
     return [
-        f"  calls       {len(calls)} made, {failed} failed, {costly} cost a guess",
-        f"  completed   {completed_per_second(calls):.2f} calls a second in the second half",
-        f"  wait        median {median(waits_s):.1f} s, longest {max(waits_s):.1f} s",
+        f"Of their {len(calls)} calls, {failed} failed and {costly} cost a guess.",
+        f"In the run's second half, {completed_per_second(calls):.2f} calls a second succeeded.",
+        f"The median wait was {median(waits_s):.1f} s, and the longest {max(waits_s):.1f} s.",
     ]
 
 
 def _pairs(counts: dict[str, int]) -> str:
     return ", ".join(f"{name} {count}" for name, count in counts.items()) or "none"
-
-
-def describe(fault: Fault) -> str:
-    """A fault as text, such as `kill node=3`."""
-    facts = (f"{name}={getattr(fault, name)}" for name in fault.__struct_fields__)
-    return " ".join((kind(fault), *facts))

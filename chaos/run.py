@@ -24,8 +24,9 @@ from chaos.clients.crowd import FINAL_FROM, PROBES_FROM, Crowd
 from chaos.clients.phone import TWINS_FROM
 from chaos.clients.users import Users
 from chaos.driver import DriverError, FaultRefusedError, refuse_unless_possible
+from chaos.fault_text import describe
 from chaos.faults import DiskSlow, HsmSlow, LinkSlow, kind
-from chaos.outage import MS, Outages
+from chaos.gaps import MS, Gaps
 from chaos.plan import MAX_AWAY, taken_away
 from chaos.report import Done, RunReport
 from chaos.timeline import Timeline, timeline_of
@@ -131,7 +132,7 @@ class Run:
                 crowd.stand_back(self._plan.seconds)
             self._update_nodes()
             began = self._began_ns = time.monotonic_ns()
-            self._say(f"  {self._plan.clients} clients are working; the faults begin")
+            self._say("  The clients are working, and the faults begin.")
             following = asyncio.create_task(self.trails.follow())
             try:
                 await self._play(began)
@@ -142,14 +143,14 @@ class Run:
             await self._without_faults(self.users.count_guesses())
             self.world = await self._final_reads()
         self.testimony = await asyncio.to_thread(verdict.testimony_of, self._driver)
-        self._say("  judging the history")
+        self._say("  Checking the answers and the nodes against the rules.")
         await asyncio.to_thread(self._judge)
-        outages = Outages(
+        gaps = Gaps(
             (event for event in crowd.history.events if event.client < FINAL_FROM),
             crowd.shards,
             self._stopped_ns,
         )
-        return self._report(began, ended, healed_s, outages)
+        return self._report(began, ended, healed_s, gaps)
 
     async def _without_faults(self, calls: Awaitable[None]) -> None:
         try:
@@ -186,8 +187,8 @@ class Run:
                 break
         else:
             self._violations.append(
-                f"liveness: {kind(planned.fault)} at {planned.at_ms} ms waited "
-                f"{WAIT_FOR_NODES_S:g} s for nodes without a fault: {sorted(away)} not ready"
+                f"liveness: the nodes {sorted(away)} were not ready within {WAIT_FOR_NODES_S:g} s, "
+                f"which delayed the fault {kind(planned.fault)} at {planned.at_ms} ms"
             )
         return time.monotonic_ns() - began
 
@@ -199,7 +200,7 @@ class Run:
             seen = f"NOT DONE: {error}"
             self._violations.append(f"driver: {kind(planned.fault)}: {error}")
         self._done.append((at_ns, planned, seen))
-        self._say(f"  {planned.at_ms / 1000:6.1f} s {pages.describe(planned.fault)}: {seen}")
+        self._say(f"  {planned.at_ms / 1000:6.1f} s  {describe(planned.fault)} ({seen})")
         self._update_nodes()
 
     def _update_nodes(self) -> None:
@@ -217,7 +218,7 @@ class Run:
             self._violations.append(f"liveness: after healing: {error}")
         healed_s = time.monotonic() - began
         self._update_nodes()
-        self._say(f"  healed after {healed_s:.1f} s; waiting until every client is served")
+        self._say(f"  Healing took {healed_s:.1f} s. Waiting until every client is served.")
         try:
             await self.crowd.everybody(SERVED_S)
         except TimeoutError as error:
@@ -241,7 +242,7 @@ class Run:
                 beyond[shard] = max(beyond.get(shard, 0), index)
         states, missing = await verdict.states_after(self._driver, beyond)
         if missing:
-            self._violations.append(f"I8: no common state hash: {missing}")
+            self._violations.append(f"I8: the nodes report no common state hash: {missing}")
         self._violations += await asyncio.to_thread(self.trails.export, beyond)
         reads = tuple(
             event
@@ -279,10 +280,10 @@ class Run:
             )
         self._violations += map(str, found)
 
-    def _report(self, began: int, ended: int, healed_s: float, outages: Outages) -> RunReport:
+    def _report(self, began: int, ended: int, healed_s: float, gaps: Gaps) -> RunReport:
         plan = self._plan
         done = sorted(self._done, key=lambda each: each[0])
-        spans = outages.spans_ms([at for at, _, _ in done], ended + int(healed_s * 1e9))
+        spans = gaps.spans_ms([at for at, _, _ in done], ended + int(healed_s * 1e9))
         figures: dict[str, Any] = pages.counted(self.crowd.history.events, self.testimony)
         return RunReport(
             name=plan.name,

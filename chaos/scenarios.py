@@ -31,7 +31,9 @@ class Scenario(Struct, frozen=True):
 
     name: str
     story: str
-    """A description in one sentence."""
+    """What is done to the vault."""
+    must_hold: str
+    """What these faults put to the test. Every run checks all rules."""
     seconds: int
     schedule: Schedule
     demand: Demand = Demand()
@@ -50,15 +52,16 @@ def _cuts_from(node: NodeId) -> tuple[Fault, ...]:
     return tuple(f.Cut(node, other) for other in EVERYBODY if other != node)
 
 
-def _slow(name: str, story: str, case: Case) -> Scenario:
+def _slow(name: str, story: str, must_hold: str, case: Case) -> Scenario:
     """One case of the sweep of slow parts."""
-    return Scenario(name, story, END_MS // 1000, case.schedule, LIGHT)
+    return Scenario(name, story, must_hold, END_MS // 1000, case.schedule, LIGHT)
 
 
 _ALL: Final = (
     Scenario(
         "two-dead",
-        "Any two data centers die at once, and another pair when they are back.",
+        "Two nodes are killed at once and restarted, and then two others.",
+        "The other three must keep serving, and no count or key may be lost.",
         40,
         _at(
             (3, (f.Kill(N1), f.Kill(N2))),
@@ -70,7 +73,8 @@ _ALL: Final = (
     ),
     Scenario(
         "rolling-restart",
-        "One node after the other is killed and started, as an upgrade done badly would.",
+        "Each node in turn is killed and restarted.",
+        "No count or key may be lost.",
         58,
         _at(
             *((3 + 10 * place, f.Kill(node)) for place, node in enumerate(EVERYBODY)),
@@ -80,7 +84,8 @@ _ALL: Final = (
     ),
     Scenario(
         "leader-isolated",
-        "Each node in turn loses its peers but not its clients: it must answer nothing stale.",
+        "Each node in turn is cut off from its peers, while clients still reach it.",
+        "It must give no outdated answer.",
         46,
         _at(
             *(
@@ -93,7 +98,8 @@ _ALL: Final = (
     ),
     Scenario(
         "one-way",
-        "A node is heard but does not hear, then hears but is not heard.",
+        "Links fail in one direction: first from one node, then to another, then among three.",
+        "No answer may be outdated, and no count or key may be lost.",
         36,
         _at(
             (3, _cuts_from(N1)),
@@ -107,7 +113,9 @@ _ALL: Final = (
     ),
     Scenario(
         "partial-mesh",
-        "One node sees all others, which see only half of each other; then a ring.",
+        "The network splits into two groups that share one node. Then each node reaches only two "
+        "others.",
+        "No answer may be outdated, and no count or key may be lost.",
         36,
         _at(
             (3, f.Partition(((N1, N2, N3), (N3, N4, N5)))),
@@ -119,7 +127,9 @@ _ALL: Final = (
     ),
     Scenario(
         "flapping",
-        "A node's links come and go, fast and slow, and are reset.",
+        "Two nodes are cut off and reconnected many times, and the connections of the others are "
+        "reset.",
+        "The links must come back, and no count or key may be lost.",
         34,
         _at(
             (3, f.Flap(N1, 10, 250)),
@@ -132,7 +142,8 @@ _ALL: Final = (
     ),
     Scenario(
         "pause-leader",
-        "Every node in turn stands still for longer than an election, then goes on where it was.",
+        "Each node in turn is paused for longer than an election takes.",
+        "It must give no outdated answer when it resumes.",
         48,
         _at(
             *((3 + 9 * place, f.Pause(node)) for place, node in enumerate(EVERYBODY)),
@@ -142,7 +153,8 @@ _ALL: Final = (
     ),
     Scenario(
         "disk-full",
-        "Two nodes run out of space, one after the other, and get it back.",
+        "The disks of two nodes fill up, and the space is freed later.",
+        "Both nodes must recover, and no count or key may be lost.",
         40,
         _at(
             (3, f.DiskFull(N2)),
@@ -154,7 +166,8 @@ _ALL: Final = (
     ),
     Scenario(
         "disk-fails",
-        "A sync fails on one node, then on another; syncs are slow on a third.",
+        "A disk sync fails on two nodes in turn, and a third node's disk is slow.",
+        "The two must start again without losing a count or a key.",
         36,
         _at(
             (3, f.DiskFails(N1)),
@@ -168,7 +181,8 @@ _ALL: Final = (
     ),
     Scenario(
         "hsm-gone",
-        "Two HSMs are lost and come back: three are left to give shares.",
+        "The HSMs of two nodes are removed and later restored.",
+        "The other three nodes must keep giving key shares.",
         30,
         _at(
             (3, f.HsmGone(N1)),
@@ -180,7 +194,9 @@ _ALL: Final = (
     ),
     Scenario(
         "clock-jump",
-        "Wall clocks jump an hour, a day and back, run slow and fast, and flicker.",
+        "The clocks of four nodes jump by up to 25 hours, run too fast or too slow, or jump back "
+        "and forth.",
+        "Nobody may gain a guess, and no lock may be lifted.",
         36,
         _at(
             (3, f.ClockJump(N1, 3_600_000)),
@@ -196,7 +212,8 @@ _ALL: Final = (
     ),
     Scenario(
         "power-cut-all",
-        "All five lose power at once, three times, at any moment.",
+        "All five nodes are killed at once and restarted, three times.",
+        "Every acknowledged count and key must survive.",
         46,
         _at(
             *((4 + 14 * time, map(f.Kill, EVERYBODY)) for time in range(3)),
@@ -206,7 +223,8 @@ _ALL: Final = (
     ),
     Scenario(
         "old-image",
-        "Two nodes come back with an older copy of their disk: refused, until the right one is in.",
+        "Two nodes are started from disk copies that were made before their last restart.",
+        "They must refuse the copies, and rejoin with their current disks.",
         34,
         _at(
             (2, (f.DiskCopied(N1), f.DiskCopied(N4))),
@@ -221,7 +239,9 @@ _ALL: Final = (
     ),
     Scenario(
         "rolled-back",
-        "A node goes on from a copy of the same life: its HSM or its peers refuse it for good.",
+        "A node is started from a disk copy that was made since its last restart, and is then "
+        "replaced.",
+        "It must be refused, and nobody may gain a guess.",
         80,
         _at(
             (3, f.DiskCopied(N3)),
@@ -232,7 +252,8 @@ _ALL: Final = (
     ),
     Scenario(
         "byte-flipped",
-        "One bit of a node's store is wrong: found, named, never a guess from it.",
+        "One bit is flipped in the stores of two nodes.",
+        "A node must stop rather than use damaged data, and nobody may gain a guess.",
         34,
         _at(
             (5, f.ByteFlipped(N2, 0.3)),
@@ -244,7 +265,8 @@ _ALL: Final = (
     ),
     Scenario(
         "replace",
-        "A node is lost for good, and then another: new ones take their seats under new ids.",
+        "Two nodes in turn are killed and replaced with new nodes.",
+        "The new nodes must take over, and nobody may gain a guess.",
         150,
         _at(
             (4, f.Kill(N2)),
@@ -256,7 +278,9 @@ _ALL: Final = (
     ),
     Scenario(
         "old-book",
-        "A node is away while another is replaced, and nobody gives it the newer cluster file.",
+        "A node is down while another is replaced, and returns with the old cluster file. Then "
+        "the other nodes fail in turn.",
+        "No count or key may be lost.",
         90,
         _at(
             (3, f.Kill(N3)),
@@ -274,7 +298,8 @@ _ALL: Final = (
     ),
     Scenario(
         "operator",
-        "Shards are handed about and nodes drained, while others die: a wish costs no guess.",
+        "An operator moves leaders and drains nodes while nodes are killed.",
+        "No guess may be lost or counted twice.",
         40,
         _at(
             (3, (f.Transfer(N2, 0), f.Transfer(N2, 1), f.Transfer(N2, 2))),
@@ -292,27 +317,33 @@ _ALL: Final = (
     ),
     _slow(
         "slow-disk",
-        "Two nodes die while a third needs 1.2 s for each sync.",
+        "Two nodes are killed while a third needs 1.2 s for each disk sync.",
+        "Every user's call must succeed.",
         Case("disk", 1_200, slow=1, dead=2),
     ),
     _slow(
         "slow-hsm",
-        "Two nodes die while the others need half a second for each share.",
+        "Two nodes are killed while the other three HSMs need half a second for each key share.",
+        "Every user's call must succeed.",
         Case("hsm", 480, slow=3, dead=2),
     ),
     _slow(
         "slow-link",
-        "Two nodes die while the links of a third have a round trip of 0.8 s.",
+        "Two nodes are killed while the links of a third have a round trip of 0.8 s.",
+        "Every user's call must succeed.",
         Case("link", 400, slow=1, dead=2),
     ),
     _slow(
         "slow-lookup",
         "Each name lookup takes 5 s, while all links are reset and a node restarts.",
+        "Every user's call must succeed.",
         Case("lookup", 5_000, slow=5),
     ),
     Scenario(
         "overload",
-        "Twice as many calls arrive as the HSMs can serve, and then a node dies.",
+        "Twice as many calls arrive as the HSMs can serve, and then a node is killed.",
+        "The vault must complete at least one call a second, and few refused calls may cost a "
+        "guess.",
         90,
         _at(
             (0, (f.HsmSlow(node, 480) for node in EVERYBODY)),
@@ -325,7 +356,9 @@ _ALL: Final = (
     ),
     Scenario(
         "everything",
-        "Death, silence, lies of clock and disk, at most two nodes away at a time.",
+        "Nodes are killed, paused and cut off, and disks, HSMs and clocks fail, with at most two "
+        "nodes away at a time.",
+        "Nobody may gain a guess, and no key may be lost.",
         100,
         _at(
             (2, f.DiskCopied(N1)),

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from chaos.checkers.model import ABOUT_THE_RECORD
 from chaos.checkers.operations import pair
-from chaos.outage import MS
+from chaos.gaps import MS
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterable, Iterator, Mapping, Sequence

@@ -60,7 +60,10 @@ async def states_after(driver: Driver, beyond: Mapping[int, int]) -> tuple[list[
             return list(seen.values()), ""
         if time.monotonic() > deadline:
             if late:
-                doubts.append(f"shards {sorted(late)}: nodes name {now}, to be beyond {beyond}")
+                doubts.append(
+                    f"shards {sorted(late)} are behind: the nodes hashed the indexes {now},"
+                    f" and all must have hashed the same one, at least {beyond}"
+                )
             return list(seen.values()), "; ".join(doubts)
         await asyncio.sleep(POLL_S)
 
@@ -84,7 +87,7 @@ def violations(
 def of_nodes(deaths: Iterable[Death], logs: Mapping[int, Path]) -> list[str]:
     """Violations shown by the exits and logs of the nodes."""
     found = [
-        f"I9: node {death.node} ended by itself with exit code {death.exit_code}: {death.line}"
+        f"I9: node {death.node} exited by itself with code {death.exit_code}: {death.line}"
         for death in deaths
         if not death.excused_by
     ]
@@ -95,7 +98,7 @@ def of_nodes(deaths: Iterable[Death], logs: Mapping[int, Path]) -> list[str]:
                 at = text.index(sign)
                 around = " ⏎ ".join(text[at : at + 1500].splitlines()[-3:])
                 found.append(
-                    f"log of node {node} holds {sign!r} {text.count(sign)} times: {around}"
+                    f"the log of node {node} contains {sign!r} {text.count(sign)} times: {around}"
                 )
     return found
 

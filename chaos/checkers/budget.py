@@ -60,7 +60,7 @@ def _ledgers(testimony: Testimony, limit: int) -> list[Violation]:
             "budget",
             "I1",
             f"seat {seat} gave shares for {len(attempts)} attempts of registration"
-            f" {short(registration)} in era {era}; its ledger has room for {limit}",
+            f" {short(registration)} in era {era}; the limit is {limit}",
         )
         for (registration, era, seat), attempts in given.items()
         if len(attempts) > limit

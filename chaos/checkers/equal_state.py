@@ -22,7 +22,8 @@ def check(states: Sequence[NodeState]) -> list[Violation]:
     for (shard, index), by_hash in sorted(words.items()):
         if len(by_hash) > 1:
             sides = "; ".join(
-                f"nodes {sorted(nodes)} say {name[:16]}" for name, nodes in sorted(by_hash.items())
+                f"nodes {sorted(nodes)} have the hash {name[:16]}"
+                for name, nodes in sorted(by_hash.items())
             )
             found.append(Violation("equal_state", "I8", f"shard {shard} at index {index}: {sides}"))
     return found

@@ -126,7 +126,7 @@ def pair(history: Sequence[Event]) -> tuple[list[Operation], list[Violation]]:
             open_calls[event.client] = (place, event)
             continue
         if before is None or (before[1].op, before[1].account) != (event.op, event.account):
-            found.append(_malformed(f"{at(event)} has no invoke"))
+            found.append(_malformed(f"{at(event)} answers no request"))
             continue
         del open_calls[event.client]
         end = NEVER if event.phase == "info" else place

@@ -65,11 +65,13 @@ def check(calls: Sequence[Call], least_per_second: float | None = None) -> list[
     found += _any("I14", [each for each in costly if not each.error], "succeeded, but cost a guess")
     if least_per_second is None:
         return found + _any("I14", failed, f"of {len(calls)} failed")
-    found += _any("I14", [each for each in failed if not each.temporary], "failed for good")
+    found += _any(
+        "I14", [each for each in failed if not each.temporary], "failed with a permanent error"
+    )
     if len(costly) > COSTLY_FAILURES * len(failed):
         found += _any("I14", costly, f"cost a guess, of {len(failed)} that failed")
     if (rate := completed_per_second(calls)) < least_per_second:
-        said = f"the vault completed {rate:.2f} calls a second, and owes {least_per_second:g}"
+        said = f"the vault completed {rate:.2f} calls a second, but needs {least_per_second:g}"
         found.append(Violation("progress", "I14", said))
     if not failed:
         said = "no call failed, so the vault was not overloaded and the run proves nothing"

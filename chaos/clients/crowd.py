@@ -199,7 +199,7 @@ class Crowd:
         except OutOfPatienceError as error:
             self.ended.append(f"liveness: {phone.account} gave up: {error}")
         except RefusedError as error:
-            self.ended.append(f"I4: {phone.account} was refused for good: {error}")
+            self.ended.append(f"I4: {phone.account} got a permanent error: {error}")
 
     async def everybody(self, timeout_s: float) -> None:
         """Wait until each running phone has finished two more operations.

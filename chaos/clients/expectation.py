@@ -144,13 +144,13 @@ class Expectation:
             told = {_hex(each) for each in attempts.counted | attempts.doubtful}
             if not made <= told:
                 self._break(
-                    f"I1: {len(made - told)} evaluated in era {attempts.era} beyond the count"
+                    f"I1: {len(made - told)} uncounted guesses were evaluated in era {attempts.era}"
                 )
             if attempts is self.now and len(made) > self.used:
-                self._break(f"I1: {len(made)} evaluated, {self.used} counted")
+                self._break(f"I1: {len(made)} guesses were evaluated, but {self.used} counted")
             for attempt_id in attempts.free:
                 if _hex(attempt_id) in givers:
-                    self._break(f"I2: a share was given for {attempt_id[:12]}, charged `no`")
+                    self._break(f"I2: the uncharged attempt {attempt_id[:12]} got a share")
 
 
 def verdict(expectations: Iterable[Expectation], testimony: Testimony, limit: int) -> list[str]:

@@ -247,7 +247,7 @@ class DockerDriver:
                 return await self._heal_all()
             case f.Cut(sender, receiver):
                 await self._network.cut(sender, receiver)
-                return f"blocked: {sender} to {receiver}"
+                return "blocked"
             case f.Partition(sides):
                 before = self._network.dropped
                 cut = await self._network.partition(f.placed(sides, SEATS))
@@ -278,7 +278,7 @@ class DockerDriver:
                 return await self._freeze(node)
             case f.Resume(node):
                 await self._thaw(node)
-                return "goes on"
+                return "it runs again"
             case f.Flap(node, times, every_ms):
                 for turn in range(2 * times):
                     await self._network.isolate(node, cut=turn % 2 == 0)
@@ -289,10 +289,10 @@ class DockerDriver:
             case f.Unplug(node):
                 await self._stack.unplug(node)
                 self._unplugged.add(node)
-                return f"no interface on the mesh; {await self._answers(node)}"
+                return f"removed; {await self._answers(node)}"
             case f.Plug(node):
                 await self._plug(node)
-                return "interface is back"
+                return "restored"
             case f.HsmGone(node):
                 await self._stack.move_tokens(node, away=True)
                 self._tokenless.add(node)
@@ -346,7 +346,7 @@ class DockerDriver:
 
     async def _begin(self, node: int) -> str:
         if await self._stack.running(node):
-            return "it runs already"
+            return "it was already running"
         await self._stack.do("start", node)
         if tag(f.Cut) not in self.impossible:
             # The new network namespace exists long before the node listens.
@@ -398,7 +398,7 @@ class DockerDriver:
                     started.append(node)
                 else:
                     await self._operator.undrain(node)
-        return f"started {started}" if started else "everybody runs"
+        return f"started the nodes {started}" if started else "no node was started"
 
     async def heal(self, timeout_s: float) -> None:
         """See `chaos.driver.Driver.heal`."""

@@ -29,7 +29,7 @@ def as_page(report: DrillReport) -> Page:
             Figure(
                 "Guess gained",
                 report.guess_gained.capitalize(),
-                f"Guessers stopped at the limit: {report.accounts_exhausted}",
+                f"Accounts stopped at the limit: {report.accounts_exhausted}",
                 TONES[report.guess_gained],
             ),
             Figure(

@@ -8,7 +8,7 @@ from importlib.resources import files
 from statistics import median
 from typing import TYPE_CHECKING, Final, Literal
 
-from chaos.page.chart import chart
+from chaos.page.chart import Mark, chart
 from chaos.timeline import duration
 
 if TYPE_CHECKING:
@@ -60,14 +60,14 @@ class Page:
     figures: Sequence[Figure]
     timeline: Timeline
     sections: Sequence[Section]
-    faults: Sequence[tuple[int, str]] = ()
-    """The time in milliseconds and the description of each fault, if they are known."""
+    faults: Sequence[Mark] = ()
+    """The faults in the order of their times, if they are known."""
 
 
 def service_figures(timeline: Timeline) -> tuple[Figure, Figure]:
     """The outages and the calls."""
     down, waits = [each.length_ms for each in timeline.outages], timeline.waits_ms
-    outages = Figure("Outages", "None", "Clients were served throughout", "ok")
+    outages = Figure("Outages", "None", "At least three nodes kept serving", "ok")
     if down:
         outages = Figure("Outages", str(len(down)), f"Longest: {duration(max(down))}", "warn")
     note = f"Median {duration(median(waits))}, longest {duration(max(waits))}" if waits else ""

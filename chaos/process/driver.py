@@ -66,7 +66,7 @@ NEVER: Final[dict[type[Struct], str]] = {
     f.BadWire: "TCP does not lose, duplicate or reorder data; use the simulator",
     f.TornWrite: "a process cannot write half a sector; use the simulator",
     f.Unplug: "a process has no network interface; use the driver 'docker'",
-    f.Plug: "there is nothing to plug in",
+    f.Plug: "a process has no network interface; use the driver 'docker'",
 }
 
 
@@ -261,7 +261,7 @@ class ProcessDriver:
         with contextlib.suppress(ProcessLookupError):
             os.kill(pids[index], signal.SIGKILL)
         if await self._ended(number, DEATH_S) != EXIT_FATAL:
-            raise DriverError(f"node {number} did not end with {EXIT_FATAL} after its worker")
+            raise DriverError(f"node {number} did not exit with {EXIT_FATAL} when a worker died")
         self.cluster.write_connection()
         return f"SIGKILL of worker {index}"
 
@@ -284,8 +284,8 @@ class ProcessDriver:
         if starting and code == -signal.SIGTERM:
             return "it was still starting, and ended"
         if code != 0:
-            how = f"not within {STOP_S:g} s" if code is None else f"with exit code {code}"
-            raise DriverError(f"node {number} was asked to stop and ended {how}")
+            how = f"still ran after {STOP_S:g} s" if code is None else f"exited with code {code}"
+            raise DriverError(f"node {number} was asked to stop, but {how}")
         return f"drained and ended after {time.monotonic() - began:.1f} s"
 
     def _mark_killed(self, *numbers: int) -> None:
@@ -312,13 +312,13 @@ class ProcessDriver:
         """
         disk = self._disks[number]
         if self.cluster.nodes[number].running:
-            return "it runs already"
+            return "it was already running"
         if number in self._lost:
             raise DriverError(f"node {number} can only be replaced: {self._lost[number]}")
         note = "started"
         if disk.exchanged:
             await asyncio.to_thread(disk.restore_original)
-            note = "started with its right disk"
+            note = "started with its current disk"
         self._excuses[number].clear()
         await self._spawn(number)
         return note
@@ -452,7 +452,7 @@ class ProcessDriver:
 
     async def _clock_seen(self, node: int) -> str:
         ahead = await ahead_s(self.cluster.nodes[node].entry.ops)
-        return "no answer" if ahead is None else f"the node's own Date is {ahead:+.0f} s off"
+        return "it did not answer" if ahead is None else f"the node's clock is {ahead:+z.0f} s off"
 
     def _hsm_back(self, number: int) -> None:
         tokens = self.cluster.nodes[number].token_dir
@@ -470,7 +470,7 @@ class ProcessDriver:
         match fault:
             case f.Cut(sender, receiver):
                 self._wan.cut(sender, receiver)
-                return f"blocked: {sender} to {receiver}"
+                return "blocked"
             case f.Partition(sides):
                 cut, groups = 0, f.placed(sides, self.cluster.nodes)
                 for one, other in self._wan.proxies:
@@ -501,9 +501,9 @@ class ProcessDriver:
         code = await self._ended(node, DEATH_S)
         self._shims[node].heal()
         return (
-            "the process still runs: it has not synced"
+            "it still runs, because it has not synced yet"
             if code is None
-            else f"the process ended with {code}"
+            else f"the process exited with code {code}"
         )
 
     async def _copy_disk(self, node: int) -> str:
@@ -513,12 +513,12 @@ class ProcessDriver:
             await asyncio.to_thread(self._disks[node].copy)
         finally:
             self.cluster.resume(node)
-        return "image taken"
+        return "copied"
 
     async def _old_disk(self, node: int) -> str:
         disk = self._disks[node]
         if not disk.has_copy:
-            raise DriverError(f"no image of node {node} was taken before")
+            raise DriverError(f"the disk of node {node} has not been copied")
         with contextlib.suppress(
             ClusterError
         ):  # The start must be complete; otherwise the copy has no incarnation of its own.
@@ -548,7 +548,7 @@ class ProcessDriver:
             return "the node started and is ready"
         if code == EXIT_FATAL:
             # The node has stamped a new incarnation, so its original disk is now outdated.
-            self._lost[node] = "it stamped its HSM while it ran from another disk"
+            self._lost[node] = "it ran from a changed disk, so its own disk is outdated"
         return f"refused with exit code {code}"
 
     async def _ended_or_ready(self, node: int, ready: asyncio.Task[None]) -> int | None:
@@ -589,7 +589,7 @@ class ProcessDriver:
         while await asyncio.to_thread(self._behind):
             if time.monotonic() > deadline:
                 raise DriverError(f"a member did not take the cluster file within {timeout_s:g} s")
-            self._say("  member sync, for those that were away when a node was replaced")
+            self._say("  Sending the new cluster file to the nodes that missed a replacement.")
             with contextlib.suppress(ClusterError):  # not started yet: retry
                 await replacement.sync(self.cluster)
             await asyncio.sleep(SYNC_AGAIN_S)
@@ -646,15 +646,15 @@ class ProcessDriver:
                     continue
                 await self._start_node(number)
                 started.append(number)
-        lost = f", {list(self._lost)} to be replaced" if self._lost else ""
-        return (f"started {started}" if started else "everybody runs") + lost
+        lost = f"; the nodes {list(self._lost)} must be replaced" if self._lost else ""
+        return (f"started the nodes {started}" if started else "no node was started") + lost
 
     async def heal(self, timeout_s: float) -> None:
         """See `chaos.driver.Driver.heal`."""
         try:
             await self._heal_all()
             for number in list(self._lost):
-                self._say(f"  replacing node {number}: {self._lost[number]}")
+                self._say(f"  Replacing node {number}: {self._lost[number]}")
                 await self._replace(number)
             await self._sync_cluster_files(timeout_s)
             await self.cluster.until_ready(self.nodes, timeout_s)
@@ -674,7 +674,7 @@ def _impossible(wan: str) -> dict[str, str]:
     if wan == "none":
         found |= {tag(kind): "there is no simulated WAN (--wan none)" for kind in NEEDS_WAN}
     if shutil.which("cc") is None and shutil.which("gcc") is None:
-        reason = "it is preloaded and needs a C compiler: on Debian, apt-get install gcc libc6-dev"
+        reason = "a C compiler is needed; on Debian, run apt-get install gcc libc6-dev"
         found |= {
             tag(kind): reason for kind in (*NEEDS_CLOCK, *NEEDS_SHIM, f.HsmSlow, f.LookupSlow)
         }

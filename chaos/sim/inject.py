@@ -25,6 +25,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, assert_never
 
 from chaos import faults as f
+from chaos.fault_text import describe
 from chaos.sim.disk import BRIM, LEVELS, TOTAL, flipped_byte_is_found
 from chaos.sim.link_faults import SimLinkFaults
 from chaos.sim.node import SHARE_MS, STAMP_MS, Killed
@@ -121,7 +122,7 @@ class Injector:
             )
             return
         rng = random.Random(f"{self._world.seed}/{salt}/{fault}")  # noqa: S311
-        self._trace.say(0, f"fault: {fault}")
+        self._trace.say(0, f"fault: {describe(fault)}")
         name = f.kind(fault)
         self.done[name] = self.done.get(name, 0) + 1
         match fault:
@@ -402,7 +403,7 @@ class Injector:
             node.crash()
         self._down.discard(node.id)
         if not flipped_byte_is_found(node.workers[-1].store, where):
-            self._broken(f"flip-unnoticed: node {node.id}, at {where}")
+            self._broken(f"flip-unnoticed: node {node.id} missed the damage at {where}")
         self.refusals += 1
         self.lost.add(node.id)
         self._trace.say(node.id, "refused: a changed byte in the store")

@@ -85,7 +85,7 @@ class Legacy:
             if back and old.era < self.witnessed.get(account.record_id, 0):
                 yield f"ended-key-back: {account.name} was locked or deleted after the backup"
             if not back and old.era >= self.storage.ended.get(account.record_id, 0):
-                yield f"key-lost: the key of {account.name} is in the backup and did not end"
+                yield f"key-lost: the key of {account.name} is in the backup but was not restored"
 
     def replay_errors(self, world: World, rules: Rules) -> Iterator[str]:
         """Show each ledger every old reset, as a forged log and a forged snapshot would (I1)."""
@@ -108,7 +108,7 @@ class Legacy:
                     continue
                 same_key = row.current == ledger.Current.of(record.active)
                 if not same_key or set(row.ids) != set(record.attempts):
-                    yield f"ledger-differs: node {node.id} counts otherwise for {account.name}"
+                    yield f"ledger-differs: node {node.id} has another count for {account.name}"
 
 
 def _rows(world: World, record_id: RecordId) -> Iterator[tuple[SimNode, ledger.LedgerRow]]:

@@ -292,7 +292,11 @@ class _Life:
         # The healing does not shorten an operation that a slow HSM has begun.
         nodes = self._world.nodes.values()
         healed_at = max(worker.hsm.done_at for node in nodes for worker in node.workers)
-        self._turn(partial(self._quiet, healed_at), HEALING_S, "the healed vault does not settle")
+        self._turn(
+            partial(self._quiet, healed_at),
+            HEALING_S,
+            "the vault does not recover after the faults",
+        )
         self._read_out()
         self._users.count_guesses()
         for finding in progress.check(self._users.calls, self._plan.least_per_second):

@@ -62,7 +62,7 @@ class ShareLog:
     def combined(self, registration: bytes, attempt: AttemptId, evaluation: bytes) -> None:
         """A node combined the shares of an attempt; every node must get the same element (I5)."""
         if self._combined.setdefault((registration, attempt), evaluation) != evaluation:
-            self._broken(f"two-evaluations: attempt {attempt.hex()[:8]}")
+            self._broken(f"two-evaluations: attempt {attempt.hex()[:8]} has two different results")
 
     def check(
         self, worker: SimWorker, record_id: RecordId, attempt: AttemptId, verdict: Give
@@ -96,7 +96,7 @@ class ShareLog:
         own = self._by_seat[registration, era, seat]
         own.add(attempt)
         if len(own) > limit:
-            self._broken(f"budget-of-seat: {name}: seat {seat} gave for {len(own)} attempts")
+            self._broken(f"budget-of-seat: {name}: seat {seat} gave shares for {len(own)} attempts")
         self._eras[registration].add(era)
         if len(self._eras[registration]) > 1 + len(self._proven[registration]):
             self._broken(
@@ -108,4 +108,6 @@ class ShareLog:
             done = self._evaluated[registration, era]
             done.add(attempt)
             if len(done) > limit:
-                self._broken(f"budget: {name}: {len(done)} attempts evaluated of {limit}")
+                self._broken(
+                    f"budget: {name}: {len(done)} attempts were evaluated; the limit is {limit}"
+                )

@@ -97,7 +97,7 @@ def alarms(
             text = f"{node.name} is not ready: {', '.join(others)}"
             found.append(Alarm("warning", text, "NodeNotReady"))
         if report.revision < newest:
-            text = f"follows revision {report.revision} of the cluster file, others {newest}"
+            text = f"has revision {report.revision} of the cluster file, but others have {newest}"
             found.append(Alarm("warning", f"{node.name} {text}"))
         if report.level < level:
             text = f"is at level {report.level}, others {level}: run 'quorumvault cluster finalize'"
@@ -158,7 +158,7 @@ def _of_shards(shards: Sequence[ShardLine]) -> Iterator[Alarm]:
         yield Alarm("critical", f"no leader for shard {ranges(leaderless)}", "NoLeader")
     weak = [line.shard for line in shards if line.leader is not None and not line.served]
     if weak:
-        text = f"too few working voters are heard by the leader of shard {ranges(weak)}"
+        text = f"the leader of shard {ranges(weak)} reaches too few working voters"
         yield Alarm("critical", text, "ShareGiversShort")
     odd = [line.shard for line in shards if line.state_hash == "differs"]
     if odd:

@@ -282,7 +282,7 @@ def test_an_old_copy_of_the_data_directory_is_reported(healthy, second_life, tmp
     shutil.rmtree(copy.data)
     shutil.copytree(healthy.data, copy.data)
     said = diagnosed(copy, "HSM stamp")
-    assert "is from start 1, the stamp from 2" in said
+    assert "last used at start 1, but the HSM recorded start 2" in said
     assert "restore the newest one" in said
 
 

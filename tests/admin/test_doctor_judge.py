@@ -95,7 +95,7 @@ def test_another_user_and_a_folder_that_cannot_be_written_are_warnings():
     ("facts", "level", "said"),
     [
         (DirectoryFacts("/d", exists=False), "ok", "first start"),
-        (HERE, "ok", "no node runs"),
+        (HERE, "ok", "no node is running"),
         (replace(HERE, holder=7), "ok", "process 7"),
         (replace(HERE, identity="node 2 of vault c"), "fail", "belongs to node 2"),
         (replace(HERE, format=3), "fail", "format 3"),

@@ -178,12 +178,12 @@ SAID = {
     "another version": (
         lambda told: changed(told, version="0.2.0"),
         {"versions": "warn"},
-        "0.1.0 on 1-2, 4-5, 0.2.0 on 3",
+        "0.1.0 on node 1-2, 4-5, 0.2.0 on node 3",
     ),
     "another commit": (
         lambda told: changed(told, commit="ef448d846a5b"),
         {"versions": "warn"},
-        "0.1.0 on 1-2, 4-5, 0.1.0+ef448d846a5b on 3",
+        "0.1.0 on node 1-2, 4-5, 0.1.0+ef448d846a5b on node 3",
     ),
     "an older cluster file": (
         lambda told: changed(told, revision=-1),
@@ -203,7 +203,7 @@ SAID = {
     "a short disk": (
         lambda told: changed(told, room="short", space=SpaceReport(1, 1 << 40, 5 << 20, 1 << 30)),
         {"disk room node 3": "warn"},
-        "is short: 5 MiB free",
+        "is short of space: 5 MiB free",
     ),
     "a full disk": (
         lambda told: changed(told, room="full"),

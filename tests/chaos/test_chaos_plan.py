@@ -130,8 +130,8 @@ def test_an_unsupported_fault_is_refused_by_name_before_anything_starts(tmp_path
     )
     with pytest.raises(FaultRefusedError) as refused:
         refuse_unless_possible(driver, schedule)
-    assert "cannot do bad-wire: TCP does not" in str(refused.value)
-    assert "cannot do cut: there is no simulated WAN" in str(refused.value)
+    assert "cannot inject bad-wire: TCP does not" in str(refused.value)
+    assert "cannot inject cut: there is no simulated WAN" in str(refused.value)
     assert "kill" not in str(refused.value)
     assert not (tmp_path / "never").exists()
 

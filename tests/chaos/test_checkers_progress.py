@@ -34,7 +34,7 @@ def test_an_overloaded_vault_may_turn_calls_away_and_misjudge_a_few():
         (SERVED + COSTLY[:6] + REFUSED[6:], "I14 (progress): 6 calls cost a guess, of 100"),
         ([*SERVED, *REFUSED, replace(COSTLY[0], charged="no")], "I12"),
         ([*SERVED, *REFUSED, replace(SERVED[0], cost_guess=True)], "succeeded, but cost a guess"),
-        ([*SERVED, replace(REFUSED[0], temporary=False)], "failed for good"),
+        ([*SERVED, replace(REFUSED[0], temporary=False)], "failed with a permanent error"),
         (SERVED[:49] + REFUSED, "completed 0.00 calls"),
         ([replace(each, ended_ms=101_000) for each in SERVED] + REFUSED, "completed 0.00 calls"),
         (SERVED, "proves nothing"),

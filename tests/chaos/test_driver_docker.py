@@ -130,7 +130,7 @@ async def chaos(root: Path, place: Place) -> Told:
     try:
         this = await StepByStep.on(driver, plan)
         report = await this.go()
-        print(as_text(report))  # noqa: T201 - shown when a test fails
+        print(as_text(report, this.timeline()))  # noqa: T201 - shown when a test fails
         stranger = await killed_by_a_stranger(driver)
     finally:
         await driver.stop()
@@ -191,7 +191,7 @@ def test_the_report_shows_the_effect_of_each_fault(told: Told):
 @pytest.mark.release
 def test_an_unplugged_node_is_still_reached_from_outside(told: Told):
     (unplugged,) = seen(told.report, f.Unplug)
-    assert unplugged.startswith("no interface on the mesh; its ops port answers ")
+    assert unplugged.startswith("removed; its ops port answers ")
 
 
 @pytest.mark.release
@@ -212,7 +212,7 @@ def test_a_node_killed_from_outside_is_judged_as_a_violation(told: Told):
     assert [(each.node, each.exit_code) for each in told.stranger] == [(BEHIND_OUR_BACK, 137)]
     assert told.stranger[0].line.startswith(("{", "2"))
     (found,) = verdict.of_nodes(told.stranger, {})
-    assert found.startswith(f"I9: node {BEHIND_OUR_BACK} ended by itself with exit code 137")
+    assert found.startswith(f"I9: node {BEHIND_OUR_BACK} exited by itself with code 137")
 
 
 def broken(told: Told, history: list[Event], testimony: Testimony) -> set[str]:
@@ -258,7 +258,7 @@ def test_unsupported_faults_are_refused_with_a_driver_that_has_them(tmp_path):
     with pytest.raises(FaultRefusedError) as refused:
         refuse_unless_possible(driver, schedule)
     text = str(refused.value)
-    assert "driver 'docker' cannot do disk-full: " in text
+    assert "driver 'docker' cannot inject disk-full: " in text
     assert "containers share the machine's clock; use the driver 'process'" in text
     assert "use the simulator" in text
     assert "kill" not in text

@@ -3,6 +3,7 @@
 import pytest
 
 from chaos.history import Event
+from chaos.page.chart import Mark
 from chaos.page.document import Figure, Page, Section, as_html
 from chaos.timeline import Lane, NodeSpan, Span, Timeline, Wait, describe_outages, timeline_of
 
@@ -68,7 +69,8 @@ def test_every_text_stays_text_and_a_long_run_stays_small():
     calls = tuple(Wait(at, at + 20, 1, completed=True) for at in range(0, day_ms, 10_000))
     shown = Timeline(day_ms, (Lane(1, text, ()),), calls, ())
     figures, sections = [Figure(text, text, text)], [Section(text, [text] * 5000, "bad")]
-    html = as_html(Page(text, text, text, "bad", text, figures, shown, sections, [(0, text)]))
+    faults = [Mark(0, text, 1, text)]
+    html = as_html(Page(text, text, text, "bad", text, figures, shown, sections, faults))
     assert text not in html
     assert "4980 more" in html
     assert len(html) < 50_000

@@ -165,7 +165,7 @@ def test_a_duration_is_shown_with_two_figures(ms, text):
     ("compared", "text"),
     [
         (3, "state hashes agree"),
-        (1, "state hashes agree, 1 of 3 shards compared yet"),
+        (1, "state hashes agree (1 of 3 shards compared so far)"),
         (0, "state hashes not compared yet"),
     ],
 )
@@ -258,7 +258,7 @@ def test_on_a_terminal_watch_redraws_and_exits_with_the_last_code(servers):
     with _watching(servers, stdout=theirs) as running:
         os.close(theirs)
         drawn = ""
-        while "Ctrl-C ends" not in drawn:
+        while "Ctrl-C to stop" not in drawn:
             drawn += os.read(ours, 65_536).decode()
         assert "healthy: 2 more nodes may fail" in drawn
         servers.stop(4)

@@ -126,3 +126,10 @@ def test_every_file_of_the_console_is_served_and_small() -> None:
     served = files.load()
     assert set(served) == {path.name for path in FOLDER.iterdir()}
     assert sum(len(file.body) for file in served.values()) < 120_000
+
+
+def test_no_two_regions_have_the_same_name(console: ConsolePage) -> None:
+    """A screen reader lists the regions by name."""
+    names = re.findall(r'- region "(.*)"', console.page.locator("body").aria_snapshot())
+    assert "List of events" in names
+    assert len(names) == len(set(names))

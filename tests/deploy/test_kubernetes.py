@@ -165,7 +165,7 @@ def stop_two(sites: Sites, key: str) -> None:
     assert token.stat().st_mtime_ns == tried
 
     assert not sites.wait_for_pod(1)["ready"]
-    assert "no node runs" in sites.local(1, "doctor", succeeds=None)
+    assert "no node is running" in sites.local(1, "doctor", succeeds=None)
     assert "is compacted" in sites.local(1, "compact")
     assert sites.record("recover") == key
     sites.at(1, "deploy")

@@ -154,7 +154,7 @@ CASES = {
     "two HSMs are away": (hsm_away(3, 4), "degraded", 0, ["node 3 (paris): HSM away"]),
     "three HSMs are away": (
         hsm_away(3, 4, 5), "no-quorum", 0,
-        ["too few working voters are heard by the leader of shard 0-2"],
+        ["the leader of shard 0-2 reaches too few working voters"],
     ),
     "a data center is cut off, and its node answers": (
         dc_cut_off(5), "degraded", 1,
@@ -239,7 +239,7 @@ CASES = {
     ),
     "one says that it leads, and nobody else knows of a leader": (
         alone_with_a_claim, "no-quorum", 0,
-        ["too few working voters are heard by the leader of shard 0-2"],
+        ["the leader of shard 0-2 reaches too few working voters"],
     ),
     "a node missed the finalize": (
         lambda told: told.update({n: f.changed(r, level=2) for n, r in told.items() if n != 2}),
@@ -250,7 +250,7 @@ CASES = {
         lambda told: told.update(
             {n: f.changed(r, revision=1) for n, r in told.items() if n != 2}),
         "degraded", 2,
-        ["node 2 (amsterdam) follows revision 0 of the cluster file, others 1"],
+        ["node 2 (amsterdam) has revision 0 of the cluster file, but others have 1"],
     ),
 }  # fmt: skip
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from dataclasses import dataclass
+from html import escape
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -12,6 +13,7 @@ import pytest
 
 from chaos import faults as f
 from chaos.checkers import audit, judge
+from chaos.fault_text import describe
 from chaos.faults import Planned, kind
 from chaos.page.document import as_html
 from chaos.process.disk import why_no_mount
@@ -56,7 +58,7 @@ async def chaos(root: Path, schedule: f.Schedule) -> Told:
         report = await run.go()
     finally:
         await driver.stop()
-    print(as_text(report))  # noqa: T201 - shown when a test fails
+    print(as_text(report, run.timeline()))  # noqa: T201 - shown when a test fails
     return Told(report, run.crowd.history.events, run.testimony, run.world, run)
 
 
@@ -122,16 +124,16 @@ def test_the_page_shows_every_fault_and_that_all_nodes_were_dead(told: Told):
         assert any(each.state == "no answer" and each.end_ms > 24_000 for each in lane.spans)
     html = as_html(as_page(told.report, timeline))
     assert "<h1>Passed</h1>" in html
-    assert all(kind(each.fault) in html for each in told.report.done)
+    assert all(escape(describe(each.fault)) in html for each in told.report.done)
 
 
 def test_the_report_shows_the_effect_of_each_fault(told: Told):
     report = told.report
     assert seen(report, f.DiskRestored) == ["refused with exit code 8"]
     assert seen(report, f.DiskFreed) == ["space freed, the process was still running"] * CAN_FILL
-    assert seen(report, f.ClockJump)[0].startswith("the node's own Date is +3")
-    assert seen(report, f.ClockJump)[1].startswith("the node's own Date is -3")
-    assert seen(report, f.DiskFails) == ["the process ended with 70"]
+    assert seen(report, f.ClockJump)[0].startswith("the node's clock is +3")
+    assert seen(report, f.ClockJump)[1].startswith("the node's clock is -3")
+    assert seen(report, f.DiskFails) == ["the process exited with code 70"]
     ended = {(death.node, death.exit_code, death.excused_by) for death in report.deaths}
     assert ended == {(1, 8, "disk-restored"), (5, 70, "disk-fails")}
     lines = {death.node: death.line for death in report.deaths}
@@ -141,7 +143,7 @@ def test_the_report_shows_the_effect_of_each_fault(told: Told):
 
 
 def test_the_report_is_one_page_and_its_json_decodes_to_the_same(told: Told):
-    page = as_text(told.report)
+    page = as_text(told.report, told.run.timeline())
     assert f"seed {SEED}: no rule was broken" in page
     assert all(name in page for name in told.report.faults)
     assert len(page.splitlines()) < 100

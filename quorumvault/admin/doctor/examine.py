@@ -74,7 +74,7 @@ def examine_node(
             findings += _examine_member(config, cluster, listed_keys)
             findings += tenants.examine(config.tenants, cluster.name, token)
         else:
-            step = "wipe this node; its successor has its seat"
+            step = "wipe this node, because another node has replaced it"
             findings.append(judge.fail("cluster file", replaced, step))
     return findings + judge.machine(
         gather.machine(), files_needed(config.limits.client_connections)

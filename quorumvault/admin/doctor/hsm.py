@@ -93,7 +93,9 @@ def round_trip(config: NodeConfig, cluster: ClusterFile, entry: NodeEntry, holde
         checks = {name: bytes.fromhex(value) for name, value in cluster.check_values.items()}
         seat = Seat(entry.seat, len(cluster.nodes), cluster.threshold, checks)
     except ValueError as error:
-        return HsmFacts(f"not tried: {error}", "write the token's PIN to hsm.pin_file")
+        return HsmFacts(
+            f"the login was not tried: {error}", "write the token's PIN to hsm.pin_file"
+        )
     data_dir = None if holder else config.data_dir
     # Forked, not spawned: a spawned process would import modules from the working directory.
     context = multiprocessing.get_context("fork")
@@ -112,7 +114,7 @@ def round_trip(config: NodeConfig, cluster: ClusterFile, entry: NodeEntry, holde
         probe.join(REAP_S)
         return HsmFacts(
             f"{config.hsm.module} ended the process that loaded it ({_ending(probe.exitcode)})",
-            "reinstall the PKCS#11 library for this machine; the node would end the same way",
+            "reinstall the PKCS#11 library for this machine; the node would crash, too",
         )
     finally:
         probe.kill()

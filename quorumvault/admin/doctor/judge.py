@@ -113,7 +113,7 @@ def user(facts: UserFacts) -> list[Finding]:
             warn(
                 "user",
                 f"this is user {facts.me}, and the data directory belongs to user {facts.owner}",
-                "run doctor as the user of the node: permissions differ",
+                "run doctor as the node's user, whose permissions may differ",
             )
         )
     if not facts.cluster_folder_writable:
@@ -156,7 +156,9 @@ def directory(facts: DirectoryFacts, wanted: str) -> Finding:
         )
     if facts.holder:
         return ok(check, f"{facts.path}; the node runs as process {facts.holder}")
-    return ok(check, f"{facts.path}; no node runs" if facts.identity else f"{facts.path}, empty")
+    return ok(
+        check, f"{facts.path}; no node is running" if facts.identity else f"{facts.path}, empty"
+    )
 
 
 def disk(facts: DiskFacts) -> list[Finding]:
@@ -171,7 +173,9 @@ def disk(facts: DiskFacts) -> list[Finding]:
     findings = [
         {
             SpaceLevel.ENOUGH: ok("disk space", found),
-            SpaceLevel.SHORT: warn("disk space", f"{found}: the node would lead no shard", enough),
+            SpaceLevel.SHORT: warn(
+                "disk space", f"{found}: the node would not lead any shard", enough
+            ),
             SpaceLevel.FULL: fail("disk space", f"{found}: the node would not start", enough),
         }[level]
     ]
@@ -205,13 +209,14 @@ def move(facts: MoveFacts) -> Finding:
 def sync(facts: SyncFacts) -> Finding:
     """Check the time of an fsync, which every attempt waits for."""
     if facts.error:
-        return fail("fsync", f"not measured ({facts.error})", "see disk space and data directory")
-    found = f"p50 {facts.p50_ms:.1f} ms, p99 {facts.p99_ms:.1f} ms of {facts.count}"
+        step = "see the checks 'disk space' and 'data directory'"
+        return fail("fsync", f"not measured ({facts.error})", step)
+    found = f"median {facts.p50_ms:.1f} ms, p99 {facts.p99_ms:.1f} ms in {facts.count} writes"
     step = "give the data directory a faster disk, or move other programs off it"
     if facts.p50_ms > SYNC_FAIL_P50_MS:
         return fail("fsync", f"{found}: clients would time out", step)
     if facts.p50_ms > SYNC_WARN_P50_MS or facts.p99_ms > SYNC_WARN_P99_MS:
-        return warn("fsync", f"{found}: every attempt waits for it", step)
+        return warn("fsync", f"{found}: this slows every request down", step)
     return ok("fsync", found)
 
 
@@ -255,7 +260,7 @@ def clock(facts: ClockFacts, pair: TlsPair | None) -> list[Finding]:
 
 def tls(pair: TlsPair, cluster: ClusterFile, entry: NodeEntry, now: dt.datetime) -> list[Finding]:
     """Check certificate, key and CA of the node `entry`."""
-    renew = f"quorumvault certs renew DIR --node {entry.id}, where offline/ca.key is"
+    renew = f"run quorumvault certs renew DIR --node {entry.id} on the machine with offline/ca.key"
     files = f"copy ca.pem and the files of nodes/{entry.id} from the cluster directory"
     findings = [_certificate(pair, cluster, entry, files, renew)]
     try:
@@ -309,8 +314,8 @@ def _certificate(
     except (x509.ExtensionNotFound, ValueError):
         usage = set()
     if not usage >= {ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH}:
-        return fail(check, "it is not valid for both a server and a client, as a node is", renew)
-    return ok(check, f"of node {entry.id}, issued by tls.ca_file")
+        return fail(check, "it must be valid for both a server and a client", renew)
+    return ok(check, f"it names node {entry.id}, and tls.ca_file issued it")
 
 
 def _dates(
@@ -362,7 +367,7 @@ def hsm(
         return [fail("HSM", facts.error, facts.next_step)]
     found = f"{facts.keys} keys are present and correct; {describe_hmac(facts.sign_ms)}"
     if facts.stamp_ms:
-        found += f"; a stamp takes {facts.stamp_ms:.0f} ms (elections allow for {MAX_STAMP_MS})"
+        found += f"; a stamp takes {facts.stamp_ms:.0f} ms (elections allow for {MAX_STAMP_MS} ms)"
     slow = facts.sign_ms > HSM_WARN_MS or facts.stamp_ms > MAX_STAMP_MS
     step = "check the device and its network"
     return [
@@ -398,10 +403,11 @@ def _stamp(facts: HsmFacts, wanted: str, data: DirectoryFacts) -> Finding:
         found = f"the token is enrolled for {facts.stamp_holder}, not for {wanted}"
         return fail(check, found, "correct node_id or hsm.token_label")
     if facts.stored_error:
-        step = "see data directory; if the disk is damaged: quorumvault member replace"
+        step = "see the check 'data directory'; if the disk is damaged: quorumvault member replace"
         return fail(check, facts.stored_error, step)
+    last = f"the HSM recorded start {facts.stamped}"
     if data.holder:
-        return ok(check, f"start {facts.stamped}; not compared with the store, which is in use")
+        return ok(check, f"{last}; the store is in use, so it was not compared")
     if facts.stored is None and facts.stamped:
         return fail(
             check,
@@ -411,17 +417,18 @@ def _stamp(facts: HsmFacts, wanted: str, data: DirectoryFacts) -> Finding:
     if facts.stored is not None and facts.stored < facts.stamped:
         return fail(
             check,
-            f"{facts.store} is from start {facts.stored}, the stamp from {facts.stamped}:"
-            " it is an old copy",
+            f"{facts.store} is an old copy: it was last used at start {facts.stored},"
+            f" but the HSM recorded start {facts.stamped}",
             "restore the newest one; if it is lost: quorumvault member replace",
         )
     if facts.stored is not None and facts.stored > facts.stamped + 1:
         return fail(
             check,
-            f"the stamp is from start {facts.stamped}, {facts.store} from {facts.stored}",
+            f"the HSM recorded start {facts.stamped},"
+            f" but {facts.store} was last used at start {facts.stored}",
             "insert the token that this node used last",
         )
-    return ok(check, f"start {facts.stamped}; the data directory is up to date")
+    return ok(check, f"{last}; the data directory is up to date")
 
 
 def machine(facts: MachineFacts, needed: int) -> list[Finding]:
@@ -431,10 +438,10 @@ def machine(facts: MachineFacts, needed: int) -> list[Finding]:
             f"ulimit -n {2 * needed} (LimitNOFILE= of systemd, --ulimit of Docker),"
             " or lower limits.client_connections; until then fewer clients can connect"
         )
-        found = f"{facts.open_files}, and {needed} may be needed"
+        found = f"the limit is {facts.open_files}, but the node may need {needed}"
         files = warn("open files", found, step)
     else:
-        files = ok("open files", f"{facts.open_files}, {needed} needed at most")
+        files = ok("open files", f"the limit is {facts.open_files}, and the node needs {needed}")
     if facts.core_bytes == 0:
         cores = ok("core dumps", "off")
     else:

@@ -195,7 +195,7 @@ def readiness(found: Overview) -> list[Finding]:
             failed.append(warn(check, f"{each.name} is drained", step))
         elif each.state in ("not ready", "cut off"):
             page = "PeerLinkDown" if each.state == "cut off" else "NodeNotReady"
-            step = f"docs/runbooks/{page}.md; {ON_ITS_MACHINE}"
+            step = f"follow docs/runbooks/{page}.md; {ON_ITS_MACHINE}"
             failed.append(fail(check, f"{each.name} is {each.state}: {each.detail}", step))
     return failed or [ok("readiness", "all nodes that answer are ready")]
 
@@ -207,7 +207,9 @@ def versions(reports: Reports) -> list[Finding]:
         nodes.setdefault(describe(report.version, report.commit), []).append(report.node)
     if len(nodes) == 1:
         return [ok("versions", *nodes)]
-    text = ", ".join(f"{version} on {ranges(sorted(nodes[version]))}" for version in sorted(nodes))
+    text = ", ".join(
+        f"{version} on node {ranges(sorted(nodes[version]))}" for version in sorted(nodes)
+    )
     return [warn("versions", text, "finish the upgrade (docs/operate/upgrade.md), or revert it")]
 
 
@@ -222,7 +224,7 @@ def revisions(reports: Reports) -> list[Finding]:
         )
         for each, report in reports
         if report.revision < newest
-    ] or [ok("cluster file", f"revision {newest} everywhere")]
+    ] or [ok("cluster file", f"all nodes that answer have revision {newest}")]
 
 
 def links(reports: Reports) -> list[Finding]:
@@ -246,10 +248,12 @@ def hashes(found: Overview) -> Finding:
     """Check whether the nodes have the same state at the same index (I8)."""
     differing = [line.shard for line in found.shards if line.state_hash == "differs"]
     if differing:
-        step = "docs/runbooks/StateHashMismatch.md; do not change any disk"
+        step = "follow docs/runbooks/StateHashMismatch.md; do not change any disk"
         return fail("state hashes", f"they differ in shard {ranges(differing)}", step)
     agreeing = sum(line.state_hash == "agrees" for line in found.shards)
-    return ok("state hashes", f"agree in {agreeing} of {len(found.shards)} shards, none differs")
+    return ok(
+        "state hashes", f"they agree in {agreeing} of {len(found.shards)} shards; none differs"
+    )
 
 
 def leaders(nodes: Sequence[NodeFacts], found: Overview) -> list[Finding]:
@@ -257,7 +261,7 @@ def leaders(nodes: Sequence[NodeFacts], found: Overview) -> list[Finding]:
     findings = []
     leaderless = [line.shard for line in found.shards if line.leader is None]
     if leaderless:
-        step = "docs/runbooks/NoLeader.md"
+        step = "follow docs/runbooks/NoLeader.md"
         findings.append(fail("leaders", f"no node leads shard {ranges(leaderless)}", step))
     seats = {NodeId(each.node): Seat(each.seat) for each in nodes}
     ready = {each.node for each in found.nodes if each.state == "ready"}
@@ -270,12 +274,14 @@ def leaders(nodes: Sequence[NodeFacts], found: Overview) -> list[Finding]:
     ]
     if elsewhere:
         step = (
-            "they move by themselves within half a minute, or ten minutes after a failed attempt; "
+            "leaders move back within half a minute, or ten minutes after a failed attempt; "
             "quorumvault leader balance moves them at once"
         )
         text = f"a node other than the preferred one leads shard {ranges(elsewhere)}"
         findings.append(warn("leaders", text, step))
-    led = ", ".join(f"node {line.node}: {line.leads}" for line in found.nodes if line.reachable)
+    led = ", ".join(
+        f"node {line.node} leads {line.leads}" for line in found.nodes if line.reachable
+    )
     return findings or [ok("leaders", f"every shard has its preferred leader ({led})")]
 
 
@@ -285,11 +291,12 @@ def disks(reports: Reports) -> list[Finding]:
     for each, report in reports:
         if report.room != "enough":
             free = min(report.space.disk_free, report.space.map_total - report.space.map_used)
-            text = f"{each.name} is {report.room}: {free >> 20} MiB free"
+            state = "full" if report.room == "full" else "short of space"
+            text = f"the disk of {each.name} is {state}: {free >> 20} MiB free"
             step = "free space there; the node then recovers by itself (docs/runbooks/DiskFull.md)"
             kind = fail if report.room == "full" else warn
             failed.append(kind(f"disk room node {each.node}", text, step))
-    return failed or [ok("disk room", "enough everywhere")]
+    return failed or [ok("disk room", "all nodes that answer have enough space")]
 
 
 def capacity(reports: Reports) -> list[Finding]:
@@ -298,9 +305,12 @@ def capacity(reports: Reports) -> list[Finding]:
     for each, report in reports:
         near = [f"{v:.0%} of {k}" for k, v in report.capacity.items() if v >= WARNING_SHARE]
         if near:
-            text, step = f"{each.name} uses {', '.join(near)}", "docs/runbooks/CapacityLimit.md"
+            text, step = (
+                f"{each.name} uses {', '.join(near)}",
+                "follow docs/runbooks/CapacityLimit.md",
+            )
             failed.append(warn(f"capacity node {each.node}", text, step))
-    return failed or [ok("capacity", f"no node reports {WARNING_SHARE:.0%} of a limit")]
+    return failed or [ok("capacity", f"no node has reached {WARNING_SHARE:.0%} of a limit")]
 
 
 def hsms(reports: Reports) -> list[Finding]:
@@ -309,11 +319,11 @@ def hsms(reports: Reports) -> list[Finding]:
         fail(
             f"HSM node {each.node}",
             f"{each.name}: {report.hsm.reason or 'unavailable'}",
-            f"docs/runbooks/HSMDown.md; {ON_ITS_MACHINE}",
+            f"follow docs/runbooks/HSMDown.md; {ON_ITS_MACHINE}",
         )
         for each, report in reports
         if not report.hsm.healthy
-    ] or [ok("HSMs", "work at all nodes that answer")]
+    ] or [ok("HSMs", "the HSMs of all nodes that answer are working")]
 
 
 def configurations(reports: Reports) -> list[Finding]:
@@ -341,7 +351,7 @@ def settings(reports: Reports) -> list[Finding]:
 def backup(found: Overview) -> Finding:
     """Check the age of the newest backup. Only a vault on loopback passes without one."""
     if found.backup.state in ("old", "missing"):
-        return warn("backup", found.backup.text, "docs/runbooks/BackupOld.md")
+        return warn("backup", found.backup.text, "follow docs/runbooks/BackupOld.md")
     return ok("backup", found.backup.text)
 
 
@@ -353,7 +363,7 @@ def alarms(reports: Reports) -> list[Finding]:
         if others:
             text, step = (
                 f"{each.name}: {'; '.join(others)}",
-                "docs/reference/alerts.md has a page for each",
+                "docs/reference/alerts.md links to a runbook for each alarm",
             )
             failed.append(fail(f"alarms node {each.node}", text, step))
     return failed or [ok("alarms", "none")]

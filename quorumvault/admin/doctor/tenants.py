@@ -97,7 +97,7 @@ def _sample(
     findings = []
     issued, expires = _seconds(claims.get("iat")), _seconds(claims.get("exp"))
     if issued is not None and expires is not None and issued < expires <= now:
-        found = f"it expired {now - expires:.0f} s ago, so it is checked as of its iat"
+        found = f"it expired {now - expires:.0f} s ago, so it is checked as if it were new"
         findings.append(warn(SAMPLE, found, "if the token is new, check the clocks"))
         now = issued
     key_sets = KeySetCopies(lambda _: None, lambda: now)

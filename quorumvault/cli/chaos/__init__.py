@@ -35,6 +35,23 @@ MAX_PLAN_BYTES: Final = 64 << 20
 TRACE_LINES: Final = 60
 LOG_INTERVAL_S: Final = 30.0
 """Time between two lines of progress if there is no terminal."""
+TITLES: Final = {
+    "cluster_seconds": "virtual seconds",
+    "cpu_seconds": "seconds of CPU time",
+    "operations": "answers to clients (ok: succeeded, fail: refused, info: outcome unknown)",
+    "attempts": "guesses counted",
+    "evaluations": "guesses evaluated",
+    "restarts": "node restarts",
+    "refusals": "outdated or damaged disks refused",
+    "replacements": "nodes replaced",
+    "snapshots": "snapshots installed",
+    "entries": "log entries committed",
+    "frames": "messages between nodes",
+    "restored_keys": "keys restored",
+    "moves": "restarts with another number of workers",
+    "cluster_seconds_per_cpu_second": "virtual seconds per second of CPU time",
+}
+"""The words for those keys of the JSON totals that do not explain themselves."""
 
 
 @app.command("sim")
@@ -100,7 +117,9 @@ def sim(
                 Exit.USAGE,
             )
         verdict = run_plan(_read_plan(schedule))
-        print_message(f"plan of seed {verdict.plan.seed}, trace {verdict.trace_hash}")
+        print_message(
+            f"replayed seed {verdict.plan.seed}; its trace has the hash {verdict.trace_hash}"
+        )
         _finish(verdict.totals, [verdict] if verdict.broken else [], report, output)
         return
     if workers is not None and workers > shards:
@@ -130,7 +149,7 @@ def sim(
             raise typer.Exit(128 + signalled.number) from None
     for failure in failures:
         print_message(
-            f"seed {failure.plan.seed} broke a rule: {failure.broken[0]}; minimising its plan"
+            f"seed {failure.plan.seed} broke a rule: {failure.broken[0]}; shortening its plan"
         )
     _finish(totals, [shrink(failure) for failure in failures], report, output, keep)
 
@@ -232,7 +251,7 @@ class _Progress:
         self.totals = totals
         text = (
             f"seed {verdict.plan.seed}: {totals.seeds} seed{'s' * (totals.seeds != 1)},"
-            f" {totals.cluster_seconds:,.0f} cluster-seconds, {totals.cpu_seconds:,.0f} CPU-seconds"
+            f" {totals.cluster_seconds:,.0f} virtual seconds, {totals.cpu_seconds:,.0f} CPU-seconds"
         )
         if self._status is not None:
             self._status.update(text)
@@ -267,10 +286,11 @@ def _finish(
             path = keep / f"chaos-sim-{plan.seed}.json"
             path.write_bytes(to_json(plan))
             print_message(
-                f"the minimised plan: quorumvault chaos sim --schedule {shell_word(path)}"
+                f"to replay the shortest plan: quorumvault chaos sim --schedule {shell_word(path)}"
             )
         print_message(
-            f"{len(plan.faults)} faults, {len(plan.jobs)} client jobs; the end of the trace:"
+            f"the plan has {len(plan.faults)} faults and {len(plan.jobs)} client jobs; "
+            "its trace ends as follows:"
         )
         for line in failure.trace[-TRACE_LINES:]:
             print_message(line)
@@ -283,9 +303,9 @@ def _finish(
 def _text(facts: dict[str, Any]) -> str:
     """The totals as lines of text."""
     failures = len(facts.pop("failures"))
-    lines = [f"{failures} seeds broke a rule" if failures else "no rule was broken"]
+    lines = [f"seeds that broke a rule: {failures}" if failures else "no rule was broken"]
     for name, value in facts.items():
-        title = name.replace("_", " ")
+        title = TITLES.get(name, name)
         if isinstance(value, dict):
             lines += [f"{title}:", *(f"  {key}: {value[key]:,}" for key in sorted(value))]
         else:

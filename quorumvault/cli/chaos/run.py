@@ -6,7 +6,9 @@ import asyncio
 import random
 import shutil
 import signal
+import sys
 import tempfile
+import textwrap
 from dataclasses import replace
 from enum import StrEnum
 from pathlib import Path
@@ -29,6 +31,7 @@ if TYPE_CHECKING:
 
 
 DURATION_S: Final = 60
+MIN_TEXT_WIDTH: Final = 30
 
 
 class DriverName(StrEnum):
@@ -43,7 +46,12 @@ def list_scenarios() -> None:
     from chaos.scenarios import SCENARIOS
 
     for scenario in SCENARIOS.values():
-        typer.echo(f"{scenario.name:<16} {scenario.seconds:>4} s  {scenario.story}")
+        head = f"{scenario.name:<16} {scenario.seconds:>4} s  "
+        text = f"{scenario.story} {scenario.must_hold}"
+        if sys.stdout.isatty():  # A script gets one line for each scenario.
+            width = max(shutil.get_terminal_size().columns - len(head), MIN_TEXT_WIDTH)
+            text = f"\n{' ' * len(head)}".join(textwrap.wrap(text, width))
+        typer.echo(head + text)
 
 
 def run(
@@ -110,7 +118,7 @@ def run(
             scenario, seed, duration or DURATION_S, possible(nodes), profile, clients, shards
         )
         plan = replace(plan, workers=numbers)
-        print_message(f"chaos on {driver.value}: {plan.name}, seed {plan.seed}")
+        print_message(f"Chaos run {plan.name}, seed {plan.seed}, driver {driver.value}")
         found, timeline = asyncio.run(_run(nodes, plan, folder, history, unwritten))
         delete = found.good
     except (Failure, FaultRefusedError) as error:  # before any node was started
@@ -120,7 +128,7 @@ def run(
         delete = True
         raise
     except DriverError as error:
-        raise Failure(f"{error} (files: {folder})", Exit.UNEXPECTED) from error
+        raise Failure(f"{error}; the files of the run are in {folder}", Exit.UNEXPECTED) from error
     except (KeyboardInterrupt, asyncio.CancelledError) as error:
         delete = True
         print_message(
@@ -134,7 +142,7 @@ def run(
     unwritten += _publish(found, timeline, output, report, html)
     if not found.good:
         raise Failure(
-            f"{len(found.violations)} violations with seed {plan.seed}; files: {folder}",
+            f"the run with seed {plan.seed} failed its checks; its files are in {folder}",
             Exit.UNEXPECTED,
         )
     if unwritten:
@@ -149,7 +157,7 @@ def _publish(
     from chaos.report import as_json, as_page, as_text
 
     unwritten: list[str] = []
-    text, data = as_text(found), as_json(found)
+    text, data = as_text(found, timeline), as_json(found)
     typer.echo(data if output is TextFormat.JSON else text.removesuffix("\n"), err=html == STDOUT)
     if report is not None:
         write_file(report, lambda path: path.write_text(text, "utf-8"), unwritten)
@@ -233,7 +241,10 @@ def _plan(
             "random", number, schedule, duration, wan, clients, shards, limit=10, careful=True
         )
     if scenario not in SCENARIOS:
-        raise Failure(f"no scenario {scenario!r}: there are {', '.join(SCENARIOS)}", Exit.NOT_FOUND)
+        raise Failure(
+            f"there is no scenario {scenario!r}; choose one of {', '.join(SCENARIOS)}",
+            Exit.NOT_FOUND,
+        )
     found = SCENARIOS[scenario]
     plan = RunPlan(scenario, number, found.schedule, found.seconds, wan, clients, shards, limit=10)
     return replace(plan, demand=found.demand)

@@ -153,7 +153,7 @@ def _redraw(client: AdminClient, every: float, *, shards: bool) -> Iterator[Snap
         while True:
             seen = _snapshot(client)
             yield seen  # yield before showing, so that the exit code is that of the shown status
-            end = Text(f"{seen.at}, every {every:g} s; Ctrl-C ends", style="dim")
+            end = Text(f"{seen.at}, every {every:g} s; press Ctrl-C to stop", style="dim")
             live.update(Group(_render(seen, console.width, shards=shards), end), refresh=True)
             time.sleep(every)
 

@@ -155,7 +155,7 @@ def shards_line(overview: Overview) -> str:
     if not compared:
         agreement = "not compared yet"
     elif compared < len(shards):
-        agreement += f", {compared} of {len(shards)} shards compared yet"
+        agreement += f" ({compared} of {len(shards)} shards compared so far)"
     led = sum(line.leader is not None for line in shards)
     return f"shards: {led} of {len(shards)} have a leader; state hashes {agreement}"
 
@@ -189,7 +189,7 @@ def restore_lines(rows: Sequence[Row]) -> list[str]:
     """The restore with which the vault began, if any, and nodes that are from before it."""
     epoch = max((row.restore_epoch or 0 for row in rows), default=0)
     if old := [str(row.node) for row in rows if row.restore_epoch not in (None, epoch)]:
-        return [f"restore: {epoch}; node {', '.join(old)} is from before it"]
+        return [f"restore: {epoch}; node {', '.join(old)} still has data from before this restore"]
     return [f"restore: {epoch}"] if epoch else []
 
 

@@ -1,7 +1,7 @@
-"""Outages of a run, measured from its history.
+"""The gaps between successful requests, for the key `outage_ms` of a run's JSON report.
 
-An outage is the time between two successful requests to the same shard, by any client at any node.
-Each fault is reported with the longest outage between it and the next fault.
+A gap is the time between two successful requests to the same shard, by any client at any node.
+Even a healthy vault has gaps, because clients pause. `chaos.timeline` finds the outages.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ if TYPE_CHECKING:
 MS: Final = 1_000_000
 
 
-class Outages:
-    """The outages of one run.
+class Gaps:
+    """The gaps of one run.
 
     Args:
         history: events of phones and probes.
@@ -35,7 +35,7 @@ class Outages:
         self._successes = {shard: [*sorted(each), until_ns] for shard, each in successes.items()}
 
     def longest_ms(self, begin_ns: int, end_ns: int) -> int:
-        """The longest outage of any shard that overlaps this time, in milliseconds."""
+        """The longest gap of any shard that overlaps this time, in milliseconds."""
         longest = 0
         for times in self._successes.values():
             first = max(bisect_right(times, begin_ns) - 1, 0)
