@@ -352,7 +352,7 @@ def table(rows: Sequence[BugResult], known: dict[str, Bug], seeds: int) -> str:
         "",
         "The bug bank shows that the [tests](testing.md) find real bugs. Each patch in",
         "`chaos/bugs/` puts one bug into the code, and breaks one [rule](../spec/rules.md). Its",
-        "header names the system, paper or class of weakness that the bug comes from.",
+        "header describes the bug, and names the system, paper or weakness that it comes from.",
         "",
         f"For each patch, the simulator runs first (seeds 1 to {seeds}), then the scenario tests,",
         "then the unit tests. The table names the first check that failed.",
@@ -362,16 +362,15 @@ def table(rows: Sequence[BugResult], known: dict[str, Bug], seeds: int) -> str:
         "disk. It would have no effect here, because a node takes no work from raft-rs while it",
         "writes a batch.",
         "",
-        "| patch | bug | rule | caught by |",
-        "|---|---|---|---|",
+        "| patch | rule | caught by |",
+        "|---|---|---|",
     ]
     for row in rows:
         bug = known.get(row.name)
-        text = "The code without a patch." if bug is None else bug.text
         caught = row.caught or row.wrong or ("nothing, as expected" if bug is None else "NOTHING")
         test_file, is_test, _ = row.where.partition("::")
         check = f"`{test_file}`" if is_test else caught
-        lines.append(f"| {row.name} | {text} | {row.breaks} | {check} |")
+        lines.append(f"| {row.name} | {row.breaks} | {check} |")
     return "\n".join(lines) + "\n"
 
 

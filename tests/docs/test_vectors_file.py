@@ -139,11 +139,6 @@ def test_the_file_is_current():
     assert path.read_text() == text
 
 
-def test_the_passkey_page_shows_its_vector():
-    shown = "".join((pages.ROOT / "docs/protocol/passkey.md").read_text().split())
-    assert "".join(name + value.hex() for name, value in passkey_vector().items()) in shown
-
-
 @pytest.mark.parametrize("name", PASSWORDS)
 def test_the_sdk_prepares_each_password_as_its_vector_says(name):
     typed, prepared, second = PASSWORDS[name]

@@ -17,7 +17,8 @@ _HEAD: Final = """# Client API
 The client API is JSON over HTTPS, and every node serves every account. Apps use
 [an SDK](../apps/integrate.md), which does the cryptography, the retries and the checks. This page
 is for authors of [other clients](../protocol/client.md) and for reading traces. `GET /openapi.json`
-on a running node returns the same API as OpenAPI 3.1.
+on a running node returns the same API as OpenAPI 3.1. The client protocol has
+[the order of the calls](../protocol/client.md#the-order), and says when to repeat one.
 
 - Bytes are canonical base64url without padding. Integers are JSON numbers. A request with an
   unknown field is refused.
@@ -27,25 +28,9 @@ on a running node returns the same API as OpenAPI 3.1.
 - The 401 for a refused token has `error="invalid_token"` in `WWW-Authenticate`. The 401 for
   `sign-in-required` has `error="insufficient_user_authentication"` (RFC 9470).
 - A node logs the `X-Request-Id` (1 to 64 characters of `A-Za-z0-9._-`) and returns it. The id
-  need not be unique. The SDKs send the id of the call, a dot, and a part that differs for each
-  request. `X-Vault-Node` in the answer is the id of the node.
+  need not be unique. `X-Vault-Node` in the answer is the id of the node.
 - A page in a browser needs an
   [allowed origin](../operate/certificates.md#browsers-and-public-certificates).
-- If an answer is lost, send the same bytes again, to any node. The field `ke1` identifies an
-  attempt, so the attempt is counted once, however often it is sent.
-- `charged` in a problem says whether *this request* counted the attempt: `no`, `yes`, or `unknown`
-  (it may have). An attempt was counted if any of its requests got `yes`. You can be sure that it
-  was not counted only if all of them got `no`.
-"""
-_ORDER: Final = """
-## Order of calls
-
-| to | call |
-|---|---|
-| store a key | start the registration at three nodes, compare the answers, store it, activate it |
-| recover the key | make an attempt, get the era at another node, open `ke2`, send the proof |
-| read the state | get the record; this costs no guess |
-| erase the key | get the record, then delete it, passing its `era` |
 """
 _PROBLEMS: Final = """Every failure is `application/problem+json` (RFC 9457) with the fields `type`
 (`urn:quorumvault:problem:<code>`), `title`, `status`, `code`, `detail` (the field or the cause, and
@@ -89,7 +74,9 @@ def _fields(schema: Json) -> str:
 
 def _codes(call: Json) -> list[str]:
     failures = (each for status, each in call["responses"].items() if status != "200")
-    return [code for each in failures for code in each["description"].split(", ")]
+    return list(
+        dict.fromkeys(code for each in failures for code in each["description"].split(", "))
+    )
 
 
 def _call(path: str, method: str, call: Json, common: list[str]) -> str:
@@ -134,7 +121,7 @@ def page() -> str:
     ]
     return "\n".join(
         [
-            _HEAD + _ORDER,
+            _HEAD,
             "## Calls\n",
             f"Every call can fail with these [problems](#problems): `{'`, `'.join(common)}`.\n",
             *calls,

@@ -99,12 +99,12 @@ def _options(words: str) -> tuple[list[str], list[str]]:
 
 
 def section(words: str) -> str:
-    """The help of one command, its first example, its own options and the names of shared ones."""
+    """The help of one command, its own options with an example, and the names of shared ones."""
     own, names = _options(words)
     names = [name for name in names if name not in group_options(words.split(maxsplit=1)[0])]
     text = (_commands()[words].help or "").replace("<", "&lt;")
     parts = [f"{text}\n"]
-    if EXAMPLES[words][0] != f"{PROGRAM} {words}":
+    if own and EXAMPLES[words][0] != f"{PROGRAM} {words}":
         parts.append(f"```sh\n{EXAMPLES[words][0]}\n```\n")
     if own:
         parts.append(_list(own))

@@ -11,7 +11,6 @@ import base64
 import functools
 import hashlib
 import hmac
-import json
 import uuid
 from dataclasses import dataclass
 from typing import Any
@@ -412,23 +411,3 @@ def exchanges() -> dict[str, Exchange]:
             "DELETE /v1/record?era=6", None, {"state": "none", "receipt": _receipt(409, 12)}
         ),
     }
-
-
-def shown_exchange(exchange: Exchange) -> str:
-    """A call in the format of the page."""
-    sent = "" if exchange.body is None else f"{_document(exchange.body)}\n"
-    return f"{exchange.line}\n{sent}→ 200\n{_document(exchange.answer)}"
-
-
-def _document(fields: dict[str, Any]) -> str:
-    """JSON with a line for each field, and for each row of a list."""
-    lines = []
-    for name, value in fields.items():
-        told = json.dumps(value)
-        if isinstance(value, list):
-            told = "[\n  " + ",\n  ".join(json.dumps(each) for each in value) + "]"
-        lines.append(f" {json.dumps(name)}: {told}")
-    return "{\n" + ",\n".join(lines) + "}"
-
-
-# ------------------------------------------------------------------ as the page shows it
