@@ -66,7 +66,6 @@ class Bug:
 
     name: str
     path: Path
-    text: str
     breaks: str
     tests: tuple[str, ...]
     """Tests to run if the simulator finds nothing; if empty, all of them."""
@@ -128,7 +127,6 @@ def _read(path: Path) -> Bug:
     return Bug(
         path.stem,
         path,
-        lines["Bug"],
         lines["Breaks"],
         tests,
         lines.get("Crate", ""),

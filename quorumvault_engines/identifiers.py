@@ -1,4 +1,4 @@
-"""Identifiers and signed messages (crypto.md, Identifiers and blobs).
+"""Identifiers and signed messages (client.md, The cryptography).
 
 Every user of an identifier computes it from its inputs and never trusts a received one. All ids
 have 32 bytes; `cluster_id` is a UUID and is used as its 16 bytes.

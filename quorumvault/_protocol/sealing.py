@@ -1,6 +1,6 @@
 """Encrypts the seed of the proof key and the backup key, under OPAQUE's export_key.
 
-Byte layouts and labels: crypto.md, Identifiers and blobs. The vault keeps both and
+Byte layouts and labels: client.md, The boxes. The vault keeps both and
 can open neither (I11).
 """
 

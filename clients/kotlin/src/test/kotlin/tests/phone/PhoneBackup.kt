@@ -1,4 +1,4 @@
-// The recipe of docs/apps/phone-backups.md. That page shows everything below the line `package`.
+// The recipe of docs/apps/phone-backups.md. Copy this file into your app, and change its package.
 
 package tests.phone
 
