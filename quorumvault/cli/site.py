@@ -282,7 +282,9 @@ def apply(
         wait_s=wait,
     )
     run = Apply(host, options, print_message)
-    own_steps: _OwnSteps = {"write": run.write, "switch": run.switch, "finish": run.finish}
+    own_steps: _OwnSteps = {
+        each.__name__: each for each in (run.write, run.switch, run.check_ports, run.finish)
+    }
     if step := os.environ.get("SITE_STEP"):
         name, *arguments = step.split()
         run.has_backup = not os.environ.get("SITE_NO_BACKUP")
@@ -318,7 +320,7 @@ def _run_with_systemd(run: Apply, plan: Plan, own_steps: _OwnSteps) -> None:
                 raise Failure(
                     "the backup service would fail as above, so no service was stopped. Correct "
                     "BACKUP_URL or BACKUP_OPTIONS in /etc/quorumvault/environment; a folder also "
-                    "needs ReadWritePaths= in the unit",
+                    "needs ReadWritePaths= in the unit. If the storage is only down, add --force",
                     Exit.USAGE,
                 )
             continue

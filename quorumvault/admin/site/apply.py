@@ -1,8 +1,8 @@
 """Brings a machine to the state that its site file, its settings and its release describe.
 
 `plan` changes nothing, and returns the steps that are left. Each step is derived from the machine's
-files, so a new plan continues an interrupted one. The steps "write", "switch" and "finish" are
-methods of this module, and the host carries out the others:
+files, so a new plan continues an interrupted one. The steps "write", "switch", "check_ports" and
+"finish" are methods of this module, and the host carries out the others:
 
     stop_node, start_node, stop_services, start_services
     beside_node ARGUMENTS       quorumvault-local of the wanted release, while the node may run
@@ -189,7 +189,7 @@ class Apply:
 
     def _plan_services(self, plan: Plan, *, is_outdated: bool) -> None:
         if self._options.start:
-            plan.steps += [("switch",)] if is_outdated else []
+            plan.steps += [("switch",), ("check_ports",)] if is_outdated else []
             plan.add(
                 "check the services' settings, and store a backup if one is due",
                 *self._host.service_checks(),
@@ -291,16 +291,21 @@ class Apply:
             backup_copy.make(Path(options.backups), self._cluster(), self._node)
 
     def switch(self) -> None:
-        """Select the wanted release. The checks are repeated with the files that were written."""
+        """Select the wanted release. A node's checks are repeated with the written files."""
         record = require_installed(self._host)
-        self._require_ports(record.identity.seat, record)
         if record.identity.seat != SERVICES:
+            self.check_ports()
             is_running, survey = self.look(record)
             if is_running:
                 self._require_dispensable(survey)
         replace(record, started="").save(self._host)
         for path, data in self._host.program_files(record.identity.seat).items():
             put(path, data)
+
+    def check_ports(self) -> None:
+        """Check the ports again. Compose reports a new service only once its files are written."""
+        record = require_installed(self._host)
+        self._require_ports(record.identity.seat, record)
 
     def finish(self, goal: str = "running") -> None:
         """Record the start, and wait until the node serves.

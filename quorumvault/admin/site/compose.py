@@ -37,6 +37,8 @@ TEMPLATES: Final = Path(__file__).parents[3] / "deploy"
 CONTAINER_USER: Final = (10001, 10001)
 MONITORING_GROUP: Final = 10002
 PROBE_PORT: Final = 9091
+_BACKUP_MOUNTS: Final = ("/var/lib/quorumvault-operator", "/var/lib/quorumvault-backups")
+"""Where deploy/site/services.yml mounts the folders of the backup service."""
 _CHECK_RECEIVERS: Final = """amtool check-config /run/alerting/alertmanager.yml && for file; do
     [ -f "$file" ] && [ -r "$file" ] || {
         echo "Alertmanager cannot read $file. Put it beside alertmanager.yml, and give its name."
@@ -98,9 +100,10 @@ class ComposeHost(RunningHost):
         if re.search(r"(?<!file)://|::", self._env.written("BACKUP_URL") or ""):
             return ""
         value = self._env.get("BACKUP_URL").removeprefix("file://")
-        files = b"\n".join(map(content, (TEMPLATES / "site/services.yml", *self._overrides())))
+        files = b"\n".join(map(content, self._overrides()))
         targets = re.findall(rb"""(?:[^\s:]:|target: *["']?)(/[\w.-][^\s:"'},]*)""", files)
-        if not value or any(Path(value).is_relative_to(os.fsdecode(x)) for x in targets):
+        mounts = (*_BACKUP_MOUNTS, *map(os.fsdecode, targets))
+        if not value or any(map(Path(value).is_relative_to, mounts)):
             return ""
         path = Path(os.path.normpath(self.folder / value))
         if ":" in value:

@@ -4,6 +4,7 @@ import os
 import re
 import socket
 import subprocess
+import sysconfig
 from pathlib import Path
 
 import pytest
@@ -11,6 +12,7 @@ import pytest
 from tests.support import ROOT
 from tests.support.deploy.operator import BASH
 
+MULTIARCH = sysconfig.get_config_var("MULTIARCH")
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can apply a file")
 
 
@@ -66,9 +68,12 @@ def test_a_relative_path_may_lead_out_of_the_current_folder(given, monkeypatch):
     ]
 
 
-def test_a_path_that_the_container_cannot_have_is_named():
-    done = run("status", "/usr/new.json", "--storage-option", "key=@/run/secrets/key")
-    assert re.findall(r"container, which cannot reach (\S+)\.", done.stderr) == ["/usr/new.json"]
+@pytest.mark.parametrize(
+    "path", ["/usr/new.json", "/usr/share/new/a", f"/usr/lib/{MULTIARCH}/new/a.so", "/etc/new/a"]
+)
+def test_a_path_that_the_container_cannot_have_is_named_and_hides_none_of_its_files(path):
+    done = run("status", path, "--storage-option", "key=@/run/secrets/key")
+    assert re.findall(r"container, which cannot reach (\S+)\.", done.stderr) == [path]
     assert done.stdout.count("--mount") == 1
 
 

@@ -77,6 +77,7 @@ def test_a_url_or_a_path_that_the_container_has_mounted_stays(services, url):
     ("line", "problem"),
     [
         ("BACKUP_URL=/not/mounted", "is no folder"),
+        ("BACKUP_URL=/data/not-mounted", "is no folder"),  # Only Prometheus has its own /data.
         ("BACKUP_URL=site.json", "is no folder"),
         ("BACKUP_URL=s3:bucket", "neither a URL nor a folder"),
         ("BACKUP_URL=~/backups", "not a plain value"),
@@ -118,10 +119,11 @@ def test_every_check_comes_before_a_service_is_stopped(services):
     (folder / "alertmanager.yml").write_text(receivers)
     (folder / "key").touch(0o600)
     steps = Apply(services.host, Options(), print).plan().steps
-    assert [each[0] for each in steps[:6]] == [
-        *("write", "switch", "check_service", "check_service", "try_backup", "stop_services")
+    assert [each[0] for each in steps[:7]] == [
+        *("write", "switch", "check_ports", "check_service", "check_service", "try_backup"),
+        "stop_services",
     ]
-    assert steps[2][-4:] == ("sh", "key", "a url", "/run/c")
+    assert steps[3][-4:] == ("sh", "key", "a url", "/run/c")
     services.apply()
     assert (folder / "key").stat().st_mode & 0o777 == 0o640
 
@@ -203,6 +205,20 @@ class TestPorts:
     def test_an_address_that_the_machine_lacks_is_refused(self, machine):
         machine.host = self.listening_on("192.0.2.1", 9090)
         refused(machine, "192.0.2.1:9090.*correct ADDRESS", file_of(1))
+
+    def test_the_port_of_a_new_service_is_checked_before_the_others_stop(
+        self, machine, servers, monkeypatch
+    ):
+        """Compose 2 reports Prometheus only once `.env` has its profile."""
+        machine.apply(file_of(0))
+        images = compose.Images("vault:1", "id", "monitoring:1")
+        machine.host = compose.ComposeHost(Path("machine"), images, ComposeView())
+        taken = [Listener("prometheus", servers[0].getsockname(), "its command")]
+        monkeypatch.setattr(
+            ComposeView, "listeners", lambda _: taken * ("COMPOSE_PROFILES" in ENV.read_text())
+        )
+        with pytest.raises(AdminError, match=r"prometheus cannot listen.*already in use"):
+            machine.apply(stop_before="stop_services")
 
     def test_a_running_node_has_only_the_ports_of_its_start(self, machine, servers, monkeypatch):
         machine.apply(file_of(1))

@@ -22,9 +22,7 @@ PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _ACCOUNTS = {
     "passwd": f"root:x:0:0::/root:/bin/bash\nada:x:{UID}:{UID}::/nonexistent:/bin/bash\n",
     "shadow": "root:*:::::::\nada:*:::::::\n",
-    # Six machines share one Docker daemon, so each needs its own folder without a changed command.
     "sudoers": f"""Defaults env_reset, use_pty, !fqdn, !syslog, secure_path="{PATH}"
-Defaults env_keep += QUORUMVAULT_SITE
 ada ALL=(ALL:ALL) NOPASSWD: ALL
 """,
 }
@@ -77,7 +75,7 @@ class Operator:
         enter = ["unshare", "--mount", "sh", "-ec", _ENTER, self.root]
         user = ["setpriv", f"--reuid={UID}", f"--regid={UID}", groups]
         session = ["setsid", *["--ctty"] * (streams["stdin"] != subprocess.PIPE)]
-        own = {"PATH": PATH, "HOME": "/nonexistent", "QUORUMVAULT_SITE": str(folder)}
+        own = {"PATH": PATH, "HOME": "/nonexistent"}
         return subprocess.Popen(
             [*enter, *session, *user, *BASH, "-ec", script],
             cwd=folder,

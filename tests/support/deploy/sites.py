@@ -80,6 +80,9 @@ class Sites:
         script = script.replace(
             f"quorumvault:{VERSION} site script", f"{IMAGE} site script --image {IMAGE}"
         )
+        # Six machines share one Docker daemon, so each names its own folder, as the manual says.
+        site = shlex.quote(str(folder))
+        script = script.replace("sudo quorumvault ", f"sudo QUORUMVAULT_SITE={site} quorumvault ")
         in_group = folder.name.endswith(("1", "3", "5"))
         return self.operator.start(script, folder, in_group=in_group, **streams)
 
