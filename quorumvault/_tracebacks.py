@@ -162,8 +162,9 @@ def _without_variables(original: TracebackType | None) -> TracebackType | None:
             co_filename=real.co_filename,
             co_name=real.co_name,
             co_qualname=real.co_qualname,
-            co_firstlineno=real.co_firstlineno,
+            co_firstlineno=line or real.co_firstlineno,
         )
         empty = FunctionType(code, {"__name__": _module_of(frame)})().gi_frame
-        copy = TracebackType(copy, empty, -1, line or real.co_firstlineno)
+        # The entry must name a real instruction, or IPython would search for it for ever.
+        copy = TracebackType(copy, empty, 0, code.co_firstlineno)
     return copy

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import dis
 import inspect
 import io
 import itertools
@@ -204,6 +205,17 @@ def test_a_report_still_says_where_and_why_a_call_has_failed(served):
     assert 'in load\n    raise RuntimeError(f"cannot log in' in report
     assert "HiddenError: RuntimeError (its message is left out" in report
     assert "in recover\n" in report
+
+
+def test_each_entry_of_a_traceback_names_a_real_instruction_on_its_line():
+    """IPython and Jupyter look for the instruction, and never stop if there is none."""
+    with pytest.raises(ValueError, match="32") as caught:
+        encrypt_file(b"short", io.BytesIO(), io.BytesIO())
+    entry = caught.value.__traceback__
+    while entry := entry.tb_next:
+        code = entry.tb_frame.f_code
+        lines = {each.offset: each.positions.lineno for each in dis.get_instructions(code)}
+        assert lines.get(entry.tb_lasti) == entry.tb_lineno == entry.tb_frame.f_lineno
 
 
 def test_an_error_of_the_token_function_keeps_its_identity_and_its_cause(served):
