@@ -15,7 +15,9 @@ import pytest
 
 from clients.tests import sqlcipher_query
 from clients.tests.languages import KOTLIN
+from clients.tests.support import ROOT
 from quorumvault.admin import app_file
+from tests.support.docs.pages import blocks
 
 pytestmark = pytest.mark.slow
 
@@ -111,6 +113,13 @@ def old(phone_with_key):
         database.executescript("DELETE FROM messages; DELETE FROM attachments")
         phone.receive(database, "b")
     return phone
+
+
+def test_the_page_shows_the_code_that_these_tests_run():
+    source = (ROOT / "clients/kotlin/src/test/kotlin/tests/phone/PhoneBackup.kt").read_text()
+    assert blocks("docs/apps/phone-backups.md")["The code"] == [
+        source.partition("package tests.phone\n\n")[2]
+    ]
 
 
 @pytest.mark.parametrize("has_key", [True, pytest.param(False, marks=pytest.mark.release)])
