@@ -6,7 +6,7 @@ A site's own node tells how the vault is, so no site needs an operator's key. It
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Self
+from typing import TYPE_CHECKING, Final, Self
 
 import msgspec
 from msgspec import Struct
@@ -18,6 +18,9 @@ from quorumvault_engines.text import printable
 
 if TYPE_CHECKING:
     from node.monitoring.verdict import NodeLine, Silent
+
+SETTLE_S: Final = 30
+"""How long to wait for the other nodes to become ready again after the previous restart."""
 
 
 class _Check(Struct):

@@ -14,7 +14,7 @@ from quorumvault.admin.deploy import inventory, plan, ssh
 from quorumvault.admin.directory import exclusive
 from quorumvault.admin.errors import DegradedError, InvalidInputError
 from quorumvault.admin.probe.rounds import Probe, account_name, load_connection
-from quorumvault.admin.quorum import NodeState, Survey, restart_obstacle
+from quorumvault.admin.quorum import SETTLE_S, NodeState, Survey, restart_obstacle
 from quorumvault.errors import VaultError
 
 if TYPE_CHECKING:
@@ -28,8 +28,6 @@ if TYPE_CHECKING:
 POLL_S: Final = 2.0
 PROBE_STEP_S: Final = 10.0
 """The time limit for each step of the probe."""
-SETTLE_S: Final = 30
-"""How long to wait for the other nodes to become ready again after the previous restart."""
 
 
 def deploy(

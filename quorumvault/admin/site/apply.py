@@ -230,8 +230,8 @@ class Apply:
             if is_new or not (data_files(data) and (data / "audit").exists()):
                 self._plan_first_start(plan, found.file.cluster if found else self._cluster())
             plan.add("start the node", ("start_node",))
-        elif is_outdated:
-            self._require_dispensable(survey)
+        elif record and is_outdated:
+            self._require_dispensable(record)
             plan.add("restart the node", ("switch",), ("start_node",))
         else:
             plan.add("let the node reload its files, without a restart", ("in_node", "reload"))
@@ -295,9 +295,7 @@ class Apply:
         record = require_installed(self._host)
         if record.identity.seat != SERVICES:
             self.check_ports()
-            is_running, survey = self.look(record)
-            if is_running:
-                self._require_dispensable(survey)
+            self._require_dispensable(record)
         replace(record, started="").save(self._host)
         for path, data in self._host.program_files(record.identity.seat).items():
             put(path, data)
@@ -389,9 +387,14 @@ class Apply:
                 f"or get a file from a coordinator who has put them into {tenant_tables.SOURCE}",
             )
 
-    def _require_dispensable(self, survey: quorum.Survey | None) -> None:
-        if obstacle := quorum.restart_obstacle(survey, force=self._options.force):
-            raise NoQuorumError(f"the node was not restarted, because {obstacle}")
+    def _require_dispensable(self, record: Record) -> None:
+        obstacle = ""
+        for _ in _polling(min(quorum.SETTLE_S, self._options.wait_s)):
+            is_running, survey = self.look(record)
+            obstacle = quorum.restart_obstacle(survey, force=self._options.force)
+            if not (is_running and obstacle):
+                return
+        raise NoQuorumError(f"the node was not restarted, because {obstacle}")
 
     def _require_given_up(self, survey: quorum.Survey | None) -> None:
         if survey and survey.own.is_ready and not self._options.force:

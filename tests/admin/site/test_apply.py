@@ -187,6 +187,14 @@ def test_a_node_is_restarted_by_the_rule_that_cluster_deploy_has(machine, report
     assert machine.apply(force=not is_allowed, stop_before="finish") == RESTART
 
 
+def test_a_restart_waits_for_the_node_that_was_restarted_just_before(machine, reports, monkeypatch):
+    machine.apply(file_of(1))
+    machine.host = compose_host("quorumvault:2")
+    ready, reports[5] = reports[5], failing(reports[5], "client-listener", "refused")
+    monkeypatch.setattr("time.sleep", lambda _: reports.update({5: ready}))
+    assert machine.apply(wait_s=300) == RESTART
+
+
 def test_not_even_force_restarts_a_node_whose_files_are_gone(machine, reports):
     machine.apply(file_of(1))
     reports[1] = failing(reports[1], "files", "gone")

@@ -16,7 +16,7 @@ MULTIARCH = sysconfig.get_config_var("MULTIARCH")
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can apply a file")
 
 
-def run(*words, connection="", then="", engine=""):
+def run(*words, connection="", then="", engine="", typed=""):
     info = f'[ "$1" != info ] || {{ echo "{engine}"; exit; }}'
     Path("docker").write_text(f'#!/bin/sh\n{info}\nprintf "%s\\n" "$@"\n{then}')
     Path("docker").chmod(0o755)
@@ -27,7 +27,7 @@ def run(*words, connection="", then="", engine=""):
             "QUORUMVAULT_CONNECTION": connection,
             "QUORUMVAULT_SITE": "machine",
         },
-        stdin=subprocess.DEVNULL,
+        input=typed,
         capture_output=True,
         text=True,
         check=False,
@@ -90,6 +90,14 @@ def test_an_engine_that_cannot_work_is_refused_by_name(words, engine, then, name
     done = run(*words.split(), engine=engine, then=then)
     assert (done.returncode, done.stdout) == (2, "")
     assert name in done.stderr
+
+
+def test_only_the_command_itself_reads_what_is_piped_to_it():
+    """With its option log_input, sudo reads all input, whether or not its command does."""
+    engine = "$(cat)"
+    assert (
+        run("record", "register", engine=engine, then="cat", typed="a PIN").stdout[-5:] == "a PIN"
+    )
 
 
 def test_with_userns_remap_the_coordinators_commands_keep_the_users_id():
