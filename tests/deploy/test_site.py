@@ -472,7 +472,7 @@ def test_the_services_store_where_the_operator_says_and_outlast_each_wrong_setti
         ("BACKUP_OPTIONS=--storage-option key=@absent", "key cannot be read"),
         ("BACKUP_URL=s4://bucket", "s4"),
         (f"BACKUP_URL={sites.root}/unmounted", "mount or create"),
-        ("MEMORY=much", "Compose refuses"),
+        ("MEMORY=much", "much"),  # Compose 1.29 notices it only when it creates a container.
     ):
         refused(env, f"{settings}{line}\n", ".env", name)
     hook = f"http://{NET}.{SERVICES}:8080/"

@@ -120,6 +120,15 @@ def test_only_a_fault_of_the_vault_lets_the_services_restart_without_a_backup(co
     assert (f"no backup: {code or ''}\n" in done.stdout, done.returncode == 0) == (goes_on, goes_on)
 
 
+@as_root
+def test_a_failed_check_also_names_the_settings_of_compose():
+    docker = """case "$*" in
+        *SITE_FOLDER*) echo 'check_service alertmanager a.yml true' > machine/.steps ;;
+        *quorumvault-beside*) exit 1 ;;
+    esac"""
+    assert re.search(r"correct a\.yml.*machine/\.env", run("site", "apply", then=docker).stderr)
+
+
 @pytest.mark.parametrize("name", ["docker.sock", "run/docker.sock"])
 def test_no_container_gets_a_folder_with_dockers_socket(name):
     Path("run").mkdir()
