@@ -245,7 +245,7 @@ def test_an_interrupted_backup_can_be_continued(person):
         assert screen.end() == 0
     video = person.files / "video.mp4"
     with video.open("wb") as file:
-        file.truncate(64 << 30)  # a sparse file: it takes no disk space, but a minute to read
+        file.truncate(8 << 40)  # It takes no disk space, and over ten seconds to search for data.
     with person.at("create", str(person.files)) as screen:
         screen.expect("Uploading")
         screen.expect("iB/s")
