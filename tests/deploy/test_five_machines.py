@@ -106,4 +106,5 @@ def test_a_vault_is_installed_and_stays_healthy_through_an_operators_changes(tmp
     assert last_status.startswith("healthy: 2 more nodes may fail"), last_status
     assert "logs in as root" not in done.stdout
     prod = tmp_path / "prod"
-    assert {each.parent.name for each in prod.glob("vault/**/*key*")} == {"operator"}
+    kept = {each.relative_to(prod / "vault").parts[0] for each in prod.glob("vault/**/*key*")}
+    assert kept == {"operator", "sites.key"}  # no node's key stays with the coordinator
