@@ -1,4 +1,4 @@
-"""The audit checker excuses a missing wrong guess only where a later login explains it."""
+"""The audit checker excuses a missing event only where the specification allows that."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from chaos.checkers import audit
 from chaos.history import Event, Seen
+from node.audit.lines import Line
 
 
 def history_of(guesses_by_era):
@@ -37,3 +38,20 @@ def history_of(guesses_by_era):
 def test_each_later_login_excuses_one_guess_of_an_era(guesses_by_era, required):
     found = audit.check(list(history_of(guesses_by_era)), {"alice": b"a"}, {}, [], 10)
     assert sum("no trail has the wrong guess" in str(each) for each in found) == required
+
+
+@pytest.mark.parametrize(
+    "missing", ["registered", "wrong-guess", "exhausted", "recovered", "locked", "deleted"]
+)
+def test_a_node_may_lack_only_the_event_of_a_late_proof(missing):
+    """A restarted node reports a late proof again, with the version of the last wrong guess."""
+    versions = {"registered": 0, "wrong-guess": 1, "exhausted": 1, "recovered": 1}
+    versions |= {"locked": 2, "deleted": 3}
+    whole = [
+        Line(kind=kind, id=f"0-0-{index}-0", record="61", version=version, shard=0, index=index)
+        for index, (kind, version) in enumerate(versions.items())
+    ]
+    trails = {1: whole, 2: [line for line in whole if line.kind != missing]}
+    found = audit.check(list(history_of([2])), {"alice": b"a"}, trails, [], 10)
+    lacking = [each.sentence.split()[4] for each in found if "node 2 lacks" in each.sentence]
+    assert lacking == ([] if missing == "recovered" else [missing])
