@@ -26,7 +26,6 @@ from quorumvault.admin import quorum
 from quorumvault.admin.client import AdminClient
 from quorumvault.admin.create import issue_for_node
 from quorumvault.admin.deploy import inventory, plan, ssh
-from quorumvault.admin.deploy.inventory import HOME
 from quorumvault.admin.deploy.rollout import Rollout
 from quorumvault.admin.errors import (
     ConflictError,
@@ -35,6 +34,7 @@ from quorumvault.admin.errors import (
     UnreachableError,
 )
 from quorumvault.admin.site import hand_out, tenant_tables
+from quorumvault.admin.site.debian import HOME, PIN_FILE
 from quorumvault.cli import app
 from quorumvault.conformance.wire import problem
 from quorumvault_engines.inputs import InputError
@@ -122,7 +122,7 @@ def running_machines(**fields):
         (NODE, "token_label", "token_lable", "config/node.toml: Object contains unknown field"),
         (NODE, "", "node_id = 1\n", "remove node_id"),
         (NODE, "", 'log.file = "node.log"\n', "set log.file"),
-        (NODE, plan.PIN_FILE, "pin", "set hsm.pin_file"),
+        (NODE, PIN_FILE, "pin", "set hsm.pin_file"),
         (NODE, "my-app.pem", "app.pem", "config/app.pem"),
     ],
 )
@@ -337,6 +337,29 @@ def test_a_site_file_is_enough_to_deploy(activated, request, monkeypatch):
     done = deploy("site.toml")
     assert done.exit_code == 0, done.exception
     assert [change.files for change in activated] == [from_directory]
+
+
+@pytest.mark.parametrize("name", ["node.toml", "my-app.pem"])
+@pytest.mark.parametrize(
+    ("folder", "old", "new"),
+    [
+        ("site/config", "", ""),
+        ("config", "site/config", "config"),
+        ("config", "seat = 1", 'seat = 1, config = "config"'),
+    ],
+    ids=["edited", "another folder", "the machine's folder"],
+)
+@pytest.mark.usefixtures("unpacked")
+def test_no_machine_gets_other_tenants_than_its_site_file_has(folder, old, new, name):
+    site, path = Path("site.toml"), Path(folder, name)
+    site.write_text(site.read_text().replace(old, new))
+    inventory.load(site)
+    if name == "node.toml":
+        path.write_text(path.read_text().replace("alg =", "any_device = true\nalg ="))
+    else:
+        shutil.copy(path.with_name("probe.pem"), path)
+    with pytest.raises(InputError, match=f"seat 1 would differ from the coordinator in .* {path}"):
+        inventory.load(site)
 
 
 @pytest.mark.parametrize("state", ["ready", "no answer", None])

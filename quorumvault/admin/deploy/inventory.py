@@ -9,8 +9,10 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import msgspec
 from msgspec import Struct
 
-from cluster.membership.cluster_file import ClusterFile, NodeEntry, split_address
 from quorumvault.admin import directory as cluster_directory
+from quorumvault.admin.site import changes, installed
+from quorumvault.admin.site.debian import ETC, generated_settings
+from quorumvault.admin.site.host import Host
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.files import read_bytes, read_text, read_toml
 from quorumvault_engines.text import printable
@@ -19,8 +21,8 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
     from pathlib import Path
 
-ETC: Final = "etc/quorumvault"
-HOME: Final = "var/lib/quorumvault"
+    from cluster.membership.cluster_file import ClusterFile, NodeEntry
+
 MAX_FILES: Final = 100
 _DESTINATION: Final = re.compile(r"\w[\w.@:/\[\]%-]*", re.ASCII)
 _FILE_NAME: Final = re.compile(r"\w[\w.+-]*", re.ASCII)
@@ -117,10 +119,24 @@ def load(path: Path) -> Inventory:
         entry, source = entries[each.seat], paths.get("node.toml", base / file.config / "node.toml")
         files = {f"{ETC}/{name}": _content(found) for name, found in paths.items()}
         files[f"{ETC}/node.toml"] = _node_toml(source, entry).encode()
+        _require_shared_tenants(base, file, each)
         machines.append(Machine(entry, each.ssh, ssh_config, each.nat, source, files))
     package = _package(base / file.package, None if file.signer is None else base / file.signer)
     probe_key = None if file.probe_key is None else base / file.probe_key
     return Inventory(base / file.cluster, cluster, package, probe_key, machines)
+
+
+def _require_shared_tenants(base: Path, file: _File, machine: _Machine) -> None:
+    """`site unpack` updates only its own folder, and an inventory may name others."""
+    site = Host(base / file.cluster)
+    record = installed.read(site) if site.record.exists() else None
+    own = [base / machine.config] if machine.config else []
+    if record and (what := changes.tenants_difference(record, *own, base / file.config)):
+        raise InputError(
+            f"seat {machine.seat} would differ from the coordinator in {what}; use the tenants "
+            f"that 'quorumvault site unpack' writes to {site.node_layout().config}, or have the "
+            "coordinator change them (docs/operate/configure.md)"
+        )
 
 
 def _problem(machines: list[_Machine], seats: list[int]) -> str | None:
@@ -206,19 +222,3 @@ def _node_toml(source: Path, entry: NodeEntry) -> str:
     head = "# Written by 'quorumvault cluster deploy', which overwrites changes."
     lines = generated_settings(entry, listen="listen" not in table)
     return "\n".join([head, *lines, "", read_text(source, "configuration")])
-
-
-def generated_settings(entry: NodeEntry, *, listen: bool) -> list[str]:
-    """The lines of node.toml that follow from the package's folders and the cluster file."""
-    lines = [
-        f"node_id = {entry.id}",
-        f'cluster_file = "/{HOME}/cluster.json"',
-        f'data_dir = "/{HOME}/data"',
-        *(f'tls.{name}_file = "/{HOME}/tls/{name}.pem"' for name in ("ca", "cert", "key")),
-    ]
-    if listen:
-        for name in ("client", "peer", "admin", "ops"):
-            host, port = split_address(getattr(entry, name))
-            everywhere = "[::]" if ":" in host else "0.0.0.0"  # noqa: S104 - the address may change
-            lines.append(f'listen.{name} = "{everywhere}:{port}"')
-    return lines

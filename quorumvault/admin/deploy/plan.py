@@ -19,9 +19,9 @@ from node.config import node_toml, preflight
 from node.config.files import ConfigError
 from node.config.schema import ClientsTable, TlsTable
 from quorumvault.admin.certs import key_pair
-from quorumvault.admin.deploy.inventory import HOME
 from quorumvault.admin.errors import AdminError, ConflictError, InvalidInputError
 from quorumvault.admin.probe import ISSUER
+from quorumvault.admin.site.debian import HOME, PIN_FILE
 from quorumvault_engines.inputs.files import read_bytes
 from quorumvault_engines.inputs.keys import read_private_key
 
@@ -30,7 +30,6 @@ if TYPE_CHECKING:
 
     from quorumvault.admin.deploy.inventory import Inventory, Machine, Package
 
-PIN_FILE: Final = "/run/credentials/quorumvault.service/pin"
 LOGS: Final = "/var/log/quorumvault"
 TLS: Final = f"{HOME}/tls"
 Action = Literal["none", "provision", "start", "restart", "reload"]

@@ -16,9 +16,9 @@ import msgspec
 from cluster.membership.cluster_file import split_address
 from node.monitoring.untrusted import cut
 from quorumvault.admin import quorum
-from quorumvault.admin.deploy.inventory import ETC, HOME
 from quorumvault.admin.deploy.plan import Facts
 from quorumvault.admin.errors import AdminError, InvalidInputError, TimedOutError, UnreachableError
+from quorumvault.admin.site.debian import ETC, HOME
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -46,6 +46,7 @@ from quorumvault_engines.inputs.keys import (
 )
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
     from pathlib import Path
 
     from quorumvault.admin.site.host import Host
@@ -90,7 +91,7 @@ class Changes:
     def kept_keys(self) -> list[Path]:
         """The tenants' keys on the machine that differ from the file's, and stay."""
         keys = self.file.tenants if self.file.entry else {}
-        return [path for path in _other_keys(keys, self.layout) if path not in self.public]
+        return [path for path in _other_keys(keys, self.layout.config) if path not in self.public]
 
     @property
     def needs_restart(self) -> bool:
@@ -117,11 +118,25 @@ def require_seat(layout: Layout, identity: Identity) -> None:
 
 def require_shared_tenants(layout: Layout, record: Record) -> None:
     """Refuse to go on with tenants that were edited here, if they are the coordinator's."""
-    if record.tables and record.identity.seat != SERVICES:
-        if not tenant_tables.are_equal(tenant_tables.read(layout.settings), record.tables):
-            raise _own_tenants(f"the [[tenants]] in {layout.settings}")
-        for path in _other_keys(record.tenants, layout):
-            raise _own_tenants(f"the key {path}")
+    if what := tenants_difference(record, layout.config):
+        raise _own_tenants(what)
+
+
+def tenants_difference(record: Record, *folders: Path) -> str:
+    """Name what differs from the coordinator's tenants; empty if nothing does.
+
+    `folders` have node.toml and the keys. A file in an earlier folder takes precedence.
+    """
+    if not record.tables or record.identity.seat == SERVICES:
+        return ""
+    settings = _find("node.toml", folders)
+    if not tenant_tables.are_equal(tenant_tables.read(settings), record.tables):
+        return f"the [[tenants]] in {settings}"
+    return next((f"the key {path}" for path in _other_keys(record.tenants, *folders)), "")
+
+
+def _find(name: str, folders: Sequence[Path]) -> Path:
+    return next((each for each in folders if (each / name).exists()), folders[-1]) / name
 
 
 def _own_tenants(what: str) -> ConflictError:
@@ -216,9 +231,9 @@ def _is_overtaken_key(file: SiteFile, layout: Layout, before: Record | None) -> 
     return is_later and before.identity == Identity.of(file.cluster, file.seat)
 
 
-def _other_keys(keys: dict[str, str], layout: Layout) -> list[Path]:
+def _other_keys(keys: dict[str, str], *folders: Path) -> list[Path]:
     """The files of these tenants' keys that are missing, or have another key."""
-    paths = {layout.config / f"{name}.pem": key for name, key in keys.items()}
+    paths = {_find(f"{name}.pem", folders): key for name, key in keys.items()}
     return [path for path, key in paths.items() if not _has_key(path, key)]
 
 

@@ -12,9 +12,8 @@ import subprocess
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from cluster.membership.cluster_file import NodeEntry, split_address
 from quorumvault.admin import local_node
-from quorumvault.admin.deploy.inventory import ETC, HOME, generated_settings
-from quorumvault.admin.deploy.plan import PIN_FILE
 from quorumvault.admin.errors import InvalidInputError
 from quorumvault.admin.site.host import NODE, NODE_LISTENERS, Listener, RunningHost, hsm_table
 from quorumvault.admin.site.layout import Layout, content, put
@@ -29,6 +28,9 @@ if TYPE_CHECKING:
     from quorumvault.admin.site.host import Step
     from quorumvault.admin.site.site_file import SiteFile
 
+ETC: Final = "etc/quorumvault"
+HOME: Final = "var/lib/quorumvault"
+PIN_FILE: Final = "/run/credentials/quorumvault.service/pin"
 RELEASE: Final = "opt/quorumvault/current"
 _LOCAL: Final = "/usr/sbin/quorumvault-local"
 _NODE: Final = "quorumvault.service"
@@ -43,6 +45,22 @@ COMMANDS: Final[dict[str, list[tuple[str, ...]]]] = {
     "stop_services": [("systemctl", "disable", "--quiet", "--now", *_SERVICES)],
 }
 """The commands that carry out each step of `apply`. They get the step's arguments."""
+
+
+def generated_settings(entry: NodeEntry, *, listen: bool) -> list[str]:
+    """The lines of node.toml that follow from the package's folders and the cluster file."""
+    lines = [
+        f"node_id = {entry.id}",
+        f'cluster_file = "/{HOME}/cluster.json"',
+        f'data_dir = "/{HOME}/data"',
+        *(f'tls.{name}_file = "/{HOME}/tls/{name}.pem"' for name in ("ca", "cert", "key")),
+    ]
+    if listen:
+        for name in ("client", "peer", "admin", "ops"):
+            host, port = split_address(getattr(entry, name))
+            everywhere = "[::]" if ":" in host else "0.0.0.0"  # noqa: S104 - the address may change
+            lines.append(f'listen.{name} = "{everywhere}:{port}"')
+    return lines
 
 
 def backup_trial() -> list[str]:
