@@ -82,6 +82,7 @@ def test_a_path_that_the_container_cannot_have_is_named_and_hides_none_of_its_fi
     [
         ("cluster status", "  rootless", "", "rootless Docker"),
         ("cluster status", "    rootless: true", "", "rootless Podman"),
+        ("probe", " Docker Root Dir: /home/a/.local/share/containers/storage", "", "rootless"),
         pytest.param("site apply", "  userns", "", "userns-remap", marks=as_root),
         pytest.param("site apply", "", "echo podman-compose 1.0", "podman-compose", marks=as_root),
     ],
