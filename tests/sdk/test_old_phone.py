@@ -74,16 +74,19 @@ def test_a_typo_elsewhere_does_not_end_a_saved_registration(tmp_path, step, is_m
     assert Client(phone.vault, None).recover(b"new") == KEY
 
 
-@pytest.mark.parametrize("is_moving", [False, True], ids=["one vault", "two vaults"])
-def test_a_login_on_the_same_phone_counts_too(tmp_path, is_moving):
-    phone, _ = old_phone(tmp_path / "state", is_moving=is_moving)
+@pytest.mark.parametrize("move_begins", ["never", "before the change", "before the login"])
+def test_a_login_on_the_same_phone_counts_too(tmp_path, move_begins):
+    phone, vault = old_phone(tmp_path / "state", is_moving=move_begins != "never")
+    updated = phone
+    if move_begins == "before the login":
+        phone = Client(vault, phone.path)
     phone.vault.interfere = lambda call, answer: None if call.step == "activation" else answer()
     with pytest.raises(errors.Unavailable):
         INTENTIONS["password change"](phone)
     phone.vault.interfere = None
-    assert phone.recover() == KEY
-    assert phone.resume() is None
-    assert Client(phone.vault, None, previous=phone.previous).recover() == KEY
+    assert updated.recover() == KEY
+    assert updated.resume() is None
+    assert Client(updated.vault, None, previous=updated.previous).recover() == KEY
 
 
 @pytest.mark.parametrize("is_moving", [False, True], ids=["one vault", "two vaults"])

@@ -340,11 +340,13 @@ impl State {
         }
     }
 
-    /// Drops the open registration, which may yet become active.
+    /// Drops the open registration, in either vault. It may yet become active.
     pub fn abandon_registration(&mut self) {
         if let Some(dropped) = self.registration.take() {
             self.abandoned = Some(dropped.registration_id);
             self.abandoned_content = Some(dropped.content);
+        } else if let Some(previous) = &mut self.previous {
+            previous.abandon_registration();
         }
     }
 
