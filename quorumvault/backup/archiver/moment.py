@@ -115,15 +115,17 @@ def _journals_of_writers(walk: Walk, databases: Iterable[Path]) -> list[tuple[Pa
     """The databases that a transaction has locked exclusively, each with its journal's header.
 
     The header gets its magic number only after a sync. A write-ahead log that takes part in the
-    same commit may have that commit long before.
+    same commit may have that commit long before. A database without any log has an empty header.
     """
     found = []
     for path in databases:
+        journal_path, wal_path = logs_of(path)
         with (
             contextlib.suppress(OSError),  # the copy or the upload reports it
-            walk.opened(logs_of(path)[0], beside=path) as journal,
+            walk.opened(journal_path, beside=path) as journal,
         ):
-            if journal is not None and any(header := os.pread(journal, _JOURNAL_HEADER_BYTES, 0)):
+            header = b"" if journal is None else os.pread(journal, _JOURNAL_HEADER_BYTES, 0)
+            if any(header) or (journal is None and not walk.is_file(wal_path)):
                 with walk.opened(path, beside=path) as database:
                     if database is not None and holder(database) == "writer":
                         found.append((path, header))

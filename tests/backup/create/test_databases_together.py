@@ -316,3 +316,18 @@ def test_a_commit_that_has_reached_only_the_write_ahead_log_is_never_saved_silen
             begin()
         made = home.back_up()
     assert [each.code for each in made.notices] == ["databases-apart"]
+
+
+@pytest.mark.parametrize("modes", ["memory+wal", "off+wal"])
+def test_a_backup_waits_for_a_commit_that_has_reached_only_a_database_without_a_log(
+    home, open_app, monkeypatch, modes
+):
+    """These statements leave the files and locks as one commit does during its first sync."""
+    database, wal_ends = open_app(modes).database, moment._wal_ends
+    database.executescript("""
+        DELETE FROM main.messages WHERE number = 0;
+        BEGIN EXCLUSIVE;
+        INSERT INTO archive.messages VALUES (0, '');
+    """)
+    monkeypatch.setattr(moment, "_wal_ends", lambda given: (wal_ends(given), database.commit())[0])
+    assert restored(home, home.back_up()) == ALL
