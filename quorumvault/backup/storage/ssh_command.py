@@ -33,6 +33,7 @@ _OPTIONS: Final = frozenset({
     "look_for_keys", "compress", "timeout", "banner_timeout", "auth_timeout", "channel_timeout",
 })  # fmt: skip
 _PLAIN_WORD: Final = re.compile(r"(?!-)[\w.@:+=,%/\\-]*")
+_WARNING: Final = re.compile(r'(?m)^.*: Unsupported option ".*\n')  # ssh goes on after it
 _ANSWER: Final = re.compile(rb"[^\0\r\n]{0,1023}")  # what ssh reads from its askpass program
 
 
@@ -152,7 +153,7 @@ class Command:
             found.setdefault(line.partition(" ")[0], []).append(line.partition(" ")[2])
         if not process.returncode and "hostname" in found:
             return found
-        why = messages.read_text(errors="replace").partition("\n")[0]
+        why = _WARNING.sub("", messages.read_text(errors="replace")).partition("\n")[0]
         why = re.sub(r"( line \d+):.*", r"\1", why)  # the rest could quote a secret
         if ssh_errors.NETWORK.search(why):
             raise ConnectionError(why)

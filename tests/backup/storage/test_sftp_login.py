@@ -131,10 +131,11 @@ def test_a_key_of_the_configuration_is_offered_once(user, monkeypatch):
 
 @with_ssh
 def test_a_setting_that_ssh_does_not_know_is_left_to_the_built_in_login(user):
-    user.prepare("add user; set_ 'Host lab' 'Unheard of'")
+    """`ssh` only warns of the outdated setting, so the message must name the line after it."""
+    user.prepare("add user; set_ 'Host lab' 'RSAAuthentication yes' 'Unheard of'")
     user.connect()
     user.prepare("set_ 'Host *' 'RevokedHostKeys none'")
-    assert re.search(r"RevokedHostKeys .*/\.ssh/config:? line 2\b", user.refusal())
+    assert re.search(r"RevokedHostKeys .*/\.ssh/config:? line 3\b", user.refusal())
 
 
 # ---------------------------------------------------------------- first use
