@@ -120,12 +120,10 @@ class SnapshotReceiver:
         if old is not None and old.data == data:
             old.message = message  # the same offer again, perhaps in a later term
             return
-        if old is not None and old.fetched:
+        if old is not None:
             # Starting again after each election might never end. The log can bring the rest.
             old.offer = peer, manifest
             return
-        if old is not None:
-            self._drop(shard, old, "a newer one was offered")
         if not self._incoming.has_room(manifest.size):
             if not self._incoming:  # otherwise there may be room once the other files are used
                 self._core.alarm(
@@ -262,8 +260,17 @@ class SnapshotReceiver:
         self._load_next()
         if now >= self._next_progress:
             self._next_progress = now + SNAPSHOT_PROGRESS_NS
-            for shard, stage in self._stages.items():
-                self._report(shard, *stage.offer, "going")
+            for shard, stage in list(self._stages.items()):
+                if self._gives_way(stage):
+                    self._drop(shard, stage, "that node is away, and a newer one was offered")
+                else:
+                    self._report(shard, *stage.offer, "going")
+
+    def _gives_way(self, stage: _Stage) -> bool:
+        """Whether a newer offer would only wait until a fetch from a dead node times out."""
+        sender = self._core.peers.get(stage.peer)
+        is_away = sender is None or not sender.connected
+        return is_away and not stage.fetched and stage.offer[0] != stage.peer
 
     # ---- staging
 

@@ -34,7 +34,7 @@ CHUNK_BYTES: Final = 256 * 1024
 WRITE_BYTES: Final = 1024 * 1024
 """TLS delivers far smaller pieces, and each write costs a hand-over to a thread."""
 LARGE_BYTES: Final = 16 * 1024 * 1024
-"""Larger snapshots of one peer are fetched one after the other, because an election discards a
+"""Larger snapshots of one peer are fetched one after the other, because its failure discards a
 partly fetched one. So are its ledger files, which must not wait behind the snapshots."""
 STALL_S: Final = 60.0
 MAX_STREAMS_PER_WORKER: Final = 4

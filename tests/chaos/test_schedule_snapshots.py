@@ -125,9 +125,8 @@ def test_of_two_snapshots_in_quick_succession_the_newer_one_remains(monkeypatch)
     stage.host(first)._core.raft.transfer_leader(0, heir)
     stage.until(lambda: stage.leader() == heir, 5, "the transfer")
     play.life_goes_on()
-    play.installed()
-    assert play.machine.running.status().counters.snapshots_failed
-    assert not alarms(play), "the alarm about the dropped one has ended"
+    play.installed(2)
+    assert not alarms(play)
     play.verdict()
 
 

@@ -272,15 +272,33 @@ def test_a_snapshot_is_not_checked_while_the_rows_of_the_last_one_are_being_writ
 
 
 @pytest.mark.usefixtures("short_logs")
-def test_the_leader_may_die_while_its_snapshot_is_fetched():
-    world = World(limit=100).start()
-    world.fetch_ms = 500
-    account = Account("user").enrol(world, 1)
-    away = left_behind(world, account)
-    away.start()
+def test_elections_do_not_cut_a_snapshot_that_is_still_arriving():
+    world = World(limit=100, shards=1).start()
+    world.fetch_ms = 8000
+    away = left_behind(world, Account("user").enrol(world, 1)).start()
     world.until(lambda: away.host.status().groups[0].catching_up)
+    for _ in range(3):
+        former = world.leader()
+        world.nodes[former].host.drain(lambda: None)
+        world.run(3)
+        assert world.leader() != former
+    counters = away.host.status().counters
+    assert (counters.snapshots_installed, counters.snapshots_failed) == (1, 0)
+    world.until(world.settled)
+    assert len(world.state_hashes()) == 1
+
+
+@pytest.mark.usefixtures("short_logs")
+def test_a_fetch_from_a_dead_leader_gives_way_to_the_next_snapshot():
+    world = World(limit=100).start()
+    world.fetch_ms = 60_000
+    away = left_behind(world, Account("user").enrol(world, 1)).start()
+    world.until(lambda: away.host.status().groups[0].catching_up)
+    world.fetch_ms = 500
     world.nodes[world.leader()].crash()
-    world.until(lambda: away.host.status().counters.snapshots_installed == 1, seconds=120)
+    world.until(lambda: away.host.status().counters.snapshots_installed == 1, seconds=10)
+    assert away.host.status().counters.snapshots_failed == 1
+    assert not away.host.status().alarms, "the alarm about the dropped one has ended"
     world.until(world.settled)
     assert len(world.state_hashes()) == 1
 
