@@ -90,10 +90,10 @@ def test_a_restore_does_not_combine_two_confirmed_backups_unasked(lost):
     assert {each["id"]: each["shards"] for each in plan["backups"]} == {one: [1], other: [0]}
 
 
-@pytest.mark.parametrize("ahead_s", [0, 200 * DAY_S])
-def test_a_deletion_in_the_later_history_destroys_no_key_of_the_earlier_one(lost, ahead_s):
-    real = lost.backup(1, 0, 10, ahead_s=ahead_s)
-    lost.backup(2, 24, 10, [])
+@pytest.mark.parametrize("days_ahead", [(0, 0), (200, 0), (0, 200), (200, 200)])
+def test_a_deletion_in_the_later_history_destroys_no_key_of_the_earlier_one(lost, days_ahead):
+    real = lost.backup(1, 0, 10, ahead_s=days_ahead[0] * DAY_S)
+    lost.backup(2, 24, 10, [], ahead_s=days_ahead[1] * DAY_S)
     lost.deleted(ADA, hour=25, through=30)
     lost.refuses(8, "give --ended-until", *lost.restore, "--backup", real)
     lost.prepare("--backup", real, "--ended-until", "2023-11-15T12:00:00Z")

@@ -59,12 +59,14 @@ def without_rival_lists(
     """
     first = min((each.summary for each in sources), key=lambda each: each.not_before)
     # The two dates of a rival may disagree. It then counts both as later and as earlier.
-    if later := [each.id for each in rivals if time_of(each.id) > first.not_before]:
+    dates = [(at, each.id) for each in rivals for at in (each.not_before, time_of(each.id))]
+    if later := [(at, rival) for at, rival in dates if at > first.not_before]:
+        began, rival = min(later)
         for summary in (each.summary for each in lists.applied):
-            if summary.entries and summary.epoch == first.epoch and summary.id > min(later):
+            if summary.entries and summary.epoch == first.epoch and time_of(summary.id) >= began:
                 raise ConflictError(
                     f"list {summary.id} may have locks and deletions of the other history, which "
-                    f"began before backup {min(later)}, so nothing was changed: give --ended-until "
+                    f"began before backup {rival}, so nothing was changed: give --ended-until "
                     f"with a time between the loss of the vault and the new installation ({GUIDE})"
                     "; if that backup's node is faulty, restore --without it"
                 )
