@@ -15,10 +15,9 @@ import hmac
 import math
 import ssl
 import struct
-import threading
 import time
 from contextlib import suppress
-from functools import lru_cache, partial
+from functools import partial
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -28,12 +27,13 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from cluster.transport import names
 from cluster.transport.http_get import failure_reason, get_with_certificate
+from node.config.delivery import Tls
 from node.config.public_keys import MAX_SET_BYTES, NO_USABLE_KEY, parse_key_set, reasons
 from node.config.tenants import KeySetUrl
+from node.config.trust import tls_context
 from node.monitoring.status_report import TenantLine
 from node.monitoring.untrusted import cut
 from quorumvault_engines.durable_file import replace_file
-from quorumvault_engines.tls import trusting
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -95,30 +95,11 @@ async def fetch(source: KeySetUrl, clock: Callable[[], float]) -> tuple[bytes, F
     return document, Fetched(keys, clock(), failure, dropped)
 
 
-_loading: Final = threading.Lock()
-
-
-def _context(authorities: str | None) -> ssl.SSLContext:
-    """Reading the system's authorities takes up to 55 ms and 1 MB, so fetches share them.
-
-    They are read again after PAUSE_S, so that a newly installed authority needs no restart.
-    """
-    if authorities is not None:
-        return trusting(authorities)
-    with _loading:
-        return _system_context(ssl.get_default_verify_paths(), time.monotonic() // PAUSE_S)
-
-
-@lru_cache(maxsize=1)
-def _system_context(_paths: object, _period: float) -> ssl.SSLContext:
-    return trusting(None)
-
-
 async def _download(source: KeySetUrl) -> bytes:
     """The document, cut soon after MAX_SET_BYTES."""
     body = bytearray()
     try:
-        context = await asyncio.to_thread(_context, source.authorities)
+        context = await asyncio.to_thread(tls_context, Tls(source.authorities))
         async with (
             names.timeout_after_lookup(source.url, FETCH_S),
             get_with_certificate(context, source.url) as (_, answer),

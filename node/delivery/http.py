@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import functools
 import re
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Final
@@ -12,31 +11,20 @@ from urllib.parse import urlsplit
 import aiohttp
 
 from cluster.transport import names
-from cluster.transport.certificates import files_in_memory
 from cluster.transport.http_get import failure_reason
+from node.config.trust import tls_context
 from node.delivery.loop import DeliveryError
 from node.monitoring.untrusted import cut
-from quorumvault_engines.tls import trusting
 
 if TYPE_CHECKING:
     import ssl
     from collections.abc import Container, Mapping
 
-    from node.config.delivery import Http, Tls
+    from node.config.delivery import Http
 
 SEND_S: Final = 15.0
 """Time limit for one batch."""
 MAX_CONNECTIONS: Final = 16
-
-
-@functools.lru_cache(maxsize=32)
-def tls_context(tls: Tls) -> ssl.SSLContext:
-    """A context that verifies the server's name; blocks while it reads the system's authorities."""
-    context = trusting(tls.authorities)
-    if tls.cert:
-        with files_in_memory(b"", tls.cert, tls.key) as files:
-            context.load_cert_chain(files.cert, files.key)
-    return context
 
 
 class HttpClient:

@@ -23,7 +23,8 @@ import msgspec
 from cluster.transport import names
 from node.audit.lines import Line, decode_line
 from node.config.delivery import Http, LogFile, Syslog
-from node.delivery.http import SEND_S, HttpClient, tls_context
+from node.config.trust import tls_context
+from node.delivery.http import SEND_S, HttpClient
 from node.delivery.loop import DeliveryError, deliver
 from quorumvault_engines.durable_file import sync_directory
 from quorumvault_engines.inputs.values import join_address

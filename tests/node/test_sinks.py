@@ -15,6 +15,7 @@ import trustme
 
 from node.audit.lines import encode_line
 from node.config.delivery import Http, LogFile, Sink, Syslog, Tls
+from node.config.trust import tls_context
 from node.delivery import http, sinks
 from node.delivery.loop import DeliveryError
 from tests.support.node.delivery_kit import event, trail_nodes
@@ -152,6 +153,21 @@ async def test_a_server_with_a_foreign_certificate_is_refused(mutual_tls):
         for target in (Http(endpoint.url, other), Syslog(address, other)):
             with pytest.raises(DeliveryError, match="certificate verify failed"):
                 await sinks.probe_sink(Sink("s", target))
+
+
+async def test_the_systems_authorities_are_read_again_only_after_a_change(tmp_path, monkeypatch):
+    authority, server = trustme.CA(), ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    authority.issue_cert("127.0.0.1").configure_cert(server)
+    monkeypatch.setenv("SSL_CERT_FILE", str(bundle := tmp_path / "system.pem"))
+    trustme.CA().cert_pem.write_to_path(bundle)
+    async with receiving(server) as endpoint:
+        sink = Sink("s", Http(endpoint.url, Tls()))
+        with pytest.raises(DeliveryError, match="certificate verify failed"):
+            await sinks.probe_sink(sink)
+        authority.cert_pem.write_to_path(bundle, append=True)
+        with ThreadPoolExecutor() as pool:
+            assert len(set(pool.map(tls_context, [Tls()] * 20))) == 1
+        await sinks.probe_sink(sink)
 
 
 async def test_a_silent_server_times_out(monkeypatch):
