@@ -88,8 +88,8 @@ class Recorder:
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
         """Record events until the node stops. Enter it before the host starts."""
-        if self.trail.database.loss:
-            self._report_loss(self.trail.database.loss)
+        if self.trail.loss:
+            self._report_loss(self.trail.loss)
         self._release()
         task = asyncio.create_task(self._run())
         task.add_done_callback(self._ended)
@@ -183,7 +183,7 @@ class Recorder:
 
     def _release(self) -> None:
         """Let the stores delete the events that the trail has."""
-        state = self.trail.database.state
+        state = self.trail.state
         head, count = msgspec.json.encode(state), self._workers.count
         for index in range(count):
             slot = WorkerSlot(index, count, self._cluster.shards)

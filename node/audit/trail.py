@@ -25,7 +25,8 @@ class Trail:
     """Every coroutine may raise TrailError. `Database` describes the methods of the same name."""
 
     def __init__(self, database: Database) -> None:
-        self.database = database
+        self._database = database
+        self.loss = database.loss
         self._thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="audit")
         self._changed = asyncio.Event()
         self.through: dict[int, int] = {}
@@ -37,30 +38,35 @@ class Trail:
         return cls(Database(directory, life, node, key))
 
     @property
+    def state(self) -> State:
+        """The state as of the last commit."""
+        return self._database.state
+
+    @property
     def head(self) -> int:
         """The number of the last line."""
-        return self.database.state.seq
+        return self.state.seq
 
     @property
     def positions(self) -> Mapping[int, Position]:
         """For each shard, the newest event or gap."""
-        return self.database.state.positions
+        return self.state.positions
 
     @property
     def pruned(self) -> Mapping[int, Position]:
         """For each shard, the newest event that retention removed."""
-        return self.database.state.pruned
+        return self.state.pruned
 
     @property
     def consumers(self) -> Mapping[str, int]:
         """For each consumer, the last line that it acknowledged."""
-        return self.database.state.consumers
+        return self.state.consumers
 
     async def run(self, call: Callable[[Database], T]) -> T:
         """Call the database on the trail's thread."""
         loop = asyncio.get_running_loop()
         try:
-            return await loop.run_in_executor(self._thread, call, self.database)
+            return await loop.run_in_executor(self._thread, call, self._database)
         finally:
             self._changed.set()
 
@@ -100,4 +106,4 @@ class Trail:
     def close(self) -> None:
         """Finish the calls under way and close the file; blocks."""
         self._thread.shutdown()
-        self.database.close()
+        self._database.close()

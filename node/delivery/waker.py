@@ -27,11 +27,11 @@ RETRY_S: Final = 1.0
 
 async def wake_streams(trail: Trail, webhooks: Mapping[str, Webhook]) -> None:
     """Run until the task is cancelled. `webhooks` is by tenant, and may change meanwhile."""
-    seen = trail.database.state
+    seen = trail.state
     while True:
         await trail.wait(seen.seq)
         if not webhooks:
-            seen = trail.database.state
+            seen = trail.state
             continue
         try:
             state, changed = await trail.changes(seen.seq)
