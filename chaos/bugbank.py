@@ -350,7 +350,7 @@ def table(rows: Sequence[BugResult], known: dict[str, Bug], seeds: int) -> str:
         "",
         "The bug bank shows that the [tests](testing.md) find real bugs. Each patch in",
         "`chaos/bugs/` puts one bug into the code, and breaks one [rule](../spec/rules.md). Its",
-        "header describes the bug, and names the system, paper or weakness that it comes from.",
+        "header names the bug, the rule, and the system, paper or weakness that it comes from.",
         "",
         f"For each patch, the simulator runs first (seeds 1 to {seeds}), then the scenario tests,",
         "then the unit tests. The table names the first check that failed.",
@@ -360,15 +360,15 @@ def table(rows: Sequence[BugResult], known: dict[str, Bug], seeds: int) -> str:
         "disk. It would have no effect here, because a node takes no work from raft-rs while it",
         "writes a batch.",
         "",
-        "| patch | rule | caught by |",
-        "|---|---|---|",
+        "| patch | caught by |",
+        "|---|---|",
     ]
     for row in rows:
         bug = known.get(row.name)
         caught = row.caught or row.wrong or ("nothing, as expected" if bug is None else "NOTHING")
         test_file, is_test, _ = row.where.partition("::")
         check = f"`{test_file}`" if is_test else caught
-        lines.append(f"| {row.name} | {row.breaks} | {check} |")
+        lines.append(f"| {row.name} | {check} |")
     return "\n".join(lines) + "\n"
 
 

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from enum import Enum
 from functools import cache
+from itertools import groupby
 from typing import TYPE_CHECKING, Final
 
 import typer
@@ -104,10 +106,17 @@ def section(words: str) -> str:
     text = (_commands()[words].help or "").replace("<", "&lt;")
     parts = [f"{text}\n"]
     if own:
-        parts.append(_list(own))
+        parts.append(_list(_joined(own)))
     if names:
         parts.append(f"Shared options: {_and(names)}.\n")
     return "\n".join(parts)
+
+
+def _joined(items: list[str]) -> Iterator[str]:
+    """Neighbouring options with the same description share one item."""
+    pairs = (re.fullmatch(r"(?s)- (`.*?`)((?::| \().*)", item).groups() for item in items)
+    for description, alike in groupby(pairs, key=lambda pair: pair[1]):
+        yield f"- {', '.join(names for names, _ in alike)}{description}"
 
 
 def _overview() -> str:
