@@ -179,7 +179,7 @@ class Phone(Client):
         await self._until_locked()
         code = await self._refused()
         if code != "locked":
-            self.expect.refused(f"after the lock a new attempt was answered {code or 'an answer'}")
+            self.expect.refused(f"after the lock a new attempt got {code or 'an evaluation'}")
         await self.register(b"right %d" % self.random.getrandbits(32))
 
     async def _refused(self) -> str | None:

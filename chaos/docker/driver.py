@@ -198,7 +198,7 @@ class DockerDriver:
         """
         if self._watch is None or self._watch.done():
             raise DriverError(
-                "`docker events` ended: the driver cannot see any more which nodes end"
+                "`docker events` has ended, so the driver no longer notices when a node exits"
             )
 
     async def ready(self) -> frozenset[int]:
@@ -283,7 +283,7 @@ class DockerDriver:
                 for turn in range(2 * times):
                     await self._network.isolate(node, cut=turn % 2 == 0)
                     await asyncio.sleep(every_ms / 1000)
-                return f"cut off and back {times} times"
+                return f"disconnected {times} times"
             case f.ResetLinks(node):
                 return f"{await self._network.reset(node)} connections reset"
             case f.Unplug(node):
@@ -303,7 +303,7 @@ class DockerDriver:
             case f.Drain() | f.Undrain() | f.Transfer():
                 return await self._operator.do(fault)
             case _:
-                raise FaultRefusedError(f"driver {self.name!r} cannot do {tag(type(fault))}")
+                raise FaultRefusedError(f"driver {self.name!r} cannot inject {tag(type(fault))}")
 
     async def _kill(self, node: int) -> str:
         if not await self._stack.running(node):
@@ -328,7 +328,7 @@ class DockerDriver:
             await self._stack.do("stop", node, "--time", str(STOP_S), timeout_s=2.0 * STOP_S)
             code = int(await self._stack.inspect(node, ".State.ExitCode"))
             if code not in codes:
-                raise DriverError(f"node {node} was asked to stop and ended with exit code {code}")
+                raise DriverError(f"node {node} was asked to stop, but exited with code {code}")
         for other in codes - {code}:
             self._ours[node, other] -= 1
         how = "drained and ended" if code == 0 else "it was still starting, and ended"

@@ -89,7 +89,7 @@ async def run(
         async with asyncio.timeout(timeout_s):
             output, talk = await process.communicate(given)
     except TimeoutError as error:
-        raise DriverError(f"`{shown}` was not done after {timeout_s:g} s") from error
+        raise DriverError(f"`{shown}` did not finish within {timeout_s:g} s") from error
     finally:
         if process.returncode is None:
             with contextlib.suppress(ProcessLookupError):
@@ -181,8 +181,8 @@ class Stack:
         if await self._containers():
             project = self.place.project
             raise DriverError(
-                f"containers of the project {project} are there: another chaos run goes on, or one "
-                f"was killed and left them; then `QUORUMVAULT_PROJECT={project} CONFIRM=yes "
+                f"containers of the project {project} exist: another chaos run is active, or one "
+                f"was killed and left them; if so, `QUORUMVAULT_PROJECT={project} CONFIRM=yes "
                 f"{shell_word(DEPLOY / 'down.sh')}` removes them"
             )
 

@@ -432,7 +432,7 @@ class ProcessDriver:
             case f.ClockStrobe(node, ms, times, every_ms):
                 await self._clocks[node].strobe(ms, times, every_ms)
             case _:
-                raise FaultRefusedError(f"driver {self.name!r} cannot do {tag(type(fault))}")
+                raise FaultRefusedError(f"driver {self.name!r} cannot inject {tag(type(fault))}")
         return await self._clock_seen(node)
 
     def _slow_down(self, fault: f.DiskSlow | f.HsmSlow | f.LinkSlow | f.LookupSlow) -> str:
@@ -492,7 +492,7 @@ class ProcessDriver:
                 self._wan.open(node, other)
                 self._wan.open(other, node)
             await asyncio.sleep(every_ms / 1000)
-        return f"cut off and back {times} times"
+        return f"disconnected {times} times"
 
     async def _disk_fails(self, node: int) -> str:
         """Let the next sync fail; the process must end."""

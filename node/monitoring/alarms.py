@@ -328,7 +328,7 @@ def _of_authority(reports: Mapping[int, StatusReport]) -> Iterator[Alarm]:
     lines = (line for report in reports.values() for line in report.certificates)
     days = min((each.days_left for each in lines if each.name == "authority"), default=0)
     if TICKET_DAYS <= days < AUTHORITY_NOTICE_DAYS:
-        text = f"the CA expires within {days + 1} days, and every app needs the next one before"
+        text = f"the CA expires within {days + 1} days, and every app needs the next one by then"
         yield Alarm("warning", text, "AuthorityExpires", degrades=False)
 
 

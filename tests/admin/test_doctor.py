@@ -283,7 +283,7 @@ def test_an_old_copy_of_the_data_directory_is_reported(healthy, second_life, tmp
     shutil.copytree(healthy.data, copy.data)
     said = diagnosed(copy, "HSM stamp")
     assert "last used at start 1, but the HSM recorded start 2" in said
-    assert "restore the newest one" in said
+    assert "mount the node's current disk" in said
 
 
 def test_a_lost_disk_is_reported(copy):

@@ -202,7 +202,7 @@ def move(facts: MoveFacts) -> Finding:
         found += " (estimated from the sizes of the stores' files)"
         return (warn if converts else fail)("move", found, step)
     if converts:
-        return warn("move", "the ledger is not ordered by shard yet", "restart the node")
+        return warn("move", "a store is not converted to the newest format yet", "restart the node")
     return ok("move", f"the next start moves from workers = {facts.source} to {facts.target}")
 
 
@@ -419,7 +419,7 @@ def _stamp(facts: HsmFacts, wanted: str, data: DirectoryFacts) -> Finding:
             check,
             f"{facts.store} is an old copy: it was last used at start {facts.stored},"
             f" but the HSM recorded start {facts.stamped}",
-            "restore the newest one; if it is lost: quorumvault member replace",
+            "mount the node's current disk; if it is lost: quorumvault member replace",
         )
     if facts.stored is not None and facts.stored > facts.stamped + 1:
         return fail(

@@ -220,7 +220,7 @@ def _kinds(text: str) -> tuple[str, ...]:
     kinds = tuple(each.strip() for each in text.split(",") if each.strip())
     if unknown := sorted(set(kinds) - known):
         raise Failure(
-            f"--faults: unknown kind {', '.join(unknown)}; there are {', '.join(sorted(known))}",
+            f"--faults: unknown kind {', '.join(unknown)}; choose from {', '.join(sorted(known))}",
             Exit.USAGE,
         )
     return kinds
