@@ -8,6 +8,7 @@ import quorumvault.FileStore
 import quorumvault.Transport
 import quorumvault.Vault
 import quorumvault.VaultException
+import quorumvault.json
 import java.io.ByteArrayOutputStream
 import java.io.File
 import java.io.IOException
@@ -19,26 +20,42 @@ import java.net.InetSocketAddress
 import java.net.Proxy
 import java.net.ProxySelector
 import java.net.SocketAddress
+import java.net.SocketException
 import java.net.URI
 import java.net.URLClassLoader
 import java.util.concurrent.FutureTask
 import java.util.concurrent.atomic.AtomicInteger
 import kotlin.concurrent.thread
-import kotlin.time.Duration.Companion.milliseconds
 import kotlin.time.Duration.Companion.seconds
 
 internal fun networks() {
-    val thrown = listOf(SecurityException(), NullPointerException(), Exception(), AssertionError(), LinkageError())
-    for (error in thrown) {
+    val forbidden = listOf("EPERM", "EACCES").map { SocketException("socket failed: $it") } + SecurityException()
+    val others = listOf(SocketException(), NullPointerException(), Exception(), AssertionError(), LinkageError())
+    for (error in forbidden + others) {
         test("a network that throws $error makes the vault unavailable") { folder ->
             listen().use { node ->
                 val url = "https://localhost:${node.localPort}"
                 val connection = Connection("${connectionFile(url)}", platformTrust = true)
-                val vault = Vault(connection, FileStore(File(folder, "state")), 100.milliseconds) { "token" }
+                val vault = Vault(connection, FileStore(File(folder, "state")), 1.seconds) { "token" }
                 withRoutes({ throw error }) {
                     same("not-connected", Transport().use { it.post(url) })
-                    same(Charged.NO, fails<VaultException.Unavailable> { vault.status() }.charged)
+                    val failure = fails<VaultException.Unavailable> { vault.status() }
+                    same(Charged.NO, failure.charged)
+                    same(error in forbidden, "INTERNET" in "$failure")
+                    same(error in others, "Try again" in "$failure")
                 }
+            }
+        }
+    }
+    test("the permission is not blamed if another node was reached") { folder ->
+        listen().use { silent ->
+            val endpoints = listOf("https", "http").mapIndexed { index, scheme ->
+                json("url" to "$scheme://localhost:${silent.localPort}", "node" to index + 1, "seat" to index + 1)
+            }
+            val connection = Connection("${connectionFile("") + ("endpoints" to endpoints)}", platformTrust = true)
+            val vault = Vault(connection, FileStore(File(folder, "state")), 2.seconds) { "token" }
+            withRoutes({ throw SecurityException() }) {
+                check("Try again" in "${fails<VaultException.Unavailable> { vault.status() }}")
             }
         }
     }
