@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final, Literal
 
 from msgspec import UNSET
@@ -94,6 +94,17 @@ def status(session: Session) -> Flow[RecordStatus]:
     session.has_read_record = True
     yield from confirm_restore(session)
     return describe(session, record)
+
+
+def with_content_compared(session: Session, agreed: RecordStatus) -> Flow[RecordStatus]:
+    """Check a majority's status as `status` does: nodes without their HSMs agree on any content."""
+    saved = session.state.registration
+    is_open = saved is not None and saved.registration_id == agreed.registration_id
+    if not (agreed.abandoned_is_active or (agreed.mine and is_open)):
+        return agreed
+    if any(_unfinished_ones(session.state, (yield from _compare_content(session)))):
+        return agreed
+    return replace(agreed, mine=False, abandoned_is_active=False)
 
 
 def _compare_content(session: Session) -> Flow[RecordAnswer]:

@@ -43,6 +43,7 @@ def status(mover: Mover) -> Flow[RecordStatus]:
     if not was_used(new.era):
         old = yield from mover.read_old()
         if old.state != "none":
+            old = yield from mover.at_old(record.with_content_compared(mover.old, old))
             return dataclasses.replace(
                 old,
                 move="due" if old.registration_id else None,
@@ -50,6 +51,7 @@ def status(mover: Mover) -> Flow[RecordStatus]:
                 abandoned_is_active=old.abandoned_is_active and not mover.new.state.abandoned,
             )
         new = yield from mover.read_new()  # another device may have moved it between the two reads
+    new = yield from record.with_content_compared(mover.new, new)
     if new.registration_id is None or mover.move.done:
         return new
     if mover.move.source is not None:

@@ -148,11 +148,12 @@ def test_a_late_activation_of_a_registration_that_was_not_resumed_is_reported(tm
     assert phone.status().abandoned_is_active
 
 
-@pytest.mark.parametrize("hsm_away", [set(), {1}, {1, 2}], ids=str)
+@pytest.mark.parametrize("role", ["only", "current", "previous"])
+@pytest.mark.parametrize("hsm_away", [set(), {1}, {1, 2}, {1, 2, 3}], ids=str)
 @pytest.mark.parametrize("is_true", [True, False], ids=["true record", "false record"])
 @pytest.mark.parametrize("has_receipt", [True, False])
 def test_a_password_is_valid_only_if_the_vault_holds_what_was_sent(
-    tmp_path, has_receipt, is_true, hsm_away
+    tmp_path, has_receipt, is_true, hsm_away, role
 ):
     def store(call, answer):
         if call.step != "put":
@@ -162,7 +163,8 @@ def test_a_password_is_valid_only_if_the_vault_holds_what_was_sent(
         answer()
         raise Killed
 
-    vault = HonestVault()
+    current, previous = HonestVault(), HonestVault(cluster_id=PREVIOUS_CLUSTER)
+    vault = previous if role == "previous" else current
     phone = Client(vault, tmp_path / "state")
     if has_receipt:
         phone.status()
@@ -171,6 +173,9 @@ def test_a_password_is_valid_only_if_the_vault_holds_what_was_sent(
         phone.register(b"new", KEY)
     assert vault.active
     vault.interfere, vault.hsm_away = None, hsm_away
+    if role != "only":
+        phone = Client(current, tmp_path / "state")
+        phone.previous = previous
     if has_receipt:
         assert phone.status().mine == is_true
     phone.abandon()

@@ -83,6 +83,12 @@ impl Mover<'_> {
         Ok(record::describe(&self.old.state, &record))
     }
 
+    /// The previous vault's status, as the app may rely on it.
+    pub async fn compare_old(&mut self, agreed: Status) -> Result<Status> {
+        let result = record::with_content_compared(self.enter_old(), agreed).await;
+        self.leave_old(result).await
+    }
+
     /// Recovers the key from the previous vault.
     pub async fn recover_old(&mut self, password: &Password) -> Result<Recovered> {
         let result = recovery::recover(self.enter_old(), password).await;

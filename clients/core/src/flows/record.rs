@@ -35,6 +35,22 @@ pub(super) async fn status(session: &mut Session) -> Result<Status> {
     Ok(describe(&session.state, &record))
 }
 
+/// Checks a majority's status as `status` does: nodes without their HSMs agree on any content.
+pub(super) async fn with_content_compared(
+    session: &mut Session,
+    mut agreed: Status,
+) -> Result<Status> {
+    let saved = session.state.registration.as_ref();
+    let is_open = saved.is_some_and(|each| Some(each.registration_id) == agreed.registration_id);
+    if agreed.abandoned_is_active || (agreed.mine && is_open) {
+        let record = compare_content(session).await?;
+        if unfinished_ones(&session.state, &record) == (false, false) {
+            (agreed.mine, agreed.abandoned_is_active) = (false, false);
+        }
+    }
+    Ok(agreed)
+}
+
 /// A record without our unfinished registration, or one whose content two data centers show.
 async fn compare_content(session: &mut Session) -> Result<RecordAnswer> {
     let needed = session.nodes.len().min(2);

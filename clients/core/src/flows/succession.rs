@@ -52,6 +52,7 @@ impl Account {
         if !was_used(new.era) {
             let old = mover.read_old().await?;
             if old.state != RecordState::None {
+                let old = mover.compare_old(old).await?;
                 return Ok(Status {
                     moving: old.registration_id.and(Some(MoveStatus::Due)),
                     unfinished_registration: new.unfinished_registration,
@@ -62,6 +63,7 @@ impl Account {
             }
             new = mover.read_new().await?; // another device may have moved it between the reads
         }
+        new = record::with_content_compared(mover.new, new).await?;
         let progress = mover.progress();
         let knows_only_old =
             mover.old.state.pins.record_id.is_some() && mover.new.state.pins.record_id.is_none();
