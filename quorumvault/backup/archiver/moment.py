@@ -115,7 +115,8 @@ def _journals_of_writers(walk: Walk, databases: Iterable[Path]) -> list[tuple[Pa
     """The databases that a transaction has locked exclusively, each with its journal's header.
 
     The header gets its magic number only after a sync. A write-ahead log that takes part in the
-    same commit may have that commit long before. A database without any log has an empty header.
+    same commit may have that commit long before. A database that writes no log shows only its lock,
+    even if an earlier journal mode has left a file.
     """
     found = []
     for path in databases:
@@ -125,7 +126,7 @@ def _journals_of_writers(walk: Walk, databases: Iterable[Path]) -> list[tuple[Pa
             walk.opened(journal_path, beside=path) as journal,
         ):
             header = b"" if journal is None else os.pread(journal, _JOURNAL_HEADER_BYTES, 0)
-            if any(header) or (journal is None and not walk.is_file(wal_path)):
+            if any(header) or not walk.is_file(wal_path):
                 with walk.opened(path, beside=path) as database:
                     if database is not None and holder(database) == "writer":
                         found.append((path, header))

@@ -8,6 +8,7 @@ import sqlite3
 import subprocess
 import sys
 import threading
+from pathlib import Path
 
 import pytest
 
@@ -318,12 +319,16 @@ def test_a_commit_that_has_reached_only_the_write_ahead_log_is_never_saved_silen
     assert [each.code for each in made.notices] == ["databases-apart"]
 
 
+@pytest.mark.parametrize("old_journal", [None, b"", bytes(512)], ids=["none", "empty", "zeroed"])
 @pytest.mark.parametrize("modes", ["memory+wal", "off+wal"])
 def test_a_backup_waits_for_a_commit_that_has_reached_only_a_database_without_a_log(
-    home, open_app, monkeypatch, modes
+    home, open_app, monkeypatch, modes, old_journal
 ):
     """These statements leave the files and locks as one commit does during its first sync."""
     database, wal_ends = open_app(modes).database, moment._wal_ends
+    if old_journal is not None:  # from an earlier journal mode
+        _, _, file = database.execute("PRAGMA database_list").fetchall()[0]
+        Path(f"{file}-journal").write_bytes(old_journal)
     database.executescript("""
         DELETE FROM main.messages WHERE number = 0;
         BEGIN EXCLUSIVE;
