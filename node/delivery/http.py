@@ -17,7 +17,6 @@ from node.delivery.loop import DeliveryError
 from node.monitoring.untrusted import cut
 
 if TYPE_CHECKING:
-    import ssl
     from collections.abc import Container, Mapping
 
     from node.config.delivery import Http
@@ -33,7 +32,6 @@ class HttpClient:
     def __init__(self, target: Http) -> None:
         self._target = target
         self._host = urlsplit(target.address).netloc
-        self._context: ssl.SSLContext | None = None
         self._session = aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(
                 limit=MAX_CONNECTIONS, resolver=names.Resolver(), use_dns_cache=False
@@ -50,15 +48,15 @@ class HttpClient:
     ) -> None:
         """Send a request; raises DeliveryError unless the status is 2xx or in `accept`."""
         try:
-            if self._target.tls and not self._context:
-                self._context = await asyncio.to_thread(tls_context, self._target.tls)
+            tls = self._target.tls
+            context = await asyncio.to_thread(tls_context, tls) if tls else None
             async with (
                 names.timeout_after_lookup(self._target.address, SEND_S),
                 self._session.post(
                     self._target.address,
                     data=body,
                     headers=headers,
-                    ssl=self._context or True,
+                    ssl=context or True,
                     allow_redirects=False,
                 ) as answer,
             ):

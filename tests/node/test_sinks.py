@@ -8,7 +8,7 @@ import select
 import socket
 import ssl
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import aclosing, suppress
 
 import pytest
 import trustme
@@ -160,14 +160,19 @@ async def test_the_systems_authorities_are_read_again_only_after_a_change(tmp_pa
     authority.issue_cert("127.0.0.1").configure_cert(server)
     monkeypatch.setenv("SSL_CERT_FILE", str(bundle := tmp_path / "system.pem"))
     trustme.CA().cert_pem.write_to_path(bundle)
-    async with receiving(server) as endpoint:
-        sink = Sink("s", Http(endpoint.url, Tls()))
+    async with (
+        receiving(server) as endpoint,
+        aclosing(http.HttpClient(Http(endpoint.url, Tls()))) as client,
+    ):
         with pytest.raises(DeliveryError, match="certificate verify failed"):
-            await sinks.probe_sink(sink)
+            await client.post(b"", {})
         authority.cert_pem.write_to_path(bundle, append=True)
         with ThreadPoolExecutor() as pool:
             assert len(set(pool.map(tls_context, [Tls()] * 20))) == 1
-        await sinks.probe_sink(sink)
+        await client.post(b"", {})
+        trustme.CA().cert_pem.write_to_path(bundle)
+        with pytest.raises(DeliveryError, match="certificate verify failed"):
+            await client.post(b"", {})
 
 
 async def test_a_silent_server_times_out(monkeypatch):
