@@ -97,12 +97,14 @@ def observe(walk: Walk, databases: Iterable[Path], stop: threading.Event) -> Mom
                 if index is not None and lock_on(index, CONNECTED):
                     indexes[path] = index
                     stack.push(own.pop_all())
+        # An index can look like an encrypted database, and must not be opened a second time.
+        lockable = files.keys() - map(index_of, indexes)
         while True:
             check_stop(stop)
             # A commit may end, or begin, while the ends of the logs are read.
-            journals = _journals_of_writers(walk, files)
+            journals = _journals_of_writers(walk, lockable)
             wal_ends, writers, committing = _wal_ends(indexes)
-            journals += _journals_of_writers(walk, files)
+            journals += _journals_of_writers(walk, lockable)
             committing.update(path for path, header in journals if header.startswith(JOURNAL_MAGIC))
             if writers and len(writers := writers.union(path for path, _ in journals)) > 1:
                 committing |= writers
