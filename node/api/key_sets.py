@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import heapq
 import hmac
 import math
 import ssl
@@ -48,6 +49,11 @@ REFRESH_S: Final = 300.0
 PAUSE_S: Final = 10.0
 """The least time between two fetches of a URL, whatever tokens arrive."""
 FETCH_S: Final = 10.0
+FETCHES_PER_TICK: Final = 20
+"""Hundreds of TLS handshakes at once would keep a node from answering its peers.
+
+This limits the fetches that begin, not those that run, so a hanging issuer holds up no other.
+"""
 MAX_AGE_S: Final = 7 * 86_400
 """Enough to repair a firewall after a holiday; blocking the URL does not keep a key for ever."""
 _BUSY_STATUSES: Final = (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS)
@@ -234,20 +240,37 @@ class _Fetcher:
         self.fetched = Fetched()
         self._tried_at = -math.inf
         self._dropped: tuple[DroppedKey, ...] = ()
+        self._loading = asyncio.create_task(self._load())
+        self.reloaded = False
+        """Whether the node has loaded its settings since the last fetch began."""
         self.task: asyncio.Task[None] | None = None
         """The running or last fetch."""
 
     def _since(self, moment: float) -> float:
         return abs(self._clock() - moment)  # a clock that is set back must not stop the fetches
 
-    def refresh(self, after_s: float = PAUSE_S) -> None:
-        """Start a fetch, unless one is running or has ended less than `after_s` ago."""
-        if (self.task is None or self.task.done()) and self._since(self._tried_at) >= after_s:
-            self.task = asyncio.create_task(self._fetch(first=self.task is None))
+    def _is_running(self) -> bool:
+        return self.task is not None and not self.task.done()
 
-    async def _fetch(self, *, first: bool) -> None:
-        if first:
-            await self._load()
+    def overdue_s(self) -> float:
+        """How long the next fetch has been due; negative if it is not due."""
+        interval_s = PAUSE_S if self.reloaded or self.fetched.failure else REFRESH_S
+        return -math.inf if self._is_running() else self._since(self._tried_at) - interval_s
+
+    def refresh(self) -> None:
+        """Start a fetch, unless one is running or has ended less than PAUSE_S ago."""
+        if not self._is_running() and self._since(self._tried_at) >= PAUSE_S:
+            self.reloaded = False
+            self.task = asyncio.create_task(self._fetch())
+
+    def cancel(self) -> None:
+        """Stop all work, so that no further keys are published."""
+        self._loading.cancel()
+        if self.task is not None:
+            self.task.cancel()
+
+    async def _fetch(self) -> None:
+        await self._loading
         try:
             document, fetched = await fetch(self._source, self._clock)
         except FetchError as error:
@@ -315,20 +338,23 @@ class KeySets:
         self._tenants, self._report = tenants, None
         wanted = _urls(tenants)
         for url in self.by_url.keys() - wanted:
-            if (task := self.by_url.pop(url).task) is not None:
-                task.cancel()
-        for url in wanted:
-            self.by_url.setdefault(url, self._new(url)).refresh()
+            self.by_url.pop(url).cancel()
+        for url in wanted - self.by_url.keys():
+            self.by_url[url] = self._new(url)
+        for each in self.by_url.values():
+            each.reloaded = True
+        self.tick()
 
     def refresh(self, url: KeySetUrl) -> None:
-        """Fetch early, within the limit of PAUSE_S."""
+        """Fetch now, within the limit of PAUSE_S, because a call is waiting for a key."""
         if url in self.by_url:  # a reload may have removed it meanwhile
             self.by_url[url].refresh()
 
     def tick(self) -> None:
-        """Start the fetches that are due."""
-        for each in self.by_url.values():
-            each.refresh(PAUSE_S if each.fetched.error else REFRESH_S)
+        """Start the fetches that have been due for longest. The node calls this every second."""
+        due = [each for each in self.by_url.values() if each.overdue_s() >= 0]
+        for each in heapq.nlargest(FETCHES_PER_TICK, due, key=_Fetcher.overdue_s):
+            each.refresh()
 
     def close(self) -> None:
         """Cancel all fetches."""
