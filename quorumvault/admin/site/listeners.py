@@ -6,8 +6,7 @@ from typing import TYPE_CHECKING
 
 from quorumvault.admin import local_node
 from quorumvault.admin.doctor import gather
-from quorumvault.admin.errors import UnreachableError
-from quorumvault.admin.site.changes import refusal
+from quorumvault.admin.errors import ConflictError, UnreachableError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -28,12 +27,13 @@ def require_usable(
     for each in wanted:
         found = _bind(each.address)
         problem = f"the service {each.program} cannot listen on {found.address} ({found.error})"
+        problem += ". No service was started or stopped"
         if found.error and not found.taken:
-            raise refusal(problem, f"correct {each.setting}")
+            raise ConflictError(f"{problem}: correct {each.setting}")
         may_be_own = not are_known or any(port == each.address[1] for _, port in last)
         if found.taken and not (may_be_own and runs(each.program)):
             step = f"stop the program that 'sudo ss -ltnp' shows there, or change {each.setting}"
-            raise refusal(problem, step)
+            raise ConflictError(f"{problem}: {step}")
 
 
 def _bind(address: tuple[str, int]) -> PortFacts:
