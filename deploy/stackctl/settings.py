@@ -74,7 +74,7 @@ _OCTET: Final = r"(25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)"
 _YES_NO: Final = ("yes|no", "yes or no")
 _IMAGE: Final = (r"\w[\w./:@-]*", "the name of an image")
 _STORAGE: Final = (
-    r"volume|/[^:]*|(?!file:)[\w+.-]+://.*",
+    r"volume|/[^:]*|(?!(?i:file|local):)[\w+.-]+://.*",
     "a storage URL, the absolute path of a folder without ':', or 'volume'",
 )
 VARIABLES: Final = {

@@ -36,6 +36,8 @@ def test_a_setting_is_kept_until_it_is_changed(tmp_path):
         ("QUORUMVAULT_READY_S", "2m"),
         ("PREBUILT", "registry.example:5000/no-tag"),
         ("BACKUP_URL", "file:///backups"),
+        ("BACKUP_URL", "FILE:///backups"),
+        ("BACKUP_URL", "local:///backups"),
         ("BACKUP_URL", "sftp://me:hunter2@host/vault"),
         ("BACKUP_KEEP", "0"),
     ],

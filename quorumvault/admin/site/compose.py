@@ -20,7 +20,7 @@ from quorumvault.admin.create import OPS_PORT
 from quorumvault.admin.site.changes import refusal
 from quorumvault.admin.site.env_file import EnvFile
 from quorumvault.admin.site.host import NODE, NODE_HOME, RunningHost, hsm_table
-from quorumvault.admin.site.layout import Layout, content, put
+from quorumvault.admin.site.layout import Layout, content, folder_path, put
 from quorumvault.admin.site.site_file import SERVICES
 from quorumvault_engines.inputs.files import decode_text, read_text
 from quorumvault_engines.inputs.values import join_address
@@ -97,16 +97,16 @@ class ComposeHost(RunningHost):
 
         The result is empty for another storage, and for a path that is mounted in the container.
         """
-        if re.search(r"(?<!file)://|::", self._env.written("BACKUP_URL") or ""):
+        if re.search(r"(?i)(?<!file)(?<!local)://|::", self._env.written("BACKUP_URL") or ""):
             return ""
-        value = self._env.get("BACKUP_URL").removeprefix("file://")
+        value = folder_path(self._env.get("BACKUP_URL"))
         files = b"\n".join(map(content, self._overrides()))
         targets = re.findall(rb"""(?:[^\s:]:|target: *["']?)(/[\w.-][^\s:"'},]*)""", files)
         mounts = (*_BACKUP_MOUNTS, *map(os.fsdecode, targets))
         if not value or any(map(Path(value).is_relative_to, mounts)):
             return ""
         path = Path(os.path.normpath(self.folder / value))
-        if ":" in value:
+        if re.search(r"""[:"'$\\#\0-\x1f]""", value):  # a URL can hide these behind %
             problem = "is neither a URL nor a folder", "see docs/backup/storage.md"
         elif not (path.is_dir() or (path.is_relative_to(self.folder) and not path.exists())):
             problem = f"names {path}, which is no folder", "mount or create that folder"

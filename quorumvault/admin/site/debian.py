@@ -16,7 +16,7 @@ from cluster.membership.cluster_file import NodeEntry, split_address
 from quorumvault.admin import local_node
 from quorumvault.admin.errors import InvalidInputError
 from quorumvault.admin.site.host import NODE, NODE_LISTENERS, Listener, RunningHost, hsm_table
-from quorumvault.admin.site.layout import Layout, content, put
+from quorumvault.admin.site.layout import Layout, content, folder_path, put
 from quorumvault.admin.site.site_file import SERVICES
 from quorumvault.admin.vault_backup import ONCE_VARIABLE
 from quorumvault_engines.inputs.files import decode_text, read_text, read_toml
@@ -183,7 +183,7 @@ class DebianHost(RunningHost):
 
     def service_checks(self) -> list[Step]:
         """Refuse a folder that seems to work, but exists only while the service runs."""
-        url = Path(self._environment().get("BACKUP_URL", "").removeprefix("file://"))
+        url = Path(folder_path(self._environment().get("BACKUP_URL", "")))
         if url.is_relative_to("/tmp") or url.is_relative_to("/var/tmp"):  # noqa: S108 - refused
             raise InvalidInputError(
                 f"{self.folder}/environment: BACKUP_URL is in a folder that systemd deletes when "

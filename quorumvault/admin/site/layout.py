@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import os
+import re
 import stat
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
+from urllib.parse import unquote
 
 from quorumvault_engines.durable_file import replace_file, sync_directory
 
@@ -109,3 +111,9 @@ def put(path: Path, data: bytes, mode: int = 0o644) -> None:
 def content(path: Path) -> bytes:
     """The content of a file, which is empty if the file does not exist."""
     return path.read_bytes() if path.exists() else b""
+
+
+def folder_path(storage: str) -> str:
+    """Return the path in a folder's URL, as the backup service reads it. Other text stays as is."""
+    match = re.fullmatch(r"(?i)(?:file|local)://(.*)", storage)
+    return unquote(match[1]) if match else storage

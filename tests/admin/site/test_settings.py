@@ -49,6 +49,9 @@ def services(machine):
         ("'./a folder' # for now", "./a folder"),
         ("{disk}", "{disk}"),
         ("file://{disk}", "{disk}"),
+        ("FILE://{disk}", "{disk}"),
+        ("local://{disk}", "{disk}"),
+        ("file://{disk.parent}/%64isk", "{disk}"),
         ("../disk", "../disk"),
     ],
 )
@@ -80,6 +83,7 @@ def test_a_url_or_a_path_that_the_container_has_mounted_stays(services, url):
         ("BACKUP_URL=/data/not-mounted", "is no folder"),  # Only Prometheus has its own /data.
         ("BACKUP_URL=site.json", "is no folder"),
         ("BACKUP_URL=s3:bucket", "neither a URL nor a folder"),
+        ("BACKUP_URL=file:///%24HOME", "neither a URL nor a folder"),
         ("BACKUP_URL=~/backups", "not a plain value"),
         ("BACKUP_URL=${HOME}/backups", "not a plain value"),
         ("BACKUP_URL: ./backups", "not a plain value"),
@@ -106,7 +110,7 @@ def test_the_plan_points_to_backups_that_went_to_the_wrong_folder(services):
 
 
 @pytest.mark.parametrize("machine", [debian_host], indirect=True)
-@pytest.mark.parametrize("url", ["/tmp/backups", '"file:///var/tmp/backups"'])
+@pytest.mark.parametrize("url", ["/tmp/backups", '"file:///var/tmp/backups"', "Local:///tmp/a"])
 def test_a_folder_that_only_the_unit_has_is_refused(machine, url):
     machine.apply(file_of(0))
     add(f"BACKUP_URL={url}", machine.host.folder / "environment")
