@@ -45,7 +45,7 @@ if TYPE_CHECKING:
     from node.monitoring.events import EventLog
 
 REFRESH_S: Final = 300.0
-"""So long a key may still be accepted after its issuer has withdrawn it."""
+"""After this time a fetch is due, which removes the keys that the issuer has withdrawn."""
 PAUSE_S: Final = 10.0
 """The least time between two fetches of a URL, whatever tokens arrive."""
 FETCH_S: Final = 10.0
@@ -53,6 +53,7 @@ FETCHES_PER_TICK: Final = 20
 """Hundreds of TLS handshakes at once would keep a node from answering its peers.
 
 This limits the fetches that begin, not those that run, so a hanging issuer holds up no other.
+Tokens can start as many again, so that a call need not wait behind the scheduled fetches.
 """
 MAX_AGE_S: Final = 7 * 86_400
 """Enough to repair a firewall after a holiday; blocking the URL does not keep a key for ever."""
@@ -241,8 +242,8 @@ class _Fetcher:
         self._tried_at = -math.inf
         self._dropped: tuple[DroppedKey, ...] = ()
         self._loading = asyncio.create_task(self._load())
-        self.reloaded = False
-        """Whether the node has loaded its settings since the last fetch began."""
+        self.is_wanted = False
+        """Whether a reload or a token has asked for a fetch that has not begun yet."""
         self.task: asyncio.Task[None] | None = None
         """The running or last fetch."""
 
@@ -254,14 +255,17 @@ class _Fetcher:
 
     def overdue_s(self) -> float:
         """How long the next fetch has been due; negative if it is not due."""
-        interval_s = PAUSE_S if self.reloaded or self.fetched.failure else REFRESH_S
+        interval_s = PAUSE_S if self.is_wanted or self.fetched.failure else REFRESH_S
         return -math.inf if self._is_running() else self._since(self._tried_at) - interval_s
 
-    def refresh(self) -> None:
-        """Start a fetch, unless one is running or has ended less than PAUSE_S ago."""
-        if not self._is_running() and self._since(self._tried_at) >= PAUSE_S:
-            self.reloaded = False
-            self.task = asyncio.create_task(self._fetch())
+    def may_start(self) -> bool:
+        """Whether the last fetch, if any, ended at least PAUSE_S ago."""
+        return not self._is_running() and self._since(self._tried_at) >= PAUSE_S
+
+    def start(self) -> None:
+        """Start a fetch."""
+        self.is_wanted = False
+        self.task = asyncio.create_task(self._fetch())
 
     def cancel(self) -> None:
         """Stop all work, so that no further keys are published."""
@@ -331,6 +335,7 @@ class KeySets:
         )
         self._clock = clock
         self._tenants: Sequence[Tenant] = ()
+        self._started_early = 0
         self.by_url: dict[KeySetUrl, _Fetcher] = {}
 
     def adopt(self, tenants: Sequence[Tenant]) -> None:
@@ -342,19 +347,24 @@ class KeySets:
         for url in wanted - self.by_url.keys():
             self.by_url[url] = self._new(url)
         for each in self.by_url.values():
-            each.reloaded = True
+            each.is_wanted = True
         self.tick()
 
     def refresh(self, url: KeySetUrl) -> None:
-        """Fetch now, within the limit of PAUSE_S, because a call is waiting for a key."""
-        if url in self.by_url:  # a reload may have removed it meanwhile
-            self.by_url[url].refresh()
+        """Fetch early for a token, within the limits of PAUSE_S and FETCHES_PER_TICK."""
+        fetcher = self.by_url.get(url)  # a reload may have removed it meanwhile
+        if fetcher is not None and fetcher.may_start():
+            fetcher.is_wanted = True
+            if self._started_early < FETCHES_PER_TICK:
+                self._started_early += 1
+                fetcher.start()
 
     def tick(self) -> None:
         """Start the fetches that have been due for longest. The node calls this every second."""
+        self._started_early = 0
         due = [each for each in self.by_url.values() if each.overdue_s() >= 0]
         for each in heapq.nlargest(FETCHES_PER_TICK, due, key=_Fetcher.overdue_s):
-            each.refresh()
+            each.start()
 
     def close(self) -> None:
         """Cancel all fetches."""

@@ -5,11 +5,17 @@ from dataclasses import replace
 
 import pytest
 
+from node.api import key_sets
 from node.api.key_sets import FETCHES_PER_TICK, PAUSE_S, REFRESH_S
 from tests.support.node.verifier import node as node  # noqa: PLC0414 - a fixture
 from tests.support.waiting import until
 
 COUNT = 2 * FETCHES_PER_TICK + 1
+
+
+@pytest.fixture(autouse=True)
+def no_fetch_times_out(monkeypatch):
+    monkeypatch.setattr(key_sets, "FETCH_S", 3600)
 
 
 def adopt_many(node):
@@ -38,7 +44,7 @@ async def fetched_in_three_ticks(node, step_s=0):
     return batches
 
 
-@pytest.mark.parametrize("occasion", ["start", "reload", "refresh", "outage"])
+@pytest.mark.parametrize("occasion", ["start", "reload", "refresh", "outage", "tokens"])
 async def test_each_url_is_fetched_once_and_few_at_a_time(node, occasion):
     await node.start()
     node.issuer.status = 500 if occasion == "outage" else 200
@@ -48,6 +54,9 @@ async def test_each_url_is_fetched_once_and_few_at_a_time(node, occasion):
         node.now += REFRESH_S if occasion == "refresh" else PAUSE_S
         if occasion == "reload":
             adopt_many(node)
+        elif occasion == "tokens":
+            for url in node.sets.by_url:
+                node.sets.refresh(url)
         else:
             node.sets.tick()
     batches = await fetched_in_three_ticks(node)

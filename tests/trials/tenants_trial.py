@@ -23,7 +23,7 @@ from aiohttp import web
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from jwt.algorithms import OKPAlgorithm
 
-from node.api.key_sets import FETCH_S, PAUSE_S
+from node.api.key_sets import FETCH_S
 from node.delivery.webhooks import SAVE_S
 from quorumvault import AsyncVault
 from quorumvault.admin.create import write_private
@@ -133,7 +133,7 @@ async def test_many_tenants_cost_little_more_than_one(tmp_path, monkeypatch):
             vaults.append(vault)
             await vault.start()
         await until(lambda: provider.fetches >= 5 * sum(COUNTS), 120)
-        await asyncio.sleep(2 * PAUSE_S)  # after this pause, a reload fetches all keys again
+        await asyncio.sleep(FETCH_S)
         rows["peak MiB, start"] = list(map(peak_mib, vaults))
 
         before = list(map(cpu_ms, vaults))
@@ -144,10 +144,12 @@ async def test_many_tenants_cost_little_more_than_one(tmp_path, monkeypatch):
         cpu = rows["CPU ms of a registration"] = [round(x / REGISTRATIONS, 1) for x in spent]
 
         for name, provider.hangs in (("reload", False), ("outage", True)):
+            provider.fetches = 0
             await asyncio.gather(*map(reload, vaults))
-            await asyncio.sleep(FETCH_S + PAUSE_S)
+            await until(lambda: provider.fetches >= 5 * sum(COUNTS), 120)
+            await asyncio.sleep(FETCH_S)
             rows[f"peak MiB, {name}"] = list(map(peak_mib, vaults))
-        await asyncio.gather(*map(reload, vaults))  # it succeeds while all fetches hang
+        await asyncio.gather(*map(reload, vaults))  # it succeeds while fetches hang
     for name, row in {"tenants": COUNTS, **rows}.items():
         sys.stdout.write(f"\n{name:26}" + "".join(f"{each:8}" for each in row))
     assert cpu[-1] <= 1.4 * cpu[0]  # the ratio differs by a tenth between runs
