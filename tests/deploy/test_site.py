@@ -460,7 +460,7 @@ def test_the_services_store_where_the_operator_says_and_outlast_each_wrong_setti
         sites.apply(seat, INSTALL)
 
     (other := sites.root / "a disk").mkdir()
-    for url, place in (("./backups", folder / "backups"), (other, other)):
+    for url, place in (("./backups", folder / "backups"), (f"Local://{other}", other)):
         env.write_text(f"{env.read_text()}BACKUP_URL={url}\n")
         assert "has a current backup" in sites.at(SERVICES, APPLY)
         assert has_backup(place)

@@ -106,7 +106,7 @@ class ComposeHost(RunningHost):
         if not value or any(map(Path(value).is_relative_to, mounts)):
             return ""
         path = Path(os.path.normpath(self.folder / value))
-        if re.search(r"""[:"'$\\#\0-\x1f]""", value):  # a URL can hide these behind %
+        if ":" in value:
             problem = "is neither a URL nor a folder", "see docs/backup/storage.md"
         elif not (path.is_dir() or (path.is_relative_to(self.folder) and not path.exists())):
             problem = f"names {path}, which is no folder", "mount or create that folder"

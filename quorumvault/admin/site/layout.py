@@ -8,7 +8,6 @@ import stat
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
-from urllib.parse import unquote
 
 from quorumvault_engines.durable_file import replace_file, sync_directory
 
@@ -114,6 +113,5 @@ def content(path: Path) -> bytes:
 
 
 def folder_path(storage: str) -> str:
-    """Return the path in a folder's URL, as the backup service reads it. Other text stays as is."""
-    match = re.fullmatch(r"(?i)(?:file|local)://(.*)", storage)
-    return unquote(match[1]) if match else storage
+    """Remove the scheme from a folder's URL. The script deploy/site/quorumvault does the same."""
+    return re.sub(r"(?i)^(file|local)://", "", storage)

@@ -51,7 +51,6 @@ def services(machine):
         ("file://{disk}", "{disk}"),
         ("FILE://{disk}", "{disk}"),
         ("local://{disk}", "{disk}"),
-        ("file://{disk.parent}/%64isk", "{disk}"),
         ("../disk", "../disk"),
     ],
 )
@@ -83,7 +82,6 @@ def test_a_url_or_a_path_that_the_container_has_mounted_stays(services, url):
         ("BACKUP_URL=/data/not-mounted", "is no folder"),  # Only Prometheus has its own /data.
         ("BACKUP_URL=site.json", "is no folder"),
         ("BACKUP_URL=s3:bucket", "neither a URL nor a folder"),
-        ("BACKUP_URL=file:///%24HOME", "neither a URL nor a folder"),
         ("BACKUP_URL=~/backups", "not a plain value"),
         ("BACKUP_URL=${HOME}/backups", "not a plain value"),
         ("BACKUP_URL: ./backups", "not a plain value"),
