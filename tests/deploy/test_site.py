@@ -49,6 +49,11 @@ from tests.support.waiting import wait_until
 pytestmark = [pytest.mark.release, pytest.mark.timeout(2400)]
 
 BEHIND_P11_KIT = 3
+INTERRUPT = "\x03y\n"
+"""Ctrl-C, and a line that must have no effect.
+
+Python does not see a signal that arrives just before a read, until that read returns.
+"""
 (INSTALL,) = PAGE["Install"]
 (APPLY,) = PAGE["Apply a change"]
 (CHECK,) = CREATE["4. Check the vault"]
@@ -83,7 +88,7 @@ def install_at_a_terminal(sites: Sites, seat: int) -> None:
     """The first try is interrupted while the custodians type."""
     command, words = sites.with_file(seat, INSTALL), sites.words(seat).splitlines(keepends=True)
     custodians = {f"custodian {n} of 3": each for n, each in enumerate(words, start=1)}
-    first = {"[y/N]": "y\n", "custodian 1 of 3": words[0], "custodian 2 of 3": "\x03"}
+    first = {"[y/N]": "y\n", "custodian 1 of 3": words[0], "custodian 2 of 3": INTERRUPT}
     assert "Repeat this command" in sites.at_terminal(sites.folder(seat), command, first)
     screen = sites.at_terminal(sites.folder(seat), command, dict(custodians))
     assert "It serves once 3 nodes run" in screen
@@ -238,8 +243,11 @@ def renew(sites: Sites) -> None:
         sites.at(number, f"cd {sites.files}\n{request}")
     outdated = sites.with_file(5, load)
     sites.at(5, f"cd {sites.files}\n{request}")
-    for answer in ("\x03", "y\n", "y\n"):
-        sites.at_terminal(sites.files, sign, {"[y/N]": answer})
+    before = sites.file(5)
+    sites.at_terminal(sites.files, sign, {"[y/N]": INTERRUPT})
+    assert sites.file(5) == before
+    for _ in range(2):
+        sites.at_terminal(sites.files, sign, {"[y/N]": "y\n"})
     for number in (*SEATS, SERVICES):
         assert "PRIVATE" not in sites.file(number).read_text()
     for number in (*SEATS[:-1], SERVICES):
