@@ -11,16 +11,17 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-import heapq
 import hmac
 import math
 import ssl
 import struct
 import time
+from collections import Counter
 from contextlib import suppress
 from functools import partial
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Final, NamedTuple
+from urllib.parse import urlsplit
 
 import aiohttp
 from cryptography.hazmat.primitives.hashes import SHA256
@@ -52,8 +53,13 @@ FETCH_S: Final = 10.0
 FETCHES_PER_TICK: Final = 20
 """Hundreds of TLS handshakes at once would keep a node from answering its peers.
 
-This limits the fetches that begin, not those that run, so a hanging issuer holds up no other.
+This limits the fetches that begin, not those that run, so a hanging host holds up no other.
 Tokens can start as many again, so that a call need not wait behind the scheduled fetches.
+"""
+FETCHES_PER_HOST: Final = 20
+"""A scheduled fetch waits while this many run at its host.
+
+Many tenants may share one provider. If it got requests faster than it answers, all would time out.
 """
 MAX_AGE_S: Final = 7 * 86_400
 """Enough to repair a firewall after a holiday; blocking the URL does not keep a key for ever."""
@@ -234,6 +240,7 @@ class _Fetcher:
         clock: Callable[[], float],
     ) -> None:
         self._source = source
+        self.host = urlsplit(source.url).netloc
         self._saved = saved
         self._events = events
         self._publish = publish
@@ -250,17 +257,18 @@ class _Fetcher:
     def _since(self, moment: float) -> float:
         return abs(self._clock() - moment)  # a clock that is set back must not stop the fetches
 
-    def _is_running(self) -> bool:
+    def is_running(self) -> bool:
+        """Whether a fetch is under way."""
         return self.task is not None and not self.task.done()
 
     def overdue_s(self) -> float:
         """How long the next fetch has been due; negative if it is not due."""
         interval_s = PAUSE_S if self.is_wanted or self.fetched.failure else REFRESH_S
-        return -math.inf if self._is_running() else self._since(self._tried_at) - interval_s
+        return -math.inf if self.is_running() else self._since(self._tried_at) - interval_s
 
     def may_start(self) -> bool:
         """Whether the last fetch, if any, ended at least PAUSE_S ago."""
-        return not self._is_running() and self._since(self._tried_at) >= PAUSE_S
+        return not self.is_running() and self._since(self._tried_at) >= PAUSE_S
 
     def start(self) -> None:
         """Start a fetch."""
@@ -363,8 +371,13 @@ class KeySets:
         """Start the fetches that have been due for longest. The node calls this every second."""
         self._started_early = 0
         due = [each for each in self.by_url.values() if each.overdue_s() >= 0]
-        for each in heapq.nlargest(FETCHES_PER_TICK, due, key=_Fetcher.overdue_s):
-            each.start()
+        running = Counter(each.host for each in self.by_url.values() if each.is_running())
+        started = 0
+        for each in sorted(due, key=_Fetcher.overdue_s, reverse=True):
+            if started < FETCHES_PER_TICK and running[each.host] < FETCHES_PER_HOST:
+                started += 1
+                running[each.host] += 1
+                each.start()
 
     def close(self) -> None:
         """Cancel all fetches."""

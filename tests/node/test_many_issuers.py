@@ -1,4 +1,4 @@
-"""A node spreads the fetches of many key sets over time, and no issuer holds up another."""
+"""A node spreads the fetches of many key sets over time, and no host holds up another."""
 
 import asyncio
 from dataclasses import replace
@@ -6,7 +6,9 @@ from dataclasses import replace
 import pytest
 
 from node.api import key_sets
-from node.api.key_sets import FETCHES_PER_TICK, PAUSE_S, REFRESH_S
+from node.api.key_sets import FETCHES_PER_HOST, FETCHES_PER_TICK, PAUSE_S, REFRESH_S
+from node.config.tenants import KeySetUrl
+from tests.support.node.issuer import Issuer
 from tests.support.node.verifier import node as node  # noqa: PLC0414 - a fixture
 from tests.support.waiting import until
 
@@ -24,12 +26,22 @@ def adopt_many(node):
         replace(first, name=str(n), keys=replace(first.keys, url=f"{node.issuer.url}/{n}"))
         for n in range(COUNT)
     ]
+    adopt(node, tenants)
+    return tenants
+
+
+def adopt(node, tenants):
     node.copies.adopt(tenants)
     node.sets.adopt(tenants)
 
 
 def running(node):
     return {url for url, each in node.sets.by_url.items() if each.task and not each.task.done()}
+
+
+async def let_fetches_end(node):
+    node.issuer.awake.set()
+    await asyncio.gather(*(node.sets.by_url[url].task for url in running(node)))
 
 
 async def fetched_in_three_ticks(node, step_s=0):
@@ -40,12 +52,13 @@ async def fetched_in_three_ticks(node, step_s=0):
             node.now += step_s
             node.sets.tick()
         batches.append(running(node))
-        await asyncio.gather(*(node.sets.by_url[url].task for url in batches[-1]))
+        await let_fetches_end(node)
     return batches
 
 
 @pytest.mark.parametrize("occasion", ["start", "reload", "refresh", "outage", "tokens"])
-async def test_each_url_is_fetched_once_and_few_at_a_time(node, occasion):
+async def test_each_url_is_fetched_once_and_few_at_a_time(node, occasion, monkeypatch):
+    monkeypatch.setattr(key_sets, "FETCHES_PER_HOST", COUNT)
     await node.start()
     node.issuer.status = 500 if occasion == "outage" else 200
     adopt_many(node)
@@ -71,19 +84,30 @@ async def test_failing_urls_that_are_due_again_do_not_take_the_turn_of_others(no
     assert len(set().union(*await fetched_in_three_ticks(node, PAUSE_S))) == COUNT
 
 
-async def test_saved_keys_and_waiting_calls_need_no_turn_and_hanging_urls_keep_none(node):
+async def test_saved_keys_and_waiting_calls_need_no_turn(node):
     await node.start()
     adopt_many(node)
     await fetched_in_three_ticks(node)
     await node.start()
     node.issuer.awake.clear()
-    before = node.issuer.fetches
     adopt_many(node)
     waiting = next(iter(node.sets.by_url.keys() - running(node)))
     node.sets.refresh(waiting)
     assert waiting in running(node)
     await until(lambda: all(each.keys for each in node.sets.report()), 30)
-    node.sets.tick()
-    await until(lambda: node.issuer.fetches == before + COUNT, 30)
-    node.issuer.awake.set()
-    await node.after(0)
+    await let_fetches_end(node)
+
+
+async def test_a_host_that_hangs_gets_no_further_fetches_and_holds_up_no_other(node, tmp_path):
+    await node.start()
+    node.issuer.awake.clear()
+    tenants = adopt_many(node)
+    (tmp_path / "other").mkdir()
+    other = Issuer(tmp_path / "other")
+    await other.start()
+    url = KeySetUrl(other.url, other.ca_file.read_text())
+    adopt(node, [*tenants, replace(tenants[0], name="other", keys=url)])
+    await node.sets.by_url[url].task
+    await other.stop()
+    assert (other.fetches, len(running(node))) == (1, FETCHES_PER_HOST)
+    await let_fetches_end(node)

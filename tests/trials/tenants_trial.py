@@ -23,7 +23,7 @@ from aiohttp import web
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from jwt.algorithms import OKPAlgorithm
 
-from node.api.key_sets import FETCH_S
+from node.api.key_sets import FETCH_S, PAUSE_S
 from node.delivery.webhooks import SAVE_S
 from quorumvault import AsyncVault
 from quorumvault.admin.create import write_private
@@ -146,8 +146,8 @@ async def test_many_tenants_cost_little_more_than_one(tmp_path, monkeypatch):
         for name, provider.hangs in (("reload", False), ("outage", True)):
             provider.fetches = 0
             await asyncio.gather(*map(reload, vaults))
-            await until(lambda: provider.fetches >= 5 * sum(COUNTS), 120)
-            await asyncio.sleep(FETCH_S)
+            await until(lambda: provider.hangs or provider.fetches >= 5 * sum(COUNTS), 120)
+            await asyncio.sleep(FETCH_S + PAUSE_S)
             rows[f"peak MiB, {name}"] = list(map(peak_mib, vaults))
         await asyncio.gather(*map(reload, vaults))  # it succeeds while fetches hang
     for name, row in {"tenants": COUNTS, **rows}.items():
