@@ -131,8 +131,12 @@ async def test_many_tenants_cost_little_more_than_one(tmp_path, monkeypatch):
             )
             closing.push_async_callback(vault.stop)
             vaults.append(vault)
-            await vault.start()
-        await until(lambda: provider.fetches >= 5 * sum(COUNTS), 120)
+            provider.fetches = 0
+            for number in vault.nodes:
+                await vault.spawn(number)
+            # While it serves as the provider, this process is too busy to poll the nodes.
+            await until(lambda count=count: provider.fetches >= 5 * count, 120)
+            await vault.until_ready(vault.nodes)
         await asyncio.sleep(FETCH_S)
         rows["peak MiB, start"] = list(map(peak_mib, vaults))
 
