@@ -27,7 +27,6 @@ def require_usable(
     for each in wanted:
         found = _bind(each.address)
         problem = f"the service {each.program} cannot listen on {found.address} ({found.error})"
-        problem += ". It was not started there"
         if found.error and not found.taken:
             raise ConflictError(f"{problem}: correct {each.setting}")
         may_be_own = not are_known or any(port == each.address[1] for _, port in last)
