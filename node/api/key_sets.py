@@ -46,20 +46,17 @@ if TYPE_CHECKING:
     from node.monitoring.events import EventLog
 
 REFRESH_S: Final = 300.0
-"""After this time a fetch is due, which removes the keys that the issuer has withdrawn."""
+"""The time between scheduled fetches. A withdrawn key is accepted until the next one."""
 PAUSE_S: Final = 10.0
 """The least time between two fetches of a URL, whatever tokens arrive."""
 FETCH_S: Final = 10.0
 FETCHES_PER_TICK: Final = 20
-"""Hundreds of TLS handshakes at once would keep a node from answering its peers.
-
-This limits the fetches that begin, not those that run, so a hanging host holds up no other.
-Tokens can start as many again, so that a call need not wait behind the scheduled fetches.
-"""
+"""How many fetches may begin in a second. Hundreds of handshakes would cost a node its links."""
 FETCHES_PER_HOST: Final = 20
-"""A scheduled fetch waits while this many run at its host.
+"""How many fetches may run at one host, which many tenants may share.
 
-Many tenants may share one provider. If it got requests faster than it answers, all would time out.
+If a host got requests faster than it answers, all of them would time out. There is no such limit
+across hosts, so a host that hangs holds up no other.
 """
 MAX_AGE_S: Final = 7 * 86_400
 """Enough to repair a firewall after a holiday; blocking the URL does not keep a key for ever."""
@@ -257,23 +254,23 @@ class _Fetcher:
     def _since(self, moment: float) -> float:
         return abs(self._clock() - moment)  # a clock that is set back must not stop the fetches
 
-    def is_running(self) -> bool:
-        """Whether a fetch is under way."""
+    def _is_running(self) -> bool:
         return self.task is not None and not self.task.done()
 
     def overdue_s(self) -> float:
         """How long the next fetch has been due; negative if it is not due."""
         interval_s = PAUSE_S if self.is_wanted or self.fetched.failure else REFRESH_S
-        return -math.inf if self.is_running() else self._since(self._tried_at) - interval_s
+        return -math.inf if self._is_running() else self._since(self._tried_at) - interval_s
 
     def may_start(self) -> bool:
         """Whether the last fetch, if any, ended at least PAUSE_S ago."""
-        return not self.is_running() and self._since(self._tried_at) >= PAUSE_S
+        return not self._is_running() and self._since(self._tried_at) >= PAUSE_S
 
-    def start(self) -> None:
+    def start(self) -> asyncio.Task[None]:
         """Start a fetch."""
         self.is_wanted = False
         self.task = asyncio.create_task(self._fetch())
+        return self.task
 
     def cancel(self) -> None:
         """Stop all work, so that no further keys are published."""
@@ -282,7 +279,7 @@ class _Fetcher:
             self.task.cancel()
 
     async def _fetch(self) -> None:
-        await self._loading
+        await asyncio.wait([self._loading])
         try:
             document, fetched = await fetch(self._source, self._clock)
         except FetchError as error:
@@ -319,6 +316,21 @@ class _Fetcher:
         self._events.record("tenant-keys", text, level="warning")
 
 
+class _Limiter:
+    """Keeps the fetches that it starts within FETCHES_PER_TICK and FETCHES_PER_HOST."""
+
+    def __init__(self) -> None:
+        self.started_in_tick = 0
+        self._running: Counter[str] = Counter()
+
+    def start_if_allowed(self, fetcher: _Fetcher) -> None:
+        host = fetcher.host
+        if self.started_in_tick < FETCHES_PER_TICK and self._running[host] < FETCHES_PER_HOST:
+            self.started_in_tick += 1
+            self._running[host] += 1
+            fetcher.start().add_done_callback(lambda _: self._running.subtract([host]))
+
+
 class KeySets:
     """Fetches the keys of all tenants; `folder` is the data directory, `clock` the wall clock."""
 
@@ -343,7 +355,9 @@ class KeySets:
         )
         self._clock = clock
         self._tenants: Sequence[Tenant] = ()
-        self._started_early = 0
+        # Anybody can cause early fetches. With a shared limit, they could keep the scheduled ones
+        # from removing a withdrawn key.
+        self._scheduled, self._early = _Limiter(), _Limiter()
         self.by_url: dict[KeySetUrl, _Fetcher] = {}
 
     def adopt(self, tenants: Sequence[Tenant]) -> None:
@@ -359,25 +373,18 @@ class KeySets:
         self.tick()
 
     def refresh(self, url: KeySetUrl) -> None:
-        """Fetch early for a token, within the limits of PAUSE_S and FETCHES_PER_TICK."""
+        """Fetch early for a token, or schedule the fetch if too many have begun."""
         fetcher = self.by_url.get(url)  # a reload may have removed it meanwhile
         if fetcher is not None and fetcher.may_start():
             fetcher.is_wanted = True
-            if self._started_early < FETCHES_PER_TICK:
-                self._started_early += 1
-                fetcher.start()
+            self._early.start_if_allowed(fetcher)
 
     def tick(self) -> None:
         """Start the fetches that have been due for longest. The node calls this every second."""
-        self._started_early = 0
+        self._scheduled.started_in_tick = self._early.started_in_tick = 0
         due = [each for each in self.by_url.values() if each.overdue_s() >= 0]
-        running = Counter(each.host for each in self.by_url.values() if each.is_running())
-        started = 0
         for each in sorted(due, key=_Fetcher.overdue_s, reverse=True):
-            if started < FETCHES_PER_TICK and running[each.host] < FETCHES_PER_HOST:
-                started += 1
-                running[each.host] += 1
-                each.start()
+            self._scheduled.start_if_allowed(each)
 
     def close(self) -> None:
         """Cancel all fetches."""

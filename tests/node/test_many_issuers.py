@@ -111,3 +111,16 @@ async def test_a_host_that_hangs_gets_no_further_fetches_and_holds_up_no_other(n
     await other.stop()
     assert (other.fetches, len(running(node))) == (1, FETCHES_PER_HOST)
     await let_fetches_end(node)
+
+
+async def test_tokens_neither_flood_a_host_nor_hold_up_its_scheduled_fetches(node):
+    await node.start()
+    adopt_many(node)
+    await fetched_in_three_ticks(node)
+    node.now += REFRESH_S
+    for _ in range(2):
+        for url in node.sets.by_url:
+            node.sets.refresh(url)
+        node.sets.tick()
+        assert len(running(node)) == 2 * FETCHES_PER_HOST
+    await let_fetches_end(node)
