@@ -51,9 +51,12 @@ PAUSE_S: Final = 10.0
 """The least time between two fetches of a URL, whatever tokens arrive."""
 FETCH_S: Final = 10.0
 FETCHES_PER_TICK: Final = 20
-"""How many fetches may begin in a second. Hundreds of handshakes would cost a node its links."""
+"""How many fetches of each kind, scheduled or early, may begin in a second.
+
+Hundreds of TLS handshakes at once would keep a node from answering its peers.
+"""
 FETCHES_PER_HOST: Final = 20
-"""How many fetches may run at one host, which many tenants may share.
+"""How many fetches of each kind may run at one host, which many tenants may share.
 
 If a host got requests faster than it answers, all of them would time out. There is no such limit
 across hosts, so a host that hangs holds up no other.

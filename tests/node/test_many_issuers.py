@@ -113,7 +113,7 @@ async def test_a_host_that_hangs_gets_no_further_fetches_and_holds_up_no_other(n
     await let_fetches_end(node)
 
 
-async def test_tokens_neither_flood_a_host_nor_hold_up_its_scheduled_fetches(node):
+async def test_early_and_scheduled_fetches_each_have_their_own_limit_at_a_host(node):
     await node.start()
     adopt_many(node)
     await fetched_in_three_ticks(node)
