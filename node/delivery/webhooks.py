@@ -40,8 +40,11 @@ STANDBY_S: Final = 1.0
 """A follower waits this long for the leader, and as long again for each seat up to its own."""
 GAP_S: Final = 60.0
 """Time for a peer that has the missing events to restart, before a gap is reported."""
-SAVE_S: Final = 2.0
-"""A write of the progress waits this long, so that the steps of one delivery share it."""
+SAVE_S: Final = 7.0
+"""A write of the progress waits this long, so that the steps of one delivery share it.
+
+A follower takes its last step after its wait for the leader, which is 6 s for the fifth seat.
+"""
 
 
 @dataclass(frozen=True, slots=True)
