@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter, OrderedDict
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
@@ -20,18 +20,16 @@ if TYPE_CHECKING:
 KEEP_S: Final = 30.0
 """The default time limit of a client's call."""
 MAX_SHARES: Final = 4096
-"""They take about 2 MB."""
+"""They take about 5 MB."""
 
 T = TypeVar("T")
 
 
 @dataclass(slots=True)
 class _Entry:
+    computation: asyncio.Task[Any]
     until: float
-    share: Any = None
-    """None while it is being computed."""
-    ended: asyncio.Event | None = None
-    """Made by the first request that waits for the computation."""
+    askers: int = 0
 
 
 class RecentShares:
@@ -56,30 +54,31 @@ class RecentShares:
     async def get(
         self, record_id: bytes, name: bytes, compute: Callable[[], Coroutine[Any, Any, T]]
     ) -> T:
-        """The result of `compute`, which is never None, and the same whenever `name` is.
+        """The result of `compute`, which must be the same whenever `name` is.
 
-        The first request computes it, because a task for each share would slow every login down. If
-        that request fails or is cancelled, nothing is kept, and the next one takes over.
+        A failure is not kept. The computation is cancelled when nobody waits for it any more.
+
+        It runs in its own task, so that it keeps its place in the HSM's queue when the first
+        request times out. Otherwise a sudden overload would make many more charged calls fail.
         """
-        key = record_id, name
-        self._forget_old()
-        while (entry := self._entries.get(key)) is not None:
-            if entry.share is None:
-                entry.ended = entry.ended or asyncio.Event()
-                await entry.ended.wait()
-            if entry.share is not None:
-                return cast("T", entry.share)
-        entry = self._entries[key] = _Entry(asyncio.get_running_loop().time() + KEEP_S)
-        self._records[record_id] += 1
+        key, loop = (record_id, name), asyncio.get_running_loop()
+        is_new = not self.has(record_id, name)
+        if is_new:
+            self._entries[key] = _Entry(loop.create_task(compute()), loop.time() + KEEP_S)
+            self._records[record_id] += 1
+        entry = self._entries[key]
+        entry.askers += 1
         try:
-            self._on_new(record_id)
-            share = entry.share = await compute()
+            if is_new:
+                self._on_new(record_id)
+            share: T = await asyncio.shield(entry.computation)
             return share
         finally:
-            if entry.share is None and self._entries.get(key) is entry:
-                self._forget(key)
-            if entry.ended is not None:
-                entry.ended.set()
+            entry.askers -= 1
+            if not entry.askers and not _has_succeeded(entry.computation):
+                entry.computation.cancel()
+                if self._entries.get(key) is entry:
+                    self._forget(key)
 
     def _forget_old(self) -> None:
         now = asyncio.get_running_loop().time()
@@ -94,3 +93,7 @@ class RecentShares:
         self._records[key[0]] -= 1
         if not self._records[key[0]]:
             del self._records[key[0]]
+
+
+def _has_succeeded(task: asyncio.Task[Any]) -> bool:
+    return task.done() and not task.cancelled() and task.exception() is None

@@ -106,6 +106,28 @@ async def test_a_computation_ends_with_its_last_asker(leaving, finished):
     assert len(results) == shares.has_any(b"record") == finished
 
 
+@pytest.mark.parametrize("staying", range(3))
+@in_virtual_time
+async def test_a_share_keeps_its_place_at_the_hsm_while_any_request_waits_for_it(staying):
+    shares, hsm, order = RecentShares(), asyncio.Lock(), []
+
+    def ask(name):
+        async def compute():
+            async with hsm:
+                await pass_time(2)
+            order.append(name)
+            return name
+
+        return asyncio.create_task(shares.get(b"record", name, compute))
+
+    first, *copies, last = map(ask, [b"first", *[b"second"] * 3, b"last"])
+    await pass_time(1)
+    kept = copies.pop(staying)
+    for each in copies:
+        each.cancel()
+    assert await asyncio.gather(first, kept, last) == order == [b"first", b"second", b"last"]
+
+
 @in_virtual_time
 async def test_failures_are_not_kept_and_shares_only_within_their_limits(monkeypatch):
     async def fail():
