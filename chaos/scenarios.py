@@ -61,7 +61,7 @@ _ALL: Final = (
     Scenario(
         "two-dead",
         "Two nodes are killed at once and restarted, and then two others.",
-        "The other three must keep serving, and no count or key may be lost.",
+        "All four must rejoin, and no count or key may be lost.",
         40,
         _at(
             (3, (f.Kill(N1), f.Kill(N2))),
@@ -182,7 +182,7 @@ _ALL: Final = (
     Scenario(
         "hsm-gone",
         "The HSMs of two nodes are removed and later restored.",
-        "The other three nodes must keep giving key shares.",
+        "Both nodes must recover, and no count or key may be lost.",
         30,
         _at(
             (3, f.HsmGone(N1)),
