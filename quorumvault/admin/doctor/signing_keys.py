@@ -42,7 +42,8 @@ def of_file(content: object, path: Path) -> tuple[Finding, tuple[str, ...] | Non
             signed_share_check_keys(keys)
     except ValueError as error:
         found = f"{path} is malformed: {printable(str(error))}"
-        return fail(check, found, f"correct it, because clients refuse it ({GUIDE})"), None
+        step = "correct it, because clients refuse it (docs/spec/connection-file.md)"
+        return fail(check, found, step), None
     listed = None if keys is None else tuple(map(b64u_encode, keys))
     if isinstance(content, dict) and (misspelt := _pin_names.misspelt(content)):
         step = "; ".join(f"rename {name[:60]!r} to {meant}" for meant, name in misspelt.items())
