@@ -158,6 +158,8 @@ class Life:
     def __init__(self, vault: Vault5, name: str) -> None:
         self.account = Account(vault, name)
         self.tape: list[Message] = []
+        self.valid_proofs: set[str] = set()
+        """The paths of the active registration's proofs, which nodes answer even when late."""
         self.made: dict[str, Registration] = {}
         self.password = b""
 
@@ -180,6 +182,7 @@ class Life:
         made = self.made[name]
         path = f"/v1/registrations/{b64(made.registration_id)}/activation"
         self.say(f"activate {name}", 3, "POST", path, made.activation)
+        self.valid_proofs.clear()
 
     def register(self, name: str, password: bytes) -> None:
         self.start(name, password)
@@ -196,16 +199,19 @@ class Life:
         guess = self.guess(password, 4)
         path, body = self.account.sign(4, guess)
         self.say("proof", 5, "POST", path, body)
+        self.valid_proofs.add(path)
 
     def delete(self) -> None:
         era = self.account.look(1).era
         self.say("delete", 1, "DELETE", f"/v1/record?era={era}")
+        self.valid_proofs.clear()
 
     def lock(self) -> None:
         remaining = self.account.look(1).guesses_remaining
         for _ in range(remaining):
             self.guess(WRONG, 2)
         wait_until(lambda: self.account.look(3).state == "locked", "locked after its grace", 20)
+        self.valid_proofs.clear()
 
 
 def registered(life: Life) -> None:
@@ -356,7 +362,7 @@ def test_replaying_all_requests_of_an_account_gains_nothing(
         list(pool.map(send, again))
     after = account.seen()
     assert gained(before, after) is None, (before, after)
-    assert len(released) <= 1, "only the last proof may be answered again"
+    assert released <= life.valid_proofs, "a proof was accepted after its registration had ended"
     if after.state == "active" and life.password:
         assert account.recover(2, life.password)
     testimony = witness.read(account.vault.witnesses)

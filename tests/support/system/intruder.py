@@ -31,7 +31,7 @@ from cluster.transport.links import PeerLinks
 from node.evaluation import messages
 from node.evaluation.messages import AttemptAsk, RegistrationAsk
 from node.listeners import Listeners
-from tests.support.waiting import wait_until
+from tests.support.waiting import until, wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -80,9 +80,9 @@ class Intruder:
         self.links = PeerLinks(self.cluster, self.node_id, self.tls, self.files)
         address = cluster_file.split_address(self.cluster.node(self.node_id).peer)
         # Unlike aiohttp's own site, this listener ends unfinished handshakes when it stops.
-        listeners = Listeners({"peer": socket.create_server(address)}, clients=1)
+        self._listeners = Listeners({"peer": socket.create_server(address)}, clients=1)
         self._closing = AsyncExitStack()
-        await listeners.listen_to_peers(
+        await self._listeners.listen_to_peers(
             self._closing, self.links.routes(), self.links.server_context
         )
         self.links.start(self)
@@ -92,6 +92,9 @@ class Intruder:
         await self._closing.aclose()
         if ending := asyncio.all_tasks() - {asyncio.current_task()}:
             await asyncio.wait(ending)
+        # aiohttp only begins the shutdown of TLS, and the event loop must outlast the sockets.
+        self._listeners.close_untrusted(lambda _certificate: False)
+        await until(lambda: not any(each.open for each in self._listeners.report()))
 
     def close(self) -> None:
         """Close the port; a second call does nothing."""
