@@ -318,6 +318,9 @@ class _Connection(asyncio.Protocol):
         self._socket = accepted
         self._inner = inner
         self._transport: asyncio.Transport | None = None
+        self.certificate: bytes | None = None
+        """The client's certificate (DER), once the handshake is complete. It is kept here, because
+        a TLS transport that is closing may raise AttributeError when it is asked."""
         self._request: web.BaseRequest | None = None
         self._deadline = 0.0
         self._acknowledged: int | None = None
@@ -329,12 +332,6 @@ class _Connection(asyncio.Protocol):
     def is_made(self) -> bool:
         """The handshake is complete."""
         return self._transport is not None
-
-    @property
-    def certificate(self) -> bytes | None:
-        """The client's certificate (DER), once the handshake is complete."""
-        tls = None if self._transport is None else self._transport.get_extra_info("ssl_object")
-        return None if tls is None else tls.getpeercert(binary_form=True)
 
     @property
     def is_awaited(self) -> bool:
@@ -379,6 +376,8 @@ class _Connection(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = transport  # type: ignore[assignment]  # of a stream, as asyncio says
+        if (tls := transport.get_extra_info("ssl_object")) is not None:
+            self.certificate = tls.getpeercert(binary_form=True)
         self._deadline = time.monotonic() + ARRIVAL_S
         self._check_deadline()
         self._listener.mark_idle(self)

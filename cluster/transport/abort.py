@@ -1,7 +1,7 @@
 """Aborts a connection, even one that is closing already.
 
-In Python 3.11.2 (Debian 12), a TLS transport that was closed twice has lost its socket, and `abort`
-raises AttributeError. The connection then ends by the shutdown that the first close began.
+In Python 3.11.2 (Debian 12), a TLS transport loses its socket if it is closed while it is closing,
+and `abort` then raises AttributeError. The connection ends by the shutdown that has already begun.
 """
 
 from __future__ import annotations

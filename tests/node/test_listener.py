@@ -32,6 +32,11 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
 GET = b"GET /%s HTTP/1.1\r\nHost: vault\r\n\r\n"
+LAST_GET = b"GET / HTTP/1.1\r\nHost: vault\r\nConnection: close\r\n\r\n"
+UPGRADE = (
+    b"GET /websocket HTTP/1.1\r\nHost: vault\r\nConnection: upgrade\r\nUpgrade: websocket\r\n"
+    b"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n"
+)
 MUCH = bytes(8 << 20)
 """More than the buffers of kernel and TLS hold for a client that does not read."""
 Pair = tuple[asyncio.StreamReader, asyncio.StreamWriter]
@@ -85,6 +90,11 @@ class Ground:
                 await self.release.wait()
             case "/body":
                 await request.read()
+            case "/websocket":
+                websocket = web.WebSocketResponse(timeout=0.01)
+                await websocket.prepare(request)
+                await websocket.close()
+                return websocket
             case "/much":
                 return web.Response(body=MUCH)
         return web.Response(text="served")
@@ -339,6 +349,25 @@ async def test_without_file_descriptors_an_idle_connection_is_closed_for_the_nex
             here.writers.append(writer)
             writer.write(GET % b"")
             assert await answered(reader) == b"served"
+
+
+@pytest.mark.parametrize("last_request", [LAST_GET, UPGRADE], ids=["http", "websocket"])
+async def test_a_closing_connection_does_not_keep_untrusted_ones_open(last_request) -> None:
+    """The first client never confirms the end of TLS, as when its machine has died."""
+
+    def read_to_the_end(silent: ssl.SSLSocket) -> None:
+        silent.connect(("127.0.0.1", here.port))
+        silent.sendall(last_request)
+        while silent.recv(4096):
+            pass
+
+    async with ground(8, name="peer") as here:
+        with here.client.wrap_socket(socket.socket(), server_hostname="vault") as silent:
+            await asyncio.to_thread(read_to_the_end, silent)
+            await here.answer()
+            assert here.open == 2
+            here.listener.close_untrusted(lambda _certificate: False)
+            await until(lambda: here.open == 0)
 
 
 async def test_stopping_does_not_wait_for_handshakes() -> None:
