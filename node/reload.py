@@ -20,6 +20,7 @@ import datetime as dt
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
+from cluster.fatal import end_process
 from cluster.transport.certificates import CertificateError
 from node.config import public_certificate, tls_files
 from node.config.node_toml import ConfigError
@@ -42,6 +43,13 @@ ALARM: Final = "configuration"
 """The alarm of a refused reload begins with this word."""
 
 
+def _reason(error: Exception) -> str:
+    """Why files were refused. The text of an unexpected error is left out: it may quote a key."""
+    if isinstance(error, ConfigError | CertificateError | OSError):
+        return " ".join(str(error).split())
+    return f"checking the files raised {type(error).__name__}; undo the last change and report this"
+
+
 class Reloader:
     """The running configuration of one node.
 
@@ -51,7 +59,7 @@ class Reloader:
         cluster: the cluster file.
         entry: the entry of this node in the cluster file.
         apply: applies a plan on the event loop. If it raises CertificateError or OSError, it must
-            not have changed anything.
+            not have changed anything. Any other error ends the node.
         events: records the result of each reload.
         settle: returns when all workers have applied the plan.
 
@@ -110,9 +118,9 @@ class Reloader:
             try:
                 found = await self._read(self._plan)
                 await probe_receivers(self._path, found.outcome.config, self.running.config)
-                self._apply(found)
-            except (ConfigError, CertificateError, OSError) as error:
-                self._reload_error = " ".join(str(error).split())
+                self._apply_or_end(found)
+            except Exception as error:  # noqa: BLE001 - later reloads must still work
+                self._reload_error = _reason(error)
                 self._record_refusal(who, self._reload_error)
                 raise ConfigError(self._reload_error) from None
             self.running = found.outcome
@@ -139,11 +147,11 @@ class Reloader:
             try:
                 found = await self._read(self._plan_renewal)
                 if found.changed:
-                    self._apply(found)
+                    self._apply_or_end(found)
                     self.running = found.outcome
                     self._record("renewal", found)
-            except (ConfigError, CertificateError, OSError) as error:
-                line = " ".join(str(error).split())
+            except Exception as error:  # noqa: BLE001 - later reloads must still work
+                line = _reason(error)
                 # An error that occurs only once may come from a file that was still being copied.
                 if line == self._seen_error != self._renewal_error:
                     self._renewal_error = line
@@ -152,6 +160,14 @@ class Reloader:
             else:
                 self._seen_error = self._renewal_error = ""
                 self._loaded_versions = versions
+
+    def _apply_or_end(self, found: ReloadPlan) -> None:
+        try:
+            self._apply(found)
+        except (CertificateError, OSError):
+            raise
+        except Exception as error:  # noqa: BLE001 - a part of the node may still trust a removed CA
+            end_process(f"applying a reload raised {type(error).__name__}; start the node again")
 
     def _record_refusal(self, who: str, line: str) -> None:
         text = f"by {who}: {line}"

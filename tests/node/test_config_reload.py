@@ -5,6 +5,7 @@ from __future__ import annotations
 import datetime as dt
 import os
 import pickle
+from contextlib import suppress
 
 import jwt
 import pytest
@@ -464,6 +465,50 @@ async def test_a_certificate_that_cannot_be_applied_is_refused_like_an_invalid_o
     assert ground.reloader.running is before
     ground.wrong = None
     assert (await ground.reloader.reload("ada")).changed == ("limits.body_bytes",)
+
+
+@pytest.fixture(params=["reload", "renewal"])
+def load_files(request, ground):
+    """Each way in which a node loads a new certificate."""
+    run_with(ground, ends_in=DAY)
+    ground.put(ground.renewed())
+
+    async def by_operator():
+        with suppress(ConfigError):
+            await ground.reloader.reload("ada")
+
+    return by_operator if request.param == "reload" else ground.reloader.load_renewal
+
+
+async def test_a_change_that_may_be_half_applied_ends_the_node(ground, load_files, monkeypatch):
+    lines = []
+    monkeypatch.setattr(reload, "end_process", lines.append)
+    ground.wrong = AttributeError("a secret")
+    await load_files()
+    assert lines == ["applying a reload raised AttributeError; start the node again"]
+
+
+@pytest.mark.parametrize("step", ["plan", "probe_receivers"])
+async def test_an_unexpected_error_before_any_change_is_a_refusal(ground, monkeypatch, step):
+    with monkeypatch.context() as patch:
+        patch.setattr(reload, step, lambda *_: {}["a secret"])
+        with pytest.raises(ConfigError, match="raised KeyError"):
+            await ground.reloader.reload("ada")
+    (alarm,) = ground.reloader.alarms
+    assert "a secret" not in alarm
+    assert ground.used == []
+
+
+async def test_a_node_still_loads_its_files_after_an_unexpected_error(
+    ground, load_files, monkeypatch
+):
+    with monkeypatch.context() as patch:
+        patch.setattr(reload, "plan", lambda *_: {}["a secret"])
+        await load_files()
+        await load_files()
+    assert "raised KeyError" in ground.reloader.failed
+    await load_files()
+    assert (len(ground.used), ground.reloader.alarms) == (1, [])
 
 
 async def test_a_reload_gives_up_when_the_disk_does_not_answer(ground, monkeypatch):
