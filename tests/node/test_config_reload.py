@@ -5,6 +5,7 @@ from __future__ import annotations
 import datetime as dt
 import os
 import pickle
+import sys
 from contextlib import suppress
 
 import jwt
@@ -481,11 +482,12 @@ def load_files(request, ground):
 
 
 async def test_a_change_that_may_be_half_applied_ends_the_node(ground, load_files, monkeypatch):
-    lines = []
-    monkeypatch.setattr(reload, "end_process", lines.append)
+    monkeypatch.setattr(reload, "end_process", sys.exit)
     ground.wrong = AttributeError("a secret")
-    await load_files()
-    assert lines == ["applying a reload raised AttributeError; start the node again"]
+    with pytest.raises(SystemExit) as ended:
+        await load_files()
+    assert ended.value.code == "applying a reload raised AttributeError; start the node again"
+    assert ground.logged == []
 
 
 @pytest.mark.parametrize("step", ["plan", "probe_receivers"])
