@@ -159,6 +159,8 @@ def test_a_node_without_free_file_descriptors_recovers(vault: Vault5, account: A
             assert set(links(vault, 2).values()) == {True}
     finally:
         process.rlimit(resource.RLIMIT_NOFILE, (soft, hard))
+    # /readyz may reuse a result from before the HSM failed, but the metrics are always current.
+    wait_until(lambda: metric(vault, "hsm_up"), "the HSM of node 1 works again")
     until_ready(vault)
     guess = account.guess(NODE, b"wrong")
     assert guess.answer is not None
