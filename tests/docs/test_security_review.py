@@ -30,7 +30,7 @@ def test_the_size_of_the_core_is_right_within_a_tenth(page):
     assert sum(map(lines, CORE)) == pytest.approx(int(stated.replace(",", "")), rel=0.1)
 
 
-@pytest.mark.parametrize("rule", ["I1", "I2"])
+@pytest.mark.parametrize("rule", ["I1", "I2", "I6"])
 def test_the_core_has_the_code_that_the_rules_name(rule):
     section = (ROOT / "docs/spec/rules.md").read_text().partition(f"## {rule} ")[2]
     code = section.partition("- Code:")[2].partition("- Tests:")[0]
