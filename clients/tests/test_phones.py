@@ -164,16 +164,11 @@ def test_a_token_with_a_lone_surrogate_is_blamed_on_the_token_function(tmp_path)
 
 
 @pytest.mark.release
-def test_an_app_that_blocks_all_shared_threads_spends_no_guess(tmp_path):
+def test_an_app_that_blocks_all_shared_threads_recovers_with_its_last_guess(tmp_path):
     with running(KOTLIN, tmp_path) as phone:
         phone.begin(guesses_left=1)
         phone.order("block-threads")
 
-        result = phone.call("recover", timeout_s=8)
-
-        assert (result.kind, result.charged) == ("unavailable", "no")
-        assert "Argon2id" in result.message
-        phone.order("free-threads")
         assert phone.call("recover").has_key
 
 

@@ -42,22 +42,20 @@ private class AppFailure : RuntimeException("a secret")
 internal fun main() {
     val mainThread = CoroutineScope(Executors.newSingleThreadExecutor().asCoroutineDispatcher())
     var call: Job? = null
-    var busy = CountDownLatch(0)
     System.`in`.bufferedReader().forEachLine { line ->
         val order = Json.parse(line)
         when (order.get<String>("order")) {
             "call" -> call = mainThread.launch { println(json("result" to resultOf(order))) }
             "cancel" -> call?.cancel()
             "answer" -> questions.remove(order.get<Long>("id"))!!.complete(order)
-            "block-threads" -> busy = blockSharedThreads()
-            "free-threads" -> busy.countDown()
+            "block-threads" -> blockSharedThreads()
         }
     }
     exitProcess(0)
 }
 
-/** Occupies every thread of `Dispatchers.Default` and `Dispatchers.IO`, as a busy app may. */
-private fun blockSharedThreads(): CountDownLatch {
+/** Occupies every thread of `Dispatchers.Default` and `Dispatchers.IO` until the process ends. */
+private fun blockSharedThreads() {
     val busy = CountDownLatch(1)
     val processors = maxOf(2, Runtime.getRuntime().availableProcessors())
     for ((threads, count) in listOf(Dispatchers.IO to maxOf(64, processors), Dispatchers.Default to processors)) {
@@ -70,7 +68,6 @@ private fun blockSharedThreads(): CountDownLatch {
         }
         started.await()
     }
-    return busy
 }
 
 private suspend fun resultOf(task: Json): Json = try {
