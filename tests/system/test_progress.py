@@ -42,10 +42,11 @@ async def played(root, schedule, demand):
         "progress", 1, schedule, seconds, wan, clients=2, shards=3, limit=10, demand=demand
     )
     try:
-        report = await (await Run.on(driver, plan)).go()
+        run = await Run.on(driver, plan)
+        report = await run.go()
     finally:
         await driver.stop()
-    print(as_text(report))  # noqa: T201 - shown when a test fails
+    print(as_text(report, run.timeline()))  # noqa: T201 - shown when a test fails
     assert report.calls
     return report
 
