@@ -141,7 +141,7 @@ async def mute(writer):
     await asyncio.sleep(10)
 
 
-async def abort_transport(writer):
+async def hang_up(writer):
     writer.close()
 
 
@@ -182,7 +182,7 @@ def no_group(stand):
 HOSTILE = {
     "endless": (lambda stand: endless, "over 1048576 bytes"),
     "slow": (lambda stand: trickle, "no answer"),
-    "hangs up": (lambda stand: abort_transport, "does not answer as a node does"),
+    "hangs up": (lambda stand: hang_up, "does not answer as a node does"),
     "no HTTP": (lambda stand: b"SSH-2.0-OpenSSH_9.2\r\n", "does not answer as a node does"),
     "a header without end": (
         lambda stand: b"HTTP/1.1 200 OK\r\nX: " + b"x" * 900_000, "does not answer as a node does",

@@ -87,7 +87,7 @@ class Reloaded(AdminSession):
     def reload(self) -> tuple[int, dict[str, Any]]:
         return self.post(NODE, "reload")
 
-    def abort_transport(self) -> None:
+    def send_sighup(self) -> None:
         self.vault.on_loop(self.vault.cluster.signal, NODE, signal.SIGHUP)
 
     def shown(self) -> dict[str, int]:
@@ -188,7 +188,7 @@ def test_a_renewed_certificate_is_used_by_all_listeners_and_no_connection_is_los
         assert desk.shown() == dict.fromkeys(before, renewed)
         caller.more(20)
         again = desk.renewed()
-        desk.abort_transport()
+        desk.send_sighup()
         wait_until(lambda: desk.shown() == dict.fromkeys(before, again), "SIGHUP is obeyed")
         caller.more(20)
     finally:
@@ -305,7 +305,7 @@ def test_a_bad_configuration_is_refused_and_raises_an_alarm_until_it_is_correcte
         with desk.kept():
             damage(desk)
             if by_signal:
-                desk.abort_transport()
+                desk.send_sighup()
                 wait_until(lambda words=words: words in desk.told()[0], words)
             else:
                 code, problem = desk.reload()
@@ -320,7 +320,7 @@ def test_a_bad_configuration_is_refused_and_raises_an_alarm_until_it_is_correcte
         assert desk.metric(NODE, "quorumvault_configuration_refused") == 1
         assert desk.shown() == before
     if by_signal:
-        desk.abort_transport()
+        desk.send_sighup()
         wait_until(lambda: desk.told() == ("", []), "the next good one clears it")
     else:
         assert desk.reload() == (200, {"changed": [], "needs_restart": []})

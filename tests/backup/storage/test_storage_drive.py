@@ -102,7 +102,7 @@ def test_an_expired_upload_begins_again_as_the_same_file(drive, proxy, phone, pa
     def expires(exchange):
         exchange.forward()
         drive.sessions.clear()
-        exchange.abort_transport()
+        exchange.hang_up()
 
     proxy.on("PUT", lambda exchange: exchange.send(exchange.forward()), times=part)
     proxy.on("PUT", expires, times=1)

@@ -194,9 +194,9 @@ class Exchange:
         if handler.command != "HEAD":
             handler.wfile.write(answer.body[:only])
         if only is not None:
-            self.abort_transport()
+            self.hang_up()
 
-    def abort_transport(self) -> None:
+    def hang_up(self) -> None:
         self.handler.wfile.flush()
         self.handler.close_connection = True
         with contextlib.suppress(OSError):
@@ -320,7 +320,7 @@ def cuts_upload(exchange: Exchange) -> None:
     """Both connections break in the middle of the request's body."""
     length = int(exchange.handler.headers["Content-Length"])
     exchange.proxy.half_to_server(exchange.handler, length)
-    exchange.abort_transport()
+    exchange.hang_up()
 
 
 def cuts_answer(exchange: Exchange) -> None:
@@ -332,13 +332,13 @@ def cuts_answer(exchange: Exchange) -> None:
 def loses_answer(exchange: Exchange) -> None:
     """The server handles the request, but its answer is lost."""
     exchange.forward()
-    exchange.abort_transport()
+    exchange.hang_up()
 
 
 def never_answers(exchange: Exchange) -> None:
     exchange.body()
     exchange.proxy.closing.wait(60)
-    exchange.abort_transport()
+    exchange.hang_up()
 
 
 @contextlib.contextmanager

@@ -88,7 +88,7 @@ def swallow(
         assert line.lost == 1
 
 
-def abort_transport(
+def hang_up(
     client: PlainClient, url: str, method: str, path: str, body: dict[str, Any] | None = None
 ) -> None:
     """Send a complete request and disconnect at once."""
@@ -102,4 +102,4 @@ def abort_transport(
     connection.close()
 
 
-LOSSES = [pytest.param(swallow, id="swallowed"), pytest.param(abort_transport, id="hung-up")]
+LOSSES = [pytest.param(swallow, id="swallowed"), pytest.param(hang_up, id="hung-up")]
