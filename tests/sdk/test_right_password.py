@@ -62,7 +62,6 @@ def play(start: Story, call: str, mishap: dict, next_step) -> None:
     story.type_the_right_password()
 
 
-@pytest.mark.timeout(1200)
 @pytest.mark.parametrize("stride", strides(127))
 @pytest.mark.parametrize("pinned", [True, False], ids=["pinned", "not pinned"])
 @pytest.mark.parametrize("guesses_left", [10, 2, 1])

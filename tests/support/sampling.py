@@ -7,12 +7,15 @@ from collections import Counter, defaultdict
 
 import pytest
 
+WHOLE_LOOP_S = 1200
+"""The time limit for all rounds of a loop. The default limit is meant for a single case."""
+
 
 def strides(stride: int) -> list:
     """Parameters for a test with a long loop: every n-th round, and before a release all rounds."""
     return [
         pytest.param(stride, id="sample"),
-        pytest.param(1, id="whole", marks=pytest.mark.release),
+        pytest.param(1, id="whole", marks=[pytest.mark.release, pytest.mark.timeout(WHOLE_LOOP_S)]),
     ]
 
 
