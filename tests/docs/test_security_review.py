@@ -40,3 +40,10 @@ def test_the_core_has_the_code_that_the_rules_name(rule):
 def test_only_the_listed_file_of_the_sdk_signs_proofs():
     sources = (ROOT / "quorumvault/_protocol").glob("*.py")
     assert [each.name for each in sources if "prove_message" in each.read_text()] == ["proof.py"]
+
+
+@pytest.mark.parametrize("folder", ["cluster/state_machine", "node/api", "quorumvault/_protocol"])
+def test_the_core_has_every_file_that_cites_the_rule_against_free_resets(folder):
+    sources = (ROOT / folder).glob("*.py")
+    citing = {f"{folder}/{each.name}" for each in sources if re.search(r"\bI6\b", each.read_text())}
+    assert set() < citing <= CORE.keys()
