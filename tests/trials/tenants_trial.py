@@ -23,7 +23,7 @@ from aiohttp import web
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from jwt.algorithms import OKPAlgorithm
 
-from node.api.key_sets import FETCH_S, PAUSE_S
+from node.api.key_sets import FETCH_S, PAUSE_S, REFRESH_S
 from node.delivery.webhooks import SAVE_S
 from quorumvault import AsyncVault
 from quorumvault.admin.create import write_private
@@ -140,12 +140,17 @@ async def test_many_tenants_cost_little_more_than_one(tmp_path, monkeypatch):
         await asyncio.sleep(FETCH_S)
         rows["peak MiB, start"] = list(map(peak_mib, vaults))
 
+        provider.fetches = 0
         before = list(map(cpu_ms, vaults))
         await asyncio.gather(*map(register, vaults, COUNTS))
         await until(lambda: len(provider.events) == REGISTRATIONS * len(COUNTS), 120)
         await asyncio.sleep(SAVE_S + 1)  # the nodes save the positions of the webhooks
         spent = [cpu_ms(vault) - each for vault, each in zip(vaults, before, strict=True)]
         cpu = rows["CPU ms of a registration"] = [round(x / REGISTRATIONS, 1) for x in spent]
+        assert provider.fetches == 0, (
+            f"The CPU times {cpu} include fetches of keys, which recur every {REFRESH_S:.0f} s."
+            " Run the trial on an idle machine, so that the registrations end earlier."
+        )
 
         for name, provider.hangs in (("reload", False), ("outage", True)):
             provider.fetches = 0
