@@ -42,8 +42,16 @@ def test_only_the_listed_file_of_the_sdk_signs_proofs():
     assert [each.name for each in sources if "prove_message" in each.read_text()] == ["proof.py"]
 
 
-@pytest.mark.parametrize("folder", ["cluster/state_machine", "node/api", "quorumvault/_protocol"])
-def test_the_core_has_every_file_that_cites_the_rule_against_free_resets(folder):
-    sources = (ROOT / folder).glob("*.py")
-    citing = {f"{folder}/{each.name}" for each in sources if re.search(r"\bI6\b", each.read_text())}
-    assert set() < citing <= CORE.keys()
+@pytest.mark.parametrize(
+    "pattern",
+    [
+        "cluster/state_machine/*.py",
+        "node/api/*.py",
+        "quorumvault/_protocol/*.py",
+        "quorumvault_engines/protocol/src/*.rs",
+    ],
+)
+def test_the_core_marks_every_file_that_cites_the_rule_against_free_resets(pattern):
+    citing = {each for each in ROOT.glob(pattern) if re.search(r"\bI6\b", each.read_text())}
+    marked = {ROOT / name for name in re.findall(r"(?m)^\| `(\S+)` .*\bI6\b", PAGE)}
+    assert set() < citing <= marked
