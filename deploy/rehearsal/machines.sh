@@ -6,10 +6,11 @@ usage="usage: machines.sh COMMAND
   up [N...]    start machines (default: 1 to 5), and write ./ssh/config. Machine N has 172.27.0.1N
   move N M     reboot machine N as machine M: the same disk at another address
   down [N...]  delete machines (default: all, and their network)
-REHEARSAL_NET=172.27.0 sets the network. REHEARSAL_BASE=debian:trixie-slim sets the image;
-the default is this machine's distribution, for which 'make package' builds."
+REHEARSAL_NET=172.27.0 sets the network, and REHEARSAL_NAME=quorumvault-machine names the containers.
+REHEARSAL_BASE=debian:trixie-slim sets the image; the default is this machine's distribution,
+for which 'make package' builds."
 net=${REHEARSAL_NET:-172.27.0}
-name=quorumvault-machine
+name=${REHEARSAL_NAME:-quorumvault-machine}
 # shellcheck source=/dev/null
 base=${REHEARSAL_BASE:-$(. /etc/os-release && [ "$ID" = ubuntu ] && echo "ubuntu:$VERSION_ID" || echo "debian:$VERSION_CODENAME-slim")}
 
@@ -20,8 +21,8 @@ fail() {
 
 prepare() {
     "$here/../image/base.sh" "$base"
-    output=$(DOCKER_BUILDKIT=0 docker build --network host --build-arg "BASE=$base" --tag $name:local "$here" 2>&1) || fail "$output"
-    docker network inspect $name &>/dev/null || docker network create --internal --subnet "$net.0/24" $name >/dev/null
+    output=$(DOCKER_BUILDKIT=0 docker build --network host --build-arg "BASE=$base" --tag "$name:local" "$here" 2>&1) || fail "$output"
+    docker network inspect "$name" &>/dev/null || docker network create --internal --subnet "$net.0/24" "$name" >/dev/null
     mkdir -p ssh
     [ -e ssh/key ] || ssh-keygen -q -t ed25519 -N '' -C rehearsal -f ssh/key
     printf 'IdentityFile "%s"\nIdentitiesOnly yes\nUserKnownHostsFile "%s"\n' "$PWD/ssh/key" "$PWD/ssh/known_hosts" >ssh/config
@@ -30,9 +31,9 @@ prepare() {
 # systemd mounts file systems for its services, which needs SYS_ADMIN and no AppArmor profile.
 create() {
     docker container inspect "$name-$1" &>/dev/null ||
-        docker create --name "$name-$1" --hostname "machine-$1" --label $name --network $name --ip "$net.1$1" \
+        docker create --name "$name-$1" --hostname "machine-$1" --label "$name" --network "$name" --ip "$net.1$1" \
             --cgroupns private --cap-add SYS_ADMIN --security-opt apparmor=unconfined --tmpfs /run --tmpfs /run/lock \
-            --env "ADMIN_KEY=$(cat ssh/key.pub)" $name:local >/dev/null
+            --env "ADMIN_KEY=$(cat ssh/key.pub)" "$name:local" >/dev/null
 }
 
 start() {
@@ -61,13 +62,13 @@ up:*)
 move:2)
     docker rename "$name-$1" "$name-$2"
     docker stop --time 60 "$name-$2" >/dev/null
-    docker network disconnect $name "$name-$2"
-    docker network connect --ip "$net.1$2" $name "$name-$2"
+    docker network disconnect "$name" "$name-$2"
+    docker network connect --ip "$net.1$2" "$name" "$name-$2"
     start "$2"
     ;;
 down:0)
-    docker ps --all --quiet --filter label=$name | xargs -r docker rm --force --volumes >/dev/null
-    ! docker network inspect $name &>/dev/null || docker network rm $name >/dev/null
+    docker ps --all --quiet --filter "label=$name" | xargs -r docker rm --force --volumes >/dev/null
+    ! docker network inspect "$name" &>/dev/null || docker network rm "$name" >/dev/null
     ;;
 down:*) docker rm --force --volumes "${@/#/$name-}" >/dev/null ;;
 *) fail "$usage" ;;

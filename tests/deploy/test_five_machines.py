@@ -16,19 +16,23 @@ from tests.support.deploy.coordinator import record_command
 from tests.support.docs.pages import ROOT, blocks
 from tests.support.machine import claim
 from tests.support.releases import LATEST
+from tests.support.runs.leftovers import CLAIM_PREFIX
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.gate, pytest.mark.timeout(3600)]
 
 MACHINES = ROOT / "deploy" / "rehearsal" / "machines.sh"
+NET = "172.27.41"
+REHEARSAL = ENVIRONMENT | {"REHEARSAL_NAME": "quorumvault-test-machine", "REHEARSAL_NET": NET}
+"""The test's machines share no name or address with a person's rehearsal."""
 NAMES = {seat: f"seat{seat}" for seat in SEATS} | {9: "services"}
 """The name of each machine in its site file."""
 CREATE, PAGE = blocks("docs/operate/create.md"), blocks("docs/operate/install.md")
 INSTALL, APPLY = PAGE["2. Install"][0].splitlines()
 REHEARSE = PAGE["Rehearse in containers"][0].replace("~/prod", '"$PROD"') + "machines.sh up 9"
 FUNCTIONS = r"""
-on() { ssh -F ssh/config "admin@172.27.0.1$1" "${@:2}"; }
-send() { scp -F ssh/config "$2" "admin@172.27.0.1$1:"; }
+on() { ssh -F ssh/config "admin@$REHEARSAL_NET.1$1" "${@:2}"; }
+send() { scp -F ssh/config "$2" "admin@$REHEARSAL_NET.1$1:"; }
 coordinator() { "$@" 2>&1 | tee said; }
 fingerprint() { grep 'this fingerprint' said | awk '{print $NF}'; }
 # apply MACHINE NAME [OPTION…]: the newest site file, with the custodians' words on stdin
@@ -94,12 +98,12 @@ def script() -> str:
 
 def run(prod: Path, *steps: str, succeeds: bool | None = True) -> str:
     """Run steps in the coordinator's folder, or in the clone until that folder exists."""
-    text = re.sub(r"vault(\d)\.example\.com", r"172.27.0.1\1", "\n".join(steps))
+    text = re.sub(r"vault(\d)\.example\.com", rf"{NET}.1\1", "\n".join(steps))
     path = f"{ROOT}/.venv/bin:{ENVIRONMENT['PATH']}"
     done = subprocess.run(
         ["/bin/bash", "-o", "pipefail", "-euxc", FUNCTIONS + text],
         cwd=prod if prod.exists() else ROOT,
-        env=ENVIRONMENT | {"PROD": str(prod), "APPLY": APPLY.rpartition(" ")[0], "PATH": path},
+        env=REHEARSAL | {"PROD": str(prod), "APPLY": APPLY.rpartition(" ")[0], "PATH": path},
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
@@ -112,12 +116,12 @@ def run(prod: Path, *steps: str, succeeds: bool | None = True) -> str:
 
 @pytest.fixture
 def prod(tmp_path):
-    """The coordinator's future folder. The machines have the page's fixed names and addresses."""
-    listing = ["docker", "ps", "--all", "--quiet", "--filter", "label=quorumvault-machine"]
-    with claim("rehearsal"):
-        assert not subprocess.check_output(listing), f"a rehearsal exists: run {MACHINES} down"
+    """The coordinator's future folder. Machines that an earlier run left are removed first."""
+    remove = functools.partial(subprocess.run, [MACHINES, "down"], env=REHEARSAL, check=True)
+    with claim(f"{CLAIM_PREFIX}a rehearsal"):
+        remove()
         yield tmp_path / "prod"
-        subprocess.run([MACHINES, "down"], check=True)
+        remove()
 
 
 def test_machines_of_the_last_release_are_upgraded_and_keep_their_key(prod):

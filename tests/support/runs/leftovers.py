@@ -16,10 +16,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 PR_SET_CHILD_SUBREAPER = 36
-TEST_NAMES = ("quorumvault-test-", "quorumvault-machine")
+TEST_PREFIX = "quorumvault-test-"
 """How the names of the tests' containers, networks and volumes begin."""
-CLAIMS = ("place for a Compose stack", "addresses of the sites", "rehearsal")
-"""A test holds one of these claims of tests/support/machine.py while it has containers."""
+CLAIM_PREFIX = "containers of "
+"""A test with containers holds a claim (tests/support/machine.py) whose name begins like this."""
 KINDS = {
     "container": (("--all", "--format={{.Names}}"), ("--force", "--volumes")),
     "network": (("--format={{.Name}}",), ()),
@@ -69,12 +69,12 @@ def _kill_descendants() -> None:
 
 def _other_tests_run() -> bool:
     sockets = Path("/proc/net/unix").read_text(errors="replace")
-    return any(f"@quorumvault-tests/{each}/" in sockets for each in CLAIMS)
+    return f"@quorumvault-tests/{CLAIM_PREFIX}" in sockets
 
 
 def _names(kind: str) -> set[str]:
     listed = _docker(kind, "ls", *KINDS[kind][0]) if shutil.which("docker") else ""
-    return {name for name in listed.split() if name.startswith(TEST_NAMES)}
+    return {name for name in listed.split() if name.startswith(TEST_PREFIX)}
 
 
 def _docker(*arguments: str) -> str:

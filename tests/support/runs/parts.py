@@ -57,9 +57,7 @@ _SHARING = {"compose-upgrade": ("incidents", "compose"), "python-hosts": ("debia
 BUILDS = ("setup", "images", "sdk-builds")
 GATE = (
     Part("setup", ("make", "setup-release"), is_essential=True),
-    Part(
-        "test-all", ("make", "test-all", "ARGS=-v --junitxml=dist/test-all.xml"), after=("setup",)
-    ),
+    Part("test-all", ("make", "test-all", "ARGS=-v"), after=("setup",)),
     Part("images", (PYTHON, "-m", "tests.support.deploy.builds"), after=("setup", "test-all")),
     Part("sdk-builds", ("make", "setup-clients"), after=("setup", "test-all")),
     *(

@@ -14,7 +14,15 @@ from pathlib import Path
 
 from tests.support.runs import leftovers
 from tests.support.runs.parts import Part
-from tests.support.runs.results import FAILED, PASSED, Result, has_failure, judge, progress
+from tests.support.runs.results import (
+    FAILED,
+    PASSED,
+    Result,
+    has_failure,
+    judge,
+    not_passed,
+    progress,
+)
 
 PROGRESS_S = 60
 TEARDOWN_S = 180
@@ -107,7 +115,7 @@ class Runner:
                 self._record(part, Result(FAILED))
 
     def _ready(self, parts: Sequence[Part]) -> list[Part]:
-        failed = {name for name, result in self.results.items() if result.outcome != PASSED}
+        failed = not_passed(self.results, self.results)
         if any(part.is_essential and part.name in failed for part in parts):
             return []
         unfinished = {part.name for part in parts} - self.results.keys()

@@ -89,7 +89,9 @@ def main() -> int:
     for part in parts:
         if part.name in failed:
             say(runner.advice(part))
-    return INTERRUPTED if runner.was_interrupted else int(bool(failed))
+    if not runner.results:
+        say("The search has no result, because no part has ended. Give it more MINUTES.")
+    return INTERRUPTED if runner.was_interrupted else int(bool(failed) or not runner.results)
 
 
 if __name__ == "__main__":
