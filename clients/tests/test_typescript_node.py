@@ -27,8 +27,9 @@ def test_the_package_conforms_in_one_process():
 
 @pytest.mark.gate
 @pytest.mark.timeout(1800)
-def test_the_package_conforms_in_all_scenarios_and_is_really_killed():
-    check_program(shlex.join(DRIVER), "*")
+@pytest.mark.parametrize("only", ["killed-*", pytest.param("*", marks=pytest.mark.search)])
+def test_the_package_conforms_when_it_is_really_killed(only):
+    check_program(shlex.join(DRIVER), only)
 
 
 def run_node(program, *arguments):

@@ -53,7 +53,7 @@ def test_the_jobs_of_the_simulator(run):
 
 @pytest.mark.gate
 def test_the_demo_and_the_clients_of_a_benchmark(run):
-    bench = shlex.join([COMMAND, "bench", "--clients", "2", "--seconds", "1"])
+    bench = shlex.join([COMMAND, "bench", "--clients=2", "--accounts=2", "--seconds=1", "--runs=1"])
     run(COMMAND, "demo", "--wan", "none", "--shards", "1", "--exec", bench)
 
 

@@ -23,11 +23,11 @@ from tests.support.sdk import host_programs as programs
 pytestmark = [pytest.mark.gate, pytest.mark.timeout(1800)]
 
 HOST_PACKAGES = """
-    anyio celery django eventlet flask-sqlalchemy gevent gunicorn ipykernel loguru mypy
-    opentelemetry-instrumentation-aiohttp-client opentelemetry-sdk PySide6 qasync
-    sentry-sdk structlog trio truststore uvicorn uvloop
+    anyio celery flask-sqlalchemy ipykernel loguru mypy opentelemetry-instrumentation-aiohttp-client
+    opentelemetry-sdk PySide6 qasync sentry-sdk structlog trio truststore
 """
 ENVIRONMENTS = {
+    "servers": (None, "django eventlet gevent gunicorn uvicorn uvloop"),
     "hosts": (None, HOST_PACKAGES),
     "system-certs": (None, "pip-system-certs"),  # it patches every program of its environment
     "3.12": ("python-3.12", "django"),
@@ -47,18 +47,18 @@ PROGRAMS = {
     "QThread": ("hosts", "PySide6", programs.QT, "main.py QThread"),
     "qasync": ("hosts", "PySide6 qasync", programs.QT, "main.py qasync"),
     "QtAsyncio": ("hosts", "PySide6", programs.QT, "main.py QtAsyncio"),
-    "the exit under eventlet": ("hosts", "eventlet", programs.EVENTLET_EXIT, "main.py"),
+    "the exit under eventlet": ("servers", "eventlet", programs.EVENTLET_EXIT, "main.py"),
     **{
         f"many users of {name} under eventlet": (
-            "hosts",
+            "servers",
             "eventlet",
             programs.MANY_USERS,
             f"main.py eventlet {name}",
         )
         for name in ("Vault", "Backup")
     },
-    "async tokens under eventlet": ("hosts", "eventlet", programs.EVENTLET_TOKENS, "main.py"),
-    "async tokens under uvloop": ("hosts", "uvloop", programs.UVLOOP_TOKENS, "main.py"),
+    "async tokens under eventlet": ("servers", "eventlet", programs.EVENTLET_TOKENS, "main.py"),
+    "async tokens under uvloop": ("servers", "uvloop", programs.UVLOOP_TOKENS, "main.py"),
     **{
         f"async tokens in Python {version}": (version, "", programs.ASYNC_TOKENS, "main.py")
         for version in ("3.12", "3.14", "3.15")
@@ -83,14 +83,18 @@ GUNICORN = "{python} -m gunicorn -t 180 -b fd://{fd} --no-control-socket"
 UWSGI = "{uwsgi} --http-socket fd://{fd} --home {home} --module web --master --need-app"
 UVICORN = "{python} -m uvicorn asgi:application --fd {fd} --loop uvloop --lifespan off"
 SERVERS = {
-    "gunicorn sync": ("hosts", "gunicorn django", f"{GUNICORN} web"),
-    "gunicorn preload": ("hosts", "gunicorn django", f"{GUNICORN} web --preload -w 2"),
-    "gunicorn gthread": ("hosts", "gunicorn django", f"{GUNICORN} web -k gthread --threads 4"),
-    "gunicorn gevent": ("hosts", "gunicorn gevent django", f"{GUNICORN} web -k gevent"),
-    "gunicorn gevent preload": ("hosts", "gunicorn gevent", f"{GUNICORN} wsgi -k gevent --preload"),
-    "eventlet": ("hosts", "eventlet django", "{python} green.py {fd}"),
+    "gunicorn sync": ("servers", "gunicorn django", f"{GUNICORN} web"),
+    "gunicorn preload": ("servers", "gunicorn django", f"{GUNICORN} web --preload -w 2"),
+    "gunicorn gthread": ("servers", "gunicorn django", f"{GUNICORN} web -k gthread --threads 4"),
+    "gunicorn gevent": ("servers", "gunicorn gevent django", f"{GUNICORN} web -k gevent"),
+    "gunicorn gevent preload": (
+        "servers",
+        "gunicorn gevent",
+        f"{GUNICORN} wsgi -k gevent --preload",
+    ),
+    "eventlet": ("servers", "eventlet django", "{python} green.py {fd}"),
     "uWSGI": ("3.12", "django", f"{UWSGI} --processes 2"),
-    "uvicorn": ("hosts", "uvicorn uvloop", UVICORN),
+    "uvicorn": ("servers", "uvicorn uvloop", UVICORN),
 }
 
 SAY_VERSIONS = """
@@ -98,6 +102,14 @@ import importlib.metadata, platform, sys
 versions = [f"{name} {importlib.metadata.version(name)}" for name in sys.argv[1:]]
 print("Python", platform.python_version(), *versions)
 """
+
+
+def cases(hosts: dict) -> list:
+    """The gate installs only the environment of the web servers. The others count as platforms."""
+    return [
+        pytest.param(host, marks=() if environment == "servers" else pytest.mark.platform)
+        for host, (environment, *_) in hosts.items()
+    ]
 
 
 def run(*command, **options) -> str:
@@ -150,7 +162,7 @@ def place(shared_vault, tmp_path):
     return {"cwd": tmp_path, "env": variables}
 
 
-@pytest.mark.parametrize("host", PROGRAMS)
+@pytest.mark.parametrize("host", cases(PROGRAMS))
 def test_the_app_works_in_a_program(host, environment, place):
     name, packages, program, arguments = PROGRAMS[host]
     python = environment(name) / "bin/python"
@@ -159,7 +171,7 @@ def test_the_app_works_in_a_program(host, environment, place):
     run(python, *arguments.split(), timeout=300, **place)
 
 
-@pytest.mark.parametrize("host", SERVERS)
+@pytest.mark.parametrize("host", cases(SERVERS))
 def test_the_app_works_in_a_server(host, environment, place):
     name, packages, command = SERVERS[host]
     home, uwsgi = environment(name), tools("python-3.12") / "bin/uwsgi"

@@ -26,6 +26,7 @@ from quorumvault.local.cluster import ClusterError, ProcessCluster, ProcessNode
 from quorumvault.local.cluster import run as run_program
 from tests.support.deploy.customers import crowd
 from tests.support.life.operations import vault_of_release
+from tests.support.long_tests import releases_since
 from tests.support.releases import COMMITS, LATEST, since
 from tests.support.system.released_vault import (
     PROGRAM,
@@ -262,7 +263,7 @@ async def test_worker_stores_audit_trails_and_backups_of_a_later_release_open(tm
 
 @pytest.mark.gate
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("release", since("0.4.0"))
+@pytest.mark.parametrize("release", releases_since("0.4.0"))
 async def test_a_release_serves_beside_this_one_and_takes_its_data_back(tmp_path, release):
     accounts = facts_of(release)["accounts"]
     old, new = Build.of(COMMITS[release], tmp_path / "source"), Build(source=CHECKOUT)
@@ -321,7 +322,7 @@ async def test_a_rolling_upgrade_and_its_rollback_fail_no_call_and_keep_every_co
         await asyncio.to_thread(check_accounts, vault.root, facts_of(LATEST)["accounts"], stage=2)
 
 
-@pytest.mark.gate
+@pytest.mark.platform
 @pytest.mark.timeout(600)
 async def test_the_second_release_takes_its_data_back_until_the_vault_is_finalized(tmp_path: Path):
     accounts = facts_of("0.2.0")["accounts"]
@@ -390,7 +391,7 @@ async def check_keys_survived(vault: ProcessCluster, keys: list[str], account: s
     await asyncio.to_thread(register, vault.root, account)
 
 
-@pytest.mark.gate
+@pytest.mark.platform
 @pytest.mark.timeout(900)
 async def test_the_third_release_takes_its_data_back_and_then_gets_signing_keys(tmp_path: Path):
     accounts = facts_of("0.3.0")["accounts"]

@@ -14,30 +14,37 @@ from pathlib import Path
 import pytest
 
 from chaos.bench.builds import CHECKOUT, Build
-from tests.support.releases import COMMITS, since
-
-pytestmark = [pytest.mark.gate, pytest.mark.timeout(300)]
+from tests.support.releases import COMMITS, LATEST, since
 
 CALL = CHECKOUT / "tests/support/system/sdk_call.py"
+IN_THE_GATE = [*((release, "new") for release in since("0.2.0")), (LATEST, "old")]
+"""Each pair names a release, and says whether the nodes are of that release or of this one."""
+OLDER_NODES = [
+    pytest.param((release, "old"), marks=pytest.mark.platform) for release in since("0.2.0")[:-1]
+]
+
+pytestmark = [pytest.mark.gate, pytest.mark.sample(len(IN_THE_GATE)), pytest.mark.timeout(300)]
 
 
-@pytest.fixture(scope="module", params=since("0.2.0"))
-def release(request):
+@pytest.fixture(scope="module", params=IN_THE_GATE + OLDER_NODES, ids="{0[0]}-{0[1]} nodes".format)
+def release_and_nodes(request):
     return request.param
 
 
 @pytest.fixture(scope="module")
-def builds(release, tmp_path_factory):
+def builds(release_and_nodes, tmp_path_factory):
+    release, _nodes = release_and_nodes
     released = Build.of(COMMITS[release], tmp_path_factory.mktemp("released") / "source")
     return {"old": released, "new": Build(source=CHECKOUT)}
 
 
-@pytest.fixture(scope="module", params=["old", "new"], ids="{} nodes".format)
-def connection_file(request, release, builds, tmp_path_factory):
+@pytest.fixture(scope="module")
+def connection_file(release_and_nodes, builds, tmp_path_factory):
+    release, nodes = release_and_nodes
     root = tmp_path_factory.mktemp("nodes") / "vault"
-    with builds[request.param].demo(root, "--wan", "none", "--shards", "2") as file:
+    with builds[nodes].demo(root, "--wan", "none", "--shards", "2") as file:
         # So old SDKs meet a file with keys, and new SDKs meet old nodes without keys.
-        has_keys = request.param == "new" or release in since("0.4.0")
+        has_keys = nodes == "new" or release in since("0.4.0")
         assert ("signing_keys" in json.loads(file.read_text())) == has_keys
         yield file
 
