@@ -16,7 +16,7 @@ jobs:
       fail-fast: false
       matrix:
         target: ${{ fromJSON(github.event.schedule == '17 1 * * *' && '["search"]' || '["gate", "platforms"]') }}
-    runs-on: ubuntu-24.04
+    runs-on: [self-hosted, linux] # the tests install packages of Debian 12
     timeout-minutes: 360
     steps:
       - uses: actions/checkout@v5
