@@ -57,7 +57,11 @@ def all_parts(seed: int) -> Iterator[Part]:
         yield Part(
             f"simulation {seeds}", (".venv/bin/quorumvault", "chaos", "sim", "--seeds", seeds)
         )
-    for patch in sorted(ROOT.glob("chaos/bugs/*.patch")):
+    yield Part("life with its chosen seeds", (*PYTEST, "tests/trials/life_trial.py"))
+    patches = sorted(ROOT.glob("chaos/bugs/*.patch"))
+    # The bank's first row is the control, in which all checks must pass without a patch.
+    yield Part("bug bank's control", ("make", "bug-bank", f"ARGS=--part 1 {len(patches) + 1}"))
+    for patch in patches:
         yield Part(f"bug {patch.stem}", ("make", "bug-bank", f"ARGS={patch.stem}"))
     for path in tomllib.loads((ROOT / "tests/support/mutation/plan.toml").read_text()):
         yield Part(f"mutation {path}", ("make", "mutation", f"ARGS={Path(path).stem}"))
