@@ -16,7 +16,7 @@ from tests.support.deploy.coordinator import record_command
 from tests.support.docs.pages import ROOT, blocks
 from tests.support.machine import claim
 from tests.support.releases import LATEST
-from tests.support.runs.leftovers import CLAIM_PREFIX
+from tests.support.runs.leftovers import REHEARSAL_CLAIM
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.gate, pytest.mark.timeout(3600)]
@@ -118,7 +118,7 @@ def run(prod: Path, *steps: str, succeeds: bool | None = True) -> str:
 def prod(tmp_path):
     """The coordinator's future folder. Machines that an earlier run left are removed first."""
     remove = functools.partial(subprocess.run, [MACHINES, "down"], env=REHEARSAL, check=True)
-    with claim(f"{CLAIM_PREFIX}a rehearsal"):
+    with claim(REHEARSAL_CLAIM):
         remove()
         yield tmp_path / "prod"
         remove()

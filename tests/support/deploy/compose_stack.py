@@ -27,7 +27,7 @@ from stackctl.docker import compose_program
 from tests.support import ROOT
 from tests.support.deploy.builds import BUILD_TIMEOUT_S, ENVIRONMENT, build_image
 from tests.support.machine import claim
-from tests.support.runs.leftovers import CLAIM_PREFIX
+from tests.support.runs.leftovers import STACK_CLAIM
 from tests.support.waiting import wait_until
 
 PLACES = (Place("quorumvault-test-a", "2", "172.29"), Place("quorumvault-test-b", "6", "172.26"))
@@ -235,7 +235,7 @@ class Stack:
 def own_stack(folder: Path) -> Iterator[Stack]:
     """Yield a stack that is not up yet, with ports and networks that no other test run uses."""
     need_docker()
-    with claim(f"{CLAIM_PREFIX}a Compose stack", len(PLACES)) as index:
+    with claim(STACK_CLAIM, len(PLACES)) as index:
         stack = Stack(folder, PLACES[index])
         stack.close()
         stack.check_out()

@@ -27,7 +27,7 @@ from tests.support.deploy.compose_stack import READY_S, SEATS, docker, need_dock
 from tests.support.deploy.operator import Operator
 from tests.support.docs.pages import blocks
 from tests.support.machine import claim
-from tests.support.runs.leftovers import CLAIM_PREFIX
+from tests.support.runs.leftovers import SITES_CLAIM
 from tests.support.waiting import wait_until
 
 PAGE = blocks("docs/operate/site.md")
@@ -231,7 +231,7 @@ def _build_images() -> None:
 def own_sites(image: str = IMAGE) -> Iterator[Sites]:
     """Yield empty machines. They are on a disk, because `doctor` refuses data in memory."""
     need_docker()
-    with claim(f"{CLAIM_PREFIX}the sites"), tempfile.TemporaryDirectory(dir="/var/tmp") as root:
+    with claim(SITES_CLAIM), tempfile.TemporaryDirectory(dir="/var/tmp") as root:
         _remove_containers()
         _build_images()
         try:

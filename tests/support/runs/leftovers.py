@@ -18,8 +18,12 @@ from pathlib import Path
 PR_SET_CHILD_SUBREAPER = 36
 TEST_PREFIX = "quorumvault-test-"
 """How the names of the tests' containers, networks and volumes begin."""
-CLAIM_PREFIX = "containers of "
-"""A test with containers holds a claim (tests/support/machine.py) whose name begins like this."""
+STACK_CLAIM = "place for a Compose stack"
+SITES_CLAIM = "addresses of the sites"
+REHEARSAL_CLAIM = "rehearsal"
+CLAIMS = (STACK_CLAIM, SITES_CLAIM, REHEARSAL_CLAIM)
+"""A test holds one of these claims of tests/support/machine.py while it has containers. The names
+must not change, because clones of earlier releases use them too."""
 KINDS = {
     "container": (("--all", "--format={{.Names}}"), ("--force", "--volumes")),
     "network": (("--format={{.Name}}",), ()),
@@ -69,7 +73,7 @@ def _kill_descendants() -> None:
 
 def _other_tests_run() -> bool:
     sockets = Path("/proc/net/unix").read_text(errors="replace")
-    return f"@quorumvault-tests/{CLAIM_PREFIX}" in sockets
+    return any(f"@quorumvault-tests/{each}/" in sockets for each in CLAIMS)
 
 
 def _names(kind: str) -> set[str]:
