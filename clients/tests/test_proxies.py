@@ -72,7 +72,6 @@ def use_a_key(user, language) -> None:
 
 
 @pytest.mark.gate
-@pytest.mark.sample(len(RECIPES))
 @pytest.mark.parametrize("recipe", RECIPES)
 @pytest.mark.parametrize("language", LANGUAGES)
 def test_calls_work_behind_a_proxy_that_has_its_own_ids(vault, user, tmp_path, language, recipe):

@@ -23,11 +23,11 @@ from tests.support.sdk import host_programs as programs
 pytestmark = [pytest.mark.gate, pytest.mark.timeout(1800)]
 
 HOST_PACKAGES = """
-    anyio celery flask-sqlalchemy ipykernel loguru mypy opentelemetry-instrumentation-aiohttp-client
+    anyio celery ipykernel loguru mypy opentelemetry-instrumentation-aiohttp-client
     opentelemetry-sdk PySide6 qasync sentry-sdk structlog trio truststore
 """
 ENVIRONMENTS = {
-    "servers": (None, "django eventlet gevent gunicorn uvicorn uvloop"),
+    "basic": (None, "django eventlet flask-sqlalchemy gevent gunicorn uvicorn uvloop"),
     "hosts": (None, HOST_PACKAGES),
     "system-certs": (None, "pip-system-certs"),  # it patches every program of its environment
     "3.12": ("python-3.12", "django"),
@@ -39,7 +39,7 @@ ENVIRONMENTS = {
 PROGRAMS = {
     "Celery": ("hosts", "celery", programs.CELERY, "main.py"),
     **{
-        f"multiprocessing {mode}": ("hosts", "", programs.MULTIPROCESSING, f"main.py {mode}")
+        f"multiprocessing {mode}": ("basic", "", programs.MULTIPROCESSING, f"main.py {mode}")
         for mode in ("fork", "forkserver", "spawn")
     },
     "Jupyter": ("hosts", "ipykernel", programs.JUPYTER, "main.py"),
@@ -47,35 +47,35 @@ PROGRAMS = {
     "QThread": ("hosts", "PySide6", programs.QT, "main.py QThread"),
     "qasync": ("hosts", "PySide6 qasync", programs.QT, "main.py qasync"),
     "QtAsyncio": ("hosts", "PySide6", programs.QT, "main.py QtAsyncio"),
-    "the exit under eventlet": ("servers", "eventlet", programs.EVENTLET_EXIT, "main.py"),
+    "the exit under eventlet": ("basic", "eventlet", programs.EVENTLET_EXIT, "main.py"),
     **{
         f"many users of {name} under eventlet": (
-            "servers",
+            "basic",
             "eventlet",
             programs.MANY_USERS,
             f"main.py eventlet {name}",
         )
         for name in ("Vault", "Backup")
     },
-    "async tokens under eventlet": ("servers", "eventlet", programs.EVENTLET_TOKENS, "main.py"),
-    "async tokens under uvloop": ("servers", "uvloop", programs.UVLOOP_TOKENS, "main.py"),
+    "async tokens under eventlet": ("basic", "eventlet", programs.EVENTLET_TOKENS, "main.py"),
+    "async tokens under uvloop": ("basic", "uvloop", programs.UVLOOP_TOKENS, "main.py"),
     **{
         f"async tokens in Python {version}": (version, "", programs.ASYNC_TOKENS, "main.py")
         for version in ("3.12", "3.14", "3.15")
     },
-    "zipapp": ("hosts", "", programs.ZIPAPP, "main.py"),
-    "-W error": ("hosts", "", programs.WHOLE_LIFE, "-W error main.py"),
-    "-OO": ("hosts", "", programs.WHOLE_LIFE, "-OO main.py"),
+    "zipapp": ("basic", "", programs.ZIPAPP, "main.py"),
+    "-W error": ("basic", "", programs.WHOLE_LIFE, "-W error main.py"),
+    "-OO": ("basic", "", programs.WHOLE_LIFE, "-OO main.py"),
     **{
         f"Python {version}": (version, "", programs.WHOLE_LIFE, "main.py")
         for version in ("3.12", "3.14", "3.15")
     },
     "truststore": ("hosts", "truststore", programs.TRUSTSTORE, "main.py"),
     "pip-system-certs": ("system-certs", "pip-system-certs", programs.PIP_SYSTEM_CERTS, "main.py"),
-    "Flask-SQLAlchemy": ("hosts", "flask-sqlalchemy", programs.FLASK_SQLALCHEMY, "main.py"),
+    "Flask-SQLAlchemy": ("basic", "flask-sqlalchemy", programs.FLASK_SQLALCHEMY, "main.py"),
     "crash reporters": ("hosts", "sentry-sdk loguru structlog", programs.REPORTERS, "main.py"),
     "OpenTelemetry": ("hosts", "opentelemetry-sdk", programs.OPENTELEMETRY, "main.py"),
-    "one core of 64": ("hosts", "", programs.ONE_CORE, "main.py"),
+    "one core of 64": ("basic", "", programs.ONE_CORE, "main.py"),
     "mypy": ("hosts", "mypy", programs.MYPY, "main.py"),
 }
 
@@ -83,18 +83,18 @@ GUNICORN = "{python} -m gunicorn -t 180 -b fd://{fd} --no-control-socket"
 UWSGI = "{uwsgi} --http-socket fd://{fd} --home {home} --module web --master --need-app"
 UVICORN = "{python} -m uvicorn asgi:application --fd {fd} --loop uvloop --lifespan off"
 SERVERS = {
-    "gunicorn sync": ("servers", "gunicorn django", f"{GUNICORN} web"),
-    "gunicorn preload": ("servers", "gunicorn django", f"{GUNICORN} web --preload -w 2"),
-    "gunicorn gthread": ("servers", "gunicorn django", f"{GUNICORN} web -k gthread --threads 4"),
-    "gunicorn gevent": ("servers", "gunicorn gevent django", f"{GUNICORN} web -k gevent"),
+    "gunicorn sync": ("basic", "gunicorn django", f"{GUNICORN} web"),
+    "gunicorn preload": ("basic", "gunicorn django", f"{GUNICORN} web --preload -w 2"),
+    "gunicorn gthread": ("basic", "gunicorn django", f"{GUNICORN} web -k gthread --threads 4"),
+    "gunicorn gevent": ("basic", "gunicorn gevent django", f"{GUNICORN} web -k gevent"),
     "gunicorn gevent preload": (
-        "servers",
+        "basic",
         "gunicorn gevent",
         f"{GUNICORN} wsgi -k gevent --preload",
     ),
-    "eventlet": ("servers", "eventlet django", "{python} green.py {fd}"),
+    "eventlet": ("basic", "eventlet django", "{python} green.py {fd}"),
     "uWSGI": ("3.12", "django", f"{UWSGI} --processes 2"),
-    "uvicorn": ("servers", "uvicorn uvloop", UVICORN),
+    "uvicorn": ("basic", "uvicorn uvloop", UVICORN),
 }
 
 SAY_VERSIONS = """
@@ -105,9 +105,9 @@ print("Python", platform.python_version(), *versions)
 
 
 def cases(hosts: dict) -> list:
-    """The gate installs only the environment of the web servers. The others count as platforms."""
+    """The gate installs only the basic environment. The others count as platforms."""
     return [
-        pytest.param(host, marks=() if environment == "servers" else pytest.mark.platform)
+        pytest.param(host, marks=() if environment == "basic" else pytest.mark.platform)
         for host, (environment, *_) in hosts.items()
     ]
 
@@ -174,7 +174,7 @@ def test_the_app_works_in_a_program(host, environment, place):
 @pytest.mark.parametrize("host", cases(SERVERS))
 def test_the_app_works_in_a_server(host, environment, place):
     name, packages, command = SERVERS[host]
-    home, uwsgi = environment(name), tools("python-3.12") / "bin/uwsgi"
+    home, uwsgi = environment(name), tools("python-3.12") / "bin/uwsgi" if host == "uWSGI" else ""
     python, web = home / "bin/python", urllib.request.build_opener(urllib.request.ProxyHandler({}))
     print(run(python, "-c", SAY_VERSIONS, *packages.split()), end="")  # noqa: T201
 

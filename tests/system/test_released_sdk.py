@@ -17,16 +17,20 @@ from chaos.bench.builds import CHECKOUT, Build
 from tests.support.releases import COMMITS, LATEST, since
 
 CALL = CHECKOUT / "tests/support/system/sdk_call.py"
-IN_THE_GATE = [*((release, "new") for release in since("0.2.0")), (LATEST, "old")]
-"""Each pair names a release, and says whether the nodes are of that release or of this one."""
-OLDER_NODES = [
-    pytest.param((release, "old"), marks=pytest.mark.platform) for release in since("0.2.0")[:-1]
+OLDER = since("0.2.0")[:-1]
+SAMPLED = pytest.mark.sample(len(OLDER))
+RELEASES_AND_NODES = [
+    (LATEST, "new"),
+    (LATEST, "old"),
+    *(pytest.param((release, "new"), marks=SAMPLED) for release in OLDER),
+    *(pytest.param((release, "old"), marks=pytest.mark.platform) for release in OLDER),
 ]
+"""Each pair names a release, and says whether the nodes are of that release or of this one."""
 
-pytestmark = [pytest.mark.gate, pytest.mark.sample(len(IN_THE_GATE)), pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.gate, pytest.mark.timeout(300)]
 
 
-@pytest.fixture(scope="module", params=IN_THE_GATE + OLDER_NODES, ids="{0[0]}-{0[1]} nodes".format)
+@pytest.fixture(scope="module", params=RELEASES_AND_NODES, ids="{0[0]}-{0[1]} nodes".format)
 def release_and_nodes(request):
     return request.param
 
