@@ -27,7 +27,7 @@ HOST_PACKAGES = """
     opentelemetry-sdk PySide6 qasync sentry-sdk structlog trio truststore
 """
 ENVIRONMENTS = {
-    "basic": (None, "django eventlet flask-sqlalchemy gevent gunicorn uvicorn uvloop"),
+    "basic": (None, "django eventlet flask-sqlalchemy gunicorn[gevent] uvicorn uvloop"),
     "hosts": (None, HOST_PACKAGES),
     "system-certs": (None, "pip-system-certs"),  # it patches every program of its environment
     "3.12": ("python-3.12", "django"),
