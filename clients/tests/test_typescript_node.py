@@ -21,9 +21,10 @@ DRIVER = ("node", str(ROOT / "clients/typescript/test/drivers/node.js"))
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.timeout(1800)
 @pytest.mark.parametrize(
-    "only", [HOST_SCENARIOS, pytest.param("*", marks=pytest.mark.gate)], ids=["host", "all"]
+    "only",
+    [HOST_SCENARIOS, pytest.param("*", marks=[pytest.mark.gate, pytest.mark.timeout(1800)])],
+    ids=["host", "all"],
 )
 def test_the_package_conforms_in_one_process(only):
     check_remote(lambda url: subprocess.run([*DRIVER, url], check=True), only)
