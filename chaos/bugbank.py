@@ -267,12 +267,16 @@ def simulate(tree: Path, row: BugResult, seeds: int, restores: int = 0, workers:
 
 
 def ask_tests(tree: Path, row: BugResult, kind: str, paths: Sequence[str]) -> bool:
-    """Run tests until the first failure; returns whether there was one."""
+    """Run tests until the first failure; returns whether one failed or they could not run."""
     command = [sys.executable, "-m", "pytest", "-x", "-q", "--no-header", "-p", "no:cacheprovider"]
     command += ["-m", "not system", "--deselect", "tests/chaos/test_bugbank.py", *paths]
     done = _run(command, tree, PYTHONPATH=str(tree))
     if done.returncode == 0:
         return False
+    # pytest exits with 1 if a test fails, and with a higher code if it cannot run the tests.
+    if done.returncode > 1 or "ERROR collecting" in done.stdout:
+        row.wrong = f"the tests could not be run: {_last_line(done.stdout + done.stderr)}"
+        return True
     failed = [
         line.removeprefix("FAILED ").removeprefix("ERROR ")
         for line in done.stdout.splitlines()

@@ -84,3 +84,24 @@ def test_a_part_that_does_not_exist_or_would_shorten_the_table_is_refused(words,
     with pytest.raises(SystemExit):
         bugbank.main(["--part", *words.split()])
     assert "--part" in capsys.readouterr().err.splitlines()[-1]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("source", "is_caught", "is_untested"),
+    [
+        ("def test_it(): pass", False, False),
+        ("def test_it(): assert False", True, False),
+        ("import os\ndef test_it(): os.kill(os.getpid(), 9)", True, False),
+        ("import a_renamed_module", False, True),
+        ("", False, True),
+        (None, False, True),
+    ],
+    ids=["passes", "fails", "crashes", "cannot be imported", "has no test", "is missing"],
+)
+def test_only_a_test_that_runs_can_catch_a_bug(tmp_path, source, is_caught, is_untested):
+    if source is not None:
+        (tmp_path / "test_it.py").write_text(source)
+    row = bugbank.BugResult("a bug", "I1")
+    bugbank.ask_tests(tmp_path, row, "unit test", ["test_it.py"])
+    assert (bool(row.caught), bool(row.wrong)) == (is_caught, is_untested)
