@@ -18,6 +18,17 @@ FORMER = ("env", "-u", "PYTHONPATH", str(RELEASED / "0.1.0/.venv/bin/quorumvault
 KILLED = -signal.SIGKILL
 
 
+@pytest.fixture
+def installed_first_release():
+    checkout = released_checkout("0.1.0")
+    # That release has no workspace, so Cargo would find the one of the clone around it.
+    manifest = checkout / "engines/Cargo.toml"
+    if "[workspace]" not in (text := manifest.read_text()):
+        manifest.write_text(f"{text}\n[workspace]\n")
+    argv = ["make", "-C", checkout, ".venv/.ready"]
+    subprocess.run(argv, check=True)
+
+
 async def shown(*argv: object) -> int:
     done = await asyncio.to_thread(subprocess.run, argv, check=False)
     sys.stdout.write(f"-> {done.returncode}\n")
@@ -50,11 +61,11 @@ async def refuses_the_downgrade(vault: ReleasedVault, released_file: bytes) -> N
 
 
 @pytest.mark.platform
-@pytest.mark.timeout(1200)
+@pytest.mark.timeout(1200, func_only=True)
+@pytest.mark.usefixtures("installed_first_release")
 async def test_upgrade_downgrade_and_upgrade_work_and_finalize_survives_a_kill_at_each_step(
     tmp_path,
 ):
-    assert await shown("make", "-C", released_checkout("0.1.0"), "setup") == 0
     async with released_vault(tmp_path / "vault") as vault:
         released_file = vault.nodes[1].cluster_file.read_bytes()
         status = ("cluster", "status", "--connection", vault.connection_file)
