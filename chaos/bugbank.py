@@ -273,8 +273,8 @@ def ask_tests(tree: Path, row: BugResult, kind: str, paths: Sequence[str]) -> bo
     done = _run(command, tree, PYTHONPATH=str(tree))
     if done.returncode == 0:
         return False
-    # pytest exits with 1 if a test fails, and with a higher code if it cannot run the tests.
-    if done.returncode > 1 or "ERROR collecting" in done.stdout:
+    # These codes are pytest's own. Any other one comes from a test that fails, crashes or hangs.
+    if done.returncode in {2, 3, 4, 5} or "ERROR collecting" in done.stdout:
         row.wrong = f"the tests could not be run: {_last_line(done.stdout + done.stderr)}"
         return True
     failed = [

@@ -92,7 +92,7 @@ def test_a_part_that_does_not_exist_or_would_shorten_the_table_is_refused(words,
     [
         ("def test_it(): pass", False, False),
         ("def test_it(): assert False", True, False),
-        ("import os\ndef test_it(): os.kill(os.getpid(), 9)", True, False),
+        ("import os\ndef test_it(): os._exit(70)", True, False),
         ("import a_renamed_module", False, True),
         ("", False, True),
         (None, False, True),

@@ -10,7 +10,7 @@ import sys
 import pytest
 
 from quorumvault.local.cluster import ClusterError
-from tests.support.deploy.builds import RELEASED, released_checkout
+from tests.support.deploy.builds import BUILD_TIMEOUT_S, RELEASED, released_checkout
 from tests.support.deploy.customers import Crowd, crowd
 from tests.support.system.released_vault import PROGRAM, ReleasedVault, killed_at, released_vault
 
@@ -26,7 +26,7 @@ def installed_first_release():
     if "[workspace]" not in (text := manifest.read_text()):
         manifest.write_text(f"{text}\n[workspace]\n")
     argv = ["make", "-C", checkout, ".venv/.ready"]
-    subprocess.run(argv, check=True)
+    subprocess.run(argv, check=True, timeout=BUILD_TIMEOUT_S)
 
 
 async def shown(*argv: object) -> int:
