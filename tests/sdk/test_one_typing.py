@@ -470,6 +470,28 @@ def test_repeats_after_a_lapsed_proof_give_a_node_no_further_try(phone):
     assert tries(phone.vault) == 1
 
 
+def test_a_new_attempt_takes_over_the_tries_of_a_lapsed_proof_that_was_refused_at_first(phone):
+    save_a_proof(phone)
+    phone.now += DAYS
+    guess_at_one_node(phone.vault, SIGN_IN, proof=lambda _: SIGN_IN)
+    fail(errors.SignInRequired, phone.recover)
+    serve(phone.vault, proof=lambda answer: answer() and None)
+    fail(errors.Unavailable, phone.recover)
+    guess(phone.vault, 3)
+    serve(phone.vault)
+    today = phone.date_s
+    kill(phone, "attempt")
+    saved = phone.state.attempt
+    assert (saved.opened, len(saved.tries), saved.used_at) == (None, 1, today)
+    assert (phone.recover(), tries(phone.vault)) == (KEY, 1)
+
+
+def test_an_answer_that_does_not_open_is_saved_as_a_counted_guess(phone):
+    serve(phone.vault, {1}, attempt=unopenable)
+    kill(phone, "attempt", node=2)
+    assert phone.state.attempt.charged == "yes"
+
+
 @pytest.mark.parametrize("refusal", [(409, "superseded"), (404, "not-registered")], ids=str)
 def test_a_failed_read_of_the_new_vault_invites_no_repeat(refusal):
     old, new = registered(cluster_id=PREVIOUS_CLUSTER), HonestVault()
@@ -517,6 +539,25 @@ def test_a_node_cannot_spoil_a_share_of_the_last_guess_and_confirm_the_result(ph
     phone.vault.bad_shares = {2}
     serve(phone.vault, {2}, attempt=lambda answer: unopenable(answer).but(verified=verified))
     assert (phone.recover(), attempted_at(phone.vault)) == (KEY, [1, 2, 3])
+
+
+def test_a_last_guess_gets_three_tries_if_no_answer_is_verified(phone):
+    guess(phone.vault, 9)
+    serve(phone.vault, attempt=lambda answer: unopenable(answer).but(verified=False))
+    assert not fail(errors.WrongPassword, phone.recover).verified
+    assert (attempted_at(phone.vault), phone.state.has_open_attempt) == ([1, 2, 3], True)
+
+
+@pytest.mark.only_python("the core requires the seat of each endpoint")
+def test_a_node_whose_seat_is_unknown_does_not_verify_a_wrong_password(phone):
+    def list_only_the_first_node(answer):
+        reply = answer()
+        return reply.but(nodes=reply.json()["nodes"][:1]) if reply.json()["node"] == 1 else None
+
+    phone.pinned = False
+    serve(phone.vault, vault=list_only_the_first_node)
+    assert not fail(errors.WrongPassword, phone.recover, b"typo").verified
+    assert len(attempted_at(phone.vault)) == 2
 
 
 def test_a_wrong_last_guess_does_not_keep_its_user_from_signing_out(phone):
