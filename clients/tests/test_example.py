@@ -115,7 +115,6 @@ def app(origin, browser):
         abilities = ("hasResidentKey", "hasUserVerification", "isUserVerified", "hasPrf")
         options = {"protocol": "ctap2", "transport": "internal"} | dict.fromkeys(abilities, True)
         devtools.send("WebAuthn.addVirtualAuthenticator", {"options": options})
-        page.clock.install()
         page.goto(origin)
         yield App(page)
     assert [each for each in faults if not each.startswith("Failed to load resource")] == []
@@ -182,9 +181,10 @@ def stop_data_centers(app):
     app.picture("waiting")
     app.press("Cancel")
     app.says("Cancelled")
+    # The SDK keeps trying for 30 s. If the clock jumped before a node has failed, the SDK could
+    # only report a timeout.
     with app.page.expect_request("**/v1/attempts"):
         app.press("Restore")
-    app.page.clock.fast_forward("00:30")  # the time that the SDK keeps trying
     app.says("Too few data centers answer", "alert")
     app.picture("three-stopped")
     app.press("Use the passkey")
