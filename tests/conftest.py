@@ -55,6 +55,14 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: object) -> ByVault:
     return ByVault(config, log)
 
 
+def pytest_exception_interact(node: pytest.Item | pytest.Collector, call: pytest.CallInfo) -> None:
+    """Stop after Ctrl-C, even if an error in a test's cleanup has replaced the interruption."""
+    error = call.excinfo.value
+    while error := error.__context__:
+        if isinstance(error, KeyboardInterrupt):
+            node.session.shouldstop = "Ctrl-C"
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_collection():
     """Exempt the collected tests from garbage collection, which would scan them again and again."""

@@ -44,13 +44,18 @@ def removed() -> Iterator[None]:
         _kill_descendants()
         for kind in KINDS:
             if (new := _names(kind) - before[kind]) and not _other_tests_run():
-                _remove(kind, new)
+                remove(kind, new)
             if left := _names(kind) & new:
                 sys.stderr.write(f"Docker still has these {kind}s: {' '.join(sorted(left))}\n")
 
 
-def _remove(kind: str, names: set[str]) -> None:
-    if kind == "volume":  # Some incidents mount another file system over a volume.
+def remove(kind: str, names: set[str]) -> None:
+    if kind == "volume":
+        # The containers of single commands have random names, and keep their volumes in use.
+        for name in names:
+            if users := _docker("ps", "--all", "--quiet", f"--filter=volume={name}").split():
+                remove("container", set(users))
+        # Some incidents mount another file system over a volume.
         for folder in _docker(kind, "inspect", "--format={{.Mountpoint}}", *names).splitlines():
             argv = ["umount", "--quiet", folder]
             subprocess.run(argv, check=False)
