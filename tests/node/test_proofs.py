@@ -149,10 +149,21 @@ async def test_a_proof_of_an_uncharged_attempt_costs_one_barrier_and_no_hsm_call
     host, device = vault.nodes[1].host, vault.nodes[1].device
     host.proposed.clear()
     device.calls.clear()
-    problem = await refused(phone.prove(body))
-    assert (problem.code, problem.charged) == (Code.SUPERSEDED, Charged.NO)
+    with capture_logs() as lines:
+        problem = await refused(phone.prove(body))
+    assert (problem.code, problem.charged, lines) == (Code.SUPERSEDED, Charged.NO, [])
     assert [type(c).__name__ for c in host.proposed] == ["Barrier"]
     assert device.calls == []
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+async def test_a_node_that_knows_the_era_of_a_proof_needs_no_barrier(phone, vault, proven, is_late):
+    if is_late:
+        await phone.recover()
+    proposed = vault.nodes[1].host.proposed
+    proposed.clear()
+    await phone.prove(phone.proof(*proven))
+    assert [type(each) for each in proposed] == [Prove]
 
 
 async def test_a_lagging_node_reads_the_record_again_after_a_barrier(phone, vault):

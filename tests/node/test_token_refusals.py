@@ -87,6 +87,7 @@ MISTAKES = {
     "no device": ({"device": None}, 403, "device: is missing.*any_device", "operator"),
     "second device": ({"device": "tablet"}, 403, "device: .*primary device", "user"),
     "no scope": ({"scope": None}, 403, f"scope: .*; {RENEW}.*scope_claim", "app"),
+    "numbered scope": ({"scope": 7}, 403, "scope: .*neither a string nor a list", "app"),
     "listed scope": ({"scope": ["openid"]}, 403, f"scope: .*vault:restore; {RENEW}", "app"),
     "other scope": ({"scope": "openid"}, 403, f"scope: .*vault:restore; {RENEW}", "app"),
     "critical": ({"header": {"crit": ["b64"], "b64": True}}, 401, "crit: ", "app"),

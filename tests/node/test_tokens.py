@@ -32,14 +32,14 @@ class Clock:
         return self.now
 
 
-def tokens(*tenants: Tenant, clock=None, key_sets=None) -> Tokens:
+def tokens(*tenants: Tenant, clock=None, key_sets=None, **options) -> Tokens:
     made = []
 
     def record_id(iss, sub):
         made.append((iss, sub))
         return f"{iss}/{sub}".encode()
 
-    verifier = Tokens(tenants, "vault", record_id, clock or Clock(), key_sets)
+    verifier = Tokens(tenants, "vault", record_id, clock or Clock(), key_sets, **options)
     verifier.made = made
     return verifier
 
@@ -136,7 +136,8 @@ def test_the_result_of_a_token_names_a_claim_and_nothing_that_the_token_says():
     refused(verifier, sign(ED2, "EdDSA"))
     refused(verifier, sign(ED, "EdDSA", aud="text: of the caller"))
     refused(verifier, sign(ED, "EdDSA", iss="stranger"))
-    expected = ["accepted", "accepted", "kid", "signature", "aud"]
+    refused(verifier, sign(ED, "EdDSA", scope="text: of the caller"))
+    expected = ["accepted", "accepted", "kid", "signature", "aud", "scope"]
     assert results == [("demo", each) for each in expected]
 
 
@@ -149,6 +150,12 @@ def test_the_result_names_the_whole_claim_if_that_has_a_colon(claim):
     )
     refused(verifier, sign(ED, "EdDSA"))
     assert results == [("demo", claim)]
+
+
+def test_a_fresh_token_is_not_advised_for_a_wrong_audience_if_the_tenant_grants_the_scopes():
+    table = replace(tenant(ED, "EdDSA"), claims=ClaimRules(grant=BOTH))
+    problem = refused(tokens(table), sign(ED, "EdDSA", aud="other", scope=None))
+    assert "; the operator must " in problem.detail
 
 
 def test_a_critical_header_is_refused():
@@ -414,14 +421,14 @@ def test_a_sign_in_may_be_five_seconds_after_both_the_clock_and_iat(iat, latest)
     assert refused(verifier, too_late).detail.startswith("auth_time: ")
 
 
-def fetching(*results: Fetched):
+def fetching(*results: Fetched, **options):
     """A verifier with one key set for each result, and its clock."""
     clock, sets = Clock(), {}
     for number, fetched in enumerate(results):
         key_set = sets[KeySetUrl(f"https://issuer.invalid/{number}")] = KeySet(lambda: None, clock)
         key_set.fetched = fetched
     tenants = [Tenant("demo", ("demo",), url) for url in sets]
-    return tokens(*tenants, clock=clock, key_sets=sets), clock
+    return tokens(*tenants, clock=clock, key_sets=sets, **options), clock
 
 
 def status_under(verifier, kid) -> int:
@@ -455,3 +462,12 @@ def test_a_client_waits_for_a_repair_only_if_every_key_set_needs_one(failures, w
     verifier, _ = fetching(*(Fetched(at=-math.inf, failure=each) for each in results))
     problem = refused(verifier, sign(ED, "EdDSA"))
     assert problem.retry_after_s == (REPAIR_RETRY_AFTER_S if waits_long else None)
+
+
+def test_the_result_leaves_out_why_a_key_set_is_missing():
+    results, failure = [], Failure("fails: text of the issuer", needs_repair=True)
+    verifier, _ = fetching(
+        Fetched(at=-math.inf, failure=failure), on_result=lambda *result: results.append(result)
+    )
+    refused(verifier, sign(ED, "EdDSA"))
+    assert results == [("demo", "kid")]

@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
-import os
-
 import pytest
 
-from cluster.state_machine.commands import Charge
 from quorumvault import errors
 from quorumvault._protocol import operations
 from quorumvault._protocol.password import Guess
 from quorumvault.conformance.vault import HonestVault
+from quorumvault.conformance.wire import problem
 from tests.support.sdk.client import Client
 from tests.support.sdk.python_flows import PythonFlows
+from tests.support.sdk.recoveries import KEY, fail, guess, registered, save_a_proof, serve
+
+without_storage = pytest.mark.only_python("the core always has a storage")
 
 
 @pytest.mark.parametrize("call", ["recover", "change_password"])
@@ -42,7 +43,15 @@ def test_a_vault_that_was_rolled_back_costs_no_guess(used_for):
     assert (caught.value.charged, vault.record.attempts) == ("no", ())
 
 
-@pytest.mark.only_python("the core always has a storage")
+def recover(phone, password, *, is_short=True, has_file=False):
+    def call(session):
+        session.durable = has_file
+        return operations.recover(session, Guess(password, has_short_limit=is_short))
+
+    return PythonFlows(phone).run(call)
+
+
+@without_storage
 @pytest.mark.parametrize(
     ("limit", "left", "is_short", "has_file", "end"),
     [
@@ -59,14 +68,32 @@ def test_a_vault_that_was_rolled_back_costs_no_guess(used_for):
 def test_only_a_short_call_without_a_state_file_is_refused_the_last_guesses(
     limit, left, is_short, has_file, end
 ):
-    def call(session):
-        session.durable = has_file
-        return operations.recover(session, Guess(b"typo", has_short_limit=is_short))
-
     vault = HonestVault(limit=limit)
     Client(vault, None).register()
-    for _ in range(limit - left):
-        vault.commit(Charge(vault.record_id, vault.era, os.urandom(32)))
+    guess(vault, limit - left)
     with pytest.raises(end):
-        PythonFlows(Client(vault, None)).run(call)
+        recover(Client(vault, None), b"typo", is_short=is_short, has_file=has_file)
     assert len(vault.record.attempts) == limit - left + (end is errors.WrongPassword)
+
+
+@without_storage
+@pytest.mark.parametrize(("has_proof", "reads"), [(False, 1), (True, 2)])
+def test_a_short_call_reads_the_count_again_only_after_a_saved_proof(has_proof, reads):
+    phone = Client(registered(), None, nodes=(1,))
+    if has_proof:
+        guess(phone.vault, 7)
+        save_a_proof(phone)
+    phone.vault.calls.clear()
+    assert fail(errors.WrongPassword, recover, phone, b"typo").remaining == 9
+    assert [each.step for each in phone.vault.calls].count("record") == reads
+
+
+@without_storage
+def test_a_short_call_may_continue_a_last_guess_whose_lapsed_proof_is_refused():
+    phone = Client(registered(), None, nodes=(1,))
+    guess(phone.vault, 7)
+    save_a_proof(phone)
+    phone.now += 48 * 3600
+    refusals = [problem(409, "superseded")]
+    serve(phone.vault, proof=lambda answer: refusals.pop() if refusals else answer())
+    assert (recover(phone, b"right"), refusals) == (KEY, [])

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from quorumvault import errors
 from quorumvault._protocol.effect import Answer
-from quorumvault._protocol.failover import GET_RECORD, ask_any, ask_seats
+from quorumvault._protocol.failover import GET_RECORD, ask_any, ask_seats, try_to_ask
 from quorumvault.conformance.wire import problem
 from quorumvault_engines.api import RecordAnswer
 from tests.support.sdk import python_flows
@@ -52,6 +54,25 @@ def test_a_call_that_distrusts_all_nodes_is_not_worth_repeating(phone):
         return ask_any(session, GET_RECORD)
 
     fail(errors.Tampered, python_flows.PythonFlows(phone).run, ask)
+
+
+@polls_directly
+def test_an_optional_request_goes_to_another_data_center(phone):
+    def ask_twice(session):
+        answer = yield from try_to_ask(session, GET_RECORD, besides=None)
+        first = session.check(answer, RecordAnswer)
+        second = yield from try_to_ask(session, GET_RECORD, besides=first)
+        return first.node, second.node
+
+    assert python_flows.PythonFlows(phone).run(ask_twice) == (1, 2)
+
+
+@polls_directly
+def test_an_optional_request_waits_for_a_slow_node_if_there_is_no_other(phone):
+    phone.nodes = (1,)
+    serve(phone.vault, record=lambda answer: replace(answer(), delay_s=2))
+    flows = python_flows.PythonFlows(phone)
+    assert flows.run(lambda session: try_to_ask(session, GET_RECORD, besides=None)).node == 1
 
 
 def test_a_refusal_of_the_request_itself_is_believed_from_one_node(phone):

@@ -217,3 +217,18 @@ def test_an_obstacle_is_named_if_more_than_half_of_the_nodes_have_it(count, obst
     for endpoint in range(count):
         fail(nodes, endpoint, obstacle="proxy")
     assert nodes.obstacle == obstacle
+
+
+def test_a_cache_hides_a_node_until_that_node_answers_or_fails_in_another_way(nodes):
+    for endpoint in (0, 1):
+        fail(nodes, endpoint, cached=True)
+    nodes.note_reached(0, answer(0))
+    assert nodes.are_hidden_by_cache
+    fail(nodes, 1)
+    assert not nodes.are_hidden_by_cache
+
+
+def test_a_new_call_forgets_the_caches(nodes):
+    fail(nodes, 0, cached=True)
+    nodes.begin_call()
+    assert not nodes[0].is_behind_cache

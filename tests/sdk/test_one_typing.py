@@ -129,6 +129,17 @@ def test_repeats_keep_a_proof_from_lapsing(phone, end):
     assert (phone.recover(), signatures(phone.vault)) == (KEY, 1)
 
 
+def test_a_cancelled_call_renews_the_date_of_a_proof_for_the_previous_vault():
+    old = registered(cluster_id=PREVIOUS_CLUSTER)
+    phone = Client(HonestVault(), None, previous=old)
+    serve(old, proof=lost)
+    fail(errors.Unavailable, phone.recover)
+    phone.now += 23 * HOUR
+    today = phone.date_s
+    kill(phone, "record")
+    assert phone.state.previous.attempt.used_at == today
+
+
 @pytest.mark.parametrize(("beyond_s", "proofs"), [(0, 1), (1, 2)])
 def test_a_proof_lapses_after_a_day_and_the_time_limit(phone, beyond_s, proofs):
     began = phone.now
@@ -297,6 +308,15 @@ def test_a_lapsed_proof_returns_the_key_if_the_vault_takes_no_guess(
     assert advice in caplog.text
 
 
+def test_a_lapsed_proof_returns_the_key_after_two_refusals_although_an_answer_was_lost(phone):
+    fail_to_change(phone)
+    guess(phone.vault, 3)
+    phone.now += DAYS
+    phone.vault.calls.clear()
+    serve(phone.vault, attempt=lambda _: SIGN_IN if len(attempted_at(phone.vault)) > 1 else None)
+    assert phone.recover() == KEY
+
+
 def test_one_node_cannot_have_a_last_guess_dropped_in_favour_of_a_lapsed_proof(phone):
     fail_to_change(phone)
     guess(phone.vault, 9)
@@ -397,6 +417,13 @@ def test_a_refused_attempt_of_an_earlier_era_is_not_reported_as_counted(phone, r
     elsewhere(phone.vault, Client.recover)
     serve(phone.vault, attempt=lambda _: refusal)
     assert fail(errors.VaultError, phone.recover).charged == "unknown"
+
+
+def test_a_proven_attempt_of_an_earlier_era_is_not_reported_as_counted(phone):
+    fail_to_change(phone)
+    phone.now += DAYS
+    serve(phone.vault, proof=lambda _: SIGN_IN, attempt=lambda _: problem(403, "forbidden"))
+    assert fail(errors.Denied, phone.recover).charged == "no"
 
 
 @pytest.mark.parametrize("liar", [1, 2])
@@ -573,3 +600,16 @@ def test_a_superseded_attempt_is_dropped_only_if_a_guess_remains(phone, wrong_gu
     fail(errors.Superseded, phone.recover)
     serve(phone.vault)
     assert (phone.recover(), distinct(phone.vault, "attempt", "ke1")) == (KEY, attempts)
+
+
+def test_one_node_cannot_have_an_attempt_dropped_as_superseded(phone):
+    refusal = problem(409, "superseded", "yes")
+    serve(phone.vault, attempt=lambda _: refusal if attempted_at(phone.vault)[-1] == 1 else None)
+    fail(errors.Superseded, phone.recover)
+    assert phone.state.has_open_attempt
+
+
+def test_a_superseded_attempt_is_kept_if_one_node_has_called_its_password_wrong(phone):
+    guess_at_one_node(phone.vault, problem(409, "superseded", "yes"))
+    fail(errors.Superseded, phone.recover)
+    assert phone.state.has_open_attempt

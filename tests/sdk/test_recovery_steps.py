@@ -316,6 +316,16 @@ def test_a_call_takes_one_attempt_of_its_password_from_the_process_and_all_other
 
 
 @without_a_file
+def test_a_call_takes_only_the_newest_unsigned_attempt_of_its_password_from_the_process(phone):
+    session = Session(tuple(map(phone.endpoint, SEATS)), State())
+    older, newer = attempt_of(b"right"), attempt_of(b"right")
+    for each in (older, newer):
+        open_attempts.put(b"present", each)
+    saved_attempts.take_from_process(session, Guess(b"right"), b"present")
+    assert (session.state.attempts, open_attempts.take(b"present")) == ((newer,), [older])
+
+
+@without_a_file
 def test_a_call_without_a_state_file_sends_the_proof_of_its_process(phone):
     save_a_proof(phone)
     open_attempts.put(phone.vault.active.registration_id, phone.state.attempt)

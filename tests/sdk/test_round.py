@@ -75,6 +75,32 @@ def test_only_a_call_that_has_reached_no_node_ends_for_want_of_a_network(call):
     assert call.now == 0.2
 
 
+# ---------------------------------------------------------------- a cache
+
+
+@pytest.mark.parametrize(
+    ("sent", "cached", "copies"),
+    [
+        (GET_RECORD, True, [(0, False), (1, False), (0, True), (1, True)]),
+        (GET_RECORD, False, [(0, False), (1, False)]),
+        (ATTEMPT, True, [(0, False), (1, False)]),
+    ],
+)
+def test_only_a_cached_read_is_repeated_and_only_after_the_other_nodes(call, sent, cached, copies):
+    call.replies = [NoAnswer(each, "failed", 0.0, cached=cached) for each in (0, 1, 0, 1)]
+    requests = Round(call.session, sent)
+    while call.run(requests.next([0, 1])):
+        pass
+    assert [(each.send.endpoint, each.send.request.waits_for_cache) for each in call.sent] == copies
+
+
+@pytest.mark.parametrize(("sent", "waits"), [(GET_RECORD, True), (ATTEMPT, False)])
+def test_only_a_read_waits_for_a_cache_that_the_call_has_met(call, sent, waits):
+    call.session.record_reply(NoAnswer(0, "a cache", 0.0, cached=True), GET_INFO)
+    call.run(Round(call.session, sent).send_to(0))
+    assert call.sent[0].send.request.waits_for_cache == waits
+
+
 # ---------------------------------------------------------------- an overloaded vault
 
 

@@ -78,6 +78,12 @@ def finish(flow, result=None):
 # ---------------------------------------------------------------- a call
 
 
+@pytest.mark.parametrize(("known", "needed"), [((1,), 1), ((1, 2), 2), ((1, 2, 3), 2)])
+def test_a_confirmation_takes_two_data_centers_unless_the_app_knows_only_one(known, needed):
+    session = session_of(known)
+    assert [session.is_confirmed_by(each) for each in (needed - 1, needed)] == [False, True]
+
+
 def test_a_session_trusts_no_pin_and_runs_argon2id_unless_it_is_told_otherwise():
     session = session_of()
     assert (session.pinned, session.hazmat_identity_ksf, session.has_read_record) == 3 * (False,)
@@ -381,6 +387,17 @@ def test_an_unavailable_vault_names_its_most_informative_reason(session, replies
 def test_an_unavailable_vault_quotes_the_code_or_else_the_status(session, reply, says):
     session.record_reply(answer(reply), GET_RECORD)
     assert says in str(session.unavailable())
+
+
+@pytest.mark.parametrize(
+    ("cached", "is_down", "advice"),
+    [(True, False, "cache of their proxy"), (True, True, "Try again"), (False, False, "Try again")],
+)
+def test_a_cache_is_blamed_only_if_no_node_has_named_a_cause(session, cached, is_down, advice):
+    session.record_reply(NoAnswer(0, "failed", 9.0, cached=cached), GET_RECORD)
+    if is_down:
+        session.record_reply(answer(problem(503, "no-quorum"), 1), GET_RECORD)
+    assert str(session.unavailable()).endswith(advice)
 
 
 def test_an_obstacle_comes_with_its_remedy(session):
