@@ -56,7 +56,9 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: object) -> ByVault:
 
 
 def pytest_exception_interact(node: pytest.Item | pytest.Collector, call: pytest.CallInfo) -> None:
-    """Stop after Ctrl-C, even if an error in a test's cleanup has replaced the interruption."""
+    """Stop after Ctrl-C, even if a long test's cleanup has raised another error since."""
+    if not node.get_closest_marker("release"):
+        return  # Some other tests raise KeyboardInterrupt on purpose.
     error = call.excinfo.value
     while error := error.__context__:
         if isinstance(error, KeyboardInterrupt):

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.support import ROOT
-from tests.support.deploy.builds import build_image
+from tests.support.deploy.builds import derive_image
 from tests.support.deploy.compose_stack import docker
 from tests.support.runs import leftovers, requirements
 from tests.support.waiting import wait_until
@@ -199,6 +199,7 @@ def test_a_machine_is_told_all_that_it_lacks_at_once(monkeypatch, tmp_path):
 @pytest.mark.parametrize(("error", "goes_on"), [("KeyboardInterrupt", False), ("OSError", True)])
 def test_ctrl_c_ends_a_part_even_if_the_cleanup_of_its_test_fails(tmp_path, error, goes_on):
     (tmp_path / "test_two.py").write_text(
+        "import pytest\npytestmark = pytest.mark.gate\n"
         f"def test_first():\n try: raise {error}\n finally: assert False\ndef test_second(): pass\n"
     )
     argv = [*PYTEST.split(), "-p", "tests.conftest", tmp_path]
@@ -209,8 +210,8 @@ def test_ctrl_c_ends_a_part_even_if_the_cleanup_of_its_test_fails(tmp_path, erro
 
 @pytest.mark.gate
 def test_a_volume_is_removed_with_the_unnamed_container_that_uses_it():
-    image, volume = "quorumvault:test", f"{leftovers.TEST_PREFIX}leftover"
-    build_image(image)
+    image, volume = "quorumvault:test-empty", f"{leftovers.TEST_PREFIX}leftover"
+    derive_image(image, "FROM scratch\nCMD never\n")
     container = docker("create", f"--volume={volume}:/data", image).strip()
     leftovers.remove("volume", {volume})
     assert container not in docker("ps", "--all", "--quiet", "--no-trunc")

@@ -181,8 +181,7 @@ def stop_data_centers(app):
     app.picture("waiting")
     app.press("Cancel")
     app.says("Cancelled")
-    # The SDK keeps trying for 30 s. If the clock jumped before a node has failed, the SDK could
-    # only report a timeout.
+    # This call takes 30 s. Advancing the clock could end it before any node has failed.
     with app.page.expect_request("**/v1/attempts"):
         app.press("Restore")
     app.says("Too few data centers answer", "alert")

@@ -314,7 +314,7 @@ def test_a_lapsed_proof_returns_the_key_after_two_refusals_although_an_answer_wa
     phone.now += DAYS
     phone.vault.calls.clear()
     serve(phone.vault, attempt=lambda _: SIGN_IN if len(attempted_at(phone.vault)) > 1 else None)
-    assert phone.recover() == KEY
+    assert (phone.recover(), len(set(attempted_at(phone.vault)))) == (KEY, 3)
 
 
 def test_one_node_cannot_have_a_last_guess_dropped_in_favour_of_a_lapsed_proof(phone):

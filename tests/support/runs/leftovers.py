@@ -51,7 +51,7 @@ def removed() -> Iterator[None]:
 
 def remove(kind: str, names: set[str]) -> None:
     if kind == "volume":
-        # The containers of single commands have random names, and keep their volumes in use.
+        # One-off containers have random names, and keep their volumes in use.
         for name in names:
             if users := _docker("ps", "--all", "--quiet", f"--filter=volume={name}").split():
                 remove("container", set(users))
