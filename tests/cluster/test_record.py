@@ -10,7 +10,9 @@ from cluster.state_machine.record import (
     MAX_LIMIT,
     Rules,
     apply,
+    era_has_passed,
     ids_match,
+    is_last_proof,
     no_records,
     state_of,
 )
@@ -101,6 +103,20 @@ def test_a_limit_out_of_range_is_refused(limit):
 )
 def test_state_of_returns_the_state_of_the_account(record, expected):
     assert tuple(state_of(record, LIMIT)) == expected
+
+
+def test_only_the_attempt_and_the_era_of_the_last_proof_match_it():
+    record = proven()
+    last = record.last_proof
+    assert is_last_proof(record, last.attempt_id, last.era)
+    assert not is_last_proof(record, bytes(32), last.era)
+    assert not is_last_proof(record, last.attempt_id, last.era + 1)
+    assert not is_last_proof(active(), last.attempt_id, last.era)
+
+
+def test_no_proof_is_late_without_an_active_registration():
+    records = proven(), tombstone(), locked()
+    assert [era_has_passed(RULES, each, 1) for each in records] == [True, False, False]
 
 
 LAST = MAX_COUNTER - 1
