@@ -129,7 +129,60 @@ def repeat(sites: Sites, seat: int, block: str) -> None:
     assert sites.container(seat) == running
 
 
-def test_five_sites_keep_a_key_through_every_task_of_the_manual(sites):
+@pytest.fixture(scope="class")
+def shared_sites():
+    with own_sites() as sites:
+        yield sites
+
+
+@pytest.fixture(scope="class")
+def key(shared_sites):
+    """Install the shared sites, and return the key that they store."""
+    install_and_check(shared_sites)
+    stored = record(shared_sites, "register")
+    assert len(stored) > 40
+    return stored
+
+
+@pytest.fixture(scope="class")
+def services(shared_sites, key):
+    start_services(shared_sites)
+
+
+@pytest.fixture(scope="class")
+def renewed(shared_sites, services):
+    renew(shared_sites)
+
+
+@pytest.mark.usefixtures("key")
+class TestEveryTaskOfTheManual:
+    """One vault goes through all tasks in this order. Each test can also run alone."""
+
+    def test_five_sites_are_installed_and_serve_a_key(self, shared_sites, key):
+        assert record(shared_sites, "recover") == key
+
+    def test_down_v_deletes_nothing(self, shared_sites, key):
+        survive_down_v(shared_sites, key)
+
+    def test_nodes_are_upgraded_and_go_back(self, shared_sites):
+        upgrade_and_go_back(shared_sites)
+
+    def test_the_key_outlasts_the_renewal_of_certificates(self, shared_sites, renewed, key):
+        assert record(shared_sites, "recover") == key
+
+    def test_nodes_restart_with_a_changed_pin(self, shared_sites):
+        change_pin(shared_sites)
+
+    def test_the_key_outlasts_the_replacement_of_a_node(self, shared_sites, renewed, key):
+        replace(shared_sites)
+        assert record(shared_sites, "recover") == key
+
+    def test_the_key_outlasts_the_loss_of_all_sites(self, shared_sites, services, key):
+        lose_all_and_restore(shared_sites)
+        assert record(shared_sites, "recover") == key
+
+
+def install_and_check(sites: Sites) -> None:
     create(sites)
     for number in (*SEATS, SERVICES):
         sites.prepare(number)
@@ -145,18 +198,6 @@ def test_five_sites_keep_a_key_through_every_task_of_the_manual(sites):
         "--clients 1 --accounts 1 --seconds 1 --runs 1"
     )
     assert not list((sites.folder(BEHIND_P11_KIT) / "seat/tokens").iterdir())
-    key = record(sites, "register")
-    assert len(key) > 40
-
-    survive_down_v(sites, key)
-    upgrade_and_go_back(sites)
-    start_services(sites)
-    renew(sites)
-    change_pin(sites)
-    replace(sites)
-    assert record(sites, "recover") == key
-    lose_all_and_restore(sites)
-    assert record(sites, "recover") == key
 
 
 def survive_down_v(sites: Sites, key: str) -> None:
