@@ -156,7 +156,10 @@ def renewed(shared_sites, services):
 
 @pytest.mark.usefixtures("key")
 class TestEveryTaskOfTheManual:
-    """One vault goes through all tasks in this order. Each test can also run alone."""
+    """One vault goes through all tasks in this order. Each test can also run alone.
+
+    A failed task may damage the vault, so look at the first failure.
+    """
 
     def test_five_sites_are_installed_and_serve_a_key(self, shared_sites, key):
         assert record(shared_sites, "recover") == key

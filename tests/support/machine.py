@@ -13,7 +13,7 @@ from collections.abc import Iterator, Sequence
 from tests.support.waiting import wait_until
 
 PATIENCE_S = 2400
-"""How long to wait for a claim. A part of the release tests may hold one for this long."""
+"""How long to wait for a claim. Long tests that share a vault may hold theirs even longer."""
 
 
 @contextlib.contextmanager
