@@ -47,6 +47,12 @@ start() {
     echo "machine $1: ssh -F ssh/config admin@$net.1$1"
 }
 
+# Deletes the containers that stdin lists, one at a time. If several leave a network at once, Docker
+# before 28.1 can miscount them, and then keeps that network until the daemon restarts.
+delete() {
+    xargs -r -n 1 docker rm --force --volumes >/dev/null
+}
+
 command=${1:-}
 shift || true
 for number; do [[ $number == [1-9] ]] || fail "$number: a machine's number is 1 to 9"; done
@@ -67,9 +73,9 @@ move:2)
     start "$2"
     ;;
 down:0)
-    docker ps --all --quiet --filter "label=$name" | xargs -r docker rm --force --volumes >/dev/null
+    docker ps --all --quiet --filter "label=$name" | delete
     ! docker network inspect "$name" &>/dev/null || docker network rm "$name" >/dev/null
     ;;
-down:*) docker rm --force --volumes "${@/#/$name-}" >/dev/null ;;
+down:*) printf '%s\n' "${@/#/$name-}" | delete ;;
 *) fail "$usage" ;;
 esac

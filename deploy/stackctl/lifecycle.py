@@ -218,8 +218,11 @@ def down(stack: Stack, _options: Sequence[str]) -> None:
     _confirm_down(stack, keep=bool(keep))
     practice.abandon(stack)
     volumes = stack.volumes - ({"ceremony", "backups"} if keep else set())
+    # If several containers leave a network at once, Docker before 28.1 can miscount them. It then
+    # refuses to remove that network until the daemon restarts.
+    for name in stack.names(*stack.containers):
+        docker("rm", "--force", "--volumes", name)
     for command, names in (
-        (("rm", "--force", "--volumes"), stack.names(*stack.containers)),
         (("volume", "rm"), [f"{project}_{each}" for each in volumes]),
         (("network", "rm"), listed("network", project)),
     ):

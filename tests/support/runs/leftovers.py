@@ -59,7 +59,8 @@ def remove(kind: str, names: set[str]) -> None:
         for folder in _docker(kind, "inspect", "--format={{.Mountpoint}}", *names).splitlines():
             argv = ["umount", "--quiet", folder]
             subprocess.run(argv, check=False)
-    _docker(kind, "rm", *KINDS[kind][1], *names)
+    for name in names:  # Docker can miscount containers that leave a network at once.
+        _docker(kind, "rm", *KINDS[kind][1], name)
 
 
 def reap() -> Iterator[tuple[int, int]]:

@@ -1,0 +1,66 @@
+"""Every command that removes running containers removes them one at a time.
+
+Before 28.1, Docker can miscount the containers of a network if several leave it at once. It then
+refuses to remove that network until the daemon restarts. This happens too rarely to provoke, so
+these tests record the calls of the real Docker.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+
+import pytest
+
+from chaos.docker.stack import Place
+from tests.support import ROOT
+from tests.support.deploy.builds import derive_image
+from tests.support.deploy.compose_stack import Stack, docker
+from tests.support.runs import leftovers
+
+pytestmark = pytest.mark.gate
+
+NAME = f"{leftovers.TEST_PREFIX}removal"
+CONTAINERS = {f"{NAME}-1", f"{NAME}-2"}
+IMAGE = "quorumvault:test-empty"
+
+
+def delete_machines(*numbers):
+    argv = [ROOT / "deploy/rehearsal/machines.sh", "down", *numbers]
+    subprocess.run(argv, env=os.environ | {"REHEARSAL_NAME": NAME}, check=True)
+
+
+def destroy_stack(folder):
+    stack = Stack(folder, Place(NAME, "2", "172.29"))  # It never starts, so it takes no port.
+    stack.must("down", CONFIRM="yes", PATH=os.environ["PATH"])
+
+
+COMMANDS = {
+    "all machines": lambda _folder: delete_machines(),
+    "some machines": lambda _folder: delete_machines("1", "2"),
+    "make down": destroy_stack,
+    "the cleanup of the gate": lambda _folder: leftovers.remove("container", CONTAINERS),
+}
+
+
+@pytest.fixture
+def containers():
+    derive_image(IMAGE, "FROM scratch\nCMD never\n")
+    labels = (f"--label={NAME}", f"--label=com.docker.compose.project={NAME}")
+    try:
+        yield [docker("create", f"--name={each}", *labels, IMAGE) for each in CONTAINERS]
+    finally:
+        docker("rm", "--force", *CONTAINERS, check=False)
+
+
+@pytest.mark.parametrize("command", COMMANDS)
+def test_containers_are_removed_one_at_a_time(containers, command, tmp_path, monkeypatch):
+    calls, recorder = tmp_path / "calls", tmp_path / "docker"
+    recorder.write_text(f'#!/bin/sh\necho "$@" >> "{calls}"\nexec {shutil.which("docker")} "$@"\n')
+    recorder.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    COMMANDS[command](tmp_path)
+    removals = [each for each in calls.read_text().splitlines() if "rm --force" in each]
+    assert len(removals) == len(containers), removals
+    assert not docker("ps", "--all", "--quiet", f"--filter=label={NAME}")
