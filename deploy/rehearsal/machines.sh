@@ -48,7 +48,7 @@ start() {
 }
 
 # Deletes the containers that stdin lists, one at a time. If several leave a network at once, Docker
-# before 28.1 can miscount them, and then keeps that network until the daemon restarts.
+# before 28.1 can miscount them, and then refuses to remove that network until the daemon restarts.
 delete() {
     xargs -r -n 1 docker rm --force --volumes >/dev/null
 }

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from stackctl import StackError
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Mapping, Sequence
     from pathlib import Path
 
 LABEL: Final = "com.docker.compose"
@@ -55,6 +55,17 @@ def must(done: subprocess.CompletedProcess[str], failure: str = "") -> str:
 def docker(*arguments: str) -> str:
     """The standard output of a docker command that has to succeed."""
     return must(run("docker", *arguments), f"'docker {arguments[0]}' failed: read the lines above")
+
+
+def remove_containers(names: Sequence[str]) -> None:
+    """Remove running containers one at a time, and report a failure only after trying all.
+
+    If several containers leave a network at once, Docker before 28.1 can miscount them. It then
+    refuses to remove that network until the daemon restarts.
+    """
+    removals = [run("docker", "rm", "--force", "--volumes", name) for name in names]
+    for done in removals:
+        must(done, "'docker rm' failed: read the lines above")
 
 
 def need_docker() -> None:

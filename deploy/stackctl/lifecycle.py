@@ -19,7 +19,7 @@ from stackctl import (
     say,
     settings,
 )
-from stackctl.docker import LABEL, docker, listed, must
+from stackctl.docker import LABEL, docker, listed, must, remove_containers
 from stackctl.incidents import practice
 from stackctl.rollout import REPAIR, Rollout
 
@@ -218,10 +218,7 @@ def down(stack: Stack, _options: Sequence[str]) -> None:
     _confirm_down(stack, keep=bool(keep))
     practice.abandon(stack)
     volumes = stack.volumes - ({"ceremony", "backups"} if keep else set())
-    # If several containers leave a network at once, Docker before 28.1 can miscount them. It then
-    # refuses to remove that network until the daemon restarts.
-    for name in stack.names(*stack.containers):
-        docker("rm", "--force", "--volumes", name)
+    remove_containers(stack.names(*stack.containers))
     for command, names in (
         (("volume", "rm"), [f"{project}_{each}" for each in volumes]),
         (("network", "rm"), listed("network", project)),

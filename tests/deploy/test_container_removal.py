@@ -7,6 +7,7 @@ these tests record the calls of the real Docker.
 
 from __future__ import annotations
 
+import contextlib
 import os
 import shutil
 import subprocess
@@ -33,7 +34,7 @@ def delete_machines(*numbers):
 
 def destroy_stack(folder):
     stack = Stack(folder, Place(NAME, "2", "172.29"))  # It never starts, so it takes no port.
-    stack.must("down", CONFIRM="yes", PATH=os.environ["PATH"])
+    stack.script("down", CONFIRM="yes", PATH=os.environ["PATH"]).check_returncode()
 
 
 COMMANDS = {
@@ -42,6 +43,17 @@ COMMANDS = {
     "make down": destroy_stack,
     "the cleanup of the gate": lambda _folder: leftovers.remove("container", CONTAINERS),
 }
+
+
+def before_each_call(script, folder, monkeypatch):
+    """Put a program `docker` on the PATH that runs this script, and then the real one."""
+    (folder / "docker").write_text(f'#!/bin/sh\n{script}\nexec {shutil.which("docker")} "$@"\n')
+    (folder / "docker").chmod(0o755)
+    monkeypatch.setenv("PATH", str(folder), prepend=os.pathsep)
+
+
+def remaining():
+    return docker("ps", "--all", "--quiet", f"--filter=label={NAME}").split()
 
 
 @pytest.fixture
@@ -56,11 +68,18 @@ def containers():
 
 @pytest.mark.parametrize("command", COMMANDS)
 def test_containers_are_removed_one_at_a_time(containers, command, tmp_path, monkeypatch):
-    calls, recorder = tmp_path / "calls", tmp_path / "docker"
-    recorder.write_text(f'#!/bin/sh\necho "$@" >> "{calls}"\nexec {shutil.which("docker")} "$@"\n')
-    recorder.chmod(0o755)
-    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    calls = tmp_path / "calls"
+    before_each_call(f'echo "$@" >> "{calls}"', tmp_path, monkeypatch)
     COMMANDS[command](tmp_path)
     removals = [each for each in calls.read_text().splitlines() if "rm --force" in each]
     assert len(removals) == len(containers), removals
-    assert not docker("ps", "--all", "--quiet", f"--filter=label={NAME}")
+    assert not remaining()
+
+
+@pytest.mark.parametrize("command", COMMANDS)
+def test_a_failed_removal_spares_no_other_container(containers, command, tmp_path, monkeypatch):
+    refuse_first = f'case "$*" in *"rm --force"*) ! mkdir "{tmp_path}/refused" || exit 1 ;; esac'
+    before_each_call(refuse_first, tmp_path, monkeypatch)
+    with contextlib.suppress(subprocess.CalledProcessError):
+        COMMANDS[command](tmp_path)
+    assert len(remaining()) == 1
