@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.support import ROOT
-from tests.support.deploy.builds import derive_image
+from tests.support.deploy.builds import empty_image
 from tests.support.deploy.compose_stack import docker
 from tests.support.runs import leftovers, requirements
 from tests.support.waiting import wait_until
@@ -210,9 +210,8 @@ def test_ctrl_c_ends_a_part_even_if_the_cleanup_of_its_test_fails(tmp_path, erro
 
 @pytest.mark.gate
 def test_a_volume_is_removed_with_the_unnamed_container_that_uses_it():
-    image, volume = "quorumvault:test-empty", f"{leftovers.TEST_PREFIX}leftover"
-    derive_image(image, "FROM scratch\nCMD never\n")
-    container = docker("create", f"--volume={volume}:/data", image).strip()
+    volume = f"{leftovers.TEST_PREFIX}leftover"
+    container = docker("create", f"--volume={volume}:/data", empty_image()).strip()
     leftovers.remove("volume", {volume})
     assert container not in docker("ps", "--all", "--quiet", "--no-trunc")
     assert volume not in docker("volume", "ls", "--quiet").split()

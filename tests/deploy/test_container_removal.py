@@ -1,4 +1,4 @@
-"""Every command that removes running containers removes them one at a time.
+"""The commands that remove a network first remove its containers one at a time.
 
 Before 28.1, Docker can miscount the containers of a network if several leave it at once. It then
 refuses to remove that network until the daemon restarts. This happens too rarely to provoke, so
@@ -16,7 +16,7 @@ import pytest
 
 from chaos.docker.stack import Place
 from tests.support import ROOT
-from tests.support.deploy.builds import derive_image
+from tests.support.deploy.builds import empty_image
 from tests.support.deploy.compose_stack import Stack, docker
 from tests.support.runs import leftovers
 
@@ -24,7 +24,6 @@ pytestmark = pytest.mark.gate
 
 NAME = f"{leftovers.TEST_PREFIX}removal"
 CONTAINERS = {f"{NAME}-1", f"{NAME}-2"}
-IMAGE = "quorumvault:test-empty"
 
 
 def delete_machines(*numbers):
@@ -58,10 +57,9 @@ def remaining():
 
 @pytest.fixture
 def containers():
-    derive_image(IMAGE, "FROM scratch\nCMD never\n")
     labels = (f"--label={NAME}", f"--label=com.docker.compose.project={NAME}")
     try:
-        yield [docker("create", f"--name={each}", *labels, IMAGE) for each in CONTAINERS]
+        yield [docker("create", f"--name={each}", *labels, empty_image()) for each in CONTAINERS]
     finally:
         docker("rm", "--force", *CONTAINERS, check=False)
 

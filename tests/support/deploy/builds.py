@@ -57,6 +57,14 @@ def derive_image(name: str, dockerfile: str) -> None:
     subprocess.run(argv, input=dockerfile, text=True, check=True)
 
 
+@functools.cache
+def empty_image() -> str:
+    """Build an image for containers that are created but never started, and return its name."""
+    name = "quorumvault:test-empty"
+    derive_image(name, "FROM scratch\nCMD never\n")
+    return name
+
+
 def released_checkout(release: str) -> Path:
     """A clone of a release, with a copy of the dependencies that this tree has compiled."""
     folder = RELEASED / release
