@@ -86,5 +86,5 @@ ARG COMMIT=unknown
 LABEL org.opencontainers.image.title="Quorumvault" \
       quorumvault.site="1" \
       org.opencontainers.image.licenses="Apache-2.0" \
-      org.opencontainers.image.version="0.7.0" \
+      org.opencontainers.image.version="0.8.0" \
       org.opencontainers.image.revision="$COMMIT"
