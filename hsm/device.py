@@ -31,6 +31,7 @@ from hsm.probation import Probation
 from hsm.probe import Seat, SeatKeys, check_device, health_checks, open_keys
 from hsm.request_queue import RequestQueue, Work
 from hsm.requests import HsmStats, Operation
+from hsm.softhsm_sync import require_room
 from hsm.token import OpenToken, open_token
 
 if TYPE_CHECKING:
@@ -156,6 +157,11 @@ class Hsm:
     def on_health(self, callback: Callable[[bool], None]) -> None:
         """Call `callback(healthy)` after each change, on the PKCS#11 thread; it must not block."""
         self._listeners.append(callback)
+
+    def take_repairs(self) -> list[str]:
+        """Return a line for each repair of the token since the last call."""
+        repairs = [] if self._module is None else self._module.repairs
+        return [repairs.pop() for _ in range(len(repairs))]
 
     @property
     def stats(self) -> HsmStats:
@@ -343,6 +349,8 @@ class Hsm:
         if self._token is not None:
             self._token.close()
             self._token = None
+        if self._stamp_failed:
+            require_room(module.path)  # Without room for the stamp, a login is useless.
         if reinitialise:
             module.reinitialise()
         token = open_token(module, self._settings)

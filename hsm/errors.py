@@ -214,6 +214,17 @@ class HsmRefused(HsmAway):
         HsmError.__init__(self, self.why)
 
 
+class TokenDiskFull(HsmAway):
+    """The disk with SoftHSM's files has no room for a stamp, or for a safe login."""
+
+    def __init__(self) -> None:
+        self.why = (
+            "the disk of SoftHSM's token is full: delete files on it that are not the vault's, or "
+            "enlarge it"
+        )
+        HsmError.__init__(self, self.why)
+
+
 class CallHangs(HsmAway):
     """A function of the PKCS#11 library does not return, so this process cannot use the HSM."""
 

@@ -16,9 +16,10 @@ from typing import TYPE_CHECKING, Final
 from pkcs11.constants import TokenFlag
 
 from hsm import return_codes as codes
-from hsm import slots
+from hsm import slots, softhsm_header
 from hsm.errors import HsmError, PinFinalTry, PinLocked, PinWrong, TokenAmbiguous, TokenMissing
 from hsm.settings import Pin
+from quorumvault_engines.durable_file import replace_file
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.files import read_pin
 
@@ -45,20 +46,21 @@ def log_in(module: Module, settings: HsmSettings) -> slots.Session:
         HsmAway: another error of the device.
 
     """
-    with _one_at_a_time(settings.pin_source):
+    with _one_at_a_time(module, settings):
         return _log_in(module, settings)
 
 
 @contextlib.contextmanager
-def _one_at_a_time(source: PinSource | None) -> Iterator[None]:
-    """Make the workers of a node log in one after the other, by a lock on the record's folder.
+def _one_at_a_time(module: Module, settings: HsmSettings) -> Iterator[None]:
+    """Make the workers of a node log in one after the other.
 
-    Otherwise each would try a wrong PIN before the first refusal is recorded. Also, SoftHSM 2.6
-    rewrites the token's file at each login and unlocks it before flushing it: a process that reads
-    it just then would find no token.
+    Otherwise each would try a wrong PIN before the first refusal is recorded. With SoftHSM, all our
+    processes take turns anyway. With another module, the workers lock the record's folder.
     """
+    source = settings.pin_source
     with contextlib.ExitStack() as undo:
-        if source is not None and source.records_refusal:
+        is_locked = undo.enter_context(softhsm_header.locked(module, settings.token_label))
+        if not is_locked and source is not None and source.records_refusal:
             with contextlib.suppress(OSError):  # then there can be no record either
                 folder = os.open(source.refusal_file.parent, os.O_RDONLY | os.O_DIRECTORY)
                 undo.callback(os.close, folder)
@@ -82,7 +84,8 @@ def _log_in(module: Module, settings: HsmSettings) -> slots.Session:
         raise PinWrong(label)
     session = slots.Session(module, token.slot)
     try:
-        _try_pin(module, token, session, pin)
+        with softhsm_header.protected(module, label):
+            _try_pin(module, token, session, pin)
     except HsmError as error:
         if isinstance(error, PinWrong):
             _refused_pins.add(attempt)
@@ -144,7 +147,7 @@ def _record(source: PinSource | None, refusals: bytes | None) -> None:
         if refusals is None:
             source.refusal_file.unlink(missing_ok=True)
         else:
-            source.refusal_file.write_bytes(refusals)  # if a crash loses it, they get another try
+            replace_file(source.refusal_file, refusals, mode=None)
 
 
 def _find_token(module: Module, label: str) -> slots.Token:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import ctypes
 import os
 import threading
+from collections import deque
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from hsm.errors import LoadedBeforeFork, ModuleDown, ModuleMissing
@@ -94,6 +95,8 @@ class Module:
         """Increases with each C_Initialize, which ends all earlier sessions."""
         self.sessions = 0
         """The open sessions since the last C_Initialize."""
+        self.repairs: deque[str] = deque()
+        """A line for each repair of a token that no event has reported yet."""
         self._pid = os.getpid()
         self._functions: ctypes.Array[ctypes.c_void_p]
 

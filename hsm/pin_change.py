@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from hsm.errors import HsmAway, HsmRefused, PinChangeUnconfirmed, PinWrong
 from hsm.provisioning import with_token
+from hsm.softhsm_header import locked, protected
 from hsm.softhsm_sync import sync_token_files
 
 if TYPE_CHECKING:
@@ -29,7 +30,8 @@ def change_pin(settings: HsmSettings, new: Pin) -> bool:
     """
 
     def set_pin(token: OpenToken) -> None:
-        token.calls.set_pin(settings.pin.reveal().encode(), new.reveal().encode())
+        with locked(token.module, token.label), protected(token.module, token.label):
+            token.calls.set_pin(settings.pin.reveal().encode(), new.reveal().encode())
         sync_token_files(settings.module)
 
     changed = True

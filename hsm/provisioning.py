@@ -12,7 +12,7 @@ import contextlib
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
-from hsm import slots, stamps
+from hsm import slots, softhsm_header, stamps
 from hsm.ceremony import join_seat_key
 from hsm.errors import (
     AlreadyProvisioned,
@@ -201,9 +201,10 @@ def _destroy_all(token: OpenToken) -> int:
 
 
 def _blank_slot(module: Module, label: str) -> int:
-    module.reinitialise()
-    if slots.tokens(module, label):
-        raise TokenExists(label, module.path)
+    with softhsm_header.locked(module, label):  # A token that awaits its repair exists, too.
+        module.reinitialise()
+        if slots.tokens(module, label):
+            raise TokenExists(label, module.path)
     slot = slots.blank_slot(module)
     if slot is None:
         raise TokenMissing("(a blank one)", module.path, slots.labels(module))

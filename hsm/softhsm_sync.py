@@ -1,30 +1,34 @@
 """Finds the files of SoftHSM tokens and fsyncs them, which SoftHSM itself never does.
 
 A new stamp must be durable before the old one is destroyed, or a power failure could lose both
-(I4, I9). Hardware tokens need no help.
+(I4, I9). SoftHSM also ignores a failed write, so a full disk is recognised here. Hardware tokens
+need no help.
 """
 
 from __future__ import annotations
 
+import errno
 import os
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
-from hsm.errors import HsmAway
+from hsm.errors import HsmAway, TokenDiskFull
 from hsm.slots import LABEL_BYTES
 
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
+HEADER: Final = "token.object"
+COPY: Final = "token.object.copy"
+"""It exists only during a login, and after an interrupted one (`hsm.softhsm_header`)."""
 _DIRECTORY_SETTING: Final = "directories.tokendir"
+_STAMP_INODES: Final = 2
+"""Each object has a file and a lock file."""
 
 
 class TokenFiles(NamedTuple):
     """The files and folders to which a node needs access, each folder before its content."""
 
     read: list[Path]
-    """SoftHSM's configuration and all tokens, because `sync_token_files` opens them all."""
+    """SoftHSM's configuration and the node's token; all tokens if the node's is not found."""
     written: list[Path]
     """The folder of the node's own token, in which each stamp is a new file."""
 
@@ -32,67 +36,144 @@ class TokenFiles(NamedTuple):
 def token_files(module: Path, label: str) -> TokenFiles:
     """List the files up to the first one that cannot be read. Other modules have none."""
     found = TokenFiles([], [])
-    if "softhsm" not in module.name:
+    if not _is_softhsm(module):
         return found
     with suppress(OSError, ValueError, RuntimeError):  # A user may have no home directory.
         found.read.append(_configuration())
-        found.read.append(root := softhsm_token_dir())
-        for token in filter(Path.is_dir, sorted(root.iterdir())):
-            found.read.append(token)
-            files = sorted(token.iterdir())
-            found.read.extend(path for path in files if path.suffix != ".lock")
-            header = token / "token.object"
-            if header in files and label.encode().ljust(LABEL_BYTES) in header.read_bytes():
-                found.written.append(token)
+        found.read.append(_configured_token_dir())
+        folders = sorted(token_folders(module))
+        found.written.extend(folder for folder in folders if _has_label(folder, label))
+        for folder in found.written or folders:
+            found.read.append(folder)
+            found.read.extend(sorted(folder.glob("*.object")))
+            found.read.extend([folder / "generation", folder / COPY])
     return found
 
 
+def _has_label(folder: Path, label: str) -> bool:
+    try:
+        return label.encode().ljust(LABEL_BYTES) in (folder / HEADER).read_bytes()
+    except OSError:
+        return False
+
+
 def sync_token_files(module: Path) -> None:
-    """Fsync all files of all SoftHSM tokens; does nothing for other modules.
+    """Fsync the files of all SoftHSM tokens; does nothing for other modules.
+
+    A file that this process may not open is passed over, because it cannot have written that one.
 
     Raises:
         HsmAway: a file could not be synced, so the last write may not survive a power failure.
 
     """
-    if "softhsm" not in module.name:
+    if not _is_softhsm(module):
         return
     try:
-        for path in _files(softhsm_token_dir()):
-            _sync(path)
+        root = _configured_token_dir()
+        for folder in _folders_in(root):
+            with suppress(PermissionError):
+                for name in os.listdir(folder):  # noqa: PTH208 - each stamp would be slower
+                    if not name.endswith(".lock"):
+                        # Another worker may just have replaced its stamp.
+                        with suppress(FileNotFoundError, PermissionError):
+                            sync_file(f"{folder}/{name}")
+                sync_file(folder)
+        sync_file(root)
     except OSError as error:
-        raise HsmAway(f"syncing {error.filename or 'the token'}: {error.strerror}") from error
+        raise failure("syncing", error) from error
 
 
-def has_foreign_files(module: Path) -> bool:
-    """Whether SoftHSM's files may be those of another user, who could not sync a new one."""
-    if "softhsm" not in module.name:
-        return False
-    try:
-        tokens = [path for path in softhsm_token_dir().iterdir() if path.is_dir()]
-        return any(token.stat().st_uid != os.geteuid() for token in tokens)
-    except OSError:
-        return True
-
-
-def _sync(path: Path) -> None:
-    try:
-        descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-    except FileNotFoundError:
-        return  # another Hsm has just replaced its stamp
+def sync_file(path: Path | str) -> None:
+    """Fsync a file or folder; raises OSError."""
+    descriptor = os.open(path, os.O_RDONLY)
     try:
         os.fsync(descriptor)
     finally:
         os.close(descriptor)
 
 
-def softhsm_token_dir() -> Path:
-    """Return the token directory from SoftHSM's configuration; raises OSError."""
-    text = _configuration().read_text(encoding="utf-8")
-    for line in text.splitlines():
-        name, _, value = line.partition("=")
-        if name.strip() == _DIRECTORY_SETTING:
+def failure(doing: str, error: OSError) -> HsmAway:
+    """Return the error for a failed call on a token's files."""
+    if error.errno in (errno.ENOSPC, errno.EDQUOT):
+        return TokenDiskFull()
+    return HsmAway(f"{doing} {error.filename or 'the token'}: {error.strerror}")
+
+
+def require_room(module: Path) -> None:
+    """Raise TokenDiskFull if SoftHSM's disk has no room for a stamp."""
+    root = token_dir(module)
+    if root is None:
+        return
+    with suppress(OSError):
+        disk = os.statvfs(root)
+        # A file system without such a limit reports 0 of 0.
+        if (disk.f_blocks and not disk.f_bavail) or (
+            disk.f_files and disk.f_favail < _STAMP_INODES
+        ):
+            raise TokenDiskFull
+
+
+def empty_objects(module: Path) -> set[str]:
+    """Return the files of the objects that SoftHSM is writing now, or has failed to write."""
+    found: set[str] = set()
+    for folder in token_folders(module):
+        with suppress(OSError):
+            for name in object_names(folder):
+                with suppress(FileNotFoundError):
+                    if not os.stat(path := f"{folder}/{name}").st_size:  # noqa: PTH116 - faster
+                        found.add(path)
+    return found
+
+
+def object_names(folder: Path) -> frozenset[str]:
+    """Return the names of the files with a token's keys and stamps; raises OSError."""
+    names = os.listdir(folder)  # noqa: PTH208 - each stamp would be slower
+    return frozenset(name for name in names if name.endswith(".object") and name != HEADER)
+
+
+def has_foreign_files(module: Path) -> bool:
+    """Whether SoftHSM's files may be those of another user, who could not use a new one."""
+    if not _is_softhsm(module):
+        return False
+    try:
+        folders = _folders_in(_configured_token_dir())
+        return any(folder.stat().st_uid != os.geteuid() for folder in folders)
+    except OSError:
+        return True
+
+
+def token_dir(module: Path) -> Path | None:
+    """Return SoftHSM's token directory; None for another module, or without a configuration."""
+    if _is_softhsm(module):
+        with suppress(OSError, ValueError, RuntimeError):  # A user may have no home directory.
+            return _configured_token_dir()
+    return None
+
+
+def token_folders(module: Path) -> list[Path]:
+    """Return the folder of each SoftHSM token, as far as this process can list them."""
+    if (root := token_dir(module)) is not None:
+        with suppress(OSError):
+            return _folders_in(root)
+    return []
+
+
+def _is_softhsm(module: Path) -> bool:
+    return "softhsm" in module.name
+
+
+def _folders_in(root: Path) -> list[Path]:
+    with os.scandir(root) as entries:
+        return [Path(entry) for entry in entries if entry.is_dir()]
+
+
+def _configured_token_dir() -> Path:
+    """Read the setting as SoftHSM does: # begins a comment, and the last line counts."""
+    for line in reversed(os.fsdecode(_configuration().read_bytes()).splitlines()):
+        name, _, value = line.partition("#")[0].partition("=")
+        if name.strip() == _DIRECTORY_SETTING and value.strip():
             return Path(value.strip())
-    raise FileNotFoundError(2, f"no {_DIRECTORY_SETTING} in SoftHSM's configuration")
+    raise FileNotFoundError(errno.ENOENT, f"no {_DIRECTORY_SETTING} in SoftHSM's configuration")
 
 
 def _configuration() -> Path:
@@ -102,11 +183,3 @@ def _configuration() -> Path:
         return Path(chosen)
     user = Path.home() / ".config" / "softhsm2" / "softhsm2.conf"
     return user if user.exists() else Path("/etc/softhsm/softhsm2.conf")
-
-
-def _files(token_dir: Path) -> Iterator[Path]:
-    for token in token_dir.iterdir():
-        if token.is_dir():
-            yield from (path for path in token.iterdir() if path.suffix != ".lock")
-            yield token
-    yield token_dir

@@ -21,9 +21,9 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from pkcs11.constants import Attribute
 
-from hsm.errors import HsmRefused, StampMissing
+from hsm.errors import HsmAway, HsmRefused, StampMissing
 from hsm.key_names import KEY_BYTES, LABEL_PREFIX
-from hsm.softhsm_sync import sync_token_files
+from hsm.softhsm_sync import empty_objects, require_room, sync_token_files
 from quorumvault_engines.encoding import u32, u64
 
 if TYPE_CHECKING:
@@ -108,8 +108,28 @@ def write(token: OpenToken, data: bytes, label: str = LABEL) -> None:
     if len(complete) > 1:
         sync_token_files(token.module.path)  # the newest may be of an interrupted write
     _destroy(token, complete[:-1], incomplete)  # first: failing writes must not fill the device
+    try:
+        _store(token, label, value)
+    except HsmAway:
+        require_room(token.module.path)  # SoftHSM does not say why a write has failed.
+        raise
+    _destroy(token, complete[-1:], [])
+
+
+def _store(token: OpenToken, label: str, value: bytes) -> None:
+    """Create a stamp, and make sure that it is durable."""
+    module = token.module.path
+    empty_before = empty_objects(module)
+
+    def require_written() -> None:
+        # If a write has failed, SoftHSM 2.7 returns the object from its memory. Another worker's
+        # file is empty only for a moment, so `read_back` waits for it.
+        if unwritten := empty_objects(module) - empty_before:
+            raise HsmAway(f"SoftHSM could not write {min(unwritten)}: check its disk")
+
     _create(token, label, value)
-    sync_token_files(token.module.path)
+    token.calls.read_back(require_written)
+    sync_token_files(module)
     try:
         token.calls.read_back(lambda: _newest(token, label, value))
     except StampMissing:
@@ -117,7 +137,6 @@ def write(token: OpenToken, data: bytes, label: str = LABEL) -> None:
             "it does not return the stamp as it was written",
             "try another hsm.stamp_storage (--stamp-storage)",
         ) from None
-    _destroy(token, complete[-1:], [])
 
 
 def measure_ms(token: OpenToken, shards: int) -> float:

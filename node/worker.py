@@ -306,6 +306,8 @@ class Worker:
     def _update_hsm(self) -> None:
         """Tell the host when the HSM has become available or unavailable."""
         hsm, group = self._opened.hsm, self._group
+        for text in hsm.take_repairs():
+            group.tell(MANAGER, EventLog.record, "hsm-back", text, level="warning")
         healthy = hsm.healthy
         if healthy is self._hsm_healthy:
             return
