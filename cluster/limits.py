@@ -138,6 +138,9 @@ SNAPSHOT_HOLD_NS: Final = 60 * SECOND
 """The log after a snapshot is kept for this long after a receiver has last reported on it."""
 SNAPSHOT_REUSE_NS: Final = 600 * SECOND
 """A snapshot is offered, and the log after it kept, for at most this long."""
+FILE_CHECK_NS: Final = 5 * SECOND
+"""After a peer has made this node hash an offered file, it can do so again after this time, which
+doubles with each check. That allows seven checks within SNAPSHOT_REUSE_NS."""
 SNAPSHOT_HOLD_BYTES: Final = 256 * MIB
 """The log after a snapshot is kept up to this size."""
 STAGE_RECORDS_PER_BATCH: Final = 2_000

@@ -4,25 +4,34 @@ The disk needs free space of several times a file's size. Files on their way in 
 of theirs yet, so they are counted as well. The size of an own file is not known before it is
 written: writing stops where the file would take too much, and is tried again only with more space
 than that.
+
+An offered file may be deleted or damaged. A receiver that fails to use it may be lying, so only the
+sender's own check decides whether the file is built again.
 """
 
 from __future__ import annotations
 
+import errno
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
 
-from cluster.limits import SNAPSHOT_SPACE
-from cluster.snapshots.snapshot_file import NoRoomError
+from cluster.limits import FILE_CHECK_NS, SNAPSHOT_SPACE
+from cluster.snapshots.snapshot_file import NoRoomError, is_intact
 from cluster.storage.disk_space import SpaceLevel
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from cluster.ports import SnapshotFiles, Store
+    from cluster.raft.messages import LedgerOffer
     from cluster.raft.state import HostState
+    from cluster.snapshots.snapshot_file import SnapshotManifest
     from cluster.types import NodeId, ShardId
 
 T = TypeVar("T")
+
+SHORTAGES: Final = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)
+"""Errors of the process, which say nothing about the file that it has tried to read."""
 
 
 class IncomingFiles:
@@ -66,6 +75,60 @@ class IncomingFiles:
         """Delete a copy that was processed or is no longer wanted."""
         self.uncount(copy)
         self._ports.files.remove(copy)
+
+
+class FileCheck:
+    """Checks one offered file of this node when a peer seems unable to use it."""
+
+    def __init__(self, core: HostState, offer: SnapshotManifest | LedgerOffer) -> None:
+        self._core = core
+        self._offer = offer
+        self._hashing: set[NodeId] = set()
+        """The peers for which the file is being hashed."""
+        self._pauses: dict[NodeId, tuple[int, int]] = {}
+        """For each peer, when the file may be hashed for it again, and the pause after that. Each
+        has its own, so that a liar does not delay the check for an honest peer."""
+
+    def run(self, peer: NodeId, done: Callable[[bool], None]) -> None:
+        """Call `done(is_lost)`, at once unless the file exists and is due to be hashed."""
+        core, offer, files = self._core, self._offer, self._core.ports.files
+        due, pause_ns = self._pauses.get(peer, (0, FILE_CHECK_NS))
+        is_missing = self._is_missing()
+        if is_missing or peer in self._hashing or core.now() < due:
+            done(is_missing)
+            return
+
+        def hashed(result: bool | Exception) -> None:  # noqa: FBT001 - the job's result
+            self._hashing.remove(peer)
+            self._pauses[peer] = core.now() + pause_ns, 2 * pause_ns
+            done(self._is_lost(result))
+            core.ports.wake()
+
+        self._hashing.add(peer)
+        core.ports.background.run(
+            lambda: is_intact(files, offer.name, size=offer.size, sha256=offer.sha256), hashed
+        )
+
+    def _is_missing(self) -> bool:
+        try:
+            self._core.ports.files.open(self._offer.name).close()
+        except OSError as error:
+            return isinstance(error, FileNotFoundError)
+        return False
+
+    def _is_lost(self, result: bool | Exception) -> bool:  # noqa: FBT001 - the job's result
+        """Only damage raises an alarm, because an operator may delete the folder."""
+        if isinstance(result, FileNotFoundError):
+            return True
+        if result is True or (isinstance(result, OSError) and result.errno in SHORTAGES):
+            return False
+        if isinstance(result, Exception) and not isinstance(result, OSError):
+            raise result
+        self._core.alarm(
+            f"shard {self._offer.shard}: a file that this node offered to others is damaged or"
+            " unreadable, and is built again: check the disk"
+        )
+        return True
 
 
 class FileBuilder:

@@ -4,6 +4,7 @@ There is one file for each shard, fetched like a snapshot. They are built one af
 node in an attacked data center must neither fill the other nodes' disks nor keep them busy. Hence:
 
 - a file serves all who ask, and is deleted when no node needs it or it expires;
+- it is built again before that only if this node's own check finds it missing or damaged;
 - a node gets as many files as an honest one asks for at once, and none for a shard whose ledger it
   ever reported as complete;
 - a node that is short of disk space builds none.
@@ -15,7 +16,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from cluster.limits import LEDGER_KEEP_NS, LEDGER_SHARDS_AT_ONCE
-from cluster.snapshots.file_transfers import FileBuilder
+from cluster.snapshots.file_transfers import FileBuilder, FileCheck
 from cluster.snapshots.ledger_file import build
 from cluster.storage.disk_space import SpaceLevel
 from cluster.storage.snapshot_dir import LEDGER_PREFIX
@@ -31,6 +32,7 @@ OFFER_BYTES = 160
 @dataclass(slots=True)
 class _File:
     offer: LedgerOffer
+    check: FileCheck
     until: int
     """When it is deleted."""
     members: frozenset[NodeId]
@@ -66,10 +68,28 @@ class LedgerSender:
             return
         file = self._files.get(shard)
         if file is not None and peer.node_id in file.members and now < file.until:
-            self._offer(file, peer)
+            self._offer_again(shard, file, peer.node_id)
         else:
-            self._requests.setdefault(shard, set()).add(peer.node_id)
-            self._build_next()
+            self._request(shard, peer.node_id)
+
+    def _offer_again(self, shard: ShardId, file: _File, node: NodeId) -> None:
+        """Check the file first: a node that gets a damaged one does not ask again for a minute."""
+
+        def checked(is_lost: bool) -> None:  # noqa: FBT001 - a callback
+            peer = self._core.peers.get(node)
+            if peer is None or self._files.get(shard) is not file:
+                return  # a node that still needs it asks again
+            if is_lost:
+                self._remove(shard)
+                self._request(shard, node)
+            else:
+                self._offer(file, peer)
+
+        file.check.run(node, checked)
+
+    def _request(self, shard: ShardId, node: NodeId) -> None:
+        self._requests.setdefault(shard, set()).add(node)
+        self._build_next()
 
     def tick(self, now: int) -> None:
         """Delete files that no node needs, and build the next."""
@@ -127,7 +147,8 @@ class LedgerSender:
             waiting = self._requests.pop(shard, set())
             if offer is not None:
                 self._builder.sizes[shard] = offer.size
-                file = self._files[shard] = _File(offer, core.now() + LEDGER_KEEP_NS, members)
+                until = core.now() + LEDGER_KEEP_NS
+                file = self._files[shard] = _File(offer, FileCheck(core, offer), until, members)
                 for node in sorted(waiting & members & core.peers.keys()):
                     self._offer(file, core.peers[node])
                 if waiting - members:

@@ -4,6 +4,9 @@ raft-rs waits for ever for the result of a snapshot, so a failure is reported af
 link, or some seconds without a report of the receiver. raft-rs then offers the same snapshot again,
 which does not disturb a fetch that is still running. While a snapshot is under way, the log behind
 it is kept, up to a limit in bytes and minutes: without it the follower would need another snapshot.
+
+After a receiver has reported a failure, the file is checked. If it is missing or damaged, the
+snapshot is withdrawn, and raft-rs asks for a new one.
 """
 
 from __future__ import annotations
@@ -19,7 +22,7 @@ from cluster.limits import (
 )
 from cluster.raft.messages import RaftHeader
 from cluster.raft.state import LEADER
-from cluster.snapshots.file_transfers import FileBuilder
+from cluster.snapshots.file_transfers import FileBuilder, FileCheck
 from cluster.snapshots.snapshot_file import SnapshotManifest, build, encode_manifest
 from cluster.types import NodeId, ShardId
 
@@ -37,6 +40,7 @@ class _Offer:
     """A snapshot that raft-rs may send."""
 
     manifest: SnapshotManifest
+    check: FileCheck
     made_at: int
     needed_at: int
     """When it was last sent, or a receiver reported that it is still working on it."""
@@ -94,7 +98,7 @@ class SnapshotSender:
             core.ports.files.remove(manifest.name)
             return
         self._withdraw(shard)
-        self._offers[shard] = _Offer(manifest, core.now(), core.now())
+        self._offers[shard] = _Offer(manifest, FileCheck(core, manifest), core.now(), core.now())
         core.counters.snapshots_built += 1
         core.raft.set_snapshot(
             shard,
@@ -134,6 +138,8 @@ class SnapshotSender:
         offer, transfer = self._offers.get(shard), self._transfers.get((shard, node))
         if offer is not None and progress.state == "going":
             offer.needed_at = now
+        elif offer is not None and progress.state == "failed":
+            self._check(shard, offer, node)
         if transfer is None or transfer.name != progress.name:
             return
         if progress.state == "going":
@@ -143,6 +149,13 @@ class SnapshotSender:
             self._core.raft.report_snapshot(shard, node, True)
         else:
             self._fail(shard, node)
+
+    def _check(self, shard: ShardId, offer: _Offer, node: NodeId) -> None:
+        def checked(is_lost: bool) -> None:  # noqa: FBT001 - a callback
+            if is_lost and self._offers.get(shard) is offer:
+                self._withdraw(shard)
+
+        offer.check.run(node, checked)
 
     def link_lost(self, node: NodeId) -> None:
         """The link to a receiver is gone."""

@@ -34,6 +34,8 @@ ID_BYTES: Final = 32
 LENGTH_BYTES: Final = 4
 CENSUS_RECORDS: Final = 2_000
 """Records in one call of the census, which takes memory for each before it checks the first."""
+HASH_BYTES: Final = 1 << 20
+"""A sender that checks its own file reads it in pieces of this size."""
 
 
 class SnapshotManifest(Struct, frozen=True, array_like=True, tag=1, forbid_unknown_fields=True):
@@ -168,6 +170,16 @@ def write_pairs(
     finally:
         writer.close()
     return size, digest.digest(), count
+
+
+def is_intact(files: SnapshotFiles, name: str, *, size: int, sha256: bytes) -> bool:
+    """Whether a file still has this size and SHA-256; raises OSError."""
+    digest, found = hashlib.sha256(), 0
+    with closing(files.open(name)) as reader:
+        while found <= size and (chunk := reader.read(HASH_BYTES)):
+            digest.update(chunk)
+            found += len(chunk)
+    return (found, digest.digest()) == (size, sha256)
 
 
 def read_pairs(files: SnapshotFiles, name: str, *, size: int, sha256: bytes, most: int) -> Pairs:
