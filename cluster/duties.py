@@ -12,15 +12,16 @@ from __future__ import annotations
 
 import asyncio
 import traceback
-from contextlib import suppress
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import PurePath
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from cluster import threads
+from quorumvault_engines.running_time import RunningClock, waits
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import AsyncIterator, Awaitable, Callable
 
 FIRST_PAUSE_S: Final = 1.0
 MAX_PAUSE_S: Final = 30.0
@@ -36,7 +37,32 @@ ALARM: Final = "the duty "
 
 def until_next(interval_s: float) -> float:
     """The pause of a periodic duty. All use the same moments, so an idle process wakes seldom."""
-    return interval_s - asyncio.get_running_loop().time() % interval_s
+    return interval_s - _loop_time() % interval_s
+
+
+def _loop_time() -> float:
+    return asyncio.get_running_loop().time()
+
+
+@asynccontextmanager
+async def running_timeout(limit_s: float) -> AsyncIterator[None]:
+    """Like `asyncio.timeout`, but without the time in which this process was stopped."""
+    loop, timeouts = asyncio.get_running_loop(), waits(_loop_time, limit_s)
+    timer: asyncio.TimerHandle
+
+    def check() -> None:
+        nonlocal timer
+        if (wait_s := next(timeouts, None)) is None:
+            limit.reschedule(loop.time())
+        else:
+            timer = loop.call_later(wait_s, check)
+
+    async with asyncio.timeout(None) as limit:
+        timer = loop.call_later(next(timeouts, 0), check)
+        try:
+            yield
+        finally:
+            timer.cancel()
 
 
 @dataclass(eq=False)
@@ -91,8 +117,9 @@ class Supervisor:
 
     def __init__(self, report: Callable[[str, bool], object] = lambda *_: None) -> None:
         self._report = report
+        self._clock = RunningClock(_loop_time, TURN_S, CHECK_S)
         self._now = 0.0
-        """Advances only with each check, so a pause of the machine or the loop does not count."""
+        """The running time at the last check."""
         self._deadlines: dict[Duty, float] = {}
         self._problems: dict[str, dict[Duty, _Problem]] = {}
         self._running: set[Duty] = set()
@@ -152,7 +179,7 @@ class Supervisor:
 
     def _check(self) -> None:
         asyncio.get_running_loop().call_later(until_next(CHECK_S), self._check)
-        self._now += CHECK_S
+        self._now = self._clock.now()
         for duty, deadline in self._deadlines.items():
             if self._now > deadline:
                 self._show(duty, f"hangs: its work has taken more than {duty.limit_s:g} s")

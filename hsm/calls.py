@@ -7,7 +7,6 @@ before it is repeated.
 from __future__ import annotations
 
 import ctypes
-import time
 from ctypes import byref, c_ulong
 from typing import TYPE_CHECKING, Final, NewType, TypeAlias, TypeVar
 
@@ -66,6 +65,7 @@ class Calls:
     def __init__(self, module: Module, session: int) -> None:
         self._module = module
         self._session = c_ulong(session)
+        self._clock = module.thread.clock
         self._fresh_until = 0.0
 
     def random(self, count: int) -> bytes:
@@ -143,7 +143,7 @@ class Calls:
             if code not in codes.BUSY:
                 break
         codes.check(function, code)
-        self._fresh_until = time.monotonic() + STUCK_S
+        self._fresh_until = self._clock.now() + STUCK_S
         return Handle(out.value)
 
     def read_back(self, read: Callable[[], _T]) -> _T:
@@ -232,14 +232,14 @@ class Calls:
 
     def _tries(self, function: str) -> Iterator[bool]:
         """Like `_pauses`, but raise HsmAway after STUCK_S."""
-        yield from self._pauses(time.monotonic() + STUCK_S)
+        yield from self._pauses(self._clock.now() + STUCK_S)
         raise HsmAway(f"{function} has failed for {STUCK_S:.0f} s: the device is busy or faulty")
 
     def _pauses(self, deadline: float) -> Iterator[bool]:
         """Yield False, then True after each of ever longer pauses."""
         pause_s = PAUSE_FIRST_S
         yield False
-        while time.monotonic() + pause_s < deadline:
+        while self._clock.now() + pause_s < deadline:
             self._module.thread.pause(pause_s)
             pause_s = min(pause_s * 2, PAUSE_MOST_S)
             yield True

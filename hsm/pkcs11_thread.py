@@ -17,6 +17,7 @@ from concurrent.futures import Future, wait
 from typing import TYPE_CHECKING, Final, TypeAlias, TypeVar
 
 from hsm.errors import CallHangs
+from quorumvault_engines.running_time import RunningClock
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -31,6 +32,8 @@ STUCK_S: Final = 3.0
 HUNG_S: Final = 30.0
 """A command or a starting node stops waiting for a call after this time. The library of a network
 HSM may need many seconds to find a device that answers."""
+LOOK_S: Final = 1.0
+"""A node asks this often whether the thread is stuck, and a command that waits for it does too."""
 
 
 class Pkcs11Thread:
@@ -44,6 +47,8 @@ class Pkcs11Thread:
         self._due: list[_Task] = []
         """A heap that only the thread uses."""
         self._order = itertools.count()
+        self.clock = RunningClock(time.monotonic, STUCK_S, LOOK_S)
+        """Measures how long the device takes."""
         self._progress: float | None = None
         self.open_call: tuple[str, float] | None = None
         """The function of the library that is running now, and when it began."""
@@ -59,15 +64,15 @@ class Pkcs11Thread:
     def stuck_s(self) -> float:
         """Seconds since the running function began or reported progress; 0 if none runs."""
         since = self._progress
-        return 0.0 if since is None else time.monotonic() - since
+        return 0.0 if since is None else self.clock.now() - since
 
     def progress(self) -> None:
         """Report progress; for a function that makes several PKCS#11 calls."""
-        self._progress = time.monotonic()
+        self._progress = self.clock.now()
 
     def watch(self, name: str, function: Callable[..., int], *arguments: object) -> int:
         """Call a function of the library so that other threads can name it if it hangs."""
-        self.open_call = name, time.monotonic()
+        self.open_call = name, self.clock.now()
         try:
             return function(*arguments)
         finally:
@@ -76,7 +81,7 @@ class Pkcs11Thread:
     def hanging_call(self, limit_s: float) -> CallHangs | None:
         """Return an error if a function of the library has been running for `limit_s`."""
         call = self.open_call
-        if call is None or (seconds := time.monotonic() - call[1]) < limit_s:
+        if call is None or (seconds := self.clock.now() - call[1]) < limit_s:
             return None
         return CallHangs(call[0], seconds)
 
@@ -124,7 +129,7 @@ class Pkcs11Thread:
                 future.set_exception(error)
 
         self.post(run)
-        while not wait([future], timeout=HUNG_S / 30).done:
+        while not wait([future], timeout=min(LOOK_S, HUNG_S) / 2).done:
             if error := self.hanging_call(HUNG_S):
                 future.cancel()
                 raise error

@@ -55,7 +55,9 @@ from node.vault_backup.last_stored import LastStored
 from node.vault_backup.routes import BackupRoutes
 from node.vault_backup.source import BackupSource
 from node.worker import Worker
+from node.workers.poll import WATCH_S
 from quorumvault_engines._engines import __version__
+from quorumvault_engines.running_time import waits
 from quorumvault_engines.version import commit, describe
 
 if TYPE_CHECKING:
@@ -74,8 +76,6 @@ HANDOVER_S: Final = 6.0
 """How long a drain waits for the handover of leadership. The host itself gives up after 5 s."""
 STOP_S: Final = 10.0
 """How long closing may take after the drain before the process exits anyway."""
-WATCH_S: Final = 1.0
-"""Interval of the health checks that keep the request gate up to date and record events."""
 RENEWAL_S: Final = 2.0
 """How often a node looks for renewed TLS files."""
 
@@ -363,7 +363,8 @@ class Node:
         """Exit even if closing hangs: everything acknowledged is durable (I4)."""
         allowed_s = self._opened.config.drain_s + HANDOVER_S + STOP_S
         self._draining.wait()
-        time.sleep(allowed_s)
+        for wait_s in waits(time.monotonic, allowed_s):
+            time.sleep(wait_s)
         end_process(f"the node did not stop within {allowed_s:.0f} s of draining")
 
     async def wait_for_stop(self) -> None:

@@ -21,6 +21,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
+from cluster.duties import running_timeout
 from cluster.fatal import end_process
 from cluster.threads import start_threads
 from cluster.transport.certificates import CertificateError
@@ -139,7 +140,7 @@ class Reloader:
     async def _remember(self) -> None:
         async with self._lock:
             with suppress(TimeoutError):  # A disk that hangs has its own alarm.
-                async with asyncio.timeout(READ_S):
+                async with running_timeout(READ_S):
                     await asyncio.get_running_loop().run_in_executor(
                         self._threads, account_names.remember, self.running.config
                     )
@@ -189,7 +190,7 @@ class Reloader:
 
     async def _read(self, make_plan: Callable[[], ReloadPlan]) -> ReloadPlan:
         try:
-            async with asyncio.timeout(READ_S):
+            async with running_timeout(READ_S):
                 return await asyncio.get_running_loop().run_in_executor(self._threads, make_plan)
         except TimeoutError:
             raise ConfigError(

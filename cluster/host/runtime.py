@@ -22,7 +22,7 @@ from cluster.limits import TICK_MS
 from cluster.membership.config import ClusterConfig
 from cluster.ports import Ports
 from cluster.storage.disk_space import SpaceLevel, space_level
-from cluster.storage.disk_thread import DiskThread
+from cluster.storage.disk_thread import DISK_WATCHDOG_S, DiskThread
 from cluster.threads import start_threads
 from cluster.transport.framing import HOST_CHANNEL, SERVICE_CHANNEL
 from cluster.transport.links import HostNetwork
@@ -48,8 +48,6 @@ SWITCH_INTERVAL_S: Final = 0.0005
 for the HSM thread twice, and that for a busy loop; Python's default is 5 ms."""
 IDLE_DISK_CHECK_S: Final = 0.2
 """How often the store and the disk's free space are checked, and also in the tick after a batch."""
-DISK_WATCHDOG_S: Final = 30.0
-"""A disk that needs longer for one batch has failed; the node must restart on a good one."""
 BACKGROUND_S: Final = 3600.0
 """The jobs of the background thread may read or write all shards, on a slow disk."""
 

@@ -11,11 +11,12 @@ lock from the loop.
 from __future__ import annotations
 
 import threading
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from cluster.fatal import end_process
 from cluster.types import check
 from quorumvault_engines._engines import CommitQueue
+from quorumvault_engines.running_time import RunningClock
 
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
@@ -23,6 +24,9 @@ if TYPE_CHECKING:
 
     from cluster.ports import Batch
     from cluster.storage.store import LmdbStore
+
+DISK_WATCHDOG_S: Final = 30.0
+"""A disk that needs longer for one batch has failed; the node must restart on a good one."""
 
 
 class DiskThread:
@@ -46,6 +50,7 @@ class DiskThread:
         self._queue = CommitQueue()
         self._in_flight: tuple[Callable[[], None], int] | None = None
         """The callback of a batch, and the number of its writes."""
+        self._clock = RunningClock(loop.time, DISK_WATCHDOG_S)
         self._submitted = 0.0
         self._stopped = False
         self._thread = threading.Thread(target=self._run, name="disk", daemon=True)
@@ -56,13 +61,13 @@ class DiskThread:
         """Commit a batch, then call `done` on the loop thread. One batch at a time."""
         check(self._in_flight is None, "disk: a batch was submitted while one is being written")
         check(not self._stopped, "disk: a batch was submitted after the stop")
-        self._submitted = self._loop.time()
+        self._submitted = self._clock.now()
         self._in_flight = done, len(batch)
         self._store.submit(batch, self._queue)
 
     def busy_s(self) -> float:
-        """Return the age of the batch that is being committed, or 0.0."""
-        return 0.0 if self._in_flight is None else self._loop.time() - self._submitted
+        """Return the running time of the batch in flight, or 0.0. Call this in each tick."""
+        return 0.0 if self._in_flight is None else self._clock.now() - self._submitted
 
     def stop(self) -> None:
         """Finish the batch in flight and end the thread; blocks. No `done` is called any more."""
@@ -82,7 +87,9 @@ class DiskThread:
         seconds = self._queue.finished()
         if seconds is None or self._in_flight is None:
             return
+        was_stopped = seconds > self.busy_s()
         (done, writes), self._in_flight = self._in_flight, None
-        self._on_commit(seconds, writes)
+        if not was_stopped:  # otherwise the duration says nothing about the disk
+            self._on_commit(seconds, writes)
         if not self._stopped:
             self._run_callback(done)

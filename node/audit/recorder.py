@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from cluster.duties import Duty, Supervisor, until_next
+from cluster.duties import Duty, Supervisor, running_timeout, until_next
 from cluster.host.host import Host
 from cluster.transport.certificates import CertificateError
 from cluster.types import HostStopped
@@ -107,7 +107,7 @@ class Recorder:
         """Record a request durably and return its number. After TrailError, refuse the request."""
         line = Line(kind="request", actor=actor, details=details)
         try:
-            async with asyncio.timeout(WRITE_S):
+            async with running_timeout(WRITE_S):
                 return await self._write(line)
         except TimeoutError:
             error = TrailError(f"the audit trail took over {WRITE_S:g} s to write: check the disk")

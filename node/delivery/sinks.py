@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from cluster.duties import running_timeout
 from cluster.threads import start_threads
 from cluster.transport import dial, names
 from node.audit.lines import Line, decode_line
@@ -184,7 +185,7 @@ def _wait_for_tcp_acknowledgement(channel: socket.socket) -> None:
 
 
 async def _wait_for(writing: Future[None]) -> None:
-    async with asyncio.timeout(SEND_S):
+    async with running_timeout(SEND_S):
         await asyncio.wrap_future(writing)
 
 

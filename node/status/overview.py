@@ -16,7 +16,7 @@ from node.monitoring.verdict import ranges
 from node.monitoring.worker_report import Activity
 from node.worker import Worker
 from node.workers import merge
-from node.workers.poll import Poll
+from node.workers.poll import SILENT_S, Poll
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -29,12 +29,8 @@ if TYPE_CHECKING:
     from node.monitoring.worker_report import ListenerReport
     from node.workers.group import WorkerGroup
 
-SILENT_S: Final = 2.0
-"""A node is not ready while one of its workers has not answered for this long. After this time,
-other nodes take over the shards that the worker was leading."""
-HUNG_ROUNDS: Final = 30
-"""The node exits when a worker has not answered for this many calls of `watch`. Calls are counted
-instead of seconds, so that a pause of the whole machine does not make the node exit."""
+HUNG_S: Final = 30.0
+"""The node exits when a worker has not answered for this long."""
 
 
 class Overview:
@@ -62,11 +58,10 @@ class Overview:
             await poll.start()
 
     async def watch(self) -> None:
-        """Refresh the inputs of `health`, and exit if a worker hangs. Call this once a second."""
+        """Refresh the inputs of `health`, and exit if a worker hangs. Call this every WATCH_S."""
         await self._states.refresh()
-        for index, rounds in self._states.count_round().items():
-            if rounds >= HUNG_ROUNDS:
-                end_process(f"worker {index} has not answered for {rounds} s; start the node again")
+        for index in self._states.overdue(HUNG_S):
+            end_process(f"worker {index} has not answered for {HUNG_S:g} s; start the node again")
 
     @property
     def is_current(self) -> bool:

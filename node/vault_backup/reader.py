@@ -16,6 +16,7 @@ from functools import partial
 from typing import IO, TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 from cluster.api import Applied
+from cluster.duties import running_timeout
 from cluster.limits import MIB
 from cluster.snapshots.snapshot_file import group_row
 from cluster.state_machine.commands import Barrier
@@ -167,12 +168,13 @@ class ShardReader:
 
     async def durable(self) -> bool:
         """Wait until all applied entries are in the store; False on timeout."""
-        deadline = time.monotonic() + DURABLE_S
-        for group in self.host.status().groups:
-            while group_row(self.store, group.shard).applied < group.applied:
-                if time.monotonic() > deadline:
-                    return False
-                await asyncio.sleep(POLL_S)
+        try:
+            async with running_timeout(DURABLE_S):
+                for group in self.host.status().groups:
+                    while group_row(self.store, group.shard).applied < group.applied:  # noqa: ASYNC110 - the store has no event
+                        await asyncio.sleep(POLL_S)
+        except TimeoutError:
+            return False
         return True
 
     async def _on_thread(self, work: Callable[[], T]) -> T:

@@ -7,6 +7,7 @@ import time
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 from node.workers.group import MANAGER
+from quorumvault_engines.running_time import RunningClock
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -17,6 +18,11 @@ T = TypeVar("T")
 
 ANSWER_S: Final = 0.5
 """After this time a worker's previous answer is used; probes often allow one second."""
+SILENT_S: Final = 2.0
+"""A node is not ready while one of its workers has not answered for this long. After this time,
+other nodes take over the shards that the worker was leading."""
+WATCH_S: Final = 1.0
+"""Interval of the health checks that keep the request gate up to date and record events."""
 
 
 class Poll(Generic[T]):
@@ -28,10 +34,9 @@ class Poll(Generic[T]):
         self._own = own
         self._answers: dict[int, T] = {}
         self._asking: dict[int, asyncio.Task[None]] = {}
+        self._clock = RunningClock(time.monotonic, SILENT_S, WATCH_S)
         self._asked_at: dict[int, float] = {}
         """For each worker that owes an answer: since when."""
-        self._missed: dict[int, int] = {}
-        """For each worker whose answer is late: the rounds that this question has been open."""
 
     async def start(self) -> None:
         """Wait for the first answers, however long they take."""
@@ -48,20 +53,15 @@ class Poll(Generic[T]):
         return [self._method(self._own), *self._answers.values()]
 
     def overdue(self, seconds: float) -> list[int]:
-        """The workers that have owed an answer for this long."""
-        now = time.monotonic()
+        """The workers that have owed an answer for this much running time."""
+        now = self._clock.now()
         return sorted(index for index, at in self._asked_at.items() if now - at >= seconds)
-
-    def count_round(self) -> dict[int, int]:
-        """Count a round for each late answer; returns the rounds since these workers answered."""
-        self._missed = {index: self._missed.get(index, 0) + 1 for index in self.overdue(ANSWER_S)}
-        return dict(self._missed)
 
     async def refresh(self) -> None:
         """Ask again; a worker has at most one open question."""
         for index in self._answers:
             if index not in self._asking or self._asking[index].done():
-                self._asked_at.setdefault(index, time.monotonic())
+                self._asked_at.setdefault(index, self._clock.now())
                 self._asking[index] = asyncio.create_task(self._ask(index))
         if awaited := self._asking.keys() - self.overdue(ANSWER_S):
             await asyncio.wait([self._asking[index] for index in awaited], timeout=ANSWER_S)
@@ -69,4 +69,3 @@ class Poll(Generic[T]):
     async def _ask(self, index: int) -> None:
         self._answers[index] = await self._group.call(index, self._method)
         self._asked_at.pop(index, None)
-        self._missed.pop(index, None)

@@ -16,6 +16,7 @@ import time
 import traceback
 from contextlib import suppress
 from dataclasses import dataclass
+from itertools import chain
 from multiprocessing.connection import Pipe
 from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn
 
@@ -30,9 +31,10 @@ from node.exits import (
 )
 from node.hardening import end_with_parent
 from node.log_writer import drain_all, unblocked_output
+from quorumvault_engines.running_time import waits
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
     from contextlib import AsyncExitStack
     from multiprocessing.connection import Connection
 
@@ -96,14 +98,15 @@ class _Child:
             self.exit_code = os.waitstatus_to_exitcode(os.waitpid(self.pid, 0)[1])
         return self.exit_code
 
-    def end_within(self, seconds: float) -> _End:
-        while self.pipe.poll(max(0.0, seconds)):
-            if isinstance(message := self.receive(), _End):
-                return message
+    def end_within(self, timeouts: Iterator[float]) -> _End:
+        for wait_s in chain(timeouts, [0.0]):  # another worker may have used up the time
+            while self.pipe.poll(wait_s):
+                if isinstance(message := self.receive(), _End):
+                    return message
         return _End(f"worker {self.index} (process {self.pid}) hangs and is killed", EXIT_FATAL)
 
     def end_node(self) -> NoReturn:
-        end_process(self.end_within(REASON_S).line)
+        end_process(self.end_within(waits(time.monotonic, REASON_S)).line)
 
 
 class Children:
@@ -168,13 +171,13 @@ class Children:
     def close(self) -> str:
         """Wait until the workers have ended, or kill them after EXIT_S; returns why one failed."""
         children, self._children = self._children, []
-        deadline, failure = time.monotonic() + EXIT_S, ""
+        timeouts, failure = waits(time.monotonic, EXIT_S), ""
         for child in children:
             child.control.close()
             with suppress(ConnectionError):
                 child.pipe.send(None)
         for child in children:
-            end = child.end_within(deadline - time.monotonic())
+            end = child.end_within(timeouts)
             if end.exit_code:
                 failure = failure or end.line
             if child.exit_code is None:

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import itertools
-import time
 from types import SimpleNamespace
 
 import pytest
 
-from hsm import device, errors, pkcs11_thread, probation, requests
+from hsm import device, errors, probation, requests
 from hsm.return_codes import DEVICE_ERROR, GENERAL_ERROR
 from tests.support.waiting import wait_until
 
@@ -94,9 +93,9 @@ def test_a_request_of_several_slow_calls_does_not_count_as_hanging(
 
     def is_healthy_at_the_end_of_a_share(token):
         with monkeypatch.context() as patch:
-            start = time.monotonic() - vendor["signs"]
-            a_second_for_each_hmac = SimpleNamespace(monotonic=lambda: start + vendor["signs"])
-            patch.setattr(pkcs11_thread, "time", a_second_for_each_hmac)
+            clock = token.module.thread.clock
+            start = clock.now() - vendor["signs"]
+            patch.setattr(clock, "now", lambda: start + vendor["signs"])  # a second for each HMAC
             requests.subset_prfs(token, made._keys, REGISTRATION_ID)
             return made.healthy
 

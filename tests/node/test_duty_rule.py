@@ -21,7 +21,7 @@ STARTERS = {
     "ThreadPoolExecutor",
 }
 ALLOWED = {
-    "cluster/duties.py": (2, "the supervisor itself"),
+    "cluster/duties.py": (4, "the supervisor itself, and the timer of one timeout"),
     "cluster/threads.py": (1, "the fixed pools"),
     "cluster/host/runtime.py": (3, "an error in a tick or a stamp ends the process"),
     "cluster/storage/disk_thread.py": (1, "an error or a hang ends the process"),

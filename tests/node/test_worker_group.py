@@ -22,7 +22,7 @@ from node.listeners import ListenerReport
 from node.monitoring.health import HealthInputs, checks
 from node.monitoring.worker_report import Activity, WorkerState
 from node.refusals import BackupRefused
-from node.status.overview import HUNG_ROUNDS, Overview
+from node.status.overview import HUNG_S, Overview
 from node.worker import Worker
 from node.workers import merge
 from node.workers.doubt import SharedDoubt
@@ -88,7 +88,14 @@ async def test_a_host_gives_no_shares_while_any_other_worker_is_in_doubt(groups)
         assert [x.share_servers(0)[0].node_id == node for node, x in hosts.items()] == serving
 
 
-async def test_the_node_ends_when_a_worker_misses_many_rounds(groups, monkeypatch):
+@pytest.fixture
+def clock(monkeypatch):
+    made = SimpleNamespace(now=0.0, monotonic=lambda: made.now)
+    monkeypatch.setattr("node.workers.poll.time", made)
+    return made
+
+
+async def test_the_node_ends_when_a_worker_misses_many_rounds(groups, clock, monkeypatch):
     lines = []
     monkeypatch.setattr("node.status.overview.end_process", lines.append)
     for group in groups:
@@ -97,14 +104,15 @@ async def test_the_node_ends_when_a_worker_misses_many_rounds(groups, monkeypatc
     async with AsyncExitStack() as closing:
         await overview.start(closing)
         groups[2].provide(Worker, SimpleNamespace(check=asyncio.Event().wait))
-        for _ in range(HUNG_ROUNDS - 1):
+        for _ in range(int(HUNG_S)):
             await overview.watch()
+            clock.now += 1
         assert not lines
         await overview.watch()
-    assert lines == [f"worker 2 has not answered for {HUNG_ROUNDS} s; start the node again"]
+    assert lines == [f"worker 2 has not answered for {HUNG_S:g} s; start the node again"]
 
 
-async def test_a_worker_that_answers_late_in_every_round_does_not_end_the_node(monkeypatch):
+async def test_a_worker_that_answers_late_in_every_round_does_not_end_the_node(clock, monkeypatch):
     lines, answers = [], asyncio.Queue()
     monkeypatch.setattr("node.status.overview.end_process", lines.append)
     monkeypatch.setattr("node.workers.poll.ANSWER_S", 0)
@@ -118,8 +126,9 @@ async def test_a_worker_that_answers_late_in_every_round_does_not_end_the_node(m
         for _ in range(3):
             answers.put_nowait(None)
         await overview.start(closing)
-        for _ in range(HUNG_ROUNDS):
+        for _ in range(2 * int(HUNG_S)):
             await overview.watch()
+            clock.now += 1
             answers.put_nowait(None)
             await answers.join()
     assert not lines

@@ -12,6 +12,7 @@ import multiprocessing
 import os
 import resource
 import signal
+import time
 from typing import TYPE_CHECKING, Final
 from uuid import UUID
 
@@ -45,6 +46,7 @@ from node.startup.stores import check_layout, check_shards, read_stamps
 from quorumvault.admin.doctor.facts import HsmFacts
 from quorumvault_engines._engines import StoreDamage, StoreFile
 from quorumvault_engines.encoding import b64u_encode
+from quorumvault_engines.running_time import waits
 
 if TYPE_CHECKING:
     from multiprocessing.connection import Connection
@@ -101,7 +103,7 @@ def round_trip(
     probe.start()
     sender.close()
     try:
-        if not receiver.poll(TIMEOUT_S):
+        if not any(map(receiver.poll, waits(time.monotonic, TIMEOUT_S))):
             return HsmFacts(
                 f"{config.hsm.module} did not answer within {TIMEOUT_S:.0f} s",
                 "check the device, its network and its daemon; the node would hang, too",
