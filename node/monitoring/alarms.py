@@ -16,7 +16,7 @@ from cluster import duties
 from cluster.raft.alarms import critical_runbook
 from cluster.transport.certificates import AUTHORITY_NOTICE_DAYS
 from node.monitoring.untrusted import cut
-from node.monitoring.verdict import OVERLOADED, Alarm, ranges
+from node.monitoring.verdict import OVERLOADED, SYNC, Alarm, ranges
 from quorumvault_engines.text import printable
 from quorumvault_engines.version import describe
 
@@ -97,12 +97,7 @@ def alarms(
         if others:
             text = f"{node.name} is not ready: {', '.join(others)}"
             found.append(Alarm("warning", text, "NodeNotReady"))
-        if report.revision < newest:
-            text = f"has revision {report.revision} of the cluster file, but others have {newest}"
-            found.append(Alarm("warning", f"{node.name} {text}", "ChangeUnfinished"))
-        if report.level < level:
-            text = f"is at level {report.level}, others {level}: run 'quorumvault cluster finalize'"
-            found.append(Alarm("warning", f"{node.name} {text}", "ChangeUnfinished"))
+        found += _of_cluster_file(node, report, newest, level)
         found += _of_host(node, report)
         found += _of_performance(node, report, shards)
         found += _of_tenants(node, report)
@@ -242,6 +237,20 @@ def _of_clocks(
                 f"{name}: its clock is {off}; synchronise it, tokens depend on it",
                 "ClockSkew",
             )
+
+
+def _of_cluster_file(
+    node: NodeLine, report: StatusReport, revision: int, level: int
+) -> Iterator[Alarm]:
+    """The node has missed a change; `revision` and `level` are the highest of all nodes."""
+    if report.revision < revision:
+        text = f"has revision {report.revision} of the cluster file, but others have {revision}"
+        if report.level == level:  # otherwise the next alarm names the command
+            text += f": {SYNC}"
+        yield Alarm("warning", f"{node.name} {text}", "ChangeUnfinished")
+    if report.level < level:
+        text = f"is at level {report.level}, others {level}: run 'quorumvault cluster finalize'"
+        yield Alarm("warning", f"{node.name} {text}", "ChangeUnfinished")
 
 
 def _of_tenants(node: NodeLine, report: StatusReport) -> Iterator[Alarm]:

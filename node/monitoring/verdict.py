@@ -13,6 +13,8 @@ OUTAGES: Final = ("NoLeader", "ShareGiversShort", "ClientsRefused", "TenantRefus
 """The runbooks of the alarms that mean that clients are not served."""
 OVERLOADED: Final = "Overloaded"
 """The runbook of the alarm that the vault is turning calls away."""
+SYNC: Final = "run 'quorumvault member sync --cluster DIR'"
+"""Ends the alarm about a node that has missed a change of the cluster file."""
 
 Verdict = Literal["healthy", "degraded", "no-quorum"]
 NodeState = Literal["ready", "drained", "not ready", "cut off", "no answer"]
@@ -171,6 +173,11 @@ class Overview:
         pages = [alarm.runbook for alarm in self.alarms if alarm.runbook in OUTAGES]
         if pages and any(alarm.runbook == "FilesGone" for alarm in self.alarms):
             pages = ["FilesGone"]  # the other runbooks may advise a restart, which loses the data
+        elif "NoLeader" in pages and any(alarm.text.endswith(SYNC) for alarm in self.alarms):
+            return (
+                f"{SYNC}, because a node has missed a change of the cluster file. If that does not"
+                " help, follow docs/runbooks/NoLeader.md"
+            )
         if self.is_overloaded:
             pages.append(OVERLOADED)
         return f"follow docs/runbooks/{pages[0]}.md" if pages else ""

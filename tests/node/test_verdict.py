@@ -14,7 +14,7 @@ from node.console.state import cluster_state
 from node.monitoring.alarms import MAX_LINE
 from node.monitoring.judge import judge
 from node.monitoring.status_report import CertificateLine, Counts, NodeView, TenantLine
-from node.monitoring.verdict import Silent
+from node.monitoring.verdict import SYNC, Silent
 from quorumvault.admin.doctor import judge_online
 from quorumvault.admin.doctor.gather_online import NodeFacts
 from quorumvault.cli.cluster import status_table
@@ -250,7 +250,7 @@ CASES = {
         lambda told: told.update(
             {n: f.changed(r, revision=1) for n, r in told.items() if n != 2}),
         "degraded", 2,
-        ["node 2 (amsterdam) has revision 0 of the cluster file, but others have 1"],
+        [f"node 2 (amsterdam) has revision 0 of the cluster file, but others have 1: {SYNC}"],
     ),
 }  # fmt: skip
 
@@ -565,6 +565,22 @@ def test_without_a_quorum_the_vault_is_called_down_with_a_next_step(change, step
     found = judge(f.PLACES, told)
     assert found.headline == "no-quorum: the vault is down"
     assert f"docs/runbooks/{step}.md" in found.next_step
+
+
+@pytest.mark.parametrize(
+    ("changes", "step"),
+    [
+        ({}, "follow docs/runbooks/NoLeader.md"),
+        ({"revision": 1}, "run 'quorumvault member sync --cluster DIR', because"),
+        ({"revision": 1, "level": 2}, "follow docs/runbooks/NoLeader.md"),
+    ],
+)
+def test_a_vault_without_a_leader_is_told_to_update_a_node_that_missed_a_change(changes, step):
+    dead(1, 4)(told := f.five())
+    for node in (2, 3, 5):
+        unled = [msgspec.structs.replace(x, role="follower", leader=0) for x in told[node].groups]
+        told[node] = f.changed(told[node], groups=unled, **({} if node == 3 else changes))
+    assert judge(f.PLACES, told).next_step.startswith(step)
 
 
 def test_nodes_with_different_settings_are_not_healthy():
