@@ -1,4 +1,4 @@
-"""Makes SoftHSM as slow as an HSM on the network, through the module in `slow_hsm.c`."""
+"""Makes SoftHSM as slow as an HSM on the network, through the module in `slow_softhsm.c`."""
 
 from __future__ import annotations
 
@@ -9,7 +9,8 @@ from typing import Final
 from chaos.process.disk_shim import build
 from quorumvault.local.cluster import softhsm_module
 
-SOURCE: Final = Path(__file__).with_name("slow_hsm.c")
+SOURCE: Final = Path(__file__).with_name("slow_softhsm.c")
+"""A node syncs and protects a token's files only if its module has "softhsm" in its name."""
 _MICROSECONDS: Final = struct.Struct("=I")
 
 
