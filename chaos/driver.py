@@ -27,6 +27,10 @@ class DriverError(Exception):
     """The driver failed, not the vault."""
 
 
+class NotDoneError(DriverError):
+    """The vault has refused or not answered an operator, which it may do during other faults."""
+
+
 class Death(Struct, frozen=True):
     """A node ended, but not by our kill."""
 
@@ -91,7 +95,7 @@ class Driver(Protocol):
 
         Raises:
             FaultRefusedError: it is not supported.
-            DriverError: it could not be applied.
+            DriverError, NotDoneError: it could not be applied.
         """
         ...
 

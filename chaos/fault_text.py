@@ -13,6 +13,8 @@ def describe(fault: f.Fault) -> str:  # noqa: C901, PLR0912 - one case per kind
     match fault:
         case f.Kill(node):
             return f"Kill node {node}"
+        case f.PowerCut(node):
+            return f"Cut the power of node {node}"
         case f.Start(node):
             return f"Start node {node}"
         case f.Stop(node):

@@ -21,7 +21,13 @@ _FIXED = {"frozen": True, "forbid_unknown_fields": True, "tag_field": "fault"}
 
 
 class Kill(Struct, tag="kill", **_FIXED):
-    """SIGKILL or power cut: data that was not fsynced is lost."""
+    """SIGKILL. Only the simulator also loses the data that was not synced."""
+
+    node: NodeId
+
+
+class PowerCut(Struct, tag="power-cut", **_FIXED):
+    """Kill the node, and discard all that it has not synced, also in its token."""
 
     node: NodeId
 
@@ -137,7 +143,7 @@ class DiskSlow(Struct, tag="disk-slow", **_FIXED):
 
 
 class DiskFull(Struct, tag="disk-full", **_FIXED):
-    """Use up the disk space."""
+    """Use up the space on the disk that has the node's data and its token."""
 
     node: NodeId
 
@@ -253,6 +259,7 @@ class Heal(Struct, tag="heal", **_FIXED):
 
 Fault = (
     Kill
+    | PowerCut
     | Start
     | Stop
     | RestartLoop
@@ -289,8 +296,9 @@ Fault = (
     | Heal
 )
 KINDS: Final[tuple[type[Struct], ...]] = get_args(Fault)
-NOT_SIMULATED: Final[tuple[type[Struct], ...]] = (Stop, Unplug, Plug, LookupSlow)
-"""The simulator has no processes to stop, no network interfaces and no host names."""
+NOT_SIMULATED: Final[tuple[type[Struct], ...]] = (Stop, PowerCut, Unplug, Plug, LookupSlow)
+"""The simulator has no processes to stop, no network interfaces and no host names. Each of its
+kills is a power cut."""
 
 
 class Planned(Struct, frozen=True, forbid_unknown_fields=True):

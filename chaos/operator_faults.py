@@ -1,15 +1,17 @@
 """Operator actions as faults: drain, undrain and leadership transfer, through the admin listener.
 
-A refusal or a missing answer is reported as the result, not as an error.
+A refusal or a missing answer raises NotDoneError. A chaos run reports it as the result.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 from typing import TYPE_CHECKING, Final, assert_never
 
 from chaos import faults as f
+from chaos.driver import NotDoneError
 from cluster.types import NodeId
 from node.monitoring.verdict import LEADER, Silent
 from quorumvault.admin.client import AdminClient, CallRefused
@@ -45,7 +47,8 @@ class Operator:
         """Put a drained node back into service; does nothing for others."""
         if node in self._drained:
             self._drained.discard(node)
-            await self.do(f.Undrain(NodeId(node)))
+            with contextlib.suppress(NotDoneError):
+                await self.do(f.Undrain(NodeId(node)))
 
 
 def _operate(connection_file: Path, fault: OperatorFault) -> str:
@@ -66,22 +69,22 @@ def _operate(connection_file: Path, fault: OperatorFault) -> str:
 def _transfer(client: AdminClient, heir: int, shard: int) -> str:
     reports = [each for each in client.statuses().values() if not isinstance(each, Silent)]
     if not reports:
-        return "no node answers"
+        raise NotDoneError("no node answers")
     shard %= len(reports[0].groups)
     for report in reports:
         if report.groups[shard].role == LEADER:
             request = json.dumps({"shard": shard, "to": heir}).encode()
             leader = report.node
             answer = client.call(leader, "POST", "/v1/leader/transfer", request, CALL_S)
-            return f"node {leader} led shard {shard}; its answer: {_told(answer)}"
-    return f"shard {shard} has no leader"
+            return _told(answer, f"node {leader} led shard {shard}; its answer: ")
+    raise NotDoneError(f"shard {shard} has no leader")
 
 
-def _told(answer: bytes | CallRefused | Silent) -> str:
+def _told(answer: bytes | CallRefused | Silent, before: str = "") -> str:
     match answer:
         case CallRefused():
-            return f"refused: {answer.reason}"
+            raise NotDoneError(f"{before}refused: {answer.reason}")
         case Silent():
-            return f"no answer: {answer.reason}"
+            raise NotDoneError(f"{before}no answer: {answer.reason}")
         case _:
-            return ", ".join(f"{name} {value}" for name, value in json.loads(answer).items())
+            return before + ", ".join(f"{key} {value}" for key, value in json.loads(answer).items())

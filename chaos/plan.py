@@ -303,7 +303,7 @@ def taken_away(fault: Fault, members: Sequence[int]) -> frozenset[int] | None:
             f.Kill(node) | f.Stop(node) | f.RestartLoop(node) | f.Pause(node) | f.Flap(node)
             | f.ResetLinks(node) | f.Unplug(node) | f.DiskFull(node) | f.DiskFails(node)
             | f.DiskRestored(node) | f.ByteFlipped(node) | f.HsmGone(node) | f.Replace(node)
-            | f.Drain(node)
+            | f.Drain(node) | f.PowerCut(node)
         ):  # fmt: skip
             return frozenset({node})
         case f.Partition(sides):

@@ -45,7 +45,7 @@ class RunReport(Struct, frozen=True):
     """The results of a run, without its history."""
 
     name: str
-    """The scenario, or `random`."""
+    """The scenario, or `random`, `schedule` or `load`."""
     seed: int
     driver: str
     wan: str
@@ -79,6 +79,8 @@ class RunReport(Struct, frozen=True):
     """For each seat; empty without --workers."""
     calls: tuple[Call, ...] = ()
     """The calls that users made during the faults, if the scenario has any."""
+    notes: tuple[str, ...] = ()
+    """Which faults of the scenario were replaced by gentler ones, and why."""
 
     @property
     def good(self) -> bool:
@@ -184,6 +186,7 @@ def as_page(report: RunReport, timeline: Timeline) -> Page:
         faults=faults,
         sections=(
             Section("Violations of the rules in docs/spec/rules.md", report.violations, "bad"),
+            Section("Gentler faults than the scenario names", report.notes),
             Section("Outages", describe_outages(timeline)),
             Section("Faults", [f"{clock(each.at_ms)} {each.text}" for each in faults]),
             Section("Users with the SDK", _calls(report.calls)),

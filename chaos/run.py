@@ -22,9 +22,10 @@ from chaos.clients.client import OutOfPatienceError
 from chaos.clients.crowd import FINAL_FROM, PROBES_FROM, Crowd
 from chaos.clients.phone import TWINS_FROM
 from chaos.clients.users import Users
-from chaos.driver import DriverError, FaultRefusedError, refuse_unless_possible
+from chaos.damage import Damage
+from chaos.driver import DriverError, FaultRefusedError, NotDoneError, refuse_unless_possible
 from chaos.fault_text import describe
-from chaos.faults import DiskSlow, HsmSlow, LinkSlow, kind
+from chaos.faults import DiskSlow, Heal, HsmSlow, LinkSlow, kind
 from chaos.gaps import MS, Gaps
 from chaos.plan import MAX_AWAY, taken_away
 from chaos.report import Done, RunReport
@@ -37,8 +38,8 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
     from pathlib import Path
 
-    from chaos.driver import Driver
-    from chaos.faults import Planned, Schedule
+    from chaos.driver import Death, Driver
+    from chaos.faults import Fault, Planned, Schedule
 
 HEAL_S: Final = 120.0
 """How long all members may take to be ready: they read their whole disk, then elect leaders."""
@@ -65,6 +66,12 @@ class RunPlan:
     """Never take away a third node, even if starts take longer than planned."""
     workers: tuple[int, ...] = ()
     demand: progress.Demand = field(default_factory=progress.Demand)
+    notes: tuple[str, ...] = ()
+    """Which faults of a scenario were replaced by gentler ones, and why."""
+    account_prefix: str = ""
+    """Not empty if others use the vault too. The shares for their accounts are only counted."""
+    least_operations: int = 0
+    """The run goes on until each phone has done this many."""
 
     @property
     def measures_slowness(self) -> bool:
@@ -88,9 +95,11 @@ class Run:
         self._driver = driver
         self._plan = plan
         self._say = say
-        self._done: list[tuple[int, Planned, str]] = []
+        self._done: list[tuple[int, Fault, str]] = []
         """(time in ns, fault, result)."""
         self._violations: list[str] = []
+        self._damage = Damage()
+        self._earlier_deaths = len(driver.deaths)
         self._began_ns = self._stopped_ns = 0
         self._names: dict[int, str] = {}
         """The data center of each node that has been a member."""
@@ -106,6 +115,7 @@ class Run:
             seed=plan.seed,
             shards=plan.shards,
             limit=plan.limit,
+            prefix=plan.account_prefix,
         )
 
     @classmethod
@@ -122,8 +132,8 @@ class Run:
         await driver.start()
         return cls(driver, plan, say)
 
-    async def go(self) -> RunReport:
-        """Do the run and return the report."""
+    async def go(self, until: Callable[[], Awaitable[None]] | None = None) -> RunReport:
+        """Do the run and return the report. After the schedule, the load goes on during `until`."""
         async with self.crowd as crowd:
             await self._without_faults(self.users.prepare())
             await crowd.start()
@@ -135,6 +145,8 @@ class Run:
             following = asyncio.create_task(self.trails.follow())
             try:
                 await self._play(began)
+                if until is not None:
+                    await until()
             finally:
                 following.cancel()
             ended = time.monotonic_ns()
@@ -192,15 +204,31 @@ class Run:
         return time.monotonic_ns() - began
 
     async def _one(self, planned: Planned) -> None:
-        at_ns = time.monotonic_ns()
         try:
-            seen = await self._driver.apply(planned.fault)
+            seen = await self.record(planned.fault, self._driver.apply)
         except (DriverError, FaultRefusedError) as error:
-            seen = f"NOT DONE: {error}"
-            self._violations.append(f"driver: {kind(planned.fault)}: {error}")
-        self._done.append((at_ns, planned, seen))
+            seen = _not_done(error)
+            if not isinstance(error, NotDoneError):
+                self._violations.append(f"driver: {kind(planned.fault)}: {error}")
         self._say(f"  {planned.at_ms / 1000:6.1f} s  {describe(planned.fault)} ({seen})")
-        self._update_nodes()
+
+    async def record(self, fault: Fault, apply: Callable[[Fault], Awaitable[str]]) -> str:
+        """Apply a fault, and add it to the report even if that raises an error."""
+        at_ns, seen = time.monotonic_ns(), ""
+        self._expect(fault)
+        try:
+            seen = await apply(fault)
+        except Exception as error:
+            seen = _not_done(error)
+            raise
+        finally:
+            self._done.append((at_ns, fault, seen))
+            self._update_nodes()
+        return seen
+
+    def _expect(self, fault: Fault) -> None:
+        self._damage.add(fault, self._driver.nodes)
+        self.crowd.can_be_served = self._damage.leaves_quorum(self._driver.nodes)
 
     def _update_nodes(self) -> None:
         """Use the current members: a new node has another id and address."""
@@ -211,6 +239,7 @@ class Run:
     async def _heal(self) -> float:
         """End all faults and check liveness; returns the seconds until all members were ready."""
         began = time.monotonic()
+        self._expect(Heal())
         try:
             await self._driver.heal(HEAL_S)
         except DriverError as error:
@@ -219,7 +248,7 @@ class Run:
         self._update_nodes()
         self._say(f"  Healing took {healed_s:.1f} s. Waiting until every client is served.")
         try:
-            await self.crowd.everybody(SERVED_S)
+            await self.crowd.everybody(SERVED_S, self._plan.least_operations)
         except TimeoutError as error:
             self._violations.append(f"liveness: after healing: {error}")
         self._stopped_ns = time.monotonic_ns()
@@ -259,16 +288,27 @@ class Run:
             self.final_state,
             expectations,
             self._plan.limit,
-            self.users.registrations,
+            self._unrecorded(),
         )
         self._judge_progress()
         trails, earlier = self.trails.by_node, self.trails.earlier
         found = audit.check(history, self.crowd.records, trails, earlier, self._plan.limit)
         self._violations += map(str, found)
-        self._violations += verdict.of_nodes(self._driver.deaths, self._driver.logs)
+        self._violations += verdict.of_nodes(self._deaths, self._driver.logs)
         self._violations += verdict.internal_errors(history)
         if not self.testimony.given:
             self._violations.append("witness: no node gave a share, so the run proves nothing")
+
+    def _unrecorded(self) -> set[str]:
+        """The registrations whose attempts are not in the history."""
+        if not self._plan.account_prefix:
+            return self.users.registrations
+        ours = {record.hex() for record in self.crowd.records.values()}
+        return {each for each, record in self.testimony.records.items() if record not in ours}
+
+    @property
+    def _deaths(self) -> tuple[Death, ...]:
+        return tuple(self._driver.deaths[self._earlier_deaths :])
 
     def _judge_progress(self) -> None:
         found = progress.check(self.users.calls, self._plan.demand.least_per_second)
@@ -297,11 +337,12 @@ class Run:
             healed_s=round(healed_s, 1),
             schedule=plan.schedule,
             done=tuple(
-                Done((at - began) // MS, planned.fault, seen, span)
-                for (at, planned, seen), span in zip(done, spans, strict=True)
+                Done((at - began) // MS, fault, seen, span)
+                for (at, fault, seen), span in zip(done, spans, strict=True)
             ),
             impossible=dict(self._driver.impossible),
-            deaths=tuple(self._driver.deaths),
+            deaths=self._deaths,
+            notes=plan.notes,
             violations=tuple(self._violations),
             audit=pages.audit_counts(self.trails.by_node.values()),
             calls=tuple(self.users.calls),
@@ -321,6 +362,10 @@ class Run:
     def write_history(self, path: Path) -> None:
         """Write the history as JSON lines."""
         self.crowd.history.write(path)
+
+
+def _not_done(error: Exception) -> str:
+    return str(error) if isinstance(error, NotDoneError) else f"NOT DONE: {error}"
 
 
 async def _until(ns: int) -> None:

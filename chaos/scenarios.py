@@ -1,7 +1,7 @@
 """Named schedules of faults.
 
 `seconds` is the duration of the load; every schedule ends with `Heal`. No schedule leaves the vault
-without a quorum for longer than clients wait, so every client must be served. A scenario with a
+without a quorum for long, and every client must be served. A scenario with a
 `demand` also requires that users are served while its faults last (I14).
 """
 
@@ -37,6 +37,14 @@ class Scenario(Struct, frozen=True):
     seconds: int
     schedule: Schedule
     demand: Demand = Demand()
+
+    def without_power_cuts(self) -> Schedule:
+        """Its schedule with kills in their place, for a machine that cannot discard writes."""
+        return tuple(
+            Planned(each.at_ms, f.Kill(fault.node)) if isinstance(fault, f.PowerCut) else each
+            for each in self.schedule
+            for fault in [each.fault]
+        )
 
 
 def _at(*steps: tuple[float, Fault | Iterable[Fault]]) -> Schedule:
@@ -212,13 +220,79 @@ _ALL: Final = (
     ),
     Scenario(
         "power-cut-all",
-        "All five nodes are killed at once and restarted, three times.",
+        "All five nodes lose their power and their unsynced data at once, three times.",
         "Every acknowledged count and key must survive.",
         46,
         _at(
-            *((4 + 14 * time, map(f.Kill, EVERYBODY)) for time in range(3)),
+            *((4 + 14 * time, map(f.PowerCut, EVERYBODY)) for time in range(3)),
             *((5 + 14 * time, map(f.Start, EVERYBODY)) for time in range(3)),
             (46, f.Heal()),
+        ),
+    ),
+    Scenario(
+        "power-cut-paused",
+        "Two nodes are paused, and a third loses its power. Then the paused nodes return with it, "
+        "and the other two are paused.",
+        "The three must have every acknowledged count and key.",
+        40,
+        _at(
+            (3, (f.Pause(N1), f.Pause(N2))),
+            (13, f.PowerCut(N5)),
+            (14, (f.Pause(N3), f.Pause(N4))),
+            (15, (f.Resume(N1), f.Resume(N2), f.Start(N5))),
+            (32, (f.Resume(N3), f.Resume(N4))),
+            (40, f.Heal()),
+        ),
+    ),
+    Scenario(
+        "long-pause",
+        "Two nodes with slow disks are paused for 35 s, in the middle of their writes.",
+        "They must not blame their disks, and must rejoin when they resume.",
+        50,
+        _at(
+            (1, (f.DiskSlow(N1, 100), f.DiskSlow(N2, 100))),
+            (5, (f.Pause(N1), f.Pause(N2))),
+            (40, (f.Resume(N1), f.Resume(N2))),
+            (50, f.Heal()),
+        ),
+    ),
+    Scenario(
+        "star",
+        "A node is cut off and falls behind. Then it is the only node that reaches the others.",
+        "It must catch up and lead, or the vault has no service.",
+        85,
+        _at(
+            (3, f.Partition(((N1, N2, N3, N4), (N5,)))),
+            (12, f.Partition(tuple((N5, node) for node in EVERYBODY[:-1]))),
+            (82, WHOLE),  # Clients give up after a minute.
+            (85, f.Heal()),
+        ),
+    ),
+    Scenario(
+        "drain-paused",
+        "An operator drains a node while two others are paused.",
+        "No guess may be lost or counted twice, and the vault must recover.",
+        32,
+        _at(
+            (3, (f.Pause(N1), f.Pause(N2))),
+            (8, f.Drain(N3)),
+            (20, (f.Resume(N1), f.Resume(N2))),
+            (26, f.Undrain(N3)),
+            (32, f.Heal()),
+        ),
+    ),
+    Scenario(
+        "replace-cut-off",
+        "A node is replaced while another is cut off. The new node is killed again and again "
+        "while it fetches its data over slow links.",
+        "It must take over, and nobody may gain a guess.",
+        70,
+        _at(
+            (3, (f.Partition(((N1, N2, N3, N4), (N5,))), f.Kill(N2), f.LinkSlow(N2, 150))),
+            (8, f.Replace(N2)),
+            (9, f.RestartLoop(NodeId(6), 4, 4_500)),
+            (50, f.Partition(((N1, NodeId(6), N3, N4, N5),))),
+            (70, f.Heal()),
         ),
     ),
     Scenario(

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 from collections import defaultdict
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
@@ -35,6 +35,8 @@ class Testimony:
     refused: tuple[Mapping[str, Any], ...]
     elements: Mapping[WitnessedAttempt, frozenset[str]]
     """Attempt → hashes of the combined elements; more than one is a violation."""
+    records: Mapping[str, str] = field(default_factory=dict)
+    """Registration → its record."""
 
     def evaluated(self, threshold: int = 3) -> dict[tuple[str, int], set[str]]:
         """(registration, era) → attempts with shares of `threshold` seats."""
@@ -92,6 +94,7 @@ def read(files: Iterable[Path]) -> Testimony:
     given: dict[WitnessedAttempt, set[int]] = defaultdict(set)
     elements: dict[WitnessedAttempt, set[str]] = defaultdict(set)
     refused: list[Mapping[str, Any]] = []
+    records: dict[str, str] = {}
     for path in files:
         if not path.exists():
             continue
@@ -107,12 +110,14 @@ def read(files: Iterable[Path]) -> Testimony:
                 refused.append(line)
             elif line["kind"] == "attempt" and line["result"] == "given":
                 given[_attempt(line)].add(line["seat"])
+                records[line["registration_id"]] = line["record_id"]
             elif line["kind"] == "evaluation" and line["attempt_id"]:  # registrations have none
                 elements[_attempt(line)].add(line["element_sha256"])
     return Testimony(
         {key: frozenset(seats) for key, seats in given.items()},
         tuple(refused),
         {key: frozenset(hashes) for key, hashes in elements.items()},
+        records,
     )
 
 

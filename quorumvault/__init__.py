@@ -11,6 +11,7 @@ The subpackages are:
 - `_protocol` and `_io`: the SDK's decisions, and the network, clock and files that it uses.
 - `backup`: encrypted backups of a user's files.
 - `storage`: the folders and providers that hold file backups and the vault's own backups.
+- `testing`: a vault for an app's tests, which they may break.
 - `admin` and `cli`: the operator's library and the command line.
 - `local` and `conformance`: a vault on this machine, and the conformance test for clients.
 

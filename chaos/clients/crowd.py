@@ -5,7 +5,8 @@ at the same node again and again, which shows when a shard has no service. New a
 throughout, because a first registration has its own steps.
 
 A phone that gives up is a violation only if a quorum could have served it. So its time starts again
-while the probes find most nodes down. The run limits how long they may take to come back.
+while the probes find most nodes down, or the faults leave no quorum. The run limits how long
+they may take to come back.
 """
 
 from __future__ import annotations
@@ -52,16 +53,27 @@ class Crowd:
         seed: for everything random.
         shards: of the vault; each gets probes.
         limit: guesses per registration.
+        prefix: of all account names.
     """
 
     def __init__(
-        self, connection_file: Path, *, count: int, seed: int, shards: int, limit: int
+        self,
+        connection_file: Path,
+        *,
+        count: int,
+        seed: int,
+        shards: int,
+        limit: int,
+        prefix: str = "",
     ) -> None:
         self._file = connection_file
         self._count = count
         self._seed = seed
         self._shards = shards
         self._limit = limit
+        self._prefix = prefix
+        self.can_be_served = True
+        """False while the faults leave no quorum."""
         self.history = History()
         self.phones: list[Phone] = []
         self.records: dict[str, bytes] = {}
@@ -115,7 +127,7 @@ class Crowd:
                 number,
                 self.history,
                 random.Random(f"{self._seed} phone {number}"),  # noqa: S311 - a seed reproduces
-                f"phone-{number}",
+                f"{self._prefix}phone-{number}",
             )
             for number in range(self._count)
         ]
@@ -134,7 +146,9 @@ class Crowd:
             await self._pause(NEWCOMER_EVERY_S)
             if self._stopping:
                 return
-            phone = Phone(self._vault, self._count, self.history, draws, f"newcomer-{number}")
+            phone = Phone(
+                self._vault, self._count, self.history, draws, f"{self._prefix}newcomer-{number}"
+            )
             with self._noting_errors(phone):
                 await phone.register(b"right")
             self.records[phone.account] = phone.record_id
@@ -147,7 +161,7 @@ class Crowd:
         for number in range(CANDIDATES):
             if len(self._probed) == self._shards:
                 return
-            account = f"probed-{number}"
+            account = f"{self._prefix}probed-{number}"
             client = Client(self._vault, PROBES_FROM, self.history, draws, account)
             await client.register(b"probed")
             shard = shard_of(client.record_id, self._shards)
@@ -182,7 +196,7 @@ class Crowd:
                 self._down.discard(node)
             else:
                 self._down.add(node)
-            if len(self._down & probe.vault.urls.keys()) > MAX_AWAY:
+            if len(self._down & probe.vault.urls.keys()) > MAX_AWAY or not self.can_be_served:
                 self._vault.down_at = max(time.monotonic(), self._quiet_until)
             await self._pause(PROBE_EVERY_S)
 
@@ -201,13 +215,13 @@ class Crowd:
         except RefusedError as error:
             self.ended.append(f"I4: {phone.account} got a permanent error: {error}")
 
-    async def everybody(self, timeout_s: float) -> None:
-        """Wait until each running phone has finished two more operations.
+    async def everybody(self, timeout_s: float, least: int = 0) -> None:
+        """Wait until each running phone has finished two more operations, and `least` in all.
 
         Raises:
             TimeoutError: names the phones that have not.
         """
-        target = {phone.account: phone.done + 2 for phone in self.phones}
+        target = {phone.account: max(phone.done + 2, least) for phone in self.phones}
         deadline = time.monotonic() + timeout_s
         while True:
             waiting = [

@@ -54,6 +54,7 @@ NEVER: Final[dict[type[msgspec.Struct], str]] = {
     f.DiskFull: f"a Docker volume has no size limit; {PROCESS}",
     f.DiskFreed: f"a Docker volume has no size limit; {PROCESS}",
     f.DiskFails: f"Docker cannot make a volume fail or slow; {PROCESS}",
+    f.PowerCut: f"a volume keeps the writes that were not synced; {PROCESS}",
     f.TornWrite: f"a container cannot write half a sector; {SIMULATOR}",
     f.DiskCopied: f"this driver does not change the contents of volumes; {PROCESS}",
     f.DiskRestored: f"this driver does not change the contents of volumes; {PROCESS}",

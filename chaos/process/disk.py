@@ -1,12 +1,15 @@
 """The data directory of a node process on a small file system of its own, and copies of it.
 
 Where mounting is allowed, it is a tmpfs of fixed size, so it can really be full (ENOSPC) without
-affecting other files. A copy is taken while the process is paused, like a volume snapshot.
+affecting other files. For power cuts, it is an ext4 file system in an image file. It may hold the
+node's token too. A copy is taken while the process is paused, like a volume snapshot, and leaves
+out the token, which stands for a separate device.
 """
 
 from __future__ import annotations
 
 import errno
+import fcntl
 import os
 import shutil
 import struct
@@ -24,6 +27,8 @@ BRANCH, LEAF = 1, 2
 SIZE_BYTES: Final = 128 * 1024 * 1024
 """A hundred times what a short run writes, with room for snapshots."""
 BALLAST: Final = "ballast"
+_SHUT_DOWN, _WITHOUT_FLUSH = 0x8004_587D, struct.pack("I", 2)
+"""EXT4_IOC_SHUTDOWN and EXT4_GOING_FLAGS_NOLOGFLUSH, from linux/ext4.h."""
 CHUNK_BYTES: Final = 1024 * 1024
 FILL_PAUSE_S: Final = 0.02
 """Pause between two chunks: at most 50 MiB are written in a second."""
@@ -48,6 +53,19 @@ def why_no_mount() -> str | None:
     return None
 
 
+def why_no_power_cut() -> str | None:
+    """Why no file system on a loop device can be mounted here; None if it can."""
+    if why_no_mount() is not None:
+        return "discarding unsynced data needs root, with the right to mount"
+    if shutil.which("mkfs.ext4") is None:
+        return "mkfs.ext4 is needed; on Debian, run apt-get install e2fsprogs"
+    try:
+        os.close(os.open("/dev/loop-control", os.O_RDWR))
+    except OSError:
+        return "loop devices are needed, which a container gets only with --privileged"
+    return None
+
+
 class NodeDisk:
     """The data directory of a node. The node must be down when contents are exchanged.
 
@@ -60,24 +78,60 @@ class NodeDisk:
         self.path = path
         self._image = aside / "image"
         self._right = aside / "right"
-        self._mounted = False
+        self._device = aside / "ext4"
+        self._mounted: Path | None = None
 
     def mount(self) -> None:
-        """Mount a tmpfs of SIZE_BYTES over the directory.
+        """Mount a tmpfs of SIZE_BYTES over the directory; raises OSError."""
+        self._mount(self.path, "tmpfs", f"size={SIZE_BYTES},mode=0700", "quorumvault-chaos")
 
-        Raises:
-            OSError: mount failed.
+    def mount_with_token(self, token_dir: Path, *, for_power_cuts: bool) -> None:
+        """Move the token and the still empty directory to one new file system; raises OSError.
+
+        Links take their places, so the node's settings stay.
         """
-        self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
-        options = f"size={SIZE_BYTES},mode=0700"
-        _run("mount", "-t", "tmpfs", "-o", options, "quorumvault-chaos", str(self.path))
-        self._mounted = True
+        place = self.path.with_name("disk")
+        if for_power_cuts:
+            self._device.parent.mkdir(mode=0o700, exist_ok=True)
+            _run("mkfs.ext4", "-q", "-m0", "-b4096", str(self._device), f"{SIZE_BYTES >> 10}k")
+            self._mount(place, "ext4", "loop", str(self._device))
+        else:
+            self._mount(place, "tmpfs", f"size={SIZE_BYTES},mode=0700", "quorumvault-chaos")
+        self.path.mkdir(mode=0o700, exist_ok=True)
+        for folder in (self.path, token_dir):
+            folder.symlink_to(shutil.move(folder, place / folder.name))
+        self._sync()
+
+    def _mount(self, place: Path, kind: str, options: str, device: str) -> None:
+        place.mkdir(mode=0o700, parents=True, exist_ok=True)
+        _run("mount", "-t", kind, "-o", options, device, str(place))
+        self._mounted = place
 
     def unmount(self) -> None:
-        """Unmount it, which deletes its contents; a second call does nothing."""
-        if self._mounted:
-            _run("umount", str(self.path))
-            self._mounted = False
+        """Unmount it, even if a test has a file open there; a second call does nothing."""
+        if self._mounted is not None:
+            _run("umount", "--lazy", str(self._mounted))
+            self._mounted = None
+
+    def cut_power(self) -> None:
+        """Discard all that was not synced, and mount the disk again; raises OSError."""
+        place = self._mounted or self.path
+        folder = os.open(place, os.O_RDONLY | os.O_DIRECTORY)
+        try:
+            # The call stops whichever file system has this folder, even that of the machine.
+            number = os.fstat(folder).st_dev
+            loop = Path(f"/sys/dev/block/{os.major(number)}:{os.minor(number)}/loop/backing_file")
+            if not loop.exists() or not self._device.samefile(loop.read_text().removesuffix("\n")):
+                raise OSError(f"{place} is not on the node's own loop device")
+            fcntl.ioctl(folder, _SHUT_DOWN, _WITHOUT_FLUSH)
+        finally:
+            os.close(folder)
+        self.unmount()
+        # Another mount namespace may keep the stopped file system alive, so a copy is mounted.
+        stopped = self._device.rename(self._device.with_suffix(".stopped"))
+        _run("cp", "--sparse=always", str(stopped), str(self._device))
+        stopped.unlink()
+        self._mount(place, "ext4", "loop", str(self._device))
 
     def fill(self) -> int:
         """Write a file until the disk is full, slowly enough for a node; returns its size."""
@@ -122,6 +176,7 @@ class NodeDisk:
         self._set_aside()
         _empty(self.path)
         _copy(self._image, self.path)
+        self._sync()
 
     def flip(self, where: float) -> str:
         """Change one bit of the stores, at `where` (0 to 1) of their length; describes it.
@@ -146,7 +201,13 @@ class NodeDisk:
         """Restore the right contents."""
         _empty(self.path)
         _copy(self._right, self.path)
+        self._sync()
         shutil.rmtree(self._right)
+
+    def _sync(self) -> None:
+        """A later power cut must not undo what the test itself has put on the disk."""
+        if self._mounted is not None:
+            _run("sync", "--file-system", str(self._mounted))
 
     def discard_original(self) -> None:
         """Delete the original contents, because the node has continued with the changed ones."""

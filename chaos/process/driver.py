@@ -1,7 +1,7 @@
 """The driver for five node processes on this machine.
 
-Its faults are real: signals, cut TCP proxies, full or old disks, missing token directories, moved
-wall clocks. Mounts and preloaded libraries are only set up when a schedule needs them. If a node
+Its faults are real: signals, cut TCP proxies, full or old disks, power cuts, missing token
+directories, moved wall clocks. Some of them need `chaos.process.equipment`. If a node
 ends by itself, the driver records it together with the fault that explains it, if there is one. The
 end of the fault or the healing starts it again, as an operator would.
 """
@@ -22,12 +22,9 @@ from typing import TYPE_CHECKING, Final
 from chaos import faults as f
 from chaos.driver import Death, DriverError, FaultRefusedError, refusals, tag
 from chaos.operator_faults import Operator
-from chaos.process import replacement, slow_lookup
-from chaos.process.clock import SOURCE as CLOCK_SOURCE
-from chaos.process.clock import WallClock, ahead_s
-from chaos.process.disk import NodeDisk, why_no_mount
-from chaos.process.disk_shim import DiskShim, DiskShimError, build
-from chaos.process.slow_hsm import SlowHsm
+from chaos.process import equipment, replacement, slow_lookup
+from chaos.process.clock import ahead_s
+from chaos.process.disk_shim import DiskShimError
 from node.monitoring.client_checks import CLIENT_CHECKS
 from node.monitoring.verdict import Silent
 from quorumvault.admin.client import AdminClient
@@ -40,6 +37,7 @@ if TYPE_CHECKING:
     from msgspec import Struct
 
     from chaos.faults import Fault
+    from quorumvault.local.cluster import Process
     from quorumvault.local.wan import Wan
 
 EXIT_UNEXPECTED: Final = 1
@@ -58,16 +56,7 @@ STOP_S: Final = 30.0
 SYNC_AGAIN_S: Final = 3.0
 REPLACE_AGAIN_S: Final = 3.0
 HMACS_PER_SHARE: Final = 6
-NEEDS_MOUNT: Final = (f.DiskFull, f.DiskFreed)
-NEEDS_SHIM: Final = (f.DiskFails, f.DiskSlow)
-NEEDS_CLOCK: Final = (f.ClockJump, f.ClockDrift, f.ClockStrobe)
-NEEDS_WAN: Final = (f.Cut, f.Partition, f.Flap, f.ResetLinks, f.SlowWire, f.LinkSlow, f.LookupSlow)
-NEVER: Final[dict[type[Struct], str]] = {
-    f.BadWire: "TCP does not lose, duplicate or reorder data; use the simulator",
-    f.TornWrite: "a process cannot write half a sector; use the simulator",
-    f.Unplug: "a process has no network interface; use the driver 'docker'",
-    f.Plug: "a process has no network interface; use the driver 'docker'",
-}
+POLL_S: Final = 0.05
 
 
 class ProcessDriver:
@@ -81,6 +70,7 @@ class ProcessDriver:
         grace_s: seconds of grace after the last guess.
         workers: for each seat; by default one.
         kinds: names of the faults to prepare for; None: all supported ones.
+        whole_nodes: let `Kill` end the whole node. Otherwise it kills each worker in turn.
         say: called with progress messages.
     """
 
@@ -96,6 +86,7 @@ class ProcessDriver:
         grace_s: int = 5,
         workers: Sequence[int] = (),
         kinds: frozenset[str] | None = None,
+        whole_nodes: bool = False,
         say: Callable[[str], None] = lambda _: None,
     ) -> None:
         self._root = root
@@ -104,15 +95,14 @@ class ProcessDriver:
         self._workers = workers
         self._kills = 0
         self._say = say
-        self.impossible: Mapping[str, str] = _impossible(wan)
-        self._kinds = set(map(tag, f.KINDS)) if kinds is None else set(kinds)
-        self._kinds -= set(self.impossible)
+        self._whole_nodes = whole_nodes
+        self.impossible: Mapping[str, str] = equipment.impossible(wan)
+        wanted = set(map(tag, f.KINDS) if kinds is None else kinds)
+        self._equipment = equipment.Equipment(root, wanted - set(self.impossible))
+        self._disks = self._equipment.disks
         self._cluster: ProcessCluster | None = None
-        self._disks: dict[int, NodeDisk] = {}
-        self._clocks: dict[int, WallClock] = {}
-        self._shims: dict[int, DiskShim] = {}
-        self._lookups: dict[int, slow_lookup.SlowLookup] = {}
-        self._hsms: dict[int, SlowHsm] = {}
+        self._replacements = 0
+        """The number of replacements whose new node has no id yet."""
         self._turns: dict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._excuses: dict[int, dict[int, str]] = defaultdict(dict)
         self._lost: dict[int, str] = {}
@@ -171,60 +161,34 @@ class ProcessDriver:
                 workers=self._workers,
                 say=self._say,
             )
-            if self._wants((f.LookupSlow,)):
+        except (ClusterError, OSError) as error:
+            raise DriverError(str(error)) from error
+        await self.start_on(self._cluster)
+
+    async def start_on(self, cluster: ProcessCluster) -> None:
+        """Take a vault whose nodes do not run, start them, and wait until all are ready."""
+        self._cluster = cluster
+        try:
+            if self._equipment.has(f.LookupSlow):
                 self._wan.host = slow_lookup.HOST
-                self.cluster.write_configs()
-            for number in self.nodes:
-                await asyncio.to_thread(self._prepare, number)
+                cluster.write_configs()
+            for node in cluster.nodes.values():
+                await _to_its_end(self._equipment.prepare, node)
             for number in self.nodes:
                 await self._spawn(number)
-            await self.cluster.until_ready(self.nodes)
+            await cluster.until_ready(self.nodes)
         except (ClusterError, DiskShimError, OSError) as error:
             raise DriverError(str(error)) from error
 
-    def _prepare(self, number: int) -> None:
-        """Prepare disk, clock and shim of a node that is not started yet, if they are needed."""
-        node = self.cluster.nodes[number]
-        disk = self._disks[number] = NodeDisk(node.data_dir, node.folder / "aside")
-        if self._wants(NEEDS_MOUNT):
-            disk.mount()
-        if self._wants((f.HsmSlow,)):
-            hsm = self._hsms[number] = SlowHsm(self._root / f"hsm-delay-{number}")
-            node.environment |= hsm.environment
-        preload: list[str] = []
-        if self._wants(NEEDS_SHIM):
-            node.data_dir.mkdir(mode=0o700, exist_ok=True)
-            shim = DiskShim(build(self._root), node.folder / "disk.rules", node.data_dir / "store")
-            self._shims[number] = shim
-            node.environment |= shim.environment
-            preload.append(shim.environment["LD_PRELOAD"])
-        if self._wants(NEEDS_CLOCK):
-            library = build(self._root, CLOCK_SOURCE)
-            clock = self._clocks[number] = WallClock(library, node.folder / "wall-clock")
-            node.environment |= clock.environment
-            preload.append(str(library))
-        if self._wants((f.LookupSlow,)):
-            lookup = self._lookups[number] = slow_lookup.SlowLookup(node.folder / "lookup-ms")
-            node.environment |= lookup.environment
-            preload.append(str(build(self._root, slow_lookup.SOURCE)))
-        if preload:
-            node.environment["LD_PRELOAD"] = ":".join(preload)
-
-    def _wants(self, kinds: tuple[type, ...]) -> bool:
-        return any(tag(kind) in self._kinds for kind in kinds)
-
     async def stop(self) -> None:
         """End every node, proxy and mount."""
-        if self._cluster is not None:
-            self._mark_killed(*self.nodes)
-            await self._cluster.stop()
-        await asyncio.gather(*self._watches, return_exceptions=True)
-        for shim in self._shims.values():
-            shim.close()
-        for clock in self._clocks.values():
-            clock.close()
-        for disk in self._disks.values():
-            await asyncio.to_thread(disk.unmount)
+        try:
+            if self._cluster is not None:
+                self._mark_killed(*self.nodes)
+                await self._cluster.stop()
+            await asyncio.gather(*self._watches, return_exceptions=True)
+        finally:
+            await _to_its_end(self._equipment.close)
 
     async def _spawn(self, number: int) -> None:
         await self.cluster.spawn(number)
@@ -234,7 +198,7 @@ class ProcessDriver:
             self._watches.add(task)
             task.add_done_callback(self._watches.discard)
 
-    async def _watch(self, number: int, process: asyncio.subprocess.Process) -> None:
+    async def _watch(self, number: int, process: Process) -> None:
         """Record the end of a process, unless the driver ended it."""
         code = await process.wait()
         if process.pid in self._killed:
@@ -254,7 +218,8 @@ class ProcessDriver:
         pids = self.cluster.nodes[number].pids
         self._kills += 1
         index = self._kills % max(1, len(pids))
-        if index == 0 or not await self._is_ready(number):  # a paused manager notices nothing
+        # A paused manager would notice nothing.
+        if index == 0 or self._whole_nodes or not await self._is_ready(number):
             await self._kill(number)
             return "SIGKILL"
         self._mark_killed(number)
@@ -350,19 +315,28 @@ class ProcessDriver:
             return True
         return False
 
+    def require(self, kind: type[Struct]) -> None:
+        """Raise FaultRefusedError unless this vault can take such a fault."""
+        for refusal in refusals(self, [tag(kind)]):
+            raise FaultRefusedError(refusal)
+        if not self._equipment.has(kind):
+            raise FaultRefusedError(
+                f"the nodes were not prepared for {tag(kind)}: start the demo with --faults "
+                f"{tag(kind)}, or LocalVault with faults=[{tag(kind)!r}]"
+            )
+
     async def apply(self, fault: Fault) -> str:
         """See `chaos.driver.Driver.apply`."""
         kind = tag(type(fault))
-        for refusal in refusals(self, [kind]):
-            raise FaultRefusedError(refusal)
-        if kind not in self._kinds:
-            raise FaultRefusedError(f"this vault was not prepared for {kind}: name it at creation")
+        self.require(type(fault))
         try:
             if isinstance(fault, f.Heal):
                 return await self._heal_all()
             if isinstance(fault, f.Cut | f.Partition | f.SlowWire):
                 return self._wire(fault)
             number = fault.node  # type: ignore[union-attr]  # BadWire is refused above
+            while number > max(self.nodes) and self._replacements:  # noqa: ASYNC110 - rare
+                await asyncio.sleep(POLL_S)
             if number not in self.cluster.nodes:
                 raise DriverError(f"{kind}: there is no node {number} (any more)")
             async with self._turns[number]:
@@ -374,6 +348,10 @@ class ProcessDriver:
         match fault:
             case f.Kill(node):
                 return await self._kill_a_worker(node)
+            case f.PowerCut(node):
+                await self._kill(node)
+                await _to_its_end(self._disks[node].cut_power)
+                return "SIGKILL, and the unsynced data is discarded"
             case f.Start(node):
                 return await self._start_node(node)
             case f.Stop(node):
@@ -426,11 +404,11 @@ class ProcessDriver:
             case f.Drain() | f.Undrain() | f.Transfer():
                 return await self._operator.do(fault)
             case f.ClockJump(node, ms):
-                self._clocks[node].jump(ms)
+                self._equipment.clocks[node].jump(ms)
             case f.ClockDrift(node, rate):
-                self._clocks[node].drift(rate)
+                self._equipment.clocks[node].drift(rate)
             case f.ClockStrobe(node, ms, times, every_ms):
-                await self._clocks[node].strobe(ms, times, every_ms)
+                await self._equipment.clocks[node].strobe(ms, times, every_ms)
             case _:
                 raise FaultRefusedError(f"driver {self.name!r} cannot inject {tag(type(fault))}")
         return await self._clock_seen(node)
@@ -438,16 +416,16 @@ class ProcessDriver:
     def _slow_down(self, fault: f.DiskSlow | f.HsmSlow | f.LinkSlow | f.LookupSlow) -> str:
         match fault:
             case f.DiskSlow(node, ms):
-                self._shims[node].set("sync", delay_s=ms / 1000)
+                self._equipment.shims[node].set("sync", delay_s=ms / 1000)
                 return f"each sync takes {ms} ms longer"
             case f.HsmSlow(node, ms):
-                self._hsms[node].set(ms / HMACS_PER_SHARE / 1000)
+                self._equipment.hsms[node].set(ms / HMACS_PER_SHARE / 1000)
                 return f"each HMAC takes {ms / HMACS_PER_SHARE:.0f} ms longer"
             case f.LinkSlow(node, ms):
                 self._wan.slow_node(node, ms)
                 return f"at least {ms} ms one way"
             case f.LookupSlow(node, ms):
-                self._lookups[node].set(ms)
+                self._equipment.lookups[node].set(ms)
                 return f"each lookup takes {ms} ms longer"
 
     async def _clock_seen(self, node: int) -> str:
@@ -497,9 +475,9 @@ class ProcessDriver:
     async def _disk_fails(self, node: int) -> str:
         """Let the next sync fail; the process must end."""
         self._excuses[node][EXIT_FATAL] = tag(f.DiskFails)
-        self._shims[node].set("sync", error=errno.EIO, times=1)
+        self._equipment.shims[node].set("sync", error=errno.EIO, times=1)
         code = await self._ended(node, DEATH_S)
-        self._shims[node].heal()
+        self._equipment.shims[node].heal()
         return (
             "it still runs, because it has not synced yet"
             if code is None
@@ -568,15 +546,21 @@ class ProcessDriver:
         """Delete a node with its disk and token, and give its seat to a new one."""
         cluster = self.cluster
         began = time.monotonic()
-        await self._kill(old)
-        await asyncio.to_thread(self._delete_files, old)
-        new = await self._write_cluster_file(old)
-        node = replacement.add_member(cluster, old, new)
-        self._joining.discard(old)
-        self._joining.add(new)
-        await replacement.provision(cluster, node)
-        await asyncio.to_thread(self._prepare, new)
-        await self._spawn(new)
+        self._replacements += 1
+        try:
+            await self._kill(old)
+            await asyncio.to_thread(self._delete_files, old)
+            new = await self._write_cluster_file(old)
+        finally:
+            self._replacements -= 1
+        async with self._turns[new]:  # A fault for the new node waits until that runs.
+            node = replacement.add_member(cluster, old, new)
+            self._joining.discard(old)
+            self._joining.add(new)
+            await replacement.provision(cluster, node)
+            await _to_its_end(self._equipment.prepare, node)
+            await self._spawn(new)
+            await cluster.until_listening(new)
         await replacement.until_voter(cluster, old, REPLACE_S)
         return f"node {new} has the seat after {time.monotonic() - began:.1f} s"
 
@@ -627,14 +611,7 @@ class ProcessDriver:
         if self.cluster.wan is not None:
             self.cluster.wan.heal()
             self.cluster.wan.usual()
-        for shim in self._shims.values():
-            shim.heal()
-        for lookup in self._lookups.values():
-            lookup.set(0)
-        for hsm in self._hsms.values():
-            hsm.set(0)
-        for clock in self._clocks.values():
-            clock.reset()
+        self._equipment.reset()
         started = []
         for number in self.nodes:
             async with self._turns[number]:
@@ -665,17 +642,10 @@ class ProcessDriver:
             raise DriverError(str(error)) from error
 
 
-def _impossible(wan: str) -> dict[str, str]:
-    """The faults that this machine or this WAN cannot do, and why."""
-    found = {tag(kind): reason for kind, reason in NEVER.items()}
-    no_mount = why_no_mount()
-    if no_mount is not None:
-        found |= {tag(kind): no_mount for kind in NEEDS_MOUNT}
-    if wan == "none":
-        found |= {tag(kind): "there is no simulated WAN (--wan none)" for kind in NEEDS_WAN}
-    if shutil.which("cc") is None and shutil.which("gcc") is None:
-        reason = "a C compiler is needed; on Debian, run apt-get install gcc libc6-dev"
-        found |= {
-            tag(kind): reason for kind in (*NEEDS_CLOCK, *NEEDS_SHIM, f.HsmSlow, f.LookupSlow)
-        }
-    return found
+async def _to_its_end(work: Callable[..., None], *arguments: object) -> None:
+    """Run `work` in a thread. Even if this is cancelled, no mount appears after it has returned."""
+    done = asyncio.ensure_future(asyncio.to_thread(work, *arguments))
+    try:
+        await asyncio.shield(done)
+    finally:
+        await asyncio.wait([done])

@@ -136,7 +136,7 @@ class Injector:
             case f.Cut(sender, receiver):
                 ends = self.member(sender).id, self.member(receiver).id
                 self._links.cut(*ends, stalled=rng.random() < 0.4)
-            case f.Stop() | f.Unplug() | f.Plug() | f.LookupSlow():
+            case f.Stop() | f.PowerCut() | f.Unplug() | f.Plug() | f.LookupSlow():
                 raise ValueError(f"{name} is not simulated (chaos.faults.NOT_SIMULATED)")
             case f.BadWire(loss, double, reorder):
                 self._world.loss, self._world.refused = loss / 2, loss / 2

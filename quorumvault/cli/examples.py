@@ -216,7 +216,14 @@ EXAMPLES: Final[dict[str, tuple[str, ...]]] = {
     ),
     "backup disable": ("quorumvault backup disable --delete-copies",),
     "chaos drill": ("quorumvault chaos drill --connection probe.json --html drill.html",),
-    "chaos run": ("quorumvault chaos run --random --duration 60 --seed 7",),
+    "chaos inject": (
+        "quorumvault chaos inject kill 1 2 --connection connection.json",
+        "quorumvault chaos inject partition 1,2 3,4,5 --connection connection.json",
+    ),
+    "chaos run": (
+        "quorumvault chaos run --random --duration 60 --seed 7",
+        "quorumvault chaos run --schedule faults.txt",
+    ),
     "chaos list": ("quorumvault chaos list",),
     "chaos sim": ("quorumvault chaos sim --seeds 1..20", "quorumvault chaos sim --restores 2"),
     "debug bundle": (

@@ -17,6 +17,7 @@ import secrets
 import shutil
 import signal
 import socket
+import time
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -35,9 +36,11 @@ from cluster.types import NodeId, Seat
 from quorumvault.admin import connection_file
 from quorumvault.admin import create as creation
 from quorumvault.local.python_process import QUORUMVAULT
+from quorumvault.local.stray import StrayProcess, status_of
 from quorumvault.local.wan import DATA_CENTERS, Wan
 from quorumvault.local.workers import processes_of, with_workers
 from quorumvault_engines.durable_file import replace_file
+from quorumvault_engines.inputs import InputError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Sequence
@@ -57,6 +60,7 @@ PORT_BLOCK: Final = 32
 PORT_RANGE: Final = range(25_472, 29_088, PORT_BLOCK)
 READY_TIMEOUT_S: Final = 60.0
 POLL_S: Final = 0.05
+Process = asyncio.subprocess.Process | StrayProcess
 
 
 class ClusterError(Exception):
@@ -110,7 +114,7 @@ class ProcessNode:
 
     entry: NodeEntry
     folder: Path
-    process: asyncio.subprocess.Process | None = None
+    process: Process | None = None
     environment: dict[str, str] = field(default_factory=dict)
 
     @property
@@ -126,7 +130,12 @@ class ProcessNode:
     @property
     def argv(self) -> list[str]:
         """The command that starts the node."""
-        return [*QUORUMVAULT, "node", "run", "--config", str(self.config)]
+        return [*QUORUMVAULT, *self.arguments]
+
+    @property
+    def arguments(self) -> list[str]:
+        """The end of that command, by which its processes can be recognised."""
+        return ["node", "run", "--config", str(self.config)]
 
     @property
     def log(self) -> Path:
@@ -159,8 +168,22 @@ class ProcessNode:
         return self.process is not None and self.process.returncode is None
 
     @property
+    def pid(self) -> int | None:
+        """The id of its first process, while that runs."""
+        return self.process.pid if self.process is not None and self.running else None
+
+    @property
+    def restart(self) -> list[str]:
+        """The command with which anybody can start it."""
+        own = {"SOFTHSM2_CONF": self.environment["SOFTHSM2_CONF"]}
+        own |= dict(sorted(self.environment.items() - os.environ.items()))
+        return ["env", *(f"{name}={value}" for name, value in own.items()), *self.argv]
+
+    @property
     def pids(self) -> list[int]:
         """Its running workers, the manager first."""
+        if isinstance(self.process, StrayProcess):
+            return self.process.pids
         return [] if self.process is None else processes_of(self.process.pid)
 
     def set_workers(self, workers: int) -> None:
@@ -185,9 +208,11 @@ class ProcessNode:
 
     async def until_ended(self) -> None:
         """Wait until all its workers have ended."""
-        if self.process is not None:
-            await self.process.wait()
-        while self.pids:  # noqa: ASYNC110 - only their parent could wait for the other workers
+        process = self.process
+        if process is not None:
+            await process.wait()
+        # Only their parent could wait for the other workers.
+        while self.process is process and self.pids:  # noqa: ASYNC110
             await asyncio.sleep(POLL_S)
 
     def last_line(self) -> str:
@@ -250,6 +275,11 @@ class ProcessCluster:
         self._settings = ""
         self._workers: Sequence[int] = ()
         self.ports: PortBlock | None = None
+        self.control: str | None = None
+        """The socket on which a demo takes commands, for the connection file."""
+        self.connection_copy: Path | None = None
+        """A second place for the connection file."""
+        self._written_pids: list[int | None] = []
 
     @classmethod
     async def create(
@@ -452,14 +482,10 @@ class ProcessCluster:
                 {
                     "id": node.id,
                     "dc": node.entry.dc,
-                    "pid": node.process.pid if node.running and node.process else None,
+                    "pid": node.pid,
                     "data_dir": str(node.data_dir),
                     "token_dir": str(node.token_dir),
-                    "restart": [
-                        "env",
-                        f"SOFTHSM2_CONF={node.environment['SOFTHSM2_CONF']}",
-                        *node.argv,
-                    ],
+                    "restart": node.restart,
                 }
                 for node in self.nodes.values()
             ],
@@ -477,8 +503,22 @@ class ProcessCluster:
 
     def write_connection(self) -> None:
         """Update the connection file."""
-        text = json.dumps(self.connection(), indent=2) + "\n"
-        replace_file(self.connection_file, text.encode(), mode=None)
+        content = self.connection() | ({"control": self.control} if self.control else {})
+        text = json.dumps(content, indent=2) + "\n"
+        for path in filter(None, (self.connection_file, self.connection_copy)):
+            replace_file(path, text.encode(), mode=None)
+        self._written_pids = [each["pid"] for each in content["nodes"]]
+
+    async def notice_changes(self) -> None:
+        """Adopt the nodes that were started by hand, and correct the connection file."""
+        for node in list(self.nodes.values()):
+            if not node.running:
+                await node.until_ended()  # Its workers must not be mistaken for a new node.
+                if not node.running:
+                    node.process = StrayProcess.find(node.arguments) or node.process
+        if self._written_pids != [node.pid for node in self.nodes.values()]:
+            with contextlib.suppress(OSError, InputError):  # A test may have moved the folder.
+                self.write_connection()
 
     async def start(self, which: Iterable[int] | None = None) -> None:
         """Start nodes (by default all) and wait until they are ready.
@@ -539,6 +579,28 @@ class ProcessCluster:
                 f" {self._last_line(self.nodes[min(waiting)])}"
             ) from error
 
+    async def until_listening(self, number: int) -> None:
+        """Wait until a node answers /livez, which needs no quorum; raises ClusterError."""
+        node, deadline = self.nodes[number], time.monotonic() + READY_TIMEOUT_S
+        async with aiohttp.ClientSession() as session:
+            while not await answers(session, f"http://{node.entry.ops}/livez"):
+                if not node.running:
+                    raise ClusterError(self._why_it_ended(node))
+                if time.monotonic() > deadline:
+                    raise ClusterError(f"node {number} does not answer: {self._last_line(node)}")
+                await asyncio.sleep(POLL_S)
+
+    async def until_paused(self, number: int) -> None:
+        """Wait until SIGSTOP has reached all workers of a node; raises ClusterError."""
+        node = self.nodes[number]
+        while node.running:
+            with contextlib.suppress(OSError):
+                if all(status_of(pid)[0] in "Tt" for pid in node.pids):
+                    return
+            self.pause(number)
+            await asyncio.sleep(POLL_S)
+        raise ClusterError(f"node {number} is not running, so it cannot be paused")
+
     def _why_it_ended(self, node: ProcessNode) -> str:
         code = node.process.returncode if node.process else None
         return f"node {node.id} ended with exit code {code}: {self._last_line(node)}"
@@ -552,10 +614,13 @@ class ProcessCluster:
         node = self.nodes[number]
         if node.running and node.process is not None:
             with contextlib.suppress(ProcessLookupError):
-                if what in (signal.SIGSTOP, signal.SIGCONT):
-                    os.killpg(node.process.pid, what)
-                else:
+                if what not in (signal.SIGSTOP, signal.SIGCONT):
                     node.process.send_signal(what)
+                elif isinstance(node.process, StrayProcess):  # Its group may be the user's.
+                    for pid in node.pids:
+                        os.kill(pid, what)
+                else:
+                    os.killpg(node.process.pid, what)
 
     async def kill(self, *numbers: int) -> None:
         """SIGKILL nodes and wait until they have ended."""
@@ -590,11 +655,12 @@ class ProcessCluster:
 
     async def stop(self) -> None:
         """End every node and proxy."""
-        for number in self.nodes:
-            self.resume(number)
-        await self.kill(*self.nodes)
-        for node in self.replaced.values():
-            await node.end()
+        self.control = None
+        await self.notice_changes()
+        await asyncio.gather(*(node.end() for node in (self.nodes | self.replaced).values()))
+        # This must not hide an error that is the reason for stopping.
+        with contextlib.suppress(ClusterError, KeyError, OSError, InputError):
+            self.write_connection()
         if self.wan is not None:
             await self.wan.close()
         if self.ports is not None:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final, Self
 
 import typer
 
-from quorumvault.cli.chaos import drill, run
+from quorumvault.cli.chaos import drill, inject, run
 from quorumvault.cli.chaos.files import check_writable
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.options import TextFormat, TextOutput
@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from chaos.sim.run import SimTotals, Verdict
 
 app = typer.Typer(no_args_is_help=True)
+app.command("inject")(inject.inject)
 app.command("drill")(drill.drill)
 app.command("run")(run.run)
 app.command("list")(run.list_scenarios)

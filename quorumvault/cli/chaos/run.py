@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import random
 import shutil
 import signal
@@ -11,6 +12,7 @@ import tempfile
 import textwrap
 from dataclasses import replace
 from enum import StrEnum
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final
 
@@ -22,16 +24,19 @@ from quorumvault.cli.demo import WanProfile
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.options import TextFormat, TextOutput
 from quorumvault.cli.output import print_message
+from quorumvault_engines.inputs.files import read_text
 
 if TYPE_CHECKING:
     from chaos.driver import Driver
     from chaos.report import RunReport
     from chaos.run import RunPlan
+    from chaos.scenarios import Scenario
     from chaos.timeline import Timeline
 
 
 DURATION_S: Final = 60
 MIN_TEXT_WIDTH: Final = 30
+POWER_CUT: Final = "power-cut"
 
 
 class DriverName(StrEnum):
@@ -63,6 +68,12 @@ def run(
     drawn: Annotated[
         bool, typer.Option("--random", help="Generate the faults from the seed.")
     ] = False,
+    schedule: Annotated[
+        Path | None, typer.Option(help="Play the faults in this file, with lines like: 2.5 kill 1")
+    ] = None,
+    save_schedule: Annotated[
+        Path | None, typer.Option(help="Write the faults that were played here, for --schedule.")
+    ] = None,
     seed: Annotated[
         int | None,
         typer.Option(min=0, help="The seed for faults and clients.", show_default="random"),
@@ -101,23 +112,25 @@ def run(
     The exit code is 1 if a rule is broken. The files of a successful run are deleted, unless you
     give --root.
     """
-    _check(scenario, duration, root, history, report, drawn=drawn)
-    check_writable(html)
+    _check([scenario, schedule], duration, root, report, drawn=drawn)
+    for path in (history, report, html, save_schedule):
+        check_writable(path)
     profile = _profile(driver, wan)
-    from chaos.driver import DriverError, FaultRefusedError, possible
+    from chaos.driver import DriverError, FaultRefusedError
+    from chaos.run import RunPlan
     from quorumvault.local.workers import parse_workers
 
+    given = _given(scenario, schedule)
     numbers = () if workers is None else parse_workers(workers, shards)
     folder = root or Path(tempfile.mkdtemp(prefix="quorumvault-chaos-"))
     folder.mkdir(parents=True, exist_ok=True)
     delete = False
     unwritten: list[str] = []
     try:
-        nodes = _driver(driver, folder.resolve(), profile, shards, grace, numbers)
-        plan = _plan(
-            scenario, seed, duration or DURATION_S, possible(nodes), profile, clients, shards
-        )
-        plan = replace(plan, workers=numbers)
+        nodes = _driver(driver, folder.resolve(), profile, shards, grace, numbers, given)
+        seed = random.getrandbits(31) if seed is None else seed
+        plan = RunPlan("random", seed, (), duration or DURATION_S, profile, clients, shards, 10)
+        plan = _with_faults(replace(plan, workers=numbers), given, nodes, may_soften=not schedule)
         print_message(f"Chaos run {plan.name}, seed {plan.seed}, driver {driver.value}")
         found, timeline = asyncio.run(_run(nodes, plan, folder, history, unwritten))
         delete = found.good
@@ -140,6 +153,8 @@ def run(
         if delete and root is None:
             shutil.rmtree(folder, ignore_errors=True)
     unwritten += _publish(found, timeline, output, report, html)
+    if save_schedule is not None:
+        write_file(save_schedule, partial(_save_schedule, found), unwritten)
     if not found.good:
         raise Failure(
             f"the run with seed {plan.seed} failed its checks; its files are in {folder}",
@@ -167,24 +182,33 @@ def _publish(
     return unwritten
 
 
+def _save_schedule(found: RunReport, path: Path) -> None:
+    """A random run may delay its faults, so the file has their real times."""
+    from chaos.faults import Planned
+    from chaos.notation import write_schedule
+
+    options = f"--seed {found.seed} --wan {found.wan} --shards {found.shards}"
+    played = tuple(Planned(each.at_ms, each.fault) for each in found.done)
+    path.write_text(f"# Played with {options}\n{write_schedule(played)}", "utf-8")
+
+
 def _check(
-    scenario: str | None,
+    sources: list[object],
     duration: int | None,
     root: Path | None,
-    history: Path | None,
     report: Path | None,
     *,
     drawn: bool,
 ) -> None:
     """Refuse invalid options before the run."""
-    if (scenario is None) is not drawn:
-        raise Failure("give either --scenario NAME or --random", Exit.USAGE)
+    if drawn + sum(each is not None for each in sources) != 1:
+        raise Failure("give either --scenario NAME or --random or --schedule FILE", Exit.USAGE)
     if duration is not None and not drawn:
-        raise Failure("--duration needs --random: a scenario has its own duration", Exit.USAGE)
+        raise Failure(
+            "--duration needs --random: a scenario or schedule has its own duration", Exit.USAGE
+        )
     if root is not None and root.exists() and (not root.is_dir() or any(root.iterdir())):
         raise Failure(f"{root} is not an empty folder: --root needs a new one", Exit.CONFLICT)
-    for path in (history, report):
-        check_writable(path)
     if report is not None and report.suffix == ".json":
         raise Failure(
             f"--report {report}: the report is text, and its JSON is written beside it as .json:"
@@ -206,7 +230,13 @@ def _profile(driver: DriverName, wan: WanProfile | None) -> str:
 
 
 def _driver(
-    driver: DriverName, folder: Path, wan: str, shards: int, grace: int, workers: tuple[int, ...]
+    driver: DriverName,
+    folder: Path,
+    wan: str,
+    shards: int,
+    grace: int,
+    workers: tuple[int, ...],
+    given: Scenario | None,
 ) -> Driver:
     if driver is DriverName.DOCKER:
         from chaos.docker.driver import DockerDriver
@@ -214,40 +244,56 @@ def _driver(
         return DockerDriver(
             folder, shards=shards, grace_s=grace, workers=workers, say=print_message
         )
+    from chaos.faults import kind
+    from chaos.notation import KINDS
     from chaos.process.driver import ProcessDriver
 
+    # The disks for power cuts are slower, so only a run that has such a fault gets them.
+    named = {kind(each.fault) for each in given.schedule} if given else set()
+    kinds = frozenset(KINDS) - {POWER_CUT} | named
     return ProcessDriver(
-        folder, wan=wan, shards=shards, grace_s=grace, workers=workers, say=print_message
+        folder,
+        wan=wan,
+        shards=shards,
+        grace_s=grace,
+        workers=workers,
+        kinds=kinds,
+        say=print_message,
     )
 
 
-def _plan(
-    scenario: str | None,
-    seed: int | None,
-    duration: int,
-    kinds: frozenset[str],
-    wan: str,
-    clients: int,
-    shards: int,
-) -> RunPlan:
-    from chaos.plan import random_schedule
-    from chaos.run import RunPlan
-    from chaos.scenarios import SCENARIOS
+def _given(name: str | None, file: Path | None) -> Scenario | None:
+    """Return the scenario that the user has named or written, if any."""
+    from chaos.notation import read_schedule
+    from chaos.scenarios import SCENARIOS, Scenario
 
-    number = random.getrandbits(31) if seed is None else seed
-    if scenario is None:
-        schedule = random_schedule(number, duration * 1000, kinds)
-        return RunPlan(
-            "random", number, schedule, duration, wan, clients, shards, limit=10, careful=True
-        )
-    if scenario not in SCENARIOS:
+    if file is not None:
+        faults = read_schedule(read_text(file, "--schedule"), f"--schedule {file}")
+        return Scenario("schedule", "", "", math.ceil(faults[-1].at_ms / 1000), faults)
+    if name is not None and name not in SCENARIOS:
         raise Failure(
-            f"there is no scenario {scenario!r}; choose one of {', '.join(SCENARIOS)}",
-            Exit.NOT_FOUND,
+            f"there is no scenario {name!r}; choose one of {', '.join(SCENARIOS)}", Exit.NOT_FOUND
         )
-    found = SCENARIOS[scenario]
-    plan = RunPlan(scenario, number, found.schedule, found.seconds, wan, clients, shards, limit=10)
-    return replace(plan, demand=found.demand)
+    return None if name is None else SCENARIOS[name]
+
+
+def _with_faults(
+    plan: RunPlan, given: Scenario | None, driver: Driver, *, may_soften: bool
+) -> RunPlan:
+    from chaos.driver import possible
+    from chaos.plan import random_schedule
+
+    if given is None:
+        drawn = random_schedule(plan.seed, int(plan.seconds * 1000), possible(driver))
+        return replace(plan, schedule=drawn, careful=True)
+    plan = replace(
+        plan, name=given.name, schedule=given.schedule, seconds=given.seconds, demand=given.demand
+    )
+    gentler, why = given.without_power_cuts(), driver.impossible.get(POWER_CUT)
+    if may_soften and why and gentler != given.schedule:
+        note = f"Each power cut was only a kill, which loses no unsynced data: {why}"
+        return replace(plan, schedule=gentler, notes=(note,))
+    return plan
 
 
 async def _run(

@@ -2,7 +2,8 @@
 
 With ``--exec`` it runs a command against the cluster instead, and exits with that command's code.
 It stops all nodes at the end. With ``--root`` the vault stays, and the next demo continues with it.
-With ``--origin`` a developer's own web page can use the vault.
+With ``--origin`` a developer's own web page can use the vault. While it runs, it takes the
+faults of ``chaos inject`` and `quorumvault.testing`.
 """
 
 from __future__ import annotations
@@ -27,6 +28,8 @@ from quorumvault_engines.inputs import InputError
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
+    from chaos.process.control import Control
+    from chaos.process.driver import ProcessDriver
     from quorumvault.cli.demo.folder import Wishes
     from quorumvault.cli.demo.page_server import PageServer
     from quorumvault.local.cluster import ProcessCluster
@@ -81,6 +84,18 @@ def demo(
         int | None,
         typer.Option(min=1, max=86_400, help="The grace period in seconds.", show_default="120"),
     ] = None,
+    limit: Annotated[
+        int | None,
+        typer.Option(min=1, max=100, help="The guesses of each account.", show_default="10"),
+    ] = None,
+    faults: Annotated[
+        str,
+        typer.Option(
+            help="Prepare the nodes for these faults of 'chaos inject', such as"
+            " power-cut,disk-slow or all. Most faults need no preparation.",
+            show_default=False,
+        ),
+    ] = "",
     witness: Annotated[
         bool, typer.Option("--witness", help="Log every share that a node gives, for tests.")
     ] = False,
@@ -114,8 +129,10 @@ def demo(
     require_linux()
     from cluster.membership.cluster_file import NAME, NAME_RULE
     from quorumvault.admin.directory import exclusive
+    from quorumvault.cli.demo.faults import chosen, refusals
     from quorumvault.cli.demo.folder import Wishes
 
+    chosen(faults, refusals(wan or WanProfile.EUROPE, is_kept=root is not None))
     if stay and command is not None:
         raise Failure(
             "with --exec, the demo ends when the command does: leave out --stay", Exit.USAGE
@@ -137,10 +154,10 @@ def demo(
             code = asyncio.run(
                 _demo(
                     folder.resolve(),
-                    Wishes(wan, shards, grace, witness, workers, name),
+                    Wishes(wan, shards, grace, witness, workers, name, limit, faults),
                     command=command,
                     connection_file=connection_file,
-                    keep_words=root is not None,
+                    is_kept=root is not None,
                     stay=stay or page_server is not None,
                     page_server=page_server,
                 )
@@ -173,38 +190,45 @@ async def _demo(
     *,
     command: str | None,
     connection_file: Path | None,
-    keep_words: bool,
+    is_kept: bool,
     stay: bool,
     page_server: PageServer | None,
 ) -> int:
-    from quorumvault.cli.demo import folder, story, supervisor
+    from chaos.driver import DriverError
+    from chaos.process.control import Control
+    from quorumvault.cli.demo import faults, folder, story
     from quorumvault.local import pages
     from quorumvault.local.cluster import ClusterError
 
     continues = folder.has_vault(root)
     signals = _signals_cancel()
-    cluster: ProcessCluster | None = None
+    closing = contextlib.AsyncExitStack()
     finished = False
     try:
         cluster = await (
             folder.reopen(root, wishes)
             if continues
-            else folder.create(root, wishes, keep_words=keep_words)
+            else folder.create(root, wishes, keep_words=is_kept)
         )
+        closing.push_async_callback(cluster.stop)
+        driver = faults.driver_for(cluster, wishes.faults, is_kept=is_kept)
+        closing.push_async_callback(driver.stop)
+        control = closing.enter_context(contextlib.closing(Control(driver)))
         with failing({InputError: Exit.CONFLICT}):
             pages.allow_origins(cluster, page_server.origins if page_server else ())
         print_message("  starting five nodes")
-        await cluster.start()
-        supervisor.copy_connection(cluster, connection_file)
+        cluster.control = control.name
+        await driver.start_on(cluster)
+        cluster.connection_copy = connection_file
+        cluster.write_connection()
         if command is not None:
-            async with _in_service(cluster, connection_file, page_server):
+            async with _in_service(driver, control, page_server):
                 return await _exec(command, cluster, connection_file, page_server)
         if not continues:  # the story uses up Alice's guesses
             await story.tell(cluster)
         finished = True
-        supervisor.copy_connection(cluster, connection_file)  # Two nodes have new process ids.
         if stay or sys.stdout.isatty():
-            async with _in_service(cluster, connection_file, page_server):
+            async with _in_service(driver, control, page_server):
                 story.say_where(cluster, connection_file or cluster.connection_file)
                 if page_server is not None:
                     page_server.say_where()
@@ -213,26 +237,27 @@ async def _demo(
             "The five nodes stop now, because stdout is not a terminal. --stay keeps them running; "
             "--exec 'CMD' runs a command against them."
         )
-    except ClusterError as error:
+    except (ClusterError, DriverError) as error:
         raise Failure(str(error), Exit.UNEXPECTED) from error
     except asyncio.CancelledError:
         if not signals:
             raise
         return 0 if finished and signals[0] == signal.SIGINT else 128 + signals[0]
     finally:
-        if cluster is not None:
-            await cluster.stop()
+        await closing.aclose()
     return 0
 
 
 @contextlib.asynccontextmanager
 async def _in_service(
-    cluster: ProcessCluster, connection_file: Path | None, page_server: PageServer | None
+    driver: ProcessDriver, control: Control, page_server: PageServer | None
 ) -> AsyncIterator[None]:
     from quorumvault.cli.demo.supervisor import supervising
 
-    serving = contextlib.nullcontext() if page_server is None else page_server.serving(cluster)
-    async with supervising(cluster, connection_file), serving:
+    serving = (
+        contextlib.nullcontext() if page_server is None else page_server.serving(driver.cluster)
+    )
+    async with supervising(driver), control.serving(), serving:
         yield
 
 
@@ -245,7 +270,8 @@ def _signals_cancel() -> list[int]:
 
     def cancel(number: int) -> None:
         signals.append(number)
-        main.cancel()
+        if len(signals) == 1:  # A second signal must not interrupt the cleanup.
+            main.cancel()
 
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, cancel, number)

@@ -11,7 +11,7 @@ from cluster.levels import WORKERS_LEVEL
 from cluster.membership.cluster_file import ClusterFileError, load
 from quorumvault.admin import connection_file
 from quorumvault.admin.certs import key_pair
-from quorumvault.admin.create import DEFAULT_GRACE_S, DEFAULT_SHARDS, write_words
+from quorumvault.admin.create import DEFAULT_GRACE_S, DEFAULT_LIMIT, DEFAULT_SHARDS, write_words
 from quorumvault.cli import certs
 from quorumvault.cli.exits import Exit, Failure, failing
 from quorumvault.cli.output import print_message, print_warning
@@ -38,6 +38,8 @@ class Wishes:
     witness: bool
     workers: str | None = None
     name: str | None = None
+    limit: int | None = None
+    faults: str = ""
 
     def worker_counts(self, shards: int) -> tuple[int, ...]:
         """The number for each seat, if the user gave any; raises InputError."""
@@ -67,6 +69,7 @@ async def create(root: Path, wishes: Wishes, *, keep_words: bool) -> ProcessClus
         wan=wishes.wan or "europe",
         shards=shards,
         workers=workers,
+        limit=wishes.limit or DEFAULT_LIMIT,
         grace_s=wishes.grace or DEFAULT_GRACE_S,
         witness=wishes.witness,
         say=_say,
@@ -93,6 +96,7 @@ async def reopen(root: Path, wishes: Wishes) -> ProcessCluster:
     fixed = (
         ("--name", wishes.name, file.name),
         ("--shards", wishes.shards, file.shards),
+        ("--limit", wishes.limit, file.limit),
         ("--grace", wishes.grace, file.grace_s),
     )
     for option, wish, value in fixed:

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 from typer import echo
 
 from quorumvault import AsyncVault, Endpoint, Exhausted, VaultError, WrongPassword
+from quorumvault.admin.create import DEFAULT_LIMIT
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.connection import load
 from quorumvault_engines.text import shell_word
@@ -27,7 +28,6 @@ if TYPE_CHECKING:
 
 ACCOUNT = "alice"
 PASSWORD = "correct horse battery staple"  # noqa: S105 - shown on the screen
-LIMIT = 10
 
 
 def _name(node: ProcessNode) -> str:
@@ -113,19 +113,21 @@ async def _guess(cluster: ProcessCluster) -> None:
     echo()
     echo("4. A thief gets into Alice's account, and guesses at each data center in turn:")
     order = list(cluster.nodes)
-    for guess in range(LIMIT):
+    limit = cluster.cluster_file.limit if cluster.cluster_file else DEFAULT_LIMIT
+    for guess in range(limit):
         node = cluster.nodes[order[guess % len(order)]]
         # With a second node the client can distinguish a wrong password from a faulty share.
         async with _phone(cluster, node.id, order[(guess + 1) % len(order)]) as phone:
             try:
                 await phone.recover(f"password{guess + 1}")
             except WrongPassword as wrong:
-                _expect(wrong.remaining == LIMIT - 1 - guess, "the vault miscounted")
+                _expect(wrong.remaining == limit - 1 - guess, "the vault miscounted")
                 echo(f"   {_name(node):24} password{guess + 1}: wrong, {wrong.remaining} left")
                 continue
         _expect(condition=False, what="a wrong password was accepted")
     echo()
-    echo("5. After ten wrong guesses, every data center refuses even the right password:")
+    count = {1: "one wrong guess", 10: "ten wrong guesses"}.get(limit, f"{limit} wrong guesses")
+    echo(f"5. After {count}, every data center refuses even the right password:")
     for node in cluster.nodes.values():
         async with _phone(cluster, node.id) as phone:
             try:
@@ -151,3 +153,4 @@ def say_where(cluster: ProcessCluster, connection_file: Path) -> None:
     connection = f"--connection {shell_word(connection_file)}"
     echo(f"   {command} cluster status {connection}")
     echo(f"   {command} record register --account bob {connection}")
+    echo(f"   {command} chaos inject kill 1 2 {connection}")

@@ -1,0 +1,108 @@
+"""Sends commands to a running demo, through the socket that its connection file names.
+
+A connection carries one request and its answer, each as a line of JSON. A load has two answers: one
+when it has begun, and its report after the caller has sent a second line.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+import struct
+import sys
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Final, Literal
+
+import msgspec
+
+from quorumvault_engines.inputs.files import read_json
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+    from pathlib import Path
+
+Command = Literal["inject", "wait", "leader", "load"]
+Outcome = Literal["done", "broken", "refused", "denied", "failed", "unreachable"]
+_CREDENTIALS: Final = struct.Struct("iII")
+"""struct ucred: process, user and group."""
+
+
+class Request(msgspec.Struct, frozen=True):
+    """A command for the demo of this vault, and no other."""
+
+    cluster_id: str
+    command: Command
+    words: tuple[str, ...]
+
+
+class Answer(msgspec.Struct, frozen=True):
+    """The result of a command."""
+
+    outcome: Outcome
+    text: str
+
+
+class DemoError(Exception):
+    """The demo did not start, refused a command, or could not carry it out."""
+
+    def __init__(self, text: str, outcome: Outcome = "failed") -> None:
+        super().__init__(text)
+        self.outcome = outcome
+
+
+class RuleBroken(AssertionError):  # noqa: N818 - a failed assertion, not an error of the test
+    """The vault has broken one of its rules. The message is the report of the load."""
+
+
+def user_of(peer: socket.socket) -> int:
+    """Return the user id of the process at the other end of a Unix socket."""
+    found = peer.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+    return int(_CREDENTIALS.unpack(found)[1])
+
+
+@contextmanager
+def conversation(
+    path: Path, command: Command, words: Sequence[str] = ()
+) -> Iterator[socket.socket]:
+    """Send a request to the demo of a connection file; raises DemoError, InputError."""
+    file = read_json(path, "the connection file")
+    name = file.get("control") if isinstance(file, dict) else None
+    if sys.platform != "linux" or not str(name).startswith("@quorumvault-demo-"):
+        raise DemoError(
+            f"{path} is not the connection file of a running demo, and no other vault takes "
+            "faults: start one with 'quorumvault demo --connection-file FILE'",
+            "refused",
+        )
+    with socket.socket(socket.AF_UNIX) as demo:
+        try:
+            demo.connect(str(name).replace("@", "\0"))
+        except OSError as error:
+            text = f"the demo of {path} has ended, or runs on another machine: start it here"
+            raise DemoError(text, "unreachable") from error
+        if user_of(demo) != os.geteuid():
+            raise DemoError(
+                f"only user {user_of(demo)}, who started the demo, may do this", "denied"
+            )
+        request = Request(str(file.get("cluster_id")), command, tuple(words))
+        demo.sendall(msgspec.json.encode(request) + b"\n")
+        yield demo
+
+
+def receive(demo: socket.socket) -> str:
+    """Wait for the next answer, and return its text; raises DemoError, RuleBroken."""
+    try:
+        with demo.makefile("rb") as lines:
+            answer = msgspec.json.decode(lines.readline(), type=Answer)
+    except (OSError, msgspec.DecodeError) as error:
+        raise DemoError("the demo has ended before it answered", "unreachable") from error
+    if answer.outcome == "broken":
+        raise RuleBroken(answer.text)
+    if answer.outcome != "done":
+        raise DemoError(answer.text, answer.outcome)
+    return answer.text
+
+
+def ask(path: Path, command: Command, words: Sequence[str] = ()) -> str:
+    """Send one command, and wait for its answer; raises DemoError, InputError."""
+    with conversation(path, command, words) as demo:
+        return receive(demo)
