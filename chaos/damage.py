@@ -47,10 +47,10 @@ class Damage:
             self._cut = {(a, b) for a, b in pairs if not any({a, b} <= side for side in sides)}
         elif kind in _ENDED_BY:
             self._away.add((node, _ENDED_BY[kind]))
-            if _ENDED_BY[kind] is f.Start:  # A pause ends with its process.
-                self._away.discard((node, f.Resume))
         else:
-            self._away.discard((node, kind))
+            self._away.discard((node, f.Start if kind is f.RestartLoop else kind))
+        if kind is f.RestartLoop or _ENDED_BY.get(kind) is f.Start:
+            self._away -= {(node, f.Resume), (node, f.Undrain)}  # Both end with the process.
 
     def leaves_quorum(self, members: Sequence[int]) -> bool:
         """Whether some node can still talk with enough others for a majority."""

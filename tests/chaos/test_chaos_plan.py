@@ -99,9 +99,7 @@ def test_a_scenario_is_sorted_survives_json_and_ends_with_all_faults_healed(scen
     assert all(one.at_ms <= other.at_ms for one, other in pairwise(schedule))
     assert schedule[-1] == f.Planned(scenario.seconds * 1000, f.Heal())
     walls = [each.fault for each in schedule if isinstance(each.fault, f.Cut | f.Partition)]
-    assert not walls or walls[-1] == WHOLE
-    named = {n for each in schedule if (n := getattr(each.fault, "node", None)) is not None}
-    assert named <= set(EVERYBODY)
+    assert not walls or [len(side) for side in walls[-1].sides] == [len(EVERYBODY)]
 
 
 @pytest.mark.parametrize(

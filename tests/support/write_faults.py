@@ -166,6 +166,7 @@ def _install_filter() -> int:
 
 
 if __name__ == "__main__":
+    os.setpgid(0, 0)  # `kill` must reach only this command.
     _, socket_name, program, *sys.argv[1:] = sys.argv
     with socket.socket(socket.AF_UNIX) as to_the_test:
         to_the_test.connect(f"\0{socket_name}")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import subprocess
 from collections import Counter
 from dataclasses import dataclass
 from html import escape
@@ -15,12 +16,14 @@ from chaos import faults as f
 from chaos.checkers import audit, judge
 from chaos.fault_text import describe
 from chaos.faults import Planned, kind
+from chaos.notation import read_schedule
 from chaos.page.document import as_html
 from chaos.process.disk import why_no_mount
 from chaos.process.driver import ProcessDriver
 from chaos.report import RunReport, as_json, as_page, as_text
 from chaos.run import Run, RunPlan
 from chaos.scenarios import EVERYBODY, WHOLE
+from quorumvault.local.python_process import QUORUMVAULT
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -241,3 +244,31 @@ def test_one_trail_that_lacks_an_event_or_is_out_of_order_is_judged_broken(resul
             result.history, result.run.crowd.records, trails | {TWO: lines}, [], LIMIT
         )
         assert words in found[0].sentence
+
+
+@pytest.mark.gate
+def test_a_written_schedule_is_played_and_saved(tmp_path):
+    written, saved = tmp_path / "written.txt", tmp_path / "saved.txt"
+    written.write_text("1 kill 1 2\n3 start 1\n4 partition 5\n8 heal\n")
+    done = run_command("--schedule", written, "--save-schedule", saved, "--shards", "1")
+    assert "no rule was broken" in done
+    wanted, played = (read_schedule(each.read_text(), "file") for each in (written, saved))
+    assert [each.fault for each in played] == [each.fault for each in wanted]
+    assert all(one.at_ms >= other.at_ms - 1 for one, other in zip(played, wanted, strict=True))
+
+
+@pytest.mark.search
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize(
+    "name",
+    ["power-cut-all", "power-cut-paused", "long-pause", "star", "drain-paused", "replace-cut-off"],
+)
+def test_the_sequences_of_public_reports_break_no_rule(name):
+    assert "no rule was broken" in run_command("--scenario", name)
+
+
+def run_command(*options) -> str:
+    argv = [*QUORUMVAULT, "chaos", "run", *options]
+    done = subprocess.run(argv, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout

@@ -28,6 +28,7 @@ from quorumvault import Vault, connection, errors
 from quorumvault.admin.certs import key_pair
 from quorumvault.cli import app
 from quorumvault.cli.demo import _exec, folder
+from tests.support import forked
 from tests.support.cluster.reissue import DAY, reissue
 from tests.support.waiting import wait_until
 
@@ -47,7 +48,7 @@ CHECK_CONNECTION = """
 import json, os, pathlib, signal, subprocess, sys, time, urllib.request
 c = json.loads(pathlib.Path(os.environ["QUORUMVAULT_CONNECTION"]).read_text())
 assert list(c)[:5] == ["cluster_id","name","endpoints","ca_file","opaque_public_key"]
-assert list(c)[5:] == ["signing_keys","tenant","nfd_guess","nodes","admin"]
+assert list(c)[5:] == ["signing_keys","tenant","nfd_guess","nodes","admin","control"]
 assert c["nfd_guess"] is False
 assert [sorted(e) for e in c["endpoints"]] == [["dc","node","ops_url","seat","url"]] * 5
 assert [e["node"] for e in c["endpoints"]] == [n["id"] for n in c["nodes"]]
@@ -182,6 +183,20 @@ def test_the_demo_restarts_nodes_whose_folders_were_away_but_not_a_killed_one(tm
         wait_until(lambda: not set(pids()) & set(before[:3]), "three nodes are started again")
         assert vault.recover("right") == key
         assert pids()[3:] == [before[3], None]
+        check_that_a_kept_vault_takes_only_harmless_faults(path)
+        stray = subprocess.Popen(json.loads(path.read_text())["nodes"][4]["restart"])
+    assert stray.wait(timeout=30) == -signal.SIGKILL  # The demo leaves no node behind.
+    assert pids() == [None] * 5
+
+
+def check_that_a_kept_vault_takes_only_harmless_faults(path):
+    def inject(*words):
+        return forked.run(["chaos", "inject", *words, "--connection", path])
+
+    for name in ("power-cut", "disk-full", "disk-restored", "hsm-gone", "replace"):
+        assert "a vault that --root keeps" in inject(name, "1").stderr
+    assert "choose another one, such as lan" in inject("partition", "1").stderr
+    assert inject("stop", "4").returncode == 0
 
 
 def is_halted(ops_url):

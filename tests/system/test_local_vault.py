@@ -1,0 +1,280 @@
+"""A running demo takes faults from `chaos inject` and from `LocalVault`."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import socket
+import subprocess
+import sys
+from contextlib import contextmanager
+from pathlib import Path
+
+import psutil
+import pytest
+
+from chaos.notation import KINDS
+from chaos.process.disk import why_no_power_cut
+from chaos.process.equipment import NEVER
+from quorumvault import Unavailable, WrongPassword
+from quorumvault.testing import DemoError, LocalVault
+from tests.support import forked
+from tests.support.abilities import needs_root
+from tests.support.sdk.served_vault import skip_argon2
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.system
+
+PASSWORD = "correct horse battery staple"
+NOBODY = 65534
+
+
+@pytest.fixture(autouse=True)
+def _fast_passwords(monkeypatch):
+    skip_argon2(monkeypatch)
+
+
+def inject(file, *words):
+    done = forked.run(["chaos", "inject", *words, "--connection", file])
+    return done.returncode, done.stdout + done.stderr
+
+
+def entries(vault):
+    return {each["id"]: each for each in json.loads(vault.connection_file.read_text())["nodes"]}
+
+
+def processes(folder):
+    found = psutil.process_iter(["cmdline"])
+    return [each for each in found if str(folder) in " ".join(each.info["cmdline"] or ())]
+
+
+@pytest.fixture(scope="module")
+def demo():
+    with LocalVault(shards=2, workers=[2, 1, 1, 1, 1], limit=7) as made:
+        yield made
+    assert processes(made.connection_file.parent) == []
+    assert not made.connection_file.parent.exists()
+
+
+@pytest.fixture
+def vault(demo):
+    yield demo
+    demo.reset()
+
+
+def test_a_fault_is_in_force_when_the_command_returns(vault):
+    folder, file = Path(entries(vault)[1]["data_dir"]).parent, vault.connection_file
+    assert inject(file, "pause", "1") == (0, "pause 1: SIGSTOP\n")
+    assert [each.status() for each in processes(folder)] == ["stopped"] * 2
+    assert inject(file, "kill", "1", "2")[0] == 0
+    assert processes(folder) == []
+    assert [each["pid"] for each in entries(vault).values()][:2] == [None, None]
+    assert inject(file, "pause", "1")[0] == 1
+    assert inject(file, "start", "1")[0] == 0
+    assert entries(vault)[1]["pid"] in [each.pid for each in processes(folder)]
+    assert inject(file, "heal") == (0, "heal: healthy: 2 more nodes may fail\n")
+
+
+def test_a_test_can_cut_off_a_leader_and_ask_one_node(vault):
+    key = vault.client("alice").register(PASSWORD).backup_key
+    leader = vault.leader("alice")
+    vault.partition([leader])
+    with pytest.raises(WrongPassword) as wrong:
+        vault.client("alice").recover("a wrong guess")
+    assert wrong.value.remaining == 6
+    assert (successor := vault.leader("alice")) != leader
+    assert vault.client("alice", node=successor).recover(PASSWORD) == key
+    vault.reset()
+    assert vault.client("alice", node=leader).status().state == "none"
+
+
+def test_the_demo_adopts_a_node_that_was_killed_and_restarted_by_hand(vault):
+    node = entries(vault)[1]
+    os.kill(node["pid"], signal.SIGKILL)
+    wait_until(lambda: entries(vault)[1]["pid"] is None, "the file shows that it is dead")
+    with subprocess.Popen(node["restart"], stderr=subprocess.DEVNULL) as stray:
+        try:
+            wait_until(lambda: entries(vault)[1]["pid"] == stray.pid, "the file has its pid")
+            vault.wait_until_healthy()
+            vault.pause(1)
+            folder = Path(node["data_dir"]).parent
+            assert [each.status() for each in processes(folder)] == ["stopped"] * 2
+            vault.kill(1)
+            assert processes(folder) == []
+        finally:
+            stray.kill()
+
+
+@pytest.mark.parametrize(
+    ("words", "said"),
+    [
+        ("explode 1", "there is no fault 'explode'; choose one of kill,"),
+        ("kill 1 9", "there is no node '9'; the nodes are 1, 2, 3, 4, 5"),
+        ("unplug 1", "use the driver 'docker'"),
+        ("disk-slow 1 ms=5", "start the demo with --faults disk-slow"),
+    ],
+)
+def test_a_refused_fault_breaks_nothing(demo, words, said):
+    before = entries(demo)
+    code, text = inject(demo.connection_file, *words.split())
+    assert code == 2
+    assert said in text
+    assert entries(demo) == before
+
+
+def test_the_file_of_another_vault_reaches_no_demo(demo, tmp_path):
+    ours, other = json.loads(demo.connection_file.read_text()), tmp_path / "other.json"
+    for change, code, said in (
+        ({"control": None}, 2, "no other vault takes faults"),
+        ({"control": "/run/other.sock"}, 2, "no other vault takes faults"),
+        ({"control": "@quorumvault-demo-ended"}, 3, "has ended"),
+        ({"cluster_id": "00112233-4455-6677-8899-aabbccddeeff"}, 2, "of another vault"),
+    ):
+        other.write_text(json.dumps(ours | change))
+        found, text = inject(other, "kill", "1")
+        assert (found, said in text) == (code, True)
+    assert entries(demo)[1]["pid"]
+
+
+@needs_root
+def test_another_user_is_refused_by_the_demo_itself(demo):
+    file = json.loads(demo.connection_file.read_text())
+    request = {"cluster_id": file["cluster_id"], "command": "inject", "words": ["kill", "1"]}
+    with socket.socket(socket.AF_UNIX) as caller:
+        os.seteuid(NOBODY)
+        try:
+            caller.connect(file["control"].replace("@", "\0"))
+        finally:
+            os.seteuid(0)
+        caller.sendall(json.dumps(request).encode() + b"\n")
+        assert json.loads(caller.recv(1000))["outcome"] == "denied"
+    assert entries(demo)[1]["pid"]
+
+
+@pytest.mark.gate
+def test_a_load_can_follow_an_abandoned_one_and_outlasts_a_long_outage(vault):
+    with pytest.raises(ZeroDivisionError), vault.load():
+        raise ZeroDivisionError
+    with vault.load():
+        with pytest.raises(DemoError, match="one at a time"), vault.load():
+            pass
+        vault.pause(1, 2, 3)
+        for _ in range(3):  # Together these calls take longer than the load's users would wait.
+            with pytest.raises(Unavailable):
+                vault.client("alice").status()
+
+
+def test_a_demo_that_cannot_start_says_why():
+    with pytest.raises(DemoError, match="--faults partition: there is no simulated WAN"):
+        LocalVault(wan="none", faults=["partition"])
+
+
+def test_a_missing_program_is_named(monkeypatch):
+    monkeypatch.setenv("QUORUMVAULT_COMMAND", "/nowhere/quorumvault")
+    with pytest.raises(DemoError, match=r"'/nowhere/quorumvault'.* set QUORUMVAULT_COMMAND"):
+        LocalVault()
+
+
+def test_the_module_imports_neither_pytest_nor_the_server():
+    script = "import sys, quorumvault.testing; print(*sys.modules)"
+    modules = subprocess.check_output([sys.executable, "-c", script], text=True).split()
+    foreign = ("pytest", "node", "cluster", "hsm", "chaos", "typer", "quorumvault.local")
+    assert set(foreign).isdisjoint(modules)
+
+
+EVERY_FAULT = """
+    kill 1; start 1; stop 2; restart-loop 3 times=2 every_ms=100; heal
+    power-cut 1 2 3 4 5; heal; pause 1; resume 1
+    cut 1 2; partition 1,2; flap 3 times=2 every_ms=100; reset-links 4; heal
+    slow-wire low_ms=5 high_ms=20; link-slow 1 ms=50; lookup-slow 2 ms=100; hsm-slow 3 ms=50
+    disk-slow 4 ms=20; disk-full 5; disk-freed 5; heal
+    disk-fails 1; hsm-gone 2; hsm-back 2; heal
+    disk-copied 3; kill 3; start 3; disk-restored 3; byte-flipped 4 where=0.3; heal
+    clock-jump 1 ms=-7200000; clock-drift 2 rate=2; clock-strobe 3 ms=500 times=2 every_ms=50; heal
+    transfer 5 shard=0; drain 1; undrain 1; replace 2
+"""
+
+
+@pytest.mark.gate
+@pytest.mark.timeout(1800)
+@pytest.mark.skipif(why_no_power_cut() is not None, reason=str(why_no_power_cut()))
+def test_every_fault_of_the_process_driver_can_be_injected_under_load():
+    steps = [step.split() for line in EVERY_FAULT.strip().splitlines() for step in line.split(";")]
+    assert {KINDS[name] for name, *_ in steps} == KINDS.values() - NEVER.keys()
+    with LocalVault(shards=1, faults=["all"]) as vault:
+        alice = vault.client("alice")
+        key = alice.register(PASSWORD).backup_key
+        with vault.load():
+            for name, *words in steps:
+                vault.inject(name, *words)
+        assert 2 not in vault.nodes
+        assert alice.recover(PASSWORD) == key
+    assert str(vault.connection_file.parent) not in Path("/proc/mounts").read_text()
+
+
+USERS_TESTS = """
+import pytest
+
+pytest_plugins = ["quorumvault.testing"]
+pytestmark = pytest.mark.local_vault(shards=1, faults={faults})
+files = []
+
+def test_first(local_vault):
+    files.append(local_vault.connection_file)
+    local_vault.client("alice").register("correct horse battery staple")
+    local_vault.kill(1, 2, 3)
+
+def test_fails(local_vault):
+    assert local_vault.connection_file == files[0]
+    assert local_vault.client("alice", node=1).status().state == "none"
+    local_vault.pause(4)
+    local_vault.partition([1, 2])
+    pytest.fail("on purpose")
+
+def test_hangs(running_vault):
+    assert running_vault.client("alice").status().state == "none"
+    print("\\nhanging", running_vault.connection_file.parent, flush=True)
+    input()
+"""
+
+
+@contextmanager
+def users_pytest(tmp_path, *options):
+    faults = [] if why_no_power_cut() else ["power-cut"]
+    (tmp_path / "test_mine.py").write_text(USERS_TESTS.format(faults=faults))
+    environment = {**os.environ, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "TMPDIR": str(tmp_path)}
+    with subprocess.Popen(
+        [sys.executable, "-m", "pytest", "-s", "-Werror", "--strict-markers", *options],
+        cwd=tmp_path,
+        env=environment,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
+        process_group=0,
+    ) as process:
+        yield process
+
+
+@pytest.mark.gate
+def test_tests_share_a_healed_vault_and_a_failed_one_shows_its_faults_and_logs(tmp_path):
+    with users_pytest(tmp_path) as process:
+        said = process.communicate("\n")[0]
+    assert "1 failed, 2 passed" in said
+    assert "Failed: on purpose" in said
+    first, second, logs = said.partition("Faults of the local vault")[2].splitlines()[1:4]
+    assert (first.split(" ", 1)[1], second.split(" ", 1)[1]) == ("pause 4", "partition 1,2")
+    assert all("ready" in each.read_text() for each in Path(logs.split()[-1]).iterdir())
+    assert len(list(Path(logs.split()[-1]).iterdir())) == 5
+
+
+@pytest.mark.gate
+def test_nothing_remains_if_pytest_is_killed_with_its_process_group(tmp_path):
+    with users_pytest(tmp_path, "-k", "hangs") as process:
+        folder = Path(next(line for line in process.stdout if "hanging" in line).split()[1])
+        name = json.loads((folder / "connection.json").read_text())["control"]
+        os.killpg(process.pid, signal.SIGKILL)
+    wait_until(lambda: not folder.exists(), "the demo has deleted its folder")
+    assert processes(folder) == []
+    assert str(folder) not in Path("/proc/mounts").read_text()
+    assert name not in Path("/proc/net/unix").read_text()
