@@ -3,12 +3,14 @@
 //!
 //! - `format`: MACs and sums;
 //! - `tables`, with `read_ahead`: writes and reads through LMDB;
+//! - `failed_commit`: the repair of a meta page whose write has failed;
 //! - `last_commit`: the check for an older copy that is written over the open files;
 //! - `queue`: the way of a batch to the disk thread;
 //! - `scan`, with `pages` and `trees`: the check of the whole file at a start.
 //!
 //! No thread waits for the GIL while it holds one of the mutexes here.
 
+mod failed_commit;
 mod format;
 mod last_commit;
 mod pages;

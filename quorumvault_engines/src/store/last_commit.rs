@@ -16,6 +16,7 @@ use std::os::fd::AsRawFd;
 use std::ptr;
 use std::sync::atomic::{fence, AtomicPtr, AtomicU64, Ordering};
 
+use super::failed_commit::{OlderMeta, META_BYTES};
 use super::pages::{METAS, META_TXN_AT};
 use super::Error;
 
@@ -60,6 +61,18 @@ impl LastCommit {
         let last = self.check()?;
         self.check_meta(last.saturating_sub(1))?;
         Ok(last)
+    }
+
+    /// Copies the page that the next commit will overwrite. Only the thread that commits may call it.
+    pub fn older_meta(&self) -> OlderMeta {
+        let at = ((self.number.load(Ordering::Acquire) + 1) % METAS) as usize * self.page_bytes;
+        let metas = self.metas.load(Ordering::Relaxed);
+        // SAFETY: the bytes are inside the map, which lives as long as `self`.
+        let bytes = unsafe { metas.add(at).cast::<[u8; META_BYTES]>().read_volatile() };
+        OlderMeta {
+            at: at as u64,
+            bytes,
+        }
     }
 
     /// LMDB has committed the next transaction. It counts only if no copy has begun meanwhile.

@@ -93,7 +93,13 @@ impl Tables {
             .chain([(TXN_KEY.to_vec(), format::txn_row(txn.id() as u64, &sums))])
             .map(|(key, value)| (STORE, Op::Put { key, value }));
         self.apply(&mut txn, &own_rows.collect(), &mut sums)?;
-        txn.commit()?;
+        let older = self.last_commit.older_meta();
+        txn.commit().inspect_err(|_| {
+            // The error of the commit is the one to report.
+            if let Ok(data) = self.env.try_clone_inner_file() {
+                let _ = older.put_back(&data);
+            }
+        })?;
         self.last_commit.advance()?;
         self.checked_txn.store(last + 1, Relaxed);
         *on_disk = Some(sums);
