@@ -62,6 +62,8 @@ QUICK_RELEASED_STATES = (
     ("node", "0.5.0-python-proof"),
     ("python", "0.6.0-core-proof"),
     ("node", "0.6.0-python-proof"),
+    ("python", "0.7.0-core-three-attempts"),
+    ("node", "0.7.0-python-proof"),
 )
 
 SIZES = (0, FIRST_PLAIN_BYTES, 2 * SEGMENT_BYTES + 1)

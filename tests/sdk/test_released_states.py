@@ -11,11 +11,13 @@ import json
 import pytest
 
 from quorumvault import errors
+from quorumvault._protocol.state import LAPSE_AFTER_S
 from quorumvault._protocol.state_format import decode_state, encode_state
 from quorumvault.conformance.vault import HonestVault
 from tests.support.releases import since
 from tests.support.sdk import released_states
 from tests.support.sdk.client import Client
+from tests.support.sdk.recoveries import attempted_at, guess
 
 KEY = b"k" * 32
 
@@ -55,6 +57,8 @@ def test_no_field_of_a_state_is_lost_when_it_is_read_and_saved(release):
         "source_era",
     ):
         assert any(field in text for text in texts)
+    for field in ("typings", "tries", "used_at"):
+        assert any(f'"{field}"' in text for text in texts) == (release in since("0.7.0"))
     for text in texts:
         assert json.loads(encode_state(decode_state(text.encode()))) == json.loads(text)
 
@@ -110,6 +114,26 @@ def test_that_replacement_ends_if_the_user_has_logged_in_there_since(phone_with)
     Client(phone.previous, None).recover()
     with pytest.raises(errors.Superseded):
         phone.resume()
+
+
+@pytest.mark.parametrize("release", since("0.7.0"))
+@pytest.mark.parametrize("has_lapsed", [False, True])
+def test_a_node_that_has_had_its_try_gets_no_other_until_the_typing_ends(phone_with, has_lapsed):
+    phone = phone_with("tried")
+    phone.now += 2 * LAPSE_AFTER_S * has_lapsed
+    assert phone.recover() == KEY
+    assert (1 in attempted_at(phone.vault)) == has_lapsed
+
+
+@pytest.mark.parametrize("release", since("0.7.0"))
+@pytest.mark.parametrize(("has_lapsed", "remaining"), [(False, 7), (True, 10)])
+def test_a_saved_proof_lapses_by_its_saved_date(phone_with, has_lapsed, remaining):
+    """Only a new proof gives back the guesses that were made after the saved one."""
+    phone = phone_with("signed-and-applied")
+    guess(phone.vault, 3)
+    phone.now += 2 * LAPSE_AFTER_S * has_lapsed
+    assert phone.recover() == KEY
+    assert phone.status().guesses_remaining == remaining
 
 
 @pytest.mark.parametrize("release", ["0.5.0"])

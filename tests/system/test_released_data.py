@@ -20,6 +20,8 @@ from cluster.membership.cluster_file import encode, load
 from hsm.ceremony import join_seat_key
 from hsm.package import open_package
 from hsm.prf import check_value
+from node.config import account_names
+from node.config.running import read_config
 from quorumvault import Locked, NotRegistered, Tampered, Vault, VaultError, WrongPassword
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.local.cluster import ClusterError, ProcessCluster, ProcessNode
@@ -428,6 +430,19 @@ async def test_the_third_release_takes_its_data_back_and_then_gets_signing_keys(
         await restore.load_backup(vault, storage, vault.nodes)
         await vault.start()
         await check_keys_survived(vault, keys, "restored")
+
+
+@pytest.mark.parametrize("release", since("0.7.0"))
+async def test_a_start_refuses_to_rename_a_tenant_that_a_release_has_remembered(tmp_path, release):
+    async with released_vault(tmp_path / "vault", release) as vault:
+        for node in vault.nodes.values():
+            in_use = account_names.namings(read_config(node.config).config.tenants)
+            assert account_names.remembered(node.data_dir) == in_use != {}
+            text = node.config.read_text().replace("[[tenants]]", '[[tenants]]\nname = "renamed"')
+            node.config.write_text(text)
+            running = account_names.without_unconfirmed(read_config(node.config))
+            assert "would hide all accounts" in running.refusal
+            assert account_names.namings(running.config.tenants) == in_use
 
 
 @pytest.mark.parametrize("release", COMMITS)

@@ -37,6 +37,14 @@ def _load(vault: HonestVault, saved: dict) -> None:
     vault.record = saved["record"] and decode_record(bytes.fromhex(saved["record"]))
 
 
+def vault_of(saved: dict) -> HonestVault:
+    """Return the vault with these keys and this record, as `make_unfinished.py` stores them."""
+    seed, cluster_id = bytes.fromhex(saved["key_seed"]), UUID(saved["cluster_id"])
+    vault = HonestVault(key_seed=seed, cluster_id=cluster_id)
+    _load(vault, saved)
+    return vault
+
+
 def new_trial(listeners, client) -> Trial:
     return Trial(Scenario("released-state", "", "", "", lambda _: None), listeners, client)
 
@@ -66,11 +74,7 @@ def unfinished_texts(release: str) -> list[str]:
 def unfinished(release: str, name: str, path: Path) -> Client:
     """Return a phone with this saved state at `path`, and with the vaults as they were then."""
     made = json.loads(file_of(f"{release}-unfinished").read_text())
-    saved, vaults = made["states"][name], {}
-    for role, record in saved["records"].items():
-        keys = made["keys"][role]
-        seed, cluster_id = bytes.fromhex(keys["key_seed"]), UUID(keys["cluster_id"])
-        vaults[role] = HonestVault(key_seed=seed, cluster_id=cluster_id)
-        _load(vaults[role], keys | record)
+    saved = made["states"][name]
+    vaults = {role: vault_of(made["keys"][role] | each) for role, each in saved["records"].items()}
     path.write_text(saved["state"])
     return Client(path=path, **vaults)

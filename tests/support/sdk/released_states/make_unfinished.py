@@ -8,6 +8,7 @@ It imports that release's modules. The clients run in virtual time and without A
 the `Client` of the tests can continue these states. The keys are for tests.
 
 Only the file of 0.5.0 has attempts whose era a second node disputed. Later clients save none.
+The files before 0.7.0 lack the case `tried`.
 """
 
 from __future__ import annotations
@@ -22,10 +23,12 @@ from functools import partial
 from pathlib import Path
 
 from cluster.state_machine.record import encode_record
-from quorumvault import Superseded, WrongPassword
+from quorumvault import SignInRequired, Superseded, WrongPassword
 from quorumvault.conformance.vault import PREVIOUS_CLUSTER, HonestVault
+from quorumvault.conformance.wire import problem
 from tests.support.sdk.client import Client, Killed
 from tests.support.sdk.python_flows import PythonFlows
+from tests.support.sdk.recoveries import unopenable
 from tests.support.sdk.rust_core import RustCore
 
 VAULTS = {"vault": HonestVault(), "previous": HonestVault(cluster_id=PREVIOUS_CLUSTER)}
@@ -98,6 +101,20 @@ def superseded_at_previous(phone: Client) -> None:
     sign_false_era(phone, phone.previous)
 
 
+def tried(phone: Client) -> None:
+    """Node 1 uses its try for a password of its own, and the others ask for a new sign-in."""
+
+    def refuse(call, answer):
+        if call.step != "attempt":
+            return answer()
+        return unopenable(answer) if call.node == 1 else problem(401, "sign-in-required")
+
+    Client(phone.vault, None).register()
+    phone.vault.interfere = refuse
+    with contextlib.suppress(SignInRequired):
+        phone.recover()
+
+
 def first_registration(phone: Client, *, arrives: bool) -> None:
     kill_at(phone.vault, "put", partial(phone.register, b"new"), arrives=arrives)
 
@@ -138,6 +155,7 @@ CASES = {
     "superseded-twice": partial(superseded, times=2),
     "superseded-earlier": superseded_earlier,
     "superseded-at-previous": superseded_at_previous,
+    "tried": tried,
     "registration-unsent": partial(first_registration, arrives=False),
     "registration-sent": partial(first_registration, arrives=True),
     "change-stored": partial(password_change, step="put"),
