@@ -74,8 +74,6 @@ def test_sites_of_the_last_release_are_upgraded_and_keep_their_key(sites):
     sites.use_last_release()
     sites.create()
     assert LATEST in sites.coordinator("quorumvault --version")
-    for seat in SEATS:
-        sites.set_values(seat, ipv6=False)  # as the manual of 0.6.0 leaves it
     sites.set_values(MANAGED, tlsFiles=MANAGED_VALUES["tlsFiles"])
     at_once(lambda seat: install(sites, seat))
     sites.wait_until_healthy()

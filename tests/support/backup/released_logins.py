@@ -13,7 +13,12 @@ from tests.support import ROOT, releases
 PROGRAM = """
 import json, os, sys
 from quorumvault.backup.errors import StorageError
-from quorumvault.backup.storage import Storage, ssh_config
+from quorumvault.backup.storage import Storage
+
+if os.path.isdir("quorumvault/storage"):
+    from quorumvault.storage import ssh_config
+else:  # releases up to 0.6.0
+    from quorumvault.backup.storage import ssh_config
 
 assert ssh_config.__file__.startswith(os.getcwd())
 for line in sys.stdin:
