@@ -213,8 +213,10 @@ def _blank_slot(module: Module, label: str) -> int:
 
 def _init_token(module: Module, label: str, so_pin: Pin, pin: Pin) -> None:
     slots.init_token(module, _blank_slot(module, label), so_pin.reveal(), label)
-    module.reinitialise()  # SoftHSM gives the new token another slot
-    found = slots.tokens(module, label)
-    if len(found) != 1:
-        raise TokenMissing(label, module.path, slots.labels(module))
-    slots.set_user_pin(module, found[0].slot, so_pin.reveal(), pin.reveal())
+    # The header gets no copy yet. The token is still blank, and a repetition makes another one.
+    with softhsm_header.locked(module, label):
+        module.reinitialise()  # SoftHSM gives the new token another slot
+        found = slots.tokens(module, label)
+        if len(found) != 1:
+            raise TokenMissing(label, module.path, slots.labels(module))
+        slots.set_user_pin(module, found[0].slot, so_pin.reveal(), pin.reveal())

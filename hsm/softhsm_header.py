@@ -17,16 +17,15 @@ import fcntl
 import logging
 import os
 import stat
-import struct
 from contextlib import ExitStack, contextmanager, suppress
 from typing import TYPE_CHECKING, Final
 
 import msgspec
-from pkcs11.constants import TokenFlag
 
 from hsm import softhsm_sync
 from hsm.errors import HsmAway
-from hsm.softhsm_sync import COPY, HEADER
+from hsm.softhsm_format import IDENTITY, label_of_whole
+from hsm.softhsm_sync import COPY, HEADER, HeaderCopy
 from quorumvault_engines.durable_file import fsync, sync_directory
 
 if TYPE_CHECKING:
@@ -39,22 +38,7 @@ _UNFINISHED_COPY: Final = f"{COPY}.lock"
 """It may still belong to root. Nodes before 0.8.0 must be able to open every other kind of file."""
 _READ_ONLY: Final = frozenset({errno.EACCES, errno.EPERM, errno.EROFS})
 
-# The format of SoftHSM's ObjectFile.cpp and OSAttributes.h: a generation, and then the attributes.
-_GENERATION_BYTES: Final = 8
-_ATTRIBUTE: Final = struct.Struct(">QQQ")
-"""Its name, its kind, and then a number or the length of the bytes that follow."""
-_KIND_NUMBER: Final = 2
-_LABEL, _SERIAL, _FLAGS, _SO_PIN, _USER_PIN = range(0x8000_5349, 0x8000_534E)
-_IDENTITY: Final = slice(_GENERATION_BYTES, 104)
-"""The label and the serial number."""
-
 _log: Final = logging.getLogger("quorumvault.hsm")
-
-
-class _Copy(msgspec.Struct, frozen=True):
-    header: bytes
-    objects: frozenset[str]
-    """The token's object files. If all of them are gone, the token was initialised again."""
 
 
 @contextmanager
@@ -92,7 +76,7 @@ def protected(module: Module, label: str) -> Iterator[None]:
         for folder in softhsm_sync.token_folders(module.path):
             with _unless_read_only():
                 header = _read(folder / HEADER)
-                if _label_of_whole(header) == label:
+                if label_of_whole(header) == label:
                     _write_copy(folder, header)
                     copied.append(folder)
     try:
@@ -127,7 +111,7 @@ def _lock(module: Module, root: Path, undo: ExitStack) -> bool:
 def _write_copy(folder: Path, header: bytes) -> None:
     """The copy gets the header's owner and mode, so the node can use one that root has left."""
     like, unfinished = (folder / HEADER).stat(), folder / _UNFINISHED_COPY
-    content = msgspec.json.encode(_Copy(header, softhsm_sync.object_names(folder)))
+    content = msgspec.json.encode(HeaderCopy(header, softhsm_sync.object_names(folder)))
     unfinished.unlink(missing_ok=True)
     try:
         with open(unfinished, "xb", opener=lambda path, flags: os.open(path, flags, 0o600)) as file:
@@ -149,13 +133,13 @@ def _write_copy(folder: Path, header: bytes) -> None:
 def _settle(module: Module, folder: Path, label: str) -> bool:
     """Make the header whole and durable, and then remove its copy. Returns whether it was lost."""
     try:
-        copy = msgspec.json.decode(_read(folder / COPY), type=_Copy)
-        if _label_of_whole(copy.header) != label:
+        copy = msgspec.json.decode(_read(folder / COPY), type=HeaderCopy)
+        if label_of_whole(copy.header) != label:
             return False
         header = (folder / HEADER).read_bytes()
     except (msgspec.DecodeError, FileNotFoundError):
         return False
-    is_lost = _label_of_whole(header) is None
+    is_lost = label_of_whole(header) is None
     if is_lost:
         if not _is_remnant(header, copy, softhsm_sync.object_names(folder)):
             return False
@@ -171,32 +155,13 @@ def _settle(module: Module, folder: Path, label: str) -> bool:
     return is_lost
 
 
-def _is_remnant(header: bytes, copy: _Copy, objects: frozenset[str]) -> bool:
+def _is_remnant(header: bytes, copy: HeaderCopy, objects: frozenset[str]) -> bool:
     """Whether an interrupted write of the copied token can have left this broken header."""
     if len(header) > len(copy.header) or (copy.objects and copy.objects.isdisjoint(objects)):
         return False
     if not any(header):  # After a power failure, some file systems show unwritten data as zeros.
         return True
-    return len(header) < len(copy.header) and copy.header[_IDENTITY].startswith(header[_IDENTITY])
-
-
-def _label_of_whole(header: bytes) -> str | None:
-    """Return the token's label, or None unless the header has everything that SoftHSM wrote."""
-    values: dict[int, bytes] = {}
-    at, flags = _GENERATION_BYTES, 0
-    while at + _ATTRIBUTE.size <= len(header):
-        name, kind, number = _ATTRIBUTE.unpack_from(header, at)
-        start = at + _ATTRIBUTE.size
-        at = start if kind == _KIND_NUMBER else start + number
-        values[name] = header[start:at]
-        if name == _FLAGS:
-            flags = number
-    needed = {_LABEL, _SERIAL, _FLAGS, _SO_PIN}
-    if flags & TokenFlag.USER_PIN_INITIALIZED:
-        needed.add(_USER_PIN)
-    if at != len(header) or not needed <= values.keys():
-        return None
-    return values[_LABEL].rstrip(b" \0").decode(errors="replace")
+    return len(header) < len(copy.header) and copy.header[IDENTITY].startswith(header[IDENTITY])
 
 
 def _read(path: Path) -> bytes:

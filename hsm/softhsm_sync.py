@@ -10,18 +10,30 @@ from __future__ import annotations
 import errno
 import os
 from contextlib import suppress
+from functools import cache
 from pathlib import Path
 from typing import Final, NamedTuple
 
+import msgspec
+
 from hsm.errors import HsmAway, TokenDiskFull
-from hsm.slots import LABEL_BYTES
+from hsm.softhsm_format import attributes, label_of_whole
 
 HEADER: Final = "token.object"
 COPY: Final = "token.object.copy"
 """It exists only during a login, and after an interrupted one (`hsm.softhsm_header`)."""
 _DIRECTORY_SETTING: Final = "directories.tokendir"
+_SECTOR_BYTES: Final = 512
 _STAMP_INODES: Final = 2
 """Each object has a file and a lock file."""
+
+
+class HeaderCopy(msgspec.Struct, frozen=True):
+    """The content of COPY, as JSON."""
+
+    header: bytes
+    objects: frozenset[str]
+    """The token's object files. If all of them are gone, the token was initialised again."""
 
 
 class TokenFiles(NamedTuple):
@@ -36,7 +48,7 @@ class TokenFiles(NamedTuple):
 def token_files(module: Path, label: str) -> TokenFiles:
     """List the files up to the first one that cannot be read. Other modules have none."""
     found = TokenFiles([], [])
-    if not _is_softhsm(module):
+    if not is_softhsm(module):
         return found
     with suppress(OSError, ValueError, RuntimeError):  # A user may have no home directory.
         found.read.append(_configuration())
@@ -51,10 +63,15 @@ def token_files(module: Path, label: str) -> TokenFiles:
 
 
 def _has_label(folder: Path, label: str) -> bool:
+    """A token that awaits its repair has its label only in the copy."""
     try:
-        return label.encode().ljust(LABEL_BYTES) in (folder / HEADER).read_bytes()
-    except OSError:
+        found = label_of_whole((folder / HEADER).read_bytes())
+        if found is None:
+            copy = msgspec.json.decode((folder / COPY).read_bytes(), type=HeaderCopy)
+            found = label_of_whole(copy.header)
+    except (OSError, msgspec.DecodeError):
         return False
+    return found == label
 
 
 def sync_token_files(module: Path) -> None:
@@ -66,7 +83,7 @@ def sync_token_files(module: Path) -> None:
         HsmAway: a file could not be synced, so the last write may not survive a power failure.
 
     """
-    if not _is_softhsm(module):
+    if not is_softhsm(module):
         return
     try:
         root = _configured_token_dir()
@@ -113,14 +130,16 @@ def require_room(module: Path) -> None:
             raise TokenDiskFull
 
 
-def empty_objects(module: Path) -> set[str]:
+def unfinished_objects(module: Path) -> set[str]:
     """Return the files of the objects that SoftHSM is writing now, or has failed to write."""
     found: set[str] = set()
     for folder in token_folders(module):
         with suppress(OSError):
             for name in object_names(folder):
-                with suppress(FileNotFoundError):
-                    if not os.stat(path := f"{folder}/{name}").st_size:  # noqa: PTH116 - faster
+                with suppress(OSError):
+                    # A full disk ends a file at the end of a block, so only those files are read.
+                    size = os.stat(path := f"{folder}/{name}").st_size  # noqa: PTH116 - faster
+                    if not size % _SECTOR_BYTES and not attributes(Path(path).read_bytes()):
                         found.add(path)
     return found
 
@@ -133,7 +152,7 @@ def object_names(folder: Path) -> frozenset[str]:
 
 def has_foreign_files(module: Path) -> bool:
     """Whether SoftHSM's files may be those of another user, who could not use a new one."""
-    if not _is_softhsm(module):
+    if not is_softhsm(module):
         return False
     try:
         folders = _folders_in(_configured_token_dir())
@@ -144,7 +163,7 @@ def has_foreign_files(module: Path) -> bool:
 
 def token_dir(module: Path) -> Path | None:
     """Return SoftHSM's token directory; None for another module, or without a configuration."""
-    if _is_softhsm(module):
+    if is_softhsm(module):
         with suppress(OSError, ValueError, RuntimeError):  # A user may have no home directory.
             return _configured_token_dir()
     return None
@@ -158,8 +177,10 @@ def token_folders(module: Path) -> list[Path]:
     return []
 
 
-def _is_softhsm(module: Path) -> bool:
-    return "softhsm" in module.name
+@cache
+def is_softhsm(module: Path) -> bool:
+    """Whether the library, or the one that it is a link to, has "softhsm" in its name."""
+    return any("softhsm" in each.name for each in (module, Path(os.path.realpath(module))))
 
 
 def _folders_in(root: Path) -> list[Path]:

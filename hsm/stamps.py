@@ -23,7 +23,7 @@ from pkcs11.constants import Attribute
 
 from hsm.errors import HsmAway, HsmRefused, StampMissing
 from hsm.key_names import KEY_BYTES, LABEL_PREFIX
-from hsm.softhsm_sync import empty_objects, require_room, sync_token_files
+from hsm.softhsm_sync import require_room, sync_token_files, unfinished_objects
 from quorumvault_engines.encoding import u32, u64
 
 if TYPE_CHECKING:
@@ -119,12 +119,12 @@ def write(token: OpenToken, data: bytes, label: str = LABEL) -> None:
 def _store(token: OpenToken, label: str, value: bytes) -> None:
     """Create a stamp, and make sure that it is durable."""
     module = token.module.path
-    empty_before = empty_objects(module)
+    unfinished_before = unfinished_objects(module)
 
     def require_written() -> None:
-        # If a write has failed, SoftHSM 2.7 returns the object from its memory. Another worker's
-        # file is empty only for a moment, so `read_back` waits for it.
-        if unwritten := empty_objects(module) - empty_before:
+        # If a write has failed, SoftHSM may return the object from its memory. Another worker's
+        # file is unfinished only for a moment, so `read_back` waits for it.
+        if unwritten := unfinished_objects(module) - unfinished_before:
             raise HsmAway(f"SoftHSM could not write {min(unwritten)}: check its disk")
 
     _create(token, label, value)

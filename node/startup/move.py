@@ -63,6 +63,7 @@ if TYPE_CHECKING:
 
 SPACE_FACTOR: Final = 1.25
 """Room for the copy, relative to the pages in use. It is written in key order, so it is denser."""
+RESERVE_BYTES: Final = 256 << 10
 PROGRESS_EVERY_S: Final = 5.0
 STEP_TIMEOUT_S: Final = 1800
 SLOW_BYTES_PER_S: Final = 20_000_000
@@ -192,6 +193,7 @@ class ShardMover:
             )
         paths = layout.store_paths(self.directory.path, node.workers)
         with ExitStack() as undo:
+            self._reserve_room(undo)
             sources = self._open(undo, stamped)
             for path, (store, _) in zip(paths, sources, strict=True):
                 parts = _only(node, path, store.space().map_used)
@@ -206,6 +208,18 @@ class ShardMover:
                     ) from error
                 finally:
                     _remove_spare_copy(path)
+
+    def _reserve_room(self, undo: ExitStack) -> None:
+        """Keep some room for the next start, in case a copy fills the disk and is interrupted.
+
+        That start must log in before it deletes the copy, and a SoftHSM token on the same disk
+        needs room for a login. A start empties the folder of this file first.
+        """
+        reserve = self.directory.snapshots / "reserve"
+        with suppress(OSError):  # The check of the free space follows.
+            reserve.touch(0o600)
+            undo.callback(reserve.unlink, missing_ok=True)
+            reserve.write_bytes(os.urandom(RESERVE_BYTES))  # Zeros might be compressed.
 
     def _recover(self) -> list[bytes]:
         """Clean up after an interrupted move or rewrite; returns the stamp of each worker."""
@@ -230,6 +244,7 @@ class ShardMover:
         root, source, target = self.directory.path, len(stamped), self.node.workers
         self._progress(f"from workers = {source} to {target}")
         with ExitStack() as undo:
+            self._reserve_room(undo)
             sources = self._open(undo, stamped)
             used = sum(store.space().map_used for store, _ in sources)
             check_room(self.node, self.config.shards, source, used)
@@ -254,6 +269,7 @@ class ShardMover:
         """Replace a store by a copy with a sharded ledger. If none can be made, it stays in use."""
         self._progress(f"converting {path} to level {SHARDED_LEDGER_LEVEL}")
         with ExitStack() as undo:
+            self._reserve_room(undo)
             undo.callback(_remove_spare_copy, path)
             source = self._open_one(undo, stamped, index, path)
             try:

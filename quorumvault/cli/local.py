@@ -201,6 +201,7 @@ def provision(
 
     Further options are those of 'quorumvault hsm provision'.
     """
+    from hsm.softhsm_sync import is_softhsm
     from quorumvault.admin.restore.node import read_config
 
     config, cluster = read_config(_path())
@@ -216,7 +217,7 @@ def provision(
     _require(config.hsm.module, "install the PKCS#11 library, or correct hsm.module")
     if init_token:
         _require_blank_token(config)
-    elif resume and "softhsm" in config.hsm.module.name:
+    elif resume and is_softhsm(config.hsm.module):
         with suppress(ConflictError):
             _require_blank_token(config)
             init_token = True

@@ -9,13 +9,14 @@ import errno
 import os
 import stat
 import subprocess
+import sys
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 
 import pytest
 
 import hsm
-from hsm import Pin, errors, login, softhsm_header, stamps
+from hsm import Pin, errors, login, softhsm_header, softhsm_sync, stamps
 from hsm.pin_change import change_pin
 from hsm.settings import PinSource
 from tests.hsm.conftest import ENROLMENT, PIN, SO_PIN
@@ -187,7 +188,7 @@ def test_a_refused_pin_is_recorded_although_the_header_cannot_be_synced(token, m
     def fail(_path):
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    monkeypatch.setattr(softhsm_header.softhsm_sync, "sync_file", fail)
+    monkeypatch.setattr(softhsm_sync, "sync_file", fail)
     with pytest.raises(errors.PinWrong):
         token.stamp(pin=NEW, pin_source=source)
     assert source.refusal_file.read_bytes()
@@ -299,6 +300,34 @@ def test_a_command_does_not_log_in_on_a_full_disk(softhsm, small_disk):
     with pytest.raises(errors.TokenDiskFull):
         token.stamp()
     assert (sorted(token.folder.iterdir()), token.header.read_bytes()) == before
+
+
+@pytest.mark.slow
+def test_the_old_stamp_stays_if_the_disk_takes_only_a_part_of_the_new_one(token):
+    script = (
+        "import resource, signal, sys, hsm, pathlib; from hsm import provisioning, stamps\n"
+        "token = hsm.HsmSettings(pathlib.Path(sys.argv[1]), sys.argv[2], hsm.Pin(sys.argv[3]))\n"
+        "resource.setrlimit(resource.RLIMIT_FSIZE, (2048, 2048))\n"
+        "provisioning.with_token(token, lambda opened: stamps.write(opened, bytes(3000)))"
+    )
+    argv = [sys.executable, "-Bc", script, token.settings.module, token.settings.token_label, PIN]
+    assert (
+        b"SoftHSM could not write" in subprocess.run(argv, capture_output=True, check=False).stderr
+    )
+    assert token.stamp() == ENROLMENT
+
+
+def test_a_link_with_another_name_is_softhsm_too(softhsm, token):
+    (link := softhsm.root / "pkcs11.so").symlink_to(token.settings.module)
+    assert softhsm_sync.token_folders(link) == [token.folder]
+
+
+def test_the_checks_of_a_start_find_a_token_that_awaits_its_repair(softhsm, token):
+    other = Token(softhsm)
+    token.interrupt_a_login(b"")
+    files = softhsm_sync.token_files(token.settings.module, token.settings.token_label)
+    assert files.written == [token.folder]
+    assert other.folder not in files.read
 
 
 @pytest.mark.slow

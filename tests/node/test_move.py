@@ -6,6 +6,7 @@ import json
 import os
 import shutil
 import subprocess
+from contextlib import ExitStack
 from functools import partial
 from types import SimpleNamespace
 
@@ -29,7 +30,7 @@ from node.exits import (
     EXIT_UNEXPECTED,
     StartRefused,
 )
-from node.startup import move
+from node.startup import move, wait_for_space
 from quorumvault.admin.doctor import gather, judge
 from quorumvault.admin.doctor.facts import Level
 from tests.support.abilities import mount, needs_root
@@ -377,6 +378,7 @@ def test_a_disk_that_fills_at_any_step_of_a_compaction_loses_nothing(node, tmp_p
         rewrite(*args)
 
     monkeypatch.setattr(move.ShardMover, "_rewrite", crowded)
+    monkeypatch.setattr(move, "RESERVE_BYTES", 0)  # Its room would be enough for the trail.
     mount("-t", "tmpfs", "-o", "size=4m", "tmpfs", node.data)
     try:
         shutil.copytree(saved / "data", node.data, dirs_exist_ok=True)
@@ -397,6 +399,34 @@ def test_a_disk_that_fills_at_any_step_of_a_compaction_loses_nothing(node, tmp_p
     finally:
         subprocess.run(["/bin/umount", node.data], check=True)
     assert outcomes == {"store", "trail"}
+
+
+@pytest.mark.parametrize(
+    ("workers", "action"), [(2, StoppedNode.contents), (1, StoppedNode.compact)]
+)
+def test_a_node_starts_after_a_killed_copy_has_filled_the_disk_of_its_token(
+    node, tmp_path, monkeypatch, workers, action
+):
+    before, copy, images = node.contents(1), move.ShardMover._copy, []
+
+    def copy_and_crash(*args):
+        copy(*args)
+        images.append(node.save(tmp_path / "crashed"))
+
+    with monkeypatch.context() as patched:
+        patched.setattr(move.ShardMover, "_copy", copy_and_crash)
+        action(node, workers)
+    disk = tmp_path / "disk"
+    disk.mkdir()
+    mount("-t", "tmpfs", "-o", "size=4m", "tmpfs", disk)
+    with ExitStack() as undo:
+        undo.callback(subprocess.run, ["/bin/umount", "--lazy", disk], check=True)
+        for name in ("data", "tokens"):
+            mount("--bind", shutil.copytree(images[0] / name, disk / name), node.folder / name)
+            undo.callback(subprocess.run, ["/bin/umount", "--lazy", node.folder / name], check=True)
+        (disk / "filler").write_bytes(bytes(shutil.disk_usage(disk).free))
+        monkeypatch.setattr(wait_for_space, "_shortage", lambda _: None)  # as for a large copy
+        assert node.contents(1) == before
 
 
 def test_a_compaction_refuses_a_running_node_a_pending_move_and_an_empty_directory(node):

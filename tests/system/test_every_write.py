@@ -56,17 +56,19 @@ def sweep(vault, episode, fault, is_whole):
     if not is_whole:  # SoftHSM has just emptied this file, and it is its last write.
         name = "*.object" if episode is InterruptedVault.stamp else "token.object"
         points = [each for each in points if each[:2] == ("write", f"tokens/*/{name}")][-1:]
-    struck = 0
+    missed = []
     for point in points:
         try:
-            struck += vault.play(episode, point, fault).was_injected
+            if not vault.play(episode, point, fault).was_injected:
+                missed.append(point)
         except AssertionError as error:
             error.add_note(f"{fault.__name__} at {point}; the log:\n{vault.node.log.read_text()}")
             raise
-    took = f"{time.monotonic() - began:.0f} s"
-    sys.stdout.write(f"\n{episode.__name__}, {fault.__name__}: {struck} of {len(points)}, {took}\n")
-    # The number of a store's writes depends on timing, so a run may not reach the last of them.
-    assert struck > len(points) / 2
+    figures = f"{len(points) - len(missed)} of {len(points)}, {time.monotonic() - began:.0f} s"
+    sys.stdout.write(f"\n{episode.__name__}, {fault.__name__}: {figures}; missed {missed}\n")
+    # The numbers of batches and elections depend on timing, so a run may have fewer calls.
+    assert points
+    assert [each for each in missed if each.number == 1 or "token.object" in each.path] == []
 
 
 @cases()
