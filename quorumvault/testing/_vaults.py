@@ -153,8 +153,8 @@ class LocalVault(RunningVault):
     def inject(self, fault: str, *nodes: int | Iterable[int], **fields: float) -> str:
         """Inject any fault, as in `inject("disk-slow", 1, 2, ms=800)`, and describe its effect."""
         words = [
-            fault,
-            *(",".join(map(str, n)) if hasattr(n, "__iter__") else str(n) for n in nodes),
+            *fault.split(),
+            *(str(n) if isinstance(n, int | str) else ",".join(map(str, n)) for n in nodes),
             *(f"{name}={value}" for name, value in fields.items()),
         ]
         self.played.append(f"{time.monotonic() - self._began:.3f} {' '.join(words)}")

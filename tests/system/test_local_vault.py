@@ -206,8 +206,8 @@ def test_every_fault_of_the_process_driver_can_be_injected_under_load():
         alice = vault.client("alice")
         key = alice.register(PASSWORD).backup_key
         with vault.load():
-            for name, *words in steps:
-                vault.inject(name, *words)
+            for words in steps:
+                vault.inject(" ".join(words))
         assert 2 not in vault.nodes
         assert alice.recover(PASSWORD) == key
     assert str(vault.connection_file.parent) not in Path("/proc/mounts").read_text()
