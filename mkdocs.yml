@@ -27,6 +27,7 @@ nav:
       - apps/kotlin.md
       - apps/swift.md
       - apps/tokens.md
+      - apps/chaos-tests.md
       - apps/*
   - Back up files:
       - backup/guide.md

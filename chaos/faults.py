@@ -21,31 +21,31 @@ _FIXED = {"frozen": True, "forbid_unknown_fields": True, "tag_field": "fault"}
 
 
 class Kill(Struct, tag="kill", **_FIXED):
-    """SIGKILL. Only the simulator also loses the data that was not synced."""
+    """End the node with SIGKILL. Only the simulator also loses the data that was not synced."""
 
     node: NodeId
 
 
 class PowerCut(Struct, tag="power-cut", **_FIXED):
-    """Kill the node, and discard all that it has not synced, also in its token."""
+    """Kill the node, and discard all that it has not synced, also in its HSM token."""
 
     node: NodeId
 
 
 class Start(Struct, tag="start", **_FIXED):
-    """Start a stopped node."""
+    """Start a node that is down."""
 
     node: NodeId
 
 
 class Stop(Struct, tag="stop", **_FIXED):
-    """SIGTERM: the node drains, hands over its shards and exits with 0."""
+    """Send SIGTERM, so that the node hands over its shards and exits with 0."""
 
     node: NodeId
 
 
 class RestartLoop(Struct, tag="restart-loop", **_FIXED):
-    """Kill and start a node `times` times, `every_ms` apart."""
+    """Kill and start the node `times` times, `every_ms` apart."""
 
     node: NodeId
     times: int
@@ -53,35 +53,32 @@ class RestartLoop(Struct, tag="restart-loop", **_FIXED):
 
 
 class Pause(Struct, tag="pause", **_FIXED):
-    """SIGSTOP: the process stops, its sockets stay open."""
+    """Freeze the node, as SIGSTOP does. Its connections stay open."""
 
     node: NodeId
 
 
 class Resume(Struct, tag="resume", **_FIXED):
-    """SIGCONT."""
+    """Let a paused node continue."""
 
     node: NodeId
 
 
 class Cut(Struct, tag="cut", **_FIXED):
-    """Block traffic from `sender` to `receiver`; the other direction stays open."""
+    """Block the traffic from the first node to the second. The other direction stays open."""
 
     sender: NodeId
     receiver: NodeId
 
 
 class Partition(Struct, tag="partition", **_FIXED):
-    """Connect only nodes of the same side; a node may be on two sides (partial mesh).
-
-    A member that no side names is on the largest (`placed`).
-    """
+    """Connect only the nodes of each side. A node may be on several sides."""
 
     sides: tuple[tuple[NodeId, ...], ...]
 
 
 class Flap(Struct, tag="flap", **_FIXED):
-    """Cut a node's links and restore them, `times` times, `every_ms` apart."""
+    """Cut the node's links and restore them, `times` times, `every_ms` apart."""
 
     node: NodeId
     times: int
@@ -89,25 +86,25 @@ class Flap(Struct, tag="flap", **_FIXED):
 
 
 class ResetLinks(Struct, tag="reset-links", **_FIXED):
-    """Reset every connection of a node; it may reconnect."""
+    """Reset the node's connections to the other nodes. It may reconnect at once."""
 
     node: NodeId
 
 
 class Unplug(Struct, tag="unplug", **_FIXED):
-    """Remove the network interface between a node and the others; clients still reach it."""
+    """Remove the network interface between the node and the others. Clients still reach it."""
 
     node: NodeId
 
 
 class Plug(Struct, tag="plug", **_FIXED):
-    """Restore the interface, with the same address."""
+    """Restore that interface, with the same address."""
 
     node: NodeId
 
 
 class BadWire(Struct, tag="bad-wire", **_FIXED):
-    """Lose, duplicate and reorder frames with these probabilities."""
+    """Lose, duplicate and reorder the messages between nodes with these probabilities."""
 
     loss: float
     double: float
@@ -122,104 +119,104 @@ class SlowWire(Struct, tag="slow-wire", **_FIXED):
 
 
 class LinkSlow(Struct, tag="link-slow", **_FIXED):
-    """Each link of a node takes at least this long, one way; 0: the usual time."""
+    """Give each link of the node a one-way delay of at least `ms`. 0 ends the fault."""
 
     node: NodeId
     ms: int
 
 
 class LookupSlow(Struct, tag="lookup-slow", **_FIXED):
-    """Each lookup of a host name takes this long; 0: the usual time."""
+    """Delay each of the node's lookups of a host name by `ms`. 0 ends the fault."""
 
     node: NodeId
     ms: int
 
 
 class DiskSlow(Struct, tag="disk-slow", **_FIXED):
-    """Each fsync takes this long; 0: the usual time."""
+    """Delay each sync of the node's store by `ms`. 0 ends the fault."""
 
     node: NodeId
     ms: int
 
 
 class DiskFull(Struct, tag="disk-full", **_FIXED):
-    """Use up the space on the disk that has the node's data and its token."""
+    """Fill the disk that has the node's data and its HSM token."""
 
     node: NodeId
 
 
 class DiskFreed(Struct, tag="disk-freed", **_FIXED):
-    """Free the disk space."""
+    """Free that space again, and start the node if it has exited."""
 
     node: NodeId
 
 
 class DiskFails(Struct, tag="disk-fails", **_FIXED):
-    """Let the next write or fsync fail with EIO."""
+    """Let the node's next write or sync fail with EIO, which ends the node."""
 
     node: NodeId
 
 
 class TornWrite(Struct, tag="torn-write", **_FIXED):
-    """Cut the power while a batch is written: all of it is on the disk, or nothing."""
+    """Cut the power while a batch is written. The disk then has all of the batch, or nothing."""
 
     node: NodeId
 
 
 class DiskCopied(Struct, tag="disk-copied", **_FIXED):
-    """Copy the data directory, for `DiskRestored`."""
+    """Copy the node's data directory, for a later `disk-restored`."""
 
     node: NodeId
 
 
 class DiskRestored(Struct, tag="disk-restored", **_FIXED):
-    """Kill the node and start it from the copy: it must be refused."""
+    """Kill the node, and start it from that copy, which it must refuse."""
 
     node: NodeId
 
 
 class ByteFlipped(Struct, tag="byte-flipped", **_FIXED):
-    """Kill the node and change one byte of its store, chosen by `where` (0 to 1)."""
+    """Kill the node, change one byte of its store, and start it. `where` chooses the byte."""
 
     node: NodeId
     where: float
 
 
 class HsmGone(Struct, tag="hsm-gone", **_FIXED):
-    """Remove the token, or end its session."""
+    """Take the node's HSM token away."""
 
     node: NodeId
 
 
 class HsmBack(Struct, tag="hsm-back", **_FIXED):
-    """Restore the token."""
+    """Give the token back."""
 
     node: NodeId
 
 
 class HsmSlow(Struct, tag="hsm-slow", **_FIXED):
-    """The HSM needs this long for a share. In the simulator, a stamp takes as long."""
+    """Let the node's HSM take `ms` for each share, and in the simulator for each stamp too."""
 
     node: NodeId
     ms: int
 
 
 class ClockJump(Struct, tag="clock-jump", **_FIXED):
-    """Move the node's clock at once: the wall clock, or forwards the simulated monotonic clock."""
+    """Move the node's wall clock by `ms`. The simulator moves its monotonic clock forwards."""
 
     node: NodeId
     ms: int
 
 
 class ClockDrift(Struct, tag="clock-drift", **_FIXED):
-    """Run the node's clock at this rate."""
+    """Run the node's clock at this rate. The normal rate is 1."""
 
     node: NodeId
     rate: float
 
 
 class ClockStrobe(Struct, tag="clock-strobe", **_FIXED):
-    """Let the node's clock jump there and back `times` times, `every_ms` apart."""
+    """Let the node's clock jump by `ms` and back, `times` times, `every_ms` apart."""
 
     node: NodeId
     ms: int
@@ -228,13 +225,13 @@ class ClockStrobe(Struct, tag="clock-strobe", **_FIXED):
 
 
 class Replace(Struct, tag="replace", **_FIXED):
-    """Lose the node for good and give its seat to a new node with the next free id."""
+    """Destroy the node, and give its seat to a new node with the next free id."""
 
     node: NodeId
 
 
 class Drain(Struct, tag="drain", **_FIXED):
-    """Take the node out of service as an operator: it leads no shard and refuses requests."""
+    """Take the node out of service as an operator. It then leads no shard and refuses requests."""
 
     node: NodeId
 
@@ -246,7 +243,7 @@ class Undrain(Struct, tag="undrain", **_FIXED):
 
 
 class Transfer(Struct, tag="transfer", **_FIXED):
-    """Ask the leader of a shard, as an operator, to hand it over to the node; it may refuse."""
+    """Ask the leader of a shard, as an operator, to hand it over to the node. It may refuse."""
 
     node: NodeId
     shard: int
@@ -254,7 +251,7 @@ class Transfer(Struct, tag="transfer", **_FIXED):
 
 
 class Heal(Struct, tag="heal", **_FIXED):
-    """End every fault and start all stopped nodes."""
+    """End every fault, and start all nodes that are down."""
 
 
 Fault = (

@@ -7,11 +7,13 @@ import tomllib
 
 import pytest
 
+from chaos.notation import KINDS
+from chaos.process import equipment
 from node import exits
 from node.config import node_toml
 from quorumvault.cli.exits import Exit
 from tests.support import ROOT
-from tests.support.docs import configuration_page, generated, metrics_page, python_page
+from tests.support.docs import configuration_page, faults_page, generated, metrics_page, python_page
 
 
 def _read(name: str) -> str:
@@ -42,6 +44,12 @@ def test_the_python_page_has_every_public_name(module):
     names = python_page.public(module)
     assert names
     assert [x for x in names if f"### {x}\n" not in page and f"**`{x}`**" not in page] == []
+
+
+def test_the_faults_page_names_all_faults_that_need_root(monkeypatch):
+    monkeypatch.setattr("os.geteuid", lambda: 1000)
+    refused = {KINDS[name] for name, why in equipment.impossible("lan").items() if "root" in why}
+    assert refused == set(faults_page.NEEDS["root"])
 
 
 def test_every_exit_code_is_explained():

@@ -21,8 +21,8 @@ OURS = ("chaos", "cluster", "deploy", "engines", "hsm", "node")
 
 IMPORT_ALL = """
 import sys
-import quorumvault, quorumvault.backup
-for package in (quorumvault, quorumvault.backup):
+import quorumvault, quorumvault.backup, quorumvault.testing
+for package in (quorumvault, quorumvault.backup, quorumvault.testing):
     for name in package.__all__:
         getattr(package, name)
 print(*sys.modules)
@@ -139,7 +139,7 @@ def test_the_client_wheel_works_without_the_operators_library_and_the_command_li
             copy.parent.mkdir(parents=True, exist_ok=True)
             copy.write_bytes(source.read_bytes())
     packages = {each.parent.name for each in tmp_path.glob("quorumvault/*/__init__.py")}
-    assert packages == {"_io", "_protocol", "backup", "storage"}
+    assert packages == {"_io", "_protocol", "backup", "storage", "testing"}
     done = run(IMPORT_ALL + "print(quorumvault.__file__)", tmp_path)
     assert done.returncode == 0, done.stderr
     assert Path(done.stdout.splitlines()[-1]).is_relative_to(tmp_path)

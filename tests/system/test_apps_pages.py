@@ -1,12 +1,12 @@
 """The Python blocks of docs/apps run in their order, as they are written.
 
-So do the commands that make keys and tokens. clients/tests runs the programs in other languages.
+So do the commands that make keys and tokens. clients/tests runs the programs in other languages,
+and test_testing_pages.py runs the blocks that are tests.
 """
 
 from __future__ import annotations
 
 import json
-import os
 import re
 import subprocess
 import sys
@@ -85,7 +85,7 @@ def test_the_code_on_the_pages_works_as_written(vault, capsys, monkeypatch):
     assert len(parse_secret(Path("webhook.secret").read_text())) == 32
     Path("events.token").write_text(token_of(vault, TENANT))
     wait_until(lambda: "account.registered erin\n" in output_of("events.md"), "Erin's event")
-    assert not_run == set()
+    assert not_run == {"chaos-tests.md"}
 
     make_keys, sign_in_python, _doctor = code("tokens.md", "sh")
     shell(make_keys)
@@ -95,48 +95,3 @@ def test_the_code_on_the_pages_works_as_written(vault, capsys, monkeypatch):
 
     Path("token.mjs").write_text(code("tokens.md", "js")[0])
     assert state_seen_with(shell("node token.mjs erin"), vault) == "active"
-
-
-ACCOUNTS_ARE_NEW = """
-import pathlib, pytest
-
-@pytest.mark.parametrize("_", range(2))
-def test_the_account_is_new(_, vault, connection_file):
-    assert vault.status().state == "none"
-    vault.register("correct horse battery staple")
-    with pathlib.Path("vaults").open("a") as vaults:
-        print(connection_file, file=vaults)
-"""
-
-
-def run_the_manuals_fixtures(folder, **variables):
-    """The connection file of the one vault that all tests have used."""
-    for name, text in zip(("conftest.py", "test_app.py"), TESTING_YOUR_APP, strict=True):
-        (folder / name).write_text(text)
-    (folder / "test_accounts.py").write_text(ACCOUNTS_ARE_NEW)
-    done = subprocess.run(
-        [sys.executable, "-m", "pytest", "-W", "error"],
-        cwd=folder,
-        env=os.environ | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"} | variables,
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert " 3 passed in " in done.stdout
-    (used,) = set((folder / "vaults").read_text().splitlines())
-    return Path(used)
-
-
-@pytest.mark.gate
-def test_the_manuals_fixture_starts_one_vault_and_removes_it(tmp_path):
-    command = f"{sys.prefix}/bin/quorumvault"
-    used = run_the_manuals_fixtures(
-        tmp_path, QUORUMVAULT_COMMAND=command, QUORUMVAULT_CONNECTION=""
-    )
-    assert not used.parent.exists()
-
-
-def test_the_manuals_fixture_uses_a_running_vault(shared_vault, tmp_path):
-    (file := tmp_path / "connection.json").write_text(json.dumps(shared_vault.connection))
-    assert run_the_manuals_fixtures(tmp_path, QUORUMVAULT_CONNECTION=str(file)) == file

@@ -1,7 +1,7 @@
 """The blocks of docs/start/quickstart.md run in their order, as they are written, on terminals.
 
 The first block installs the program and runs the demo, which the second one runs again. The output
-that this page and the README show must appear on the terminals.
+that this page and the README show must appear on the terminals. The README's faults come last.
 """
 
 from __future__ import annotations
@@ -23,7 +23,6 @@ from quorumvault.local.python_process import QUORUMVAULT
 from tests.support import ROOT
 from tests.support.docs.pages import blocks
 from tests.support.terminal import CTRL_C, Terminal
-from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.system
 
@@ -82,7 +81,7 @@ def end_nodes_below(folder: Path) -> None:
 def test_every_step_works_as_written_and_ctrl_c_leaves_nothing_behind(tmp_path: Path):
     shown = outputs(PAGE) + outputs("README.md")
     written = [each for section in blocks(PAGE).values() for each in section if each not in shown]
-    watch, start, try_it, python, back_up, break_it, restart = written
+    watch, start, try_it, python, back_up, break_it, heal = written
     assert watch == "make demo\n"
     home, temporary = tmp_path / "home", tmp_path / "tmp"
     (home / "Documents").mkdir(parents=True)
@@ -91,6 +90,7 @@ def test_every_step_works_as_written_and_ctrl_c_leaves_nothing_behind(tmp_path: 
     (tmp_path / ".venv").symlink_to(sys.prefix)
     options = {"HOME": str(home), "XDG_STATE_HOME": str(home / "state"), "TMPDIR": str(temporary)}
     script = f"{REPORT_FAILURES}{try_it}python - <<'END'\n{python}END\n{back_up}{break_it}"
+    script += heal + blocks("README.md")["Break it"][0]
 
     with ExitStack() as running:
         running.callback(end_nodes_below, temporary)
@@ -106,14 +106,10 @@ def test_every_step_works_as_written_and_ctrl_c_leaves_nothing_behind(tmp_path: 
         running.enter_context(second)
         for password in TYPED:
             second.hidden("assword: ", password, PATIENCE_S)
-        assert second.end(PATIENCE_S) == 4, second.screen  # the last status is degraded
+        assert second.end(2 * PATIENCE_S) == 0, second.screen
+        assert page_at(f"{consoles[0]}readyz")
+        nodes += json.loads((tmp_path / "connection.json").read_bytes())["nodes"]
 
-        third = Terminal(str(tmp_path), restart, module="tests.support.shell_script", **options)
-        running.enter_context(third)
-        wait_until(lambda: page_at(f"{consoles[0]}readyz"), "node 1 is ready again")
-        third.press(CTRL_C)
-        third.end()
-        assert not page_at(f"{consoles[0]}livez")
         first.press(CTRL_C)
         assert first.end() == 0, first.screen
         assert not any(psutil.pid_exists(node["pid"]) for node in nodes)

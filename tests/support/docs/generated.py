@@ -5,12 +5,13 @@ from __future__ import annotations
 from typing import Final
 
 from tests.support import ROOT
-from tests.support.docs import api_page, commands_page, configuration_page, python_page
+from tests.support.docs import api_page, commands_page, configuration_page, faults_page, python_page
 
 PAGES: Final = {
     "docs/reference/client-api.md": api_page.page,
     "docs/reference/commands.md": commands_page.page,
     "docs/reference/configuration.md": configuration_page.page,
+    "docs/reference/faults.md": faults_page.page,
     "docs/reference/python-api.md": python_page.page,
 }
 
