@@ -1,7 +1,7 @@
 """The faults that the simulator and the drivers for processes and containers can apply.
 
 A fault says what happens to which node; the driver knows how, and refuses what it does not support.
-A schedule is a list of faults with times, and can be saved as JSON and played again. After a final
+A schedule is a list of faults with times, and `chaos.notation` reads and writes it. After a final
 `Heal` every rule must hold, including liveness.
 """
 
@@ -12,7 +12,6 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final, get_args
 
-import msgspec
 from msgspec import Struct
 
 from cluster.types import NodeId
@@ -325,17 +324,3 @@ def kind(fault: Fault) -> str:
     """The name of the fault in reports and schedules."""
     tag = fault.__struct_config__.tag
     return str(tag)
-
-
-def to_json(schedule: Schedule) -> bytes:
-    """The schedule as a JSON document."""
-    return msgspec.json.encode(schedule)
-
-
-def from_json(data: bytes) -> Schedule:
-    """Read what `to_json` wrote.
-
-    Raises:
-        msgspec.DecodeError: it is no schedule of this version.
-    """
-    return msgspec.json.decode(data, type=Schedule)

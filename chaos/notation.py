@@ -61,7 +61,7 @@ def parse(
 ) -> list[f.Fault]:
     """Return the faults that these words name, one for each node; raises InputError.
 
-    A cut or a partition may also name the `others`, which are members at another time.
+    A cut or a partition may also name the `others`, which join or leave elsewhere in a schedule.
     """
     name, *rest = words or [""]
     if (kind := KINDS.get(name)) is None:
@@ -81,6 +81,8 @@ def parse(
         shapes = [{}]
     if not is_complete or not shapes:
         raise InputError(f"write this fault as: {first}")
+    if fields.get("low_ms", 0) > fields.get("high_ms", 0):
+        raise InputError("low_ms must not be above high_ms")
     return [cast("f.Fault", kind(**shape, **fields)) for shape in shapes]
 
 
@@ -141,6 +143,9 @@ def read_schedule(text: str, place: str) -> f.Schedule:
         except InputError as error:
             raise InputError(f"{where}: {error}") from error
         for fault in faults:
+            earlier = (each.fault for each in planned)
+            if isinstance(fault, f.DiskRestored) and f.DiskCopied(fault.node) not in earlier:
+                raise InputError(f"{where}: put 'disk-copied {fault.node}' before this fault")
             planned.append(f.Planned(at_ms, fault))
             if isinstance(fault, f.Replace):
                 members[members.index(fault.node)] = max(members) + 1

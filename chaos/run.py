@@ -22,7 +22,6 @@ from chaos.clients.client import OutOfPatienceError
 from chaos.clients.crowd import FINAL_FROM, PROBES_FROM, Crowd
 from chaos.clients.phone import TWINS_FROM
 from chaos.clients.users import Users
-from chaos.damage import Damage
 from chaos.driver import DriverError, FaultRefusedError, NotDoneError, refuse_unless_possible
 from chaos.fault_text import describe
 from chaos.faults import DiskSlow, Heal, HsmSlow, LinkSlow, kind
@@ -98,7 +97,6 @@ class Run:
         self._done: list[tuple[int, Fault, str]] = []
         """(time in ns, fault, result)."""
         self._violations: list[str] = []
-        self._damage = Damage()
         self._earlier_deaths = len(driver.deaths)
         self._began_ns = self._stopped_ns = 0
         self._names: dict[int, str] = {}
@@ -206,6 +204,7 @@ class Run:
     async def _one(self, planned: Planned) -> None:
         try:
             seen = await self.record(planned.fault, self._driver.apply)
+            self.crowd.damage.add(planned.fault, self._driver.nodes)
         except (DriverError, FaultRefusedError) as error:
             seen = _not_done(error)
             if not isinstance(error, NotDoneError):
@@ -215,7 +214,6 @@ class Run:
     async def record(self, fault: Fault, apply: Callable[[Fault], Awaitable[str]]) -> str:
         """Apply a fault, and add it to the report even if that raises an error."""
         at_ns, seen = time.monotonic_ns(), ""
-        self._expect(fault)
         try:
             seen = await apply(fault)
         except Exception as error:
@@ -226,10 +224,6 @@ class Run:
             self._update_nodes()
         return seen
 
-    def _expect(self, fault: Fault) -> None:
-        self._damage.add(fault, self._driver.nodes)
-        self.crowd.can_be_served = self._damage.leaves_quorum(self._driver.nodes)
-
     def _update_nodes(self) -> None:
         """Use the current members: a new node has another id and address."""
         found = json.loads(self._driver.connection_file.read_text("utf-8"))
@@ -239,7 +233,7 @@ class Run:
     async def _heal(self) -> float:
         """End all faults and check liveness; returns the seconds until all members were ready."""
         began = time.monotonic()
-        self._expect(Heal())
+        self.crowd.damage.add(Heal(), self._driver.nodes)
         try:
             await self._driver.heal(HEAL_S)
         except DriverError as error:

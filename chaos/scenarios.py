@@ -259,7 +259,7 @@ _ALL: Final = (
     Scenario(
         "star",
         "A node is cut off and falls behind. Then it is the only node that reaches the others.",
-        "It must catch up and lead, or the vault has no service.",
+        "It must catch up, lead, and serve every client alone.",
         85,
         _at(
             (3, f.Partition(((N1, N2, N3, N4), (N5,)))),

@@ -19,8 +19,8 @@ from typing import TYPE_CHECKING, Final, Self
 
 from chaos.clients.client import Client, Endpoints, OutOfPatienceError, RefusedError
 from chaos.clients.phone import TOKEN_AGE_S, Phone
+from chaos.damage import Damage
 from chaos.history import History
-from chaos.plan import MAX_AWAY
 from quorumvault_engines.identifiers import shard_of
 
 if TYPE_CHECKING:
@@ -72,8 +72,8 @@ class Crowd:
         self._shards = shards
         self._limit = limit
         self._prefix = prefix
-        self.can_be_served = True
-        """False while the faults leave no quorum."""
+        self.damage = Damage()
+        """The faults that are in force."""
         self.history = History()
         self.phones: list[Phone] = []
         self.records: dict[str, bytes] = {}
@@ -196,7 +196,7 @@ class Crowd:
                 self._down.discard(node)
             else:
                 self._down.add(node)
-            if len(self._down & probe.vault.urls.keys()) > MAX_AWAY or not self.can_be_served:
+            if not self.damage.leaves_quorum(probe.vault.urls, self._down):
                 self._vault.down_at = max(time.monotonic(), self._quiet_until)
             await self._pause(PROBE_EVERY_S)
 

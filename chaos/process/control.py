@@ -19,6 +19,7 @@ import msgspec
 
 from chaos import faults as f
 from chaos import notation
+from chaos.damage import Damage
 from chaos.driver import DriverError, FaultRefusedError
 from chaos.plan import MAX_AWAY
 from quorumvault._demo_control import Answer, Request, user_of
@@ -53,7 +54,7 @@ class Control:
         self._socket.bind(self.name.replace("@", "\0"))
         self._socket.listen()
         self._load: Run | None = None
-        self._shards: dict[str, int] = {}
+        self._damage = Damage()
 
     def close(self) -> None:
         """Refuse all further callers."""
@@ -101,7 +102,7 @@ class Control:
                 await writer.drain()
 
     async def _do(self, request: Request) -> str:
-        await self._driver.cluster.notice_changes()
+        await self._driver.notice_changes()
         if request.command == "leader":
             return str(await self._leader(*request.words))
         if request.command == "wait":
@@ -121,15 +122,22 @@ class Control:
         return await (self._apply(fault) if load is None else load.record(fault, self._apply))
 
     async def _apply(self, fault: f.Fault) -> str:
+        cluster = self._driver.cluster
         if isinstance(fault, f.Heal):
+            self._damage.add(fault, self._driver.nodes)
             await self._driver.heal(WAIT_S)
             return f"heal: {await self._until_healthy()}"
-        seen, cluster = await self._driver.apply(fault), self._driver.cluster
+        if isinstance(fault, f.Replace):
+            dead = {fault.node, *(node.id for node in cluster.nodes.values() if not node.running)}
+            if not self._damage.leaves_quorum(cluster.nodes, dead):
+                raise InputError("a replacement needs three other nodes: end some faults first")
+        seen = await self._driver.apply(fault)
         # A schedule goes on at once, but a test relies on the fault with its next line.
         if isinstance(fault, f.Start):
             await cluster.until_listening(fault.node)
         elif isinstance(fault, f.Pause):
             await cluster.until_paused(fault.node)
+        self._damage.add(fault, self._driver.nodes)
         return f"{notation.spell(fault)}: {seen}"
 
     async def _until(self, holds: Callable[[Overview], object], what: str) -> Overview:
@@ -153,15 +161,13 @@ class Control:
         return (await self._until(is_healthy, "the vault is not healthy")).headline
 
     async def _leader(self, account: str) -> int | None:
-        """Only the vault knows the shard of an account, because it is a keyed hash."""
+        """A read names the account's shard, and succeeds only if that has a working leader."""
         from chaos.clients.client import Client, Endpoints  # noqa: PLC0415 - slow to import
         from chaos.history import History  # noqa: PLC0415
 
-        if account not in self._shards:
-            async with await Endpoints.connect(self._driver.connection_file, request_s=2) as vault:
-                reply = await Client(vault, 0, History(), random.SystemRandom(), account).look(None)
-            self._shards[account] = reply.body["receipt"]["shard"]
-        shard = self._shards[account]
+        async with await Endpoints.connect(self._driver.connection_file, request_s=2) as vault:
+            reply = await Client(vault, 0, History(), random.SystemRandom(), account).look(None)
+        shard: int = reply.body["receipt"]["shard"]
 
         def is_led(seen: Overview) -> bool:
             return bool(seen.shards) and seen.shards[shard].served
@@ -195,6 +201,7 @@ class Control:
             account_prefix=f"load-{seed}-", least_operations=LEAST_OPERATIONS,
         )  # fmt: skip
         self._load = run = Run(self._driver, plan)
+        run.crowd.damage = self._damage
         try:
             report = await run.go(until_asked)
         finally:

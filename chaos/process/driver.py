@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
+import itertools
 import json
 import os
 import shutil
@@ -20,7 +21,7 @@ from collections import defaultdict
 from typing import TYPE_CHECKING, Final
 
 from chaos import faults as f
-from chaos.driver import Death, DriverError, FaultRefusedError, refusals, tag
+from chaos.driver import Death, DriverError, FaultRefusedError, NotDoneError, refusals, tag
 from chaos.operator_faults import Operator
 from chaos.process import equipment, replacement, slow_lookup
 from chaos.process.clock import ahead_s
@@ -37,7 +38,7 @@ if TYPE_CHECKING:
     from msgspec import Struct
 
     from chaos.faults import Fault
-    from quorumvault.local.cluster import Process
+    from quorumvault.local.cluster import Process, ProcessNode
     from quorumvault.local.wan import Wan
 
 EXIT_UNEXPECTED: Final = 1
@@ -112,7 +113,7 @@ class ProcessDriver:
         self._operator = Operator(lambda: self.connection_file)
         self._killed: set[int] = set()
         """Ids of processes that the driver ended."""
-        self._watches: set[asyncio.Task[None]] = set()
+        self._watches: dict[Process, asyncio.Task[None]] = {}
         self._deaths: list[Death] = []
 
     @property
@@ -186,28 +187,33 @@ class ProcessDriver:
             if self._cluster is not None:
                 self._mark_killed(*self.nodes)
                 await self._cluster.stop()
-            await asyncio.gather(*self._watches, return_exceptions=True)
+            await asyncio.gather(*self._watches.values(), return_exceptions=True)
         finally:
             await _to_its_end(self._equipment.close)
 
     async def _spawn(self, number: int) -> None:
         await self.cluster.spawn(number)
-        process = self.cluster.nodes[number].process
-        if process is not None:
-            task = asyncio.create_task(self._watch(number, process))
-            self._watches.add(task)
-            task.add_done_callback(self._watches.discard)
+        self._watch_all()
 
-    async def _watch(self, number: int, process: Process) -> None:
+    async def notice_changes(self) -> None:
+        """Take over the nodes that somebody else has started."""
+        await self.cluster.notice_changes()
+        self._watch_all()
+
+    def _watch_all(self) -> None:
+        for node in self.cluster.nodes.values():
+            if node.process is not None and node.process not in self._watches:
+                self._watches[node.process] = asyncio.create_task(self._watch(node, node.process))
+
+    async def _watch(self, node: ProcessNode, process: Process) -> None:
         """Record the end of a process, unless the driver ended it."""
         code = await process.wait()
         if process.pid in self._killed:
             return
-        excuse = self._excuses[number].get(code, "")
-        now = time.monotonic_ns()
-        text = await asyncio.to_thread(self.cluster.nodes[number].log.read_text, "utf-8", "replace")
-        line = (text.strip().splitlines() or ["(empty log)"])[-1]
-        self._deaths.append(Death(now, number, code, line, excuse))
+        excuse, now = self._excuses[node.id].get(code, ""), time.monotonic_ns()
+        self._deaths.append(
+            Death(now, node.id, code, await asyncio.to_thread(node.last_line), excuse)
+        )
 
     async def _kill(self, number: int) -> None:
         self._mark_killed(number)
@@ -243,6 +249,7 @@ class ProcessDriver:
         starting = not await self._is_ready(number)
         self._mark_killed(number)
         self.cluster.signal(number, signal.SIGTERM)
+        self.cluster.resume(number)
         code = await self._ended(number, STOP_S)
         self.cluster.write_connection()
         # The node was still starting and had no signal handler yet.
@@ -337,9 +344,9 @@ class ProcessDriver:
             number = fault.node  # type: ignore[union-attr]  # BadWire is refused above
             while number > max(self.nodes) and self._replacements:  # noqa: ASYNC110 - rare
                 await asyncio.sleep(POLL_S)
-            if number not in self.cluster.nodes:
-                raise DriverError(f"{kind}: there is no node {number} (any more)")
             async with self._turns[number]:
+                if number not in self.cluster.nodes:
+                    raise DriverError(f"{kind}: there is no node {number} (any more)")
                 return await self._to_one(fault)
         except (ClusterError, OSError) as error:
             raise DriverError(f"{kind}: {error}") from error
@@ -464,33 +471,37 @@ class ProcessDriver:
 
     async def _flap(self, node: int, times: int, every_ms: int) -> str:
         for _ in range(times):
+            were_open = [pair for pair in self._wan.proxies if not self._wan.is_cut(*pair)]
             self._wan.isolate(node)
             await asyncio.sleep(every_ms / 1000)
-            for other in self.nodes:
-                self._wan.open(node, other)
-                self._wan.open(other, node)
+            for pair in were_open:
+                if node in pair:
+                    self._wan.open(*pair)
             await asyncio.sleep(every_ms / 1000)
         return f"disconnected {times} times"
 
     async def _disk_fails(self, node: int) -> str:
         """Let the next sync fail; the process must end."""
+        if not self.cluster.nodes[node].running:
+            raise NotDoneError(f"node {node} is not running, so it syncs nothing")
         self._excuses[node][EXIT_FATAL] = tag(f.DiskFails)
         self._equipment.shims[node].set("sync", error=errno.EIO, times=1)
         code = await self._ended(node, DEATH_S)
         self._equipment.shims[node].heal()
-        return (
-            "it still runs, because it has not synced yet"
-            if code is None
-            else f"the process exited with code {code}"
-        )
+        if code is None:
+            raise NotDoneError(f"node {node} has not synced for {DEATH_S:g} s: it needs a load")
+        return f"the process exited with code {code}"
 
     async def _copy_disk(self, node: int) -> str:
         """Copy the disk while the process is paused, like a volume snapshot."""
-        self.cluster.pause(node)
+        was_paused = self.cluster.nodes[node].is_paused
         try:
+            with contextlib.suppress(ClusterError):  # It is not running.
+                await self.cluster.until_paused(node)
             await asyncio.to_thread(self._disks[node].copy)
         finally:
-            self.cluster.resume(node)
+            if not was_paused:
+                self.cluster.resume(node)
         return "copied"
 
     async def _old_disk(self, node: int) -> str:
@@ -555,6 +566,7 @@ class ProcessDriver:
             self._replacements -= 1
         async with self._turns[new]:  # A fault for the new node waits until that runs.
             node = replacement.add_member(cluster, old, new)
+            del self._lost[old]
             self._joining.discard(old)
             self._joining.add(new)
             await replacement.provision(cluster, node)
@@ -589,8 +601,8 @@ class ProcessDriver:
 
     def _delete_files(self, number: int) -> None:
         node = self.cluster.nodes[number]
-        self._lost.pop(number, None)
-        self._disks.pop(number).unmount()
+        self._lost[number] = "its files are deleted"  # This counts until its successor has an id.
+        self._disks[number].unmount()
         shutil.rmtree(node.data_dir, ignore_errors=True)
         shutil.rmtree(node.token_dir, ignore_errors=True)
         shutil.rmtree(node.token_dir.with_name("tokens-away"), ignore_errors=True)
@@ -612,19 +624,31 @@ class ProcessDriver:
             self.cluster.wan.heal()
             self.cluster.wan.usual()
         self._equipment.reset()
-        started = []
-        for number in self.nodes:
-            async with self._turns[number]:
-                self._hsm_back(number)
-                self.cluster.resume(number)
-                await asyncio.to_thread(self._disks[number].free)
-                if self.cluster.nodes[number].running or number in self._lost:
-                    await self._operator.undrain(number)
-                    continue
-                await self._start_node(number)
-                started.append(number)
+        members = self.nodes
+        # One node's turn may last until the others are healed, as during its replacement.
+        were_started = await asyncio.gather(*map(self._heal_node, members))
+        started = list(itertools.compress(members, were_started))
         lost = f"; the nodes {list(self._lost)} must be replaced" if self._lost else ""
         return (f"started the nodes {started}" if started else "no node was started") + lost
+
+    async def _heal_node(self, number: int) -> bool:
+        """Returns whether the node was started."""
+        async with self._turns[number]:
+            if number not in self.cluster.nodes or number in self._lost:
+                return False
+            self._hsm_back(number)
+            self.cluster.resume(number)
+            await asyncio.to_thread(self._disks[number].free)
+            if not self.cluster.nodes[number].running:
+                await self._start_node(number)
+                return True
+            # A changed byte stays on the disk, but no other fault explains a later exit.
+            excuses = self._excuses[number].items()
+            self._excuses[number] = {
+                code: why for code, why in excuses if why == tag(f.ByteFlipped)
+            }
+            await self._operator.undrain(number)
+            return False
 
     async def heal(self, timeout_s: float) -> None:
         """See `chaos.driver.Driver.heal`."""

@@ -83,6 +83,7 @@ class Equipment:
         if self.has(f.DiskFails):
             node.data_dir.mkdir(mode=0o700, exist_ok=True)
             preload.append(build(self._root))
+            # Only the store fails. The audit trail survives an error, and could use ours up.
             shim = DiskShim(preload[-1], node.folder / "disk.rules", node.data_dir / "store")
             self.shims[node.id] = shim
             added |= shim.environment

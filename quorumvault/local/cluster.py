@@ -36,9 +36,9 @@ from cluster.types import NodeId, Seat
 from quorumvault.admin import connection_file
 from quorumvault.admin import create as creation
 from quorumvault.local.python_process import QUORUMVAULT
-from quorumvault.local.stray import StrayProcess, status_of
+from quorumvault.local.stray import StrayProcess
 from quorumvault.local.wan import DATA_CENTERS, Wan
-from quorumvault.local.workers import processes_of, with_workers
+from quorumvault.local.workers import is_stopped, processes_of, with_workers
 from quorumvault_engines.durable_file import replace_file
 from quorumvault_engines.inputs import InputError
 
@@ -185,6 +185,11 @@ class ProcessNode:
         if isinstance(self.process, StrayProcess):
             return self.process.pids
         return [] if self.process is None else processes_of(self.process.pid)
+
+    @property
+    def is_paused(self) -> bool:
+        """Whether a signal has stopped all its workers."""
+        return self.running and all(map(is_stopped, self.pids))
 
     def set_workers(self, workers: int) -> None:
         """Change its configuration for the next start."""
@@ -594,9 +599,8 @@ class ProcessCluster:
         """Wait until SIGSTOP has reached all workers of a node; raises ClusterError."""
         node = self.nodes[number]
         while node.running:
-            with contextlib.suppress(OSError):
-                if all(status_of(pid)[0] in "Tt" for pid in node.pids):
-                    return
+            if node.is_paused:
+                return
             self.pause(number)
             await asyncio.sleep(POLL_S)
         raise ClusterError(f"node {number} is not running, so it cannot be paused")

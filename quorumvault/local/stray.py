@@ -9,12 +9,14 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from quorumvault.local.workers import has_ended
+
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
 POLL_S: Final = 0.05
-_STATE, _THREADS, _STARTED = 0, 17, 19
-"""Positions in `status_of`."""
+_STARTED: Final = 19
+"""The place of the start time among the fields of /proc/PID/stat that follow the name."""
 
 
 class StrayProcess:
@@ -41,7 +43,7 @@ class StrayProcess:
         """Its running workers. After its end, those of a newer node do not count."""
         if self.returncode is None:
             self._workers = _processes_with(self._arguments)
-        return [pid for pid in self._workers if _is_alive(pid)]
+        return [pid for pid in self._workers if not has_ended(pid)]
 
     def send_signal(self, number: int) -> None:
         """Raises ProcessLookupError."""
@@ -65,22 +67,9 @@ def _processes_with(arguments: Sequence[str]) -> list[int]:
     for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):  # noqa: PTH208 - faster
         with suppress(OSError):
             if _runs(pid, arguments):
-                found.append((int(status_of(pid)[_STARTED]), pid))
+                fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+                found.append((int(fields[_STARTED]), pid))
     return [pid for _, pid in sorted(found)]
-
-
-def status_of(pid: int) -> list[str]:
-    """Return the fields of /proc/PID/stat from the state on; raises OSError."""
-    return Path(f"/proc/{pid}/stat").read_text("utf-8", "replace").rpartition(")")[2].split()
-
-
-def _is_alive(pid: int) -> bool:
-    """A process keeps its files and ports until its last thread has ended."""
-    try:
-        status = status_of(pid)
-    except OSError:
-        return False
-    return status[_STATE] != "Z" or status[_THREADS] != "1"
 
 
 def _runs(pid: int, arguments: Sequence[str]) -> bool:

@@ -36,11 +36,24 @@ def processes_of(group: int) -> list[int]:
     found = []
     for pid in (int(each.name) for each in Path("/proc").glob("[0-9]*")):
         with suppress(OSError):  # it has ended
-            if os.getpgid(pid) == group and not _has_ended(pid):
+            if os.getpgid(pid) == group and not has_ended(pid):
                 found.append(pid)
     return sorted(found, key=lambda pid: (pid < group, pid))
 
 
-def _has_ended(pid: int) -> bool:
-    status = Path(f"/proc/{pid}/status").read_bytes()
-    return b"\nState:\tZ" in status and b"\nThreads:\t1\n" in status
+def has_ended(pid: int) -> bool:
+    """A process keeps its files and ports until its last thread has ended."""
+    status = _status(pid)
+    return not status or (b"\nState:\tZ" in status and b"\nThreads:\t1\n" in status)
+
+
+def is_stopped(pid: int) -> bool:
+    """Whether a signal, or a debugger, has stopped this process."""
+    return b"\nstate:\tt" in _status(pid).lower()
+
+
+def _status(pid: int) -> bytes:
+    try:
+        return Path(f"/proc/{pid}/status").read_bytes()
+    except OSError:
+        return b""

@@ -15,7 +15,8 @@ from quorumvault.testing._vaults import LocalVault, RunningVault
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator
 
-_FIRST_NODES: Final = [1, 2, 3, 4, 5]
+_LASTING: Final = ("replace", "disk-restored", "byte-flipped")
+"""Healing does not undo these faults: a node gets another id, or keeps a changed byte."""
 
 
 class _Shared:
@@ -36,47 +37,52 @@ _SHARED: Final = pytest.StashKey[_Shared]()
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.addinivalue_line("markers", "local_vault(**options): the arguments of LocalVault")
     config.stash[_SHARED] = shared = _Shared()
     config.add_cleanup(shared.close)
 
 
-@pytest.hookimpl(wrapper=True)
-def pytest_runtest_makereport(
-    item: pytest.Item,
-) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """Show the faults of a failed test, and save the logs of its nodes."""
-    report, shared = (yield), item.config.stash[_SHARED]
+@pytest.hookimpl(hookwrapper=True)  # The newer kind of wrapper needs pytest 8.
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
+    """Add the faults and logs to the report of a failed test."""
+    report, shared = (yield).get_result(), item.config.stash[_SHARED]
     if report.failed and shared.is_in_use and shared.vault is not None:
         shared.has_failed = True
-        folder = Path(tempfile.mkdtemp(prefix="quorumvault-logs-"))
-        for log in shared.vault.logs:
-            shutil.copyfile(log, folder / f"{log.parent.name}.log")
-        lines = [*shared.vault.played, f"The logs of the nodes are in {folder}"]
-        report.sections.append(("Faults of the local vault", "\n".join(lines)))
-    return report
+        report.sections.append(("Faults of the local vault", _evidence(shared.vault)))
+
+
+def _evidence(vault: LocalVault) -> str:
+    """Save the logs of the nodes, and return the faults in order."""
+    folder = Path(tempfile.mkdtemp(prefix="quorumvault-logs-"))
+    for log in vault.logs:
+        shutil.copyfile(log, folder / f"{log.parent.name}.log")
+    return "\n".join([*vault.played, f"The logs of the nodes are in {folder}"])
 
 
 @pytest.fixture
-def local_vault(request: pytest.FixtureRequest) -> Iterator[LocalVault]:
-    """A healthy vault with the nodes 1 to 5, which the test may break.
+def local_vault_options() -> dict[str, Any]:
+    """The arguments of `LocalVault`. Override this fixture, or parametrize it."""
+    return {}
 
-    The mark `local_vault` gives the arguments of `LocalVault`.
-    """
-    shared, mark = request.config.stash[_SHARED], request.node.get_closest_marker("local_vault")
-    options = dict(mark.kwargs) if mark else {}
-    if shared.vault is None or options != shared.options:
+
+@pytest.fixture
+def local_vault(
+    pytestconfig: pytest.Config, local_vault_options: dict[str, Any]
+) -> Iterator[LocalVault]:
+    """A healthy vault with the nodes 1 to 5, which the test may break."""
+    shared = pytestconfig.stash[_SHARED]
+    if shared.vault is None or local_vault_options != shared.options:
         shared.close()
-        shared.vault, shared.options = LocalVault(**options), options
-    shared.is_in_use, shared.has_failed = True, False
-    yield shared.vault
+        shared.vault, shared.options = LocalVault(**local_vault_options), dict(local_vault_options)
+    vault, shared.is_in_use, shared.has_failed = shared.vault, True, False
+    yield vault
     shared.is_in_use = False
+    if shared.has_failed or any(line.split()[1] in _LASTING for line in vault.played):
+        shared.close()
+        return
     try:
-        if shared.has_failed or shared.vault.nodes != _FIRST_NODES:
-            shared.close()
-        else:
-            shared.vault.reset()
-    except BaseException:
+        vault.reset()
+    except BaseException as error:
+        error.add_note(_evidence(vault))
         shared.close()
         raise
 

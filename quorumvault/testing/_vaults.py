@@ -34,6 +34,9 @@ class RunningVault:
 
     """
 
+    connection_file: Path
+    """The vault's connection file, for your own app."""
+
     def __init__(self, connection_file: str | os.PathLike[str]) -> None:
         self.connection_file = Path(connection_file)
         self._clients = ExitStack()
@@ -87,6 +90,9 @@ class LocalVault(RunningVault):
 
     """
 
+    played: list[str]
+    """The faults since the last `reset`, as the lines of a schedule file."""
+
     def __init__(
         self,
         *,
@@ -125,9 +131,7 @@ class LocalVault(RunningVault):
                 raise DemoError(f"the demo did not start:\n{said.read().decode(errors='replace')}")
             self._demo = undo.pop_all()
         super().__init__(os.fsdecode(path))
-        self.played: list[str] = []
-        """The faults since the last `reset`, as the lines of a schedule file."""
-        self._began = time.monotonic()
+        self.played, self._began = [], time.monotonic()
 
     def close(self) -> None:
         """Close all clients, stop the nodes, and delete their files."""
@@ -198,7 +202,7 @@ class LocalVault(RunningVault):
         self.inject("heal")
 
     def wait_until_healthy(self) -> None:
-        """Wait up to two minutes until all nodes are ready, and any two of them may fail."""
+        """Wait up to two minutes until all nodes are ready and the vault can lose any two."""
         _demo_control.ask(self.connection_file, "wait")
 
     def leader(self, name: str) -> int:

@@ -8,7 +8,7 @@ import pytest
 
 from chaos import faults as f
 from chaos.driver import FaultRefusedError, refuse_unless_possible, tag
-from chaos.faults import KINDS, from_json, kind, placed, to_json
+from chaos.faults import KINDS, kind, placed
 from chaos.plan import DECK, MAX_AWAY, random_schedule, taken_away
 from chaos.process.driver import ProcessDriver
 from chaos.scenarios import EVERYBODY, SCENARIOS, WHOLE
@@ -93,9 +93,8 @@ def test_no_scenario_starts_a_node_whose_disk_was_rolled_back_within_one_run(sce
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS.values(), ids=SCENARIOS)
-def test_a_scenario_is_sorted_survives_json_and_ends_with_all_faults_healed(scenario):
+def test_a_scenario_is_sorted_and_ends_with_all_faults_healed(scenario):
     schedule = scenario.schedule
-    assert from_json(to_json(schedule)) == schedule
     assert all(one.at_ms <= other.at_ms for one, other in pairwise(schedule))
     assert schedule[-1] == f.Planned(scenario.seconds * 1000, f.Heal())
     walls = [each.fault for each in schedule if isinstance(each.fault, f.Cut | f.Partition)]

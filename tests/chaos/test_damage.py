@@ -12,12 +12,19 @@ from chaos.scenarios import SCENARIOS
 
 
 def quorum_after_each(schedule) -> list[bool]:
-    damage, members, found = Damage(), [1, 2, 3, 4, 5], []
+    damage, members, dead, found = Damage(), [1, 2, 3, 4, 5], set(), []
     for planned in schedule:
         damage.add(planned.fault, members)
-        if isinstance(planned.fault, f.Replace):
-            members[members.index(planned.fault.node)] = max(members) + 1
-        found.append(damage.leaves_quorum(members))
+        match planned.fault:
+            case f.Replace(node):
+                members[members.index(node)] = max(members) + 1
+            case f.Kill(node) | f.PowerCut(node):
+                dead.add(node)
+            case f.Start(node):
+                dead.discard(node)
+            case f.Heal():
+                dead.clear()
+        found.append(damage.leaves_quorum(members, dead))
     return found
 
 

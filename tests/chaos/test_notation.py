@@ -27,7 +27,6 @@ def test_every_kind_of_fault_is_read_as_it_is_spelt(kind):
     (fault,) = parse(example(kind), MEMBERS)
     assert type(fault) is kind
     assert parse(spell(fault).split(), MEMBERS) == [fault]
-    assert f.from_json(f.to_json((f.Planned(0, fault),)))[0].fault == fault
 
 
 @pytest.mark.parametrize("kind", KINDS.values(), ids=KINDS)
@@ -69,6 +68,7 @@ def test_words_name_a_fault_for_each_node(text, faults):
         ("disk-slow 1 ms=1 ms=2", "write this fault as: disk-slow NODE… ms=NUMBER"),
         ("cut 1 1", "write this fault as: cut FROM TO"),
         ("cut 1 2 3", "write this fault as: cut FROM TO"),
+        ("slow-wire low_ms=9 high_ms=5", "low_ms must not be above high_ms"),
         ("partition 1 2", "no side has node 3"),
     ],
 )
@@ -96,6 +96,7 @@ def test_a_schedule_has_comments_and_any_order_and_ends_with_a_heal():
         ("inf kill 1", "line 1: begin with the seconds"),
         ("\n\n3", "line 3: there is no fault"),
         ("9 kill 2\n3 replace 2", "line 1: there is no node '2'; the nodes are 1, 3, 4, 5, 6"),
+        ("3 disk-copied 1\n9 disk-restored 2", "line 2: put 'disk-copied 2' before"),
         ("3 kill 6\n9 replace 2", "line 1: there is no node '6'"),
     ],
 )

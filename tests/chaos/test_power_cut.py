@@ -41,7 +41,7 @@ def test_synced_files_survive_and_others_are_lost_although_somebody_has_the_disk
 
 
 def test_no_other_file_system_is_ever_shut_down(disk, tmp_path):
-    """The other one is a second node's disk, which a wrong call would really stop."""
+    """The other file system is a second loop device, so a wrong call would stop only that."""
     disk.mount_with_token(tmp_path / "tokens", for_power_cuts=True)
     (tmp_path / "other").mkdir()
     (tmp_path / "other/ext4").touch()

@@ -247,6 +247,12 @@ def test_one_trail_that_lacks_an_event_or_is_out_of_order_is_judged_broken(resul
 
 
 @pytest.mark.gate
+def test_a_schedule_may_heal_during_a_replacement(tmp_path):
+    (tmp_path / "faults.txt").write_text("1 replace 2\n2 heal\n")
+    assert "node 6 has the seat" in run_command("--schedule", tmp_path / "faults.txt", "--shards=1")
+
+
+@pytest.mark.gate
 def test_a_written_schedule_is_played_and_saved(tmp_path):
     written, saved = tmp_path / "written.txt", tmp_path / "saved.txt"
     written.write_text("1 kill 1 2\n3 start 1\n4 partition 5\n8 heal\n")

@@ -163,6 +163,10 @@ def check_a_moved_folder_without_a_terminal(root):
         assert any(b"stay up until you press Ctrl-C" in line for line in staying.stdout)
         staying.send_signal(signal.SIGINT)
         assert staying.wait(timeout=30) == 0
+    with demo(moved) as in_a_terminal:
+        in_a_terminal.send_signal(signal.SIGHUP)
+        assert in_a_terminal.wait(timeout=30) == 128 + signal.SIGHUP
+        assert not [line for line in running_nodes() if str(moved) in line]
 
 
 @pytest.mark.gate

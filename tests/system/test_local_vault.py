@@ -80,13 +80,25 @@ def test_a_test_can_cut_off_a_leader_and_ask_one_node(vault):
     key = vault.client("alice").register(PASSWORD).backup_key
     leader = vault.leader("alice")
     vault.partition([leader])
+    assert (successor := vault.leader("alice")) != leader
     with pytest.raises(WrongPassword) as wrong:
         vault.client("alice").recover("a wrong guess")
     assert wrong.value.remaining == 6
-    assert (successor := vault.leader("alice")) != leader
     assert vault.client("alice", node=successor).recover(PASSWORD) == key
     vault.reset()
     assert vault.client("alice", node=leader).status().state == "none"
+
+
+def test_one_fault_does_not_end_another(vault):
+    first = psutil.Process(entries(vault)[1]["pid"])
+    vault.pause(1)
+    vault.inject("disk-copied", 1)
+    assert first.status() == "stopped"
+    vault.kill(2)
+    with pytest.raises(DemoError, match="a replacement needs three other nodes"):
+        vault.replace(3)
+    assert entries(vault)[3]["pid"]
+    assert "drained and ended" in vault.inject("stop", 1)
 
 
 def test_the_demo_adopts_a_node_that_was_killed_and_restarted_by_hand(vault):
@@ -156,10 +168,11 @@ def test_another_user_is_refused_by_the_demo_itself(demo):
 def test_a_load_can_follow_an_abandoned_one_and_outlasts_a_long_outage(vault):
     with pytest.raises(ZeroDivisionError), vault.load():
         raise ZeroDivisionError
+    vault.pause(1)
     with vault.load():
         with pytest.raises(DemoError, match="one at a time"), vault.load():
             pass
-        vault.pause(1, 2, 3)
+        vault.pause(2, 3)
         for _ in range(3):  # Together these calls take longer than the load's users would wait.
             with pytest.raises(Unavailable):
                 vault.client("alice").status()
@@ -217,8 +230,11 @@ USERS_TESTS = """
 import pytest
 
 pytest_plugins = ["quorumvault.testing"]
-pytestmark = pytest.mark.local_vault(shards=1, faults={faults})
 files = []
+
+@pytest.fixture
+def local_vault_options():
+    return dict(shards=1, faults={faults})
 
 def test_first(local_vault):
     files.append(local_vault.connection_file)

@@ -20,7 +20,7 @@ import typer
 
 from quorumvault.admin.errors import AdminError
 from quorumvault.cli.chaos.files import STDOUT, HtmlFile, check_writable, write_file, write_html
-from quorumvault.cli.demo import WanProfile
+from quorumvault.cli.demo import WanProfile, stop_signals
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.options import TextFormat, TextOutput
 from quorumvault.cli.output import print_message
@@ -154,7 +154,7 @@ def run(
             shutil.rmtree(folder, ignore_errors=True)
     unwritten += _publish(found, timeline, output, report, html)
     if save_schedule is not None:
-        write_file(save_schedule, partial(_save_schedule, found), unwritten)
+        write_file(save_schedule, partial(_save_schedule, found, grace), unwritten)
     if not found.good:
         raise Failure(
             f"the run with seed {plan.seed} failed its checks; its files are in {folder}",
@@ -182,12 +182,16 @@ def _publish(
     return unwritten
 
 
-def _save_schedule(found: RunReport, path: Path) -> None:
+def _save_schedule(found: RunReport, grace: int, path: Path) -> None:
     """A random run may delay its faults, so the file has their real times."""
     from chaos.faults import Planned
     from chaos.notation import write_schedule
 
-    options = f"--seed {found.seed} --wan {found.wan} --shards {found.shards}"
+    workers = ",".join(map(str, found.workers)) or "1"
+    options = (
+        f"--driver {found.driver} --seed {found.seed} --wan {found.wan} --shards {found.shards} "
+        f"--clients {found.clients} --grace {grace} --workers {workers}"
+    )
     played = tuple(Planned(each.at_ms, each.fault) for each in found.done)
     path.write_text(f"# Played with {options}\n{write_schedule(played)}", "utf-8")
 
@@ -302,8 +306,9 @@ async def _run(
     from chaos.run import Run
 
     task = asyncio.current_task()
-    if task is not None:  # SIGTERM stops the nodes, too, as Ctrl-C does
-        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
+    if task is not None:  # These signals stop the nodes, too, as Ctrl-C does.
+        for number in stop_signals():
+            asyncio.get_running_loop().add_signal_handler(number, task.cancel)
     try:
         found = await Run.on(driver, plan, print_message)
         try:

@@ -261,8 +261,14 @@ async def _in_service(
         yield
 
 
+def stop_signals() -> tuple[signal.Signals, ...]:
+    """SIGTERM, and the SIGHUP of a closed terminal unless `nohup` has switched that off."""
+    is_ignored = signal.getsignal(signal.SIGHUP) is signal.SIG_IGN
+    return (signal.SIGTERM,) if is_ignored else (signal.SIGTERM, signal.SIGHUP)
+
+
 def _signals_cancel() -> list[int]:
-    """Let SIGTERM and Ctrl-C cancel this task; returns the list of signals received."""
+    """Let these signals and Ctrl-C cancel this task; returns the list of signals received."""
     main = asyncio.current_task()
     if main is None:
         raise RuntimeError("the demo runs inside a task")
@@ -273,7 +279,7 @@ def _signals_cancel() -> list[int]:
         if len(signals) == 1:  # A second signal must not interrupt the cleanup.
             main.cancel()
 
-    for number in (signal.SIGTERM, signal.SIGINT):
+    for number in (*stop_signals(), signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, cancel, number)
     return signals
 

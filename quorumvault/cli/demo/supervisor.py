@@ -41,7 +41,7 @@ async def _supervise(driver: ProcessDriver) -> None:
     """The last ended process of each node."""
     while True:
         await asyncio.sleep(POLL_S)
-        await driver.cluster.notice_changes()
+        await driver.notice_changes()
         for node in list(driver.cluster.nodes.values()):
             if not node.running and examined.get(node.id) is not node.process:
                 examined[node.id] = node.process

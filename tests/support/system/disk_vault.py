@@ -10,8 +10,8 @@ import urllib.request
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any
 
-from chaos.process.disk import BALLAST, NodeDisk, why_no_mount
-from chaos.process.disk_shim import DiskShim, build
+from chaos.process.disk import BALLAST, why_no_mount
+from chaos.process.equipment import Equipment
 from tests.support.system.harness import Vault5
 from tests.support.system.membership import until_linked
 from tests.support.waiting import wait_until
@@ -33,27 +33,19 @@ class DiskVault(Vault5):
     """
 
     def __init__(self, root: Path, *, shims: bool = True, **options: Any) -> None:
-        self._with_shims = shims
-        self.disks: dict[int, NodeDisk] = {}
-        self.shims: dict[int, DiskShim] = {}
+        self._equipment = Equipment(root, ["disk-fails"] if shims else [])
+        self.disks, self.shims = self._equipment.disks, self._equipment.shims
         super().__init__(root, **options)
 
     def prepare(self) -> None:
-        for number, node in self.cluster.nodes.items():
-            disk = NodeDisk(node.data_dir, node.folder / "aside")
+        """The tokens stay off these disks, as with a hardware HSM."""
+        for node in self.cluster.nodes.values():
+            self._equipment.prepare(node)
             if why_no_mount() is None:
-                disk.mount()
-            self.disks[number] = disk
-            if self._with_shims:
-                # Only the store fails. The audit trail survives a failed write, and could otherwise
-                # use up the one error that a test has meant for the store.
-                shim = DiskShim(build(self.root), node.folder / "shim", node.data_dir / "store")
-                node.environment |= shim.environment
-                self.shims[number] = shim
+                self.disks[node.id].mount()
 
     def heal(self) -> None:
-        for shim in self.shims.values():
-            shim.heal()
+        self._equipment.reset()
         for disk in self.disks.values():
             disk.free()
         self.restart(*(n for n, node in self.cluster.nodes.items() if not node.running))
@@ -62,10 +54,7 @@ class DiskVault(Vault5):
 
     def close(self) -> None:
         super().close()
-        for disk in self.disks.values():
-            disk.unmount()
-        for shim in self.shims.values():
-            shim.close()
+        self._equipment.close()
 
     def data_dir(self, node: int) -> Path:
         return self.cluster.nodes[node].data_dir
