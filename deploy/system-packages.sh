@@ -37,9 +37,10 @@ for_the_build() {
 }
 
 for_the_vault() {
-    for module in /usr/lib/softhsm/libsofthsm2.so /usr/lib/*/softhsm/libsofthsm2.so; do
+    while read -r module; do
         [ -e "$module" ] && return
-    done
+    done <"$(dirname "$0")/../quorumvault/local/softhsm-modules.txt"
+    has apt-get || fail "SoftHSM is not installed: on Fedora, run 'sudo dnf install softhsm', then run this again"
     need softhsm2
 }
 

@@ -47,11 +47,7 @@ if TYPE_CHECKING:
 
     from cluster.membership.cluster_file import ClusterFile
 
-SOFTHSM_MODULES: Final = (
-    Path("/usr/lib/softhsm/libsofthsm2.so"),
-    Path("/usr/lib/x86_64-linux-gnu/softhsm/libsofthsm2.so"),
-    Path("/usr/lib/aarch64-linux-gnu/softhsm/libsofthsm2.so"),
-)
+SOFTHSM_MODULES: Final = Path(__file__).with_name("softhsm-modules.txt")
 SEATS: Final = 5
 PORT_BLOCK: Final = 32
 # Below Linux' range for outgoing connections (32768 and above), so that no connection takes a port
@@ -73,10 +69,13 @@ def softhsm_module() -> Path:
     Raises:
         ClusterError: it is not installed.
     """
-    for path in SOFTHSM_MODULES:
-        if path.exists():
-            return path
-    raise ClusterError("nodes need Linux with SoftHSM: on Debian, apt-get install softhsm2")
+    for line in SOFTHSM_MODULES.read_text("utf-8").splitlines():
+        if line.startswith("/") and Path(line).exists():
+            return Path(line)
+    raise ClusterError(
+        "SoftHSM is not installed: install the package softhsm2 on Debian or Ubuntu, or softhsm on "
+        "Fedora"
+    )
 
 
 @dataclass

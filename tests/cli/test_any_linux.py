@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import platform
+import shutil
 import socket
 import ssl
 import subprocess
@@ -23,8 +24,10 @@ from cluster.transport.certificates import Issued, to_pem
 from quorumvault.admin.doctor import key_exchange
 from quorumvault.cli import app
 from quorumvault.cli.exits import Exit
+from quorumvault.local.cluster import softhsm_module
 from quorumvault_engines.tls import trusting
 from tests.support import ROOT
+from tests.support.abilities import skip_unless_mounting_is_allowed
 
 COMPOSE = "cd deploy && docker compose up -d"
 AUTHORITY = trustme.CA()
@@ -142,3 +145,44 @@ def test_doctor_names_the_hybrid_exchange_where_openssl_has_it():
 @pytest.mark.parametrize("answer", [b"", b"\x02\x28", b"HTTP/1.1 400" * 9, b"\x02" + bytes(99)])
 def test_an_answer_other_than_a_server_hello_names_no_group(answer):
     assert key_exchange._group(answer) is None
+
+
+def with_own_mounts(script, **options):
+    skip_unless_mounting_is_allowed()
+    argv = ["unshare", "--mount", "sh", "-ec", script]
+    return subprocess.run(argv, capture_output=True, text=True, check=False, **options)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("place", ["/usr/local/lib/softhsm", None], ids=["elsewhere", "missing"])
+def test_the_set_up_and_the_demo_agree_on_where_softhsm_is(tmp_path, place):
+    """The machine has no apt-get, and its own SoftHSM is hidden."""
+    module = softhsm_module()
+    shutil.copy(module, tmp_path)
+    (tmp_path / "dirname").symlink_to(shutil.which("dirname"))
+    script = "".join(
+        f"mount -t tmpfs x {each}; " for each in {module.parent, module.resolve().parent}
+    )
+    script += "mount -t tmpfs x /usr/local/lib; "
+    if place:
+        script += f"mkdir {place}; cp {tmp_path / module.name} {place}; "
+    setup = with_own_mounts(f"{script} PATH={tmp_path} {ROOT}/deploy/system-packages.sh")
+    find = "from quorumvault.local.cluster import softhsm_module; print(softhsm_module().parent)"
+    command = f"-c '{find}'" if place else "-m quorumvault.cli demo"
+    demo = with_own_mounts(f"{script} {sys.executable} {command}")
+    if place:
+        assert (setup.returncode, demo.stdout) == (0, f"{place}\n")
+    else:
+        assert "SoftHSM is not installed" in setup.stderr
+        assert "SoftHSM is not installed: install the package" in demo.stderr
+
+
+@pytest.mark.slow
+def test_the_command_of_a_site_is_installed_from_a_file_as_the_install_of_uutils_needs(tmp_path):
+    installer = CliRunner().invoke(app, ["site", "script", "--install"]).stdout
+    real = shutil.which("install")
+    (tmp_path / "install").write_text(f'#!/bin/sh\nrealpath -e "$2" && exec {real} "$@"\n')
+    (tmp_path / "install").chmod(0o755)
+    script = f"mount -t tmpfs x /usr/local/bin; PATH={tmp_path}:/usr/local/bin:$PATH sh"
+    done = with_own_mounts(f"{script}; test -x /usr/local/bin/quorumvault", input=installer)
+    assert done.returncode == 0, done.stderr

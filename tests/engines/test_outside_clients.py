@@ -10,6 +10,7 @@ KSF, shows that nothing else differs. A client for the real vault has to use the
 
 from __future__ import annotations
 
+import platform
 import sys
 
 import opaque_snake
@@ -20,10 +21,12 @@ from quorumvault_engines.encoding import b64u_decode, b64u_encode
 from tests.support.engines import sodium_client
 from tests.support.engines.table_vault import TableVault
 
-HAS_OPAQUEPY = sys.version_info < (3, 14)
+HAS_OPAQUEPY = sys.version_info < (3, 14) and platform.machine() != "aarch64"
 if HAS_OPAQUEPY:
     import opaquepy.lib as opaquepy
-needs_opaquepy = pytest.mark.skipif(not HAS_OPAQUEPY, reason="opaquepy ends at Python 3.13")
+needs_opaquepy = pytest.mark.skipif(
+    not HAS_OPAQUEPY, reason="opaquepy has no wheel for this Python"
+)
 
 VAULT = TableVault()
 PASSWORD = "correct horse battery stäple"

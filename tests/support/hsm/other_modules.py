@@ -14,9 +14,10 @@ from pkcs11 import _pkcs11
 
 from hsm import HsmSettings, Pin, slots
 from hsm.module import get_module
+from quorumvault.local.cluster import softhsm_module
 from tests.support.waiting import wait_until
 
-SOFTHSM = Path("/usr/lib/softhsm/libsofthsm2.so")
+SOFTHSM = softhsm_module()
 BUSY, DEVICE_ERROR, NOT_PERMITTED, WRITE_PROTECTED = 0x6, 0x30, 0x68, 0xE2
 ALWAYS = 1 << 30
 _outside_libraries = []

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import json
 
-SOFTHSM = "/usr/lib/softhsm/libsofthsm2.so"
+from quorumvault.local.cluster import softhsm_module
+
+SOFTHSM = str(softhsm_module())
 DEFAULTS = {
     "node_id": 1,
     "cluster_file": "cluster.json",
