@@ -12,12 +12,15 @@ import os
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import msgspec
 
 from hsm.errors import HsmAway, TokenDiskFull
 from hsm.softhsm_format import attributes, label_of_whole
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
 
 HEADER: Final = "token.object"
 COPY: Final = "token.object.copy"
@@ -74,20 +77,22 @@ def _has_label(folder: Path, label: str) -> bool:
     return found == label
 
 
-def sync_token_files(module: Path) -> None:
+def sync_token_files(module: Path, folders: Sequence[Path] = ()) -> None:
     """Fsync the files of all SoftHSM tokens; does nothing for other modules.
 
     A file that this process may not open is passed over, because it cannot have written that one.
+    A caller that has just got the `token_folders` may pass them.
 
     Raises:
         HsmAway: a file could not be synced, so the last write may not survive a power failure.
 
     """
-    if not is_softhsm(module):
-        return
+    folders = folders or token_folders(module)
     try:
-        root = _configured_token_dir()
-        for folder in _folders_in(root):
+        # A library behind a link of another name may have its configuration in an unknown place.
+        if not folders and "softhsm" in module.name:
+            folders = _folders_in(_configured_token_dir())  # This raises the cause.
+        for folder in folders:
             with suppress(PermissionError):
                 for name in os.listdir(folder):  # noqa: PTH208 - each stamp would be slower
                     if not name.endswith(".lock"):
@@ -95,7 +100,8 @@ def sync_token_files(module: Path) -> None:
                         with suppress(FileNotFoundError, PermissionError):
                             sync_file(f"{folder}/{name}")
                 sync_file(folder)
-        sync_file(root)
+        if folders:
+            sync_file(folders[0].parent)
     except OSError as error:
         raise failure("syncing", error) from error
 
@@ -130,18 +136,30 @@ def require_room(module: Path) -> None:
             raise TokenDiskFull
 
 
-def unfinished_objects(module: Path) -> set[str]:
-    """Return the files of the objects that SoftHSM is writing now, or has failed to write."""
-    found: set[str] = set()
-    for folder in token_folders(module):
-        with suppress(OSError):
-            for name in object_names(folder):
+class NewObjects:
+    """The object files that appear from now on; none with another module."""
+
+    def __init__(self, module: Path) -> None:
+        self.folders = token_folders(module)
+        self._known: dict[Path, frozenset[str]] = {}
+        for folder in self.folders:
+            with suppress(OSError):
+                self._known[folder] = object_names(folder)
+
+    def unfinished(self) -> Path | None:
+        """Return one that SoftHSM is writing now, or has failed to write."""
+        for folder, known in self._known.items():
+            names: frozenset[str] = frozenset()
+            with suppress(OSError):
+                names = object_names(folder) - known
+            for path in (folder / name for name in names):
+                # A full disk ends a file at the end of a block, so only those files are read.
                 with suppress(OSError):
-                    # A full disk ends a file at the end of a block, so only those files are read.
-                    size = os.stat(path := f"{folder}/{name}").st_size  # noqa: PTH116 - faster
-                    if not size % _SECTOR_BYTES and not attributes(Path(path).read_bytes()):
-                        found.add(path)
-    return found
+                    if not path.stat().st_size % _SECTOR_BYTES and not attributes(
+                        path.read_bytes()
+                    ):
+                        return path
+        return None
 
 
 def object_names(folder: Path) -> frozenset[str]:

@@ -23,7 +23,7 @@ from pkcs11.constants import Attribute
 
 from hsm.errors import HsmAway, HsmRefused, StampMissing
 from hsm.key_names import KEY_BYTES, LABEL_PREFIX
-from hsm.softhsm_sync import require_room, sync_token_files, unfinished_objects
+from hsm.softhsm_sync import NewObjects, require_room, sync_token_files
 from quorumvault_engines.encoding import u32, u64
 
 if TYPE_CHECKING:
@@ -119,17 +119,17 @@ def write(token: OpenToken, data: bytes, label: str = LABEL) -> None:
 def _store(token: OpenToken, label: str, value: bytes) -> None:
     """Create a stamp, and make sure that it is durable."""
     module = token.module.path
-    unfinished_before = unfinished_objects(module)
+    new = NewObjects(module)
 
     def require_written() -> None:
         # If a write has failed, SoftHSM may return the object from its memory. Another worker's
         # file is unfinished only for a moment, so `read_back` waits for it.
-        if unwritten := unfinished_objects(module) - unfinished_before:
-            raise HsmAway(f"SoftHSM could not write {min(unwritten)}: check its disk")
+        if unwritten := new.unfinished():
+            raise HsmAway(f"SoftHSM could not write {unwritten}: check its disk")
 
     _create(token, label, value)
     token.calls.read_back(require_written)
-    sync_token_files(module)
+    sync_token_files(module, new.folders)
     try:
         token.calls.read_back(lambda: _newest(token, label, value))
     except StampMissing:

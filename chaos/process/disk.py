@@ -80,6 +80,7 @@ class NodeDisk:
         self._right = aside / "right"
         self._device = aside / "ext4"
         self._mounted: Path | None = None
+        self._links: tuple[Path, ...] = ()
 
     def mount(self) -> None:
         """Mount a tmpfs of SIZE_BYTES over the directory; raises OSError."""
@@ -98,7 +99,8 @@ class NodeDisk:
         else:
             self._mount(place, "tmpfs", f"size={SIZE_BYTES},mode=0700", "quorumvault-chaos")
         self.path.mkdir(mode=0o700, exist_ok=True)
-        for folder in (self.path, token_dir):
+        self._links = (self.path, token_dir)
+        for folder in self._links:
             folder.symlink_to(shutil.move(folder, place / folder.name))
         self._sync()
 
@@ -108,10 +110,22 @@ class NodeDisk:
         self._mounted = place
 
     def unmount(self) -> None:
-        """Unmount it, even if a test has a file open there; a second call does nothing."""
-        if self._mounted is not None:
-            _run("umount", "--lazy", str(self._mounted))
-            self._mounted = None
+        """Unmount it, which deletes the data but keeps the token; a second call does nothing."""
+        if self._mounted is None:
+            return
+        try:
+            for link in filter(Path.is_symlink, self._links):
+                source = link.readlink()
+                link.unlink()
+                link.mkdir(mode=0o700)
+                if link != self.path:
+                    _copy(source, link)
+        finally:
+            self._detach(self._mounted)
+
+    def _detach(self, place: Path) -> None:
+        _run("umount", "--lazy", str(place))  # A test may have a file open there.
+        self._mounted = None
 
     def cut_power(self) -> None:
         """Discard all that was not synced, and mount the disk again; raises OSError."""
@@ -126,7 +140,7 @@ class NodeDisk:
             fcntl.ioctl(folder, _SHUT_DOWN, _WITHOUT_FLUSH)
         finally:
             os.close(folder)
-        self.unmount()
+        self._detach(place)
         # Another mount namespace may keep the stopped file system alive, so a copy is mounted.
         stopped = self._device.rename(self._device.with_suffix(".stopped"))
         _run("cp", "--sparse=always", str(stopped), str(self._device))

@@ -658,7 +658,7 @@ class ProcessCluster:
 
     async def stop(self) -> None:
         """End every node and proxy."""
-        self.control = None
+        self.control = self.connection_copy = None  # The copy may belong to a newer demo by now.
         await self.notice_changes()
         await asyncio.gather(*(node.end() for node in (self.nodes | self.replaced).values()))
         # This must not hide an error that is the reason for stopping.

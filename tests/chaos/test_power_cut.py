@@ -37,6 +37,7 @@ def test_synced_files_survive_and_others_are_lost_although_somebody_has_the_disk
             disk.cut_power()
         assert (folder / "synced").read_bytes() == content
         assert not (folder / "unsynced").exists()
+    disk.unmount()
     assert (tmp_path / "tokens/key").read_bytes() == b"key"
 
 

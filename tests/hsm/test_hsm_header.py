@@ -317,9 +317,13 @@ def test_the_old_stamp_stays_if_the_disk_takes_only_a_part_of_the_new_one(token)
     assert token.stamp() == ENROLMENT
 
 
-def test_a_link_with_another_name_is_softhsm_too(softhsm, token):
+def test_a_link_with_another_name_is_softhsm_too_if_its_tokens_can_be_found(softhsm, token):
     (link := softhsm.root / "pkcs11.so").symlink_to(token.settings.module)
     assert softhsm_sync.token_folders(link) == [token.folder]
+    (softhsm.root / "softhsm2.conf").unlink()
+    softhsm_sync.sync_token_files(link)
+    with pytest.raises(errors.HsmAway, match="No such file"):
+        softhsm_sync.sync_token_files(token.settings.module)
 
 
 def test_the_checks_of_a_start_find_a_token_that_awaits_its_repair(softhsm, token):

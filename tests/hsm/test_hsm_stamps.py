@@ -60,10 +60,10 @@ def test_the_old_stamp_is_deleted_only_after_the_new_one_is_synced(softhsm, monk
     settings = softhsm.ready()
     there = []
 
-    def watched(module):
+    def watched(*arguments):
         token_files = [path.name for path in next(softhsm.tokens.iterdir()).glob("*.object")]
         there.append(len(token_files))
-        softhsm_sync.sync_token_files(module)
+        softhsm_sync.sync_token_files(*arguments)
 
     monkeypatch.setattr(stamps, "sync_token_files", watched)
     before = len(list(softhsm.tokens.rglob("*.object")))
