@@ -10,6 +10,7 @@ import asyncio
 import json
 import secrets
 import shutil
+import time
 import urllib.request
 from contextlib import closing
 
@@ -38,6 +39,10 @@ class InterruptedVault(Vault5):
         for node in self.cluster.nodes.values():
             shutil.copytree(node.token_dir, node.folder / "new-tokens")
             node.log.symlink_to(self.root / f"node-{node.id}.log")
+
+    def token(self, account: str) -> str:
+        """One account serves all rounds, which take hours."""
+        return super().token(account, exp=int(time.time()) + 23 * 3600)
 
     def play(self, episode, target=None, fault=None) -> WriteFaults:
         """Play an episode with a fault at the target, and require that node 1 serves afterwards."""
