@@ -77,7 +77,7 @@ class Partition(Struct, tag="partition", **_FIXED):
 
 
 class Flap(Struct, tag="flap", **_FIXED):
-    """Cut the node's links and restore them, `times` times, `every_ms` apart."""
+    """Cut a node off for `every_ms`, and connect it again for as long, `times` times."""
 
     node: NodeId
     times: int

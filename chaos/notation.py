@@ -6,6 +6,7 @@ checked completely before anything is broken.
 
 from __future__ import annotations
 
+from difflib import get_close_matches
 from typing import TYPE_CHECKING, Final, cast
 
 import msgspec
@@ -65,7 +66,9 @@ def parse(
     """
     name, *rest = words or [""]
     if (kind := KINDS.get(name)) is None:
-        raise InputError(f"there is no fault {name[:40]!r}; choose one of {', '.join(KINDS)}")
+        similar = "".join(f" (did you mean {each}?)" for each in get_close_matches(name, KINDS, 1))
+        choices = ", ".join(KINDS)
+        raise InputError(f"there is no fault {name[:40]!r}{similar}; choose one of {choices}")
     given = dict(word.split("=", 1) for word in rest if "=" in word)
     nodes, wanted, first = [word for word in rest if "=" not in word], ranges(kind), usage(kind)
     is_complete = given.keys() == wanted.keys() and len(given) + len(nodes) == len(rest)
@@ -73,7 +76,9 @@ def parse(
     shapes: list[dict[str, object]] = []
     if kind is f.Partition and nodes:
         shapes = [{"sides": _sides(nodes, members, others)}]
-    elif kind is f.Cut and len(pair := _nodes(nodes, members, others)) == len(nodes) == 2:
+    elif kind is f.Cut and len(nodes) == 2:
+        if len(pair := _nodes(nodes, members, others)) != 2:
+            raise InputError("a cut needs two different nodes")
         shapes = [{"sender": pair[0], "receiver": pair[1]}]
     elif "node" in kind.__struct_fields__:
         shapes = [{"node": node} for node in _nodes(nodes, members)]
@@ -116,7 +121,10 @@ def _sides(
         return sides
     rest = tuple(node for node in members if node not in named)
     if len(sides) > 1:
-        raise InputError(f"no side has node {rest[0]}; write the sides as in: partition 1,2 3,4,5")
+        raise InputError(
+            f"the sides are {[list(side) for side in sides]}, and none has node {rest[0]}: "
+            "name every node, or give only the one side that is to be cut off"
+        )
     return (*sides, rest)
 
 

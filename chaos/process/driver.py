@@ -32,12 +32,13 @@ from quorumvault.admin.client import AdminClient
 from quorumvault.local.cluster import ClusterError, ProcessCluster
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Callable, Iterator, Mapping, Sequence
     from pathlib import Path
 
     from msgspec import Struct
 
     from chaos.faults import Fault
+    from chaos.process.clock import WallClock
     from quorumvault.local.cluster import Process, ProcessNode
     from quorumvault.local.wan import Wan
 
@@ -94,7 +95,7 @@ class ProcessDriver:
         self._wan_profile = wan
         self._shards, self._limit, self._grace_s = shards, limit, grace_s
         self._workers = workers
-        self._kills = 0
+        self._kills = self._healings = 0
         self._say = say
         self._whole_nodes = whole_nodes
         self.impossible: Mapping[str, str] = equipment.impossible(wan)
@@ -364,11 +365,12 @@ class ProcessDriver:
             case f.Stop(node):
                 return await self._drain(node)
             case f.RestartLoop(node, times, every_ms):
-                for _ in range(times):
+                done = 0
+                for done in self._rounds(times):  # noqa: B007 - the result needs it
                     await self._kill(node)
                     await self._start_node(node)
                     await asyncio.sleep(every_ms / 1000)
-                return f"killed and started {times} times"
+                return f"killed and started {done} times"
             case f.Pause(node):
                 self.cluster.pause(node)
                 return "SIGSTOP"
@@ -415,10 +417,22 @@ class ProcessDriver:
             case f.ClockDrift(node, rate):
                 self._equipment.clocks[node].drift(rate)
             case f.ClockStrobe(node, ms, times, every_ms):
-                await self._equipment.clocks[node].strobe(ms, times, every_ms)
+                await self._strobe(self._equipment.clocks[node], ms, times, every_ms)
             case _:
                 raise FaultRefusedError(f"driver {self.name!r} cannot inject {tag(type(fault))}")
         return await self._clock_seen(node)
+
+    def _rounds(self, times: int) -> Iterator[int]:
+        """Count the rounds of a repeating fault, until they are over or the vault is healed."""
+        healings = self._healings
+        return itertools.takewhile(lambda _: self._healings == healings, range(1, times + 1))
+
+    async def _strobe(self, clock: WallClock, ms: int, times: int, every_ms: int) -> None:
+        healings = self._healings
+        for _ in self._rounds(times):
+            await clock.strobe(ms, 1, every_ms)
+        if self._healings != healings:  # The last jump back may have come after the healing.
+            clock.reset()
 
     def _slow_down(self, fault: f.DiskSlow | f.HsmSlow | f.LinkSlow | f.LookupSlow) -> str:
         match fault:
@@ -470,7 +484,8 @@ class ProcessDriver:
                 return f"{low_ms} to {high_ms} ms one way"
 
     async def _flap(self, node: int, times: int, every_ms: int) -> str:
-        for _ in range(times):
+        done = 0
+        for done in self._rounds(times):  # noqa: B007 - the result needs it
             were_open = [pair for pair in self._wan.proxies if not self._wan.is_cut(*pair)]
             self._wan.isolate(node)
             await asyncio.sleep(every_ms / 1000)
@@ -478,7 +493,7 @@ class ProcessDriver:
                 if node in pair:
                     self._wan.open(*pair)
             await asyncio.sleep(every_ms / 1000)
-        return f"disconnected {times} times"
+        return f"disconnected {done} times"
 
     async def _disk_fails(self, node: int) -> str:
         """Let the next sync fail; the process must end."""
@@ -620,6 +635,7 @@ class ProcessDriver:
 
     async def _heal_all(self) -> str:
         """End every fault and start all nodes, without waiting until they are ready."""
+        self._healings += 1
         if self.cluster.wan is not None:
             self.cluster.wan.heal()
             self.cluster.wan.usual()

@@ -69,6 +69,7 @@ def local_vault(
     pytestconfig: pytest.Config, local_vault_options: dict[str, Any]
 ) -> Iterator[LocalVault]:
     """A healthy vault with the nodes 1 to 5, which the test may break."""
+    __tracebackhide__ = True
     shared = pytestconfig.stash[_SHARED]
     if shared.vault is None or local_vault_options != shared.options:
         shared.close()

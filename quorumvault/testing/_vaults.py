@@ -68,7 +68,9 @@ class RunningVault:
         if node is not None:
             nodes = {int(each.node or 0): each for each in arguments["endpoints"]}
             if node not in nodes:
-                raise DemoError(f"there is no node {node}; the nodes are {list(nodes)}", "refused")
+                raise DemoError(
+                    f"there is no node {node!r}; the nodes are {list(nodes)}", "refused"
+                )
             arguments["endpoints"] = [nodes[node]]
         folder = self._clients.enter_context(tempfile.TemporaryDirectory())
         return self._clients.enter_context(Vault(**arguments, state_file=Path(folder, "state")))

@@ -62,14 +62,14 @@ def test_words_name_a_fault_for_each_node(text, faults):
     ("text", "words"),
     [
         ("", "choose one of kill, power-cut, start"),
-        ("kil 1", "there is no fault 'kil'; choose one of kill"),
+        ("kil 1", r"there is no fault 'kil' \(did you mean kill\?\); choose one of kill"),
         ("kill 1 6", "there is no node '6'; the nodes are 1, 2, 3, 4, 5"),
         ("disk-slow 1 800", "there is no node '800'"),
         ("disk-slow 1 ms=1 ms=2", "write this fault as: disk-slow NODE… ms=NUMBER"),
-        ("cut 1 1", "write this fault as: cut FROM TO"),
+        ("cut 1 1", "two different nodes"),
         ("cut 1 2 3", "write this fault as: cut FROM TO"),
         ("slow-wire low_ms=9 high_ms=5", "low_ms must not be above high_ms"),
-        ("partition 1 2", "no side has node 3"),
+        ("partition 1 2", "none has node 3"),
     ],
 )
 def test_wrong_words_are_refused_with_the_valid_choices(text, words):

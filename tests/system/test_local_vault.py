@@ -8,6 +8,7 @@ import signal
 import socket
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -99,6 +100,15 @@ def test_one_fault_does_not_end_another(vault):
         vault.replace(3)
     assert entries(vault)[3]["pid"]
     assert "drained and ended" in vault.inject("stop", 1)
+
+
+def test_healing_ends_a_fault_that_repeats(vault):
+    with ThreadPoolExecutor(1) as pool:
+        before = entries(vault)[3]["pid"]
+        looping = pool.submit(vault.inject, "restart-loop", 3, times=1000, every_ms=500)
+        wait_until(lambda: entries(vault)[3]["pid"] != before, "the loop has begun")
+        vault.heal()
+        assert "1000 times" not in looping.result()
 
 
 def test_the_demo_adopts_a_node_that_was_killed_and_restarted_by_hand(vault):

@@ -26,7 +26,8 @@ def inject(
 
     The most common faults are kill, start, pause, resume and partition; docs/reference/faults.md
     lists all. `heal` ends all faults, and returns when the vault is healthy. The command works on
-    no other vault, and only for the user who started the demo.
+    no other vault, and only for the user who started the demo. Write a fault's fields without
+    dashes, as in ms=800.
     """
     from quorumvault._demo_control import DemoError, ask
 
