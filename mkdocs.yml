@@ -4,7 +4,7 @@ site_dir: dist/site
 use_directory_urls: false
 strict: true
 hooks:
-  - tests/support/docs/site_hooks.py
+  - tools/manual/site_hooks.py
 
 # Each entry is a pattern, and a page stands where it first matches. So a new page needs no entry.
 # The hooks put the files outside docs/ under repository/.

@@ -12,15 +12,15 @@ import pytest
 from tests.support import ROOT
 from tests.support.deploy.builds import empty_image
 from tests.support.deploy.compose_stack import docker
-from tests.support.runs import leftovers, requirements
 from tests.support.waiting import wait_until
+from tools.runs import leftovers, requirements
 
 pytestmark = pytest.mark.slow
 
 PROGRAM = """
 import sys
-from tests.support.runs.gate import run_gate
-from tests.support.runs.parts import Part
+from tools.runs.gate import run_gate
+from tools.runs.parts import Part
 parts = []
 for name, script in {scripts!r}.items():
     earlier = tuple(each.name for each in parts)
@@ -39,11 +39,8 @@ class Repository:
 
     def __init__(self, out):
         self.out, self.root = out, out / "repository"
-        files = [*ROOT.glob("tests/support/runs/*.py"), ROOT / "deploy/release/commits.txt"]
-        files += [
-            ROOT / "tests" / each
-            for each in ("__init__.py", "support/__init__.py", "support/releases.py")
-        ]
+        files = [*ROOT.glob("tools/runs/*.py"), ROOT / "deploy/release/commits.txt"]
+        files.append(ROOT / "tools/__init__.py")
         for file in files:
             copy = self.root / file.relative_to(ROOT)
             copy.parent.mkdir(parents=True, exist_ok=True)
@@ -85,7 +82,7 @@ class Repository:
         return process.returncode, " ".join(said.split())
 
     def verdict(self):
-        with self.start("-m", "tests.support.runs.record") as process:
+        with self.start("-m", "tools.runs.record") as process:
             return process.communicate()[0].splitlines()[-1]
 
     def ran(self):

@@ -15,7 +15,7 @@ import pytest
 
 from tests.support import ROOT, machine
 from tests.support.deploy.compose_stack import PLACES, Stack
-from tests.support.runs.parts import GATE, PLATFORMS, SELECTIONS
+from tools.runs.parts import GATE, PLATFORMS, SELECTIONS
 
 
 @functools.cache

@@ -17,10 +17,10 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from chaos.bench.relay import counting_relays
 from quorumvault.admin import app_file
 from quorumvault.conformance.contract import Task
 from tests.support.waiting import wait_until
+from tools.bench.relay import counting_relays
 
 pytestmark = [pytest.mark.slow, pytest.mark.gate, pytest.mark.timeout(1800)]
 

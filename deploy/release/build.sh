@@ -23,7 +23,7 @@ changes=$(git status --porcelain --untracked-files=no)
 
 # Sites build a release without the gate, so its verdict stays outside the packages and their checksums.
 if [ "$key" != --reproduce ]; then
-    gate=$(PYTHONPATH=$top "${PYTHON:-python3}" -m tests.support.runs.record) ||
+    gate=$(PYTHONPATH=$top "${PYTHON:-python3}" -m tools.runs.record) ||
         gate="It is NOT known whether this commit has passed the gate."
     say "${gate##*$'\n'}"
 fi

@@ -10,13 +10,13 @@ import time
 
 import pytest
 
-from chaos.bench.builds import Build
 from quorumvault.backup import Damaged
 from tests.support.backup.damage_kit import BackedUpFolder, files_in, harm
 from tests.support.backup.live_app import Writer
 from tests.support.backup.mishaps import mounted
 from tests.support.long_tests import releases_since
 from tests.support.releases import COMMITS, since
+from tools.bench.builds import Build
 
 pytestmark = [pytest.mark.gate, pytest.mark.timeout(300)]
 

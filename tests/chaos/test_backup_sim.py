@@ -2,13 +2,13 @@
 
 import pytest
 
-from chaos.backup_sim import events
-from chaos.backup_sim.check import check
-from chaos.backup_sim.drive import Drive
-from chaos.backup_sim.expected import Expected, Version
-from chaos.backup_sim.household import Household, LostError
-from chaos.backup_sim.play import Plan, play
-from chaos.backup_sim.repeatable import repeatable
+from tools.backup_sim import events
+from tools.backup_sim.check import check
+from tools.backup_sim.drive import Drive
+from tools.backup_sim.expected import Expected, Version
+from tools.backup_sim.household import Household, LostError
+from tools.backup_sim.play import Plan, play
+from tools.backup_sim.repeatable import repeatable
 
 
 def night(expected, number, owned, readable=None, keep_days=3):
@@ -97,7 +97,7 @@ def test_a_seed_stores_the_same_objects_at_the_same_times():
 @pytest.mark.parametrize("seed", [5, 4], ids=["digits", "password"])
 @pytest.mark.search
 def test_every_file_comes_back_during_fifty_nights(seed, monkeypatch):
-    """The owner's commands are more frequent than in `python -m chaos.backup_sim`, so all occur."""
+    """The owner's commands are more frequent than in `python -m tools.backup_sim`, so all occur."""
     for command in (events.forget, events.new_key, events.disable):
         monkeypatch.setitem(events.WEIGHTS, command, 10)
     result = play(Plan(seed, nights=50))

@@ -7,11 +7,11 @@ from collections import Counter
 import pytest
 
 from chaos.bench import cpu
-from chaos.bench.figures import tables
 from chaos.bench.load import Accounts, Load, Tally
-from chaos.bench.local_vault import FailoverRun
-from chaos.bench.peers import PeerRun
 from chaos.bench.report import Range, Usage, report_of, run_of
+from tools.bench.figures import tables
+from tools.bench.local_vault import FailoverRun
+from tools.bench.peers import PeerRun
 
 BEFORE = {"host_commands_applied_total": 500, "host_batches_total": 100}
 AFTER = {"host_commands_applied_total": 10_500, "host_batches_total": 2100, "nodes": 5}

@@ -8,13 +8,13 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from chaos.bench import overload
-from chaos.bench.bottlenecks import Bottleneck
-from chaos.bench.builds import CHECKOUT, Build
-from chaos.bench.devices import Outcome
-from chaos.bench.relay import Counts, counting_relays
 from tests.support.releases import COMMITS
 from tests.support.waiting import until
+from tools.bench import overload
+from tools.bench.bottlenecks import Bottleneck
+from tools.bench.builds import CHECKOUT, Build
+from tools.bench.devices import Outcome
+from tools.bench.relay import Counts, counting_relays
 
 
 async def test_a_connection_on_which_nothing_is_sent_is_no_handshake(tmp_path):
@@ -64,7 +64,7 @@ def test_a_burst_has_a_row_and_a_load_that_the_devices_cannot_offer_has_none(
 def test_each_build_is_measured_with_its_own_sdk(tmp_path):
     options = ["--runs=1", "--seconds=3", "--clients=4", "--accounts=300"]
     options.append(f"--other={COMMITS['0.3.0']}")
-    argv = [sys.executable, "-m", "chaos.bench", "logins", *options, f"--folder={tmp_path}"]
+    argv = [sys.executable, "-m", "tools.bench", "logins", *options, f"--folder={tmp_path}"]
     ended = subprocess.run(argv, cwd=CHECKOUT, capture_output=True, text=True, check=False)
     assert ended.stderr == ""  # the exit code also tells whether the machine was quiet
     runs = json.loads((tmp_path / "report.json").read_text())["runs"]

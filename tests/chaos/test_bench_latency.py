@@ -9,8 +9,9 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from chaos.bench.builds import Build
-from chaos.bench.latency import (
+from chaos.bench.load import BenchError
+from tools.bench.builds import Build
+from tools.bench.latency import (
     SEATS,
     Wait,
     distances_from,
@@ -20,8 +21,7 @@ from chaos.bench.latency import (
     summary,
     table,
 )
-from chaos.bench.load import BenchError
-from chaos.bench.phone import DistantLoop
+from tools.bench.phone import DistantLoop
 
 
 def test_the_limit_is_the_round_trip_to_the_second_nearest_other_data_center_and_argon2():

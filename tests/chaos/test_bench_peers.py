@@ -2,11 +2,11 @@
 
 import pytest
 
-from chaos.bench.etcd import Etcd
-from chaos.bench.hashicorp import HashiCorpVault
 from chaos.bench.load import Accounts, BenchError, Load
 from cluster.membership.cluster_file import NodeEntry
 from quorumvault.admin.create import create_cluster
+from tools.bench.etcd import Etcd
+from tools.bench.hashicorp import HashiCorpVault
 
 LOAD = Load(clients=2, seconds=1)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from chaos import bugbank
+from tools import bugbank
 
 ALL = bugbank.bugs()
 

@@ -2,7 +2,6 @@
 
 import os
 
-from chaos.bench.fill import batches
 from chaos.sim import World
 from chaos.sim.disk import SimStore
 from cluster.state_machine import ledger, record
@@ -10,6 +9,7 @@ from cluster.state_machine.commands import Activate, Register
 from hsm.sealing import MIN_SEALED_BYTES
 from quorumvault_engines._engines import ed25519_public_key, ed25519_sign
 from quorumvault_engines.identifiers import activation_message, registration_id
+from tools.bench.fill import batches
 
 
 def test_the_fill_writes_the_rows_that_register_and_activate_write() -> None:

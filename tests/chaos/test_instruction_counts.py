@@ -2,7 +2,7 @@
 
 import pytest
 
-from chaos.bench import instructions
+from tools.bench import instructions
 
 pytestmark = pytest.mark.slow
 

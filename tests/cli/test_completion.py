@@ -13,7 +13,7 @@ import pytest
 
 from quorumvault.cli.examples import EXAMPLES
 from tests.support import ROOT
-from tests.support.docs import commands_page
+from tools.manual import commands_page
 
 PROGRAM = (sys.executable, "-m", "quorumvault.cli")
 HELP_CPU_S = 1.0
@@ -123,7 +123,7 @@ def test_every_command_has_help(program):
     """All commands run in one process, because forty processes would take half a minute."""
     code = (
         "from quorumvault.cli import command\n"
-        "from tests.support.docs import commands_page\n"
+        "from tools.manual import commands_page\n"
         "import sys\n"
         "for words, _ in commands_page.commands():\n"
         "    try:\n"

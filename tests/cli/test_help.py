@@ -12,7 +12,7 @@ from typer.testing import CliRunner
 from quorumvault.cli import COMMANDS, GROUPS, PANELS, app, local
 from quorumvault.cli.examples import EXAMPLES
 from quorumvault.cli.hints import MEANT, command_hint
-from tests.support.docs import commands_page
+from tools.manual import commands_page
 
 WITH_FORMAT = {
     words: (command, option)

@@ -15,9 +15,9 @@ from typer.testing import CliRunner
 from quorumvault.cli import app
 from quorumvault_engines.inputs import InputError, files
 from quorumvault_engines.inputs.keys import private_pem, read_private_key
-from tests.support.docs import commands_page
 from tests.support.node.node_toml import SOFTHSM
 from tests.support.sdk.served_vault import skip_argon2
+from tools.manual import commands_page
 
 PASSWORD = "Xq7hunter2Zv"
 KEY = private_pem(Ed25519PrivateKey.from_private_bytes(bytes(range(32)))).decode()

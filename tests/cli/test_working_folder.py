@@ -68,10 +68,9 @@ def test_spawning_leaves_the_environment_of_other_programs_as_it_was(monkeypatch
 
 
 def test_only_one_module_knows_how_to_start_python():
-    """The bug bank is meant to import from its working folder, which is the patched tree."""
     sources = [path for package in PACKAGES for path in (ROOT / package).rglob("*.py")]
     starting = {path.name for path in sources if STARTS_PYTHON.search(path.read_text())}
-    assert starting - {"bugbank.py"} == {"python_process.py"}
+    assert starting == {"python_process.py"}
 
 
 def test_the_scripts_that_operators_run_start_python_with_a_safe_path():

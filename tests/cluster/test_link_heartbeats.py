@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import pytest
 
-from chaos.bench.builds import CHECKOUT, Build
 from cluster.membership.cluster_file import save
 from cluster.transport.outgoing import DEAD_AFTER_S, MAX_ROUND_TRIP_S, PING_AFTER_S
 from tests.support.cluster.runtime_vault import Vault, VaultNode
 from tests.support.cluster.wire import Wire
 from tests.support.releases import COMMITS
 from tests.support.waiting import until
+from tools.bench.builds import CHECKOUT, Build
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator

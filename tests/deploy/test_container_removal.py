@@ -18,7 +18,7 @@ from chaos.docker.stack import Place
 from tests.support import ROOT
 from tests.support.deploy.builds import empty_image
 from tests.support.deploy.compose_stack import Stack, docker
-from tests.support.runs import leftovers
+from tools.runs import leftovers
 
 pytestmark = pytest.mark.gate
 

@@ -16,8 +16,8 @@ from tests.support.deploy.coordinator import record_command
 from tests.support.docs.pages import ROOT, blocks
 from tests.support.machine import claim
 from tests.support.releases import LATEST
-from tests.support.runs.leftovers import REHEARSAL_CLAIM
 from tests.support.waiting import wait_until
+from tools.runs.leftovers import REHEARSAL_CLAIM
 
 pytestmark = [pytest.mark.gate, pytest.mark.timeout(3600)]
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from node.api.operations import OPERATIONS
 from node.problems import Code
-from tests.support.docs import api_page
+from tools.manual import api_page
 
 
 def test_the_page_names_every_path_code_and_field():

@@ -7,7 +7,8 @@ import re
 import pytest
 
 from quorumvault.cli.examples import EXAMPLES
-from tests.support.docs import command_lines, commands_page
+from tests.support.docs import command_lines
+from tools.manual import commands_page
 
 COMMANDS = dict(commands_page.commands())
 

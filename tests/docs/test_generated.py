@@ -13,7 +13,7 @@ from node import exits
 from node.config import node_toml
 from quorumvault.cli.exits import Exit
 from tests.support import ROOT
-from tests.support.docs import configuration_page, faults_page, generated, metrics_page, python_page
+from tools.manual import configuration_page, faults_page, generated, metrics_page, python_page
 
 
 def _read(name: str) -> str:

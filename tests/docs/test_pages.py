@@ -13,7 +13,7 @@ BY_PATH = {each.path: each for each in PAGES}
 SHELL_LANGUAGES = ("", "sh", "bash", "console", "shell")
 OUTSIDE = ("http://", "https://", "mailto:")
 SOURCE_FILE = re.compile(
-    r"(?<![\w./-])(?:cluster|node|hsm|quorumvault\w*|chaos|deploy|tests)/[\w/.-]+\.(?:py|pyi|rs|c|js|sh)\b"
+    r"(?<![\w./-])(?:cluster|node|hsm|quorumvault\w*|chaos|deploy|tests|tools)/[\w/.-]+\.(?:py|pyi|rs|c|js|sh)\b"
 )
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.docs.lists import indent_lists
+from tools.manual.lists import indent_lists
 
 
 @pytest.mark.parametrize(

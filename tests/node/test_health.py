@@ -16,8 +16,8 @@ from node.monitoring.collectors import ScrapeCollector, health_metrics, host_met
 from node.monitoring.health import ELECTION_S, MAX_AGE_S, Health, HealthInputs, checks
 from node.ops import OpsListener
 from tests.support import ROOT
-from tests.support.docs import metrics_page
 from tests.support.node.memory_vault import MemoryVault
+from tools.manual import metrics_page
 
 GIB = 1 << 30
 ROOMY = Space(0, 64 * GIB, 100 * GIB, 200 * GIB)

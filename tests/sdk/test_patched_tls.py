@@ -207,8 +207,5 @@ def test_only_one_module_makes_the_contexts_for_the_vault():
         and ast.unparse(node.func).endswith(("SSLContext", "create_default_context"))
     }
     assert makers == {
-        "chaos/bench/etcd.py",  # these three measure other products
-        "chaos/bench/hashicorp.py",
-        "chaos/bench/peers.py",
         "quorumvault/storage/drive/transport.py",  # trusts what the app trusts
     }

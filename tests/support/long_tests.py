@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.support import releases, sampling
-from tests.support.runs.parts import SELECTIONS
+from tools.runs.parts import SELECTIONS
 
 OTHER_PLATFORMS = ("swift", "firefox", "webkit")
 """A case of the gate that has one of these as a parameter belongs to the platforms."""

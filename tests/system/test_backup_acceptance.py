@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from chaos.phone_data import a_day_later, files_below, fingerprint, make_phone
 from tests.support.system.leaks import encodings_of, read_all_files
+from tools.bench.phone_data import a_day_later, files_below, fingerprint, make_phone
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -9,7 +9,6 @@ from contextlib import asynccontextmanager, closing, contextmanager
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from chaos import bugbank
 from chaos.drill import run
 from chaos.drill.report import as_page, as_text
 from chaos.drill.vault import RunningVault
@@ -24,6 +23,7 @@ from quorumvault_engines.inputs.keys import private_pem
 from tests.support import forked
 from tests.support.system.harness import Vault5, vault5
 from tests.support.waiting import until
+from tools import bugbank
 
 pytestmark = pytest.mark.system
 

@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.support import ROOT
-from tests.support.docs import metrics_page
 from tests.support.system.accounts import Account
 from tests.support.waiting import wait_until
+from tools.manual import metrics_page
 
 if TYPE_CHECKING:
     from tests.support.system.harness import Vault5

@@ -9,12 +9,12 @@ import aiohttp
 import pytest
 
 from chaos.bench import load
-from chaos.bench.builds import Build, balance_leaders
-from chaos.bench.devices import Devices
 from chaos.process.slow_hsm import SlowHsm
 from quorumvault import AsyncVault, Unavailable, WrongPassword
 from quorumvault.local.cluster import ProcessCluster, answers
 from tests.support.waiting import until
+from tools.bench.builds import Build, balance_leaders
+from tools.bench.devices import Devices
 
 pytestmark = pytest.mark.search
 

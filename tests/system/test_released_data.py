@@ -14,7 +14,6 @@ from pathlib import Path
 
 import pytest
 
-from chaos.bench.builds import CHECKOUT, Build
 from chaos.process import replacement, restore
 from cluster.membership.cluster_file import encode, load
 from hsm.ceremony import join_seat_key
@@ -39,6 +38,7 @@ from tests.support.system.released_vault import (
     released_vault,
 )
 from tests.support.waiting import wait_until
+from tools.bench.builds import CHECKOUT, Build
 
 pytestmark = pytest.mark.system
 

@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from chaos.bench.builds import CHECKOUT, Build
 from tests.support.releases import COMMITS, LATEST, since
+from tools.bench.builds import CHECKOUT, Build
 
 CALL = CHECKOUT / "tests/support/system/sdk_call.py"
 OLDER = since("0.2.0")[:-1]

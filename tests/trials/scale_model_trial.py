@@ -14,7 +14,6 @@ from contextlib import suppress
 
 import pytest
 
-from chaos.bench.fill import fill
 from chaos.bench.load import KEY, PASSWORD, Accounts
 from chaos.plain_phone import session_for
 from chaos.plain_session import RequestFailedError
@@ -33,6 +32,7 @@ from quorumvault.storage.client import Storage
 from tests.support import ROOT
 from tests.support.system import scaled_down
 from tests.support.system.scaled_down import FACTOR
+from tools.bench.fill import fill
 
 RECORDS = 100_000_000 // FACTOR
 DELETED = 5_000_000 // FACTOR

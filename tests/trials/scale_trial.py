@@ -11,7 +11,7 @@ import pytest
 @pytest.mark.timeout(600)
 def test_the_benchmark_of_a_large_vault_prints_every_figure():
     options = ["--records", "5000", "--baseline", "200", "--runs", "1", "--seconds", "1"]
-    command = [sys.executable, "-m", "chaos.bench.scale", *options]
+    command = [sys.executable, "-m", "tools.bench.scale", *options]
     said = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout
     figures = {line.partition(":")[0] for line in said.splitlines()}
     assert figures >= {"disk", "memory", "logins/s", "restart to ready", "catch-up"}

@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from chaos.phone_data import MIB, a_day_later, fingerprint, make_phone
 from quorumvault.backup.catalog import Catalog
 from quorumvault.backup.format.keys import Keys
 from quorumvault.storage.client import Storage
 from tests.support.backup.calls import restore, select, verify
 from tests.support.backup.stored_backup import read_backup, remaining
+from tools.bench.phone_data import MIB, a_day_later, fingerprint, make_phone
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

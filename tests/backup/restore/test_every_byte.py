@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from chaos.phone_data import files_below
 from quorumvault.backup.catalog import Catalog
 from quorumvault.backup.errors import Damaged
 from quorumvault.backup.file_list import FileLists
@@ -17,6 +16,7 @@ from quorumvault.backup.stored import damaged_copies, read_chunk, spare_name
 from quorumvault.storage.client import Storage
 from tests.support.backup.calls import create, restore, select, verify
 from tests.support.sampling import strides
+from tools.bench.phone_data import files_below
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -14,9 +14,6 @@ from collections.abc import Iterator
 from pathlib import Path
 from unittest.mock import patch
 
-from chaos.backup_sim.clock import DAY_S, Clock
-from chaos.backup_sim.drive import Killed
-from chaos.backup_sim.repeatable import repeatable
 from quorumvault.backup.archiver import chunker
 from quorumvault.backup.catalog import Catalog
 from quorumvault.backup.errors import NotThere, StorageFull
@@ -29,6 +26,9 @@ from quorumvault.backup.stored import read_chunk, spare_name
 from quorumvault.storage.client import Storage, StoredObject
 from quorumvault.storage.refusals import Refusals
 from tests.support.backup.calls import create
+from tools.backup_sim.clock import DAY_S, Clock
+from tools.backup_sim.drive import Killed
+from tools.backup_sim.repeatable import repeatable
 
 KEY = bytes(range(32))
 KEYS = Keys.of(KEY)

@@ -27,8 +27,8 @@ from stackctl.docker import compose_program
 from tests.support import ROOT
 from tests.support.deploy.builds import BUILD_TIMEOUT_S, ENVIRONMENT, build_image
 from tests.support.machine import claim
-from tests.support.runs.leftovers import STACK_CLAIM
 from tests.support.waiting import wait_until
+from tools.runs.leftovers import STACK_CLAIM
 
 PLACES = (Place("quorumvault-test-a", "2", "172.29"), Place("quorumvault-test-b", "6", "172.26"))
 """These ports avoid those of `make up` (1xxxx) and of outgoing connections (3xxxx to 5xxxx)."""

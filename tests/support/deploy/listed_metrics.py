@@ -6,7 +6,7 @@ import re
 
 from quorumvault.admin.probe.exporter import ProbeMetrics
 from tests.support import ROOT
-from tests.support.docs import metrics_page
+from tools.manual import metrics_page
 
 PAGE = ROOT / "docs/reference/metrics.md"
 PARTS = {"histogram": ("_bucket", "_sum", "_count"), "summary": ("_sum", "_count")}

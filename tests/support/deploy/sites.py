@@ -27,8 +27,8 @@ from tests.support.deploy.compose_stack import READY_S, SEATS, docker, need_dock
 from tests.support.deploy.operator import Operator
 from tests.support.docs.pages import blocks
 from tests.support.machine import claim
-from tests.support.runs.leftovers import SITES_CLAIM
 from tests.support.waiting import wait_until
+from tools.runs.leftovers import SITES_CLAIM
 
 PAGE = blocks("docs/operate/site.md")
 CREATE = blocks("docs/operate/create.md")

@@ -9,13 +9,12 @@ import re
 from dataclasses import dataclass
 from pathlib import Path
 
-from node.console.manual import anchor_of
 from tests.support import ROOT
+from tools.manual.markdown import FENCE, slug
 
 NOT_OURS = {"target", "node_modules", "run", "dist"}
 """Folders with pages of other projects, or with generated files."""
 
-FENCE = re.compile(r"^\s*(`{3,}|~{3,})\s*(\w*)")
 HEADING = re.compile(r"^#{1,6}\s+(.*?)\s*#*\s*$")
 INLINE_CODE = re.compile(r"(`+)(.+?)\1")
 LINK = re.compile(r"!?\[(?:[^\]\[]|\[[^\]]*\])*\]\(\s*<?([^)\s>]+)>?(?:\s+\"[^\"]*\")?\s*\)")
@@ -47,11 +46,6 @@ class Page:
     def name(self) -> str:
         """The path of the page, relative to the root."""
         return self.path.relative_to(ROOT).as_posix()
-
-
-def slug(heading: str) -> str:
-    """The anchor that GitHub gives a heading in Markdown."""
-    return anchor_of(re.sub(r"!?\[([^\]]*)\]\([^)]*\)", r"\1", heading))
 
 
 def all_pages() -> list[Page]:

@@ -1,0 +1,352 @@
+"""The devices of one account and one storage, and what their owner does with the backups."""
+
+from __future__ import annotations
+
+import inspect
+import random
+import shutil
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+from unittest.mock import patch
+
+from quorumvault import VaultError
+from quorumvault.backup import Backup, BackupError, SourceError
+from tools.backup_sim.clock import DAY_S, START_S, Clock
+from tools.backup_sim.device import Device
+from tools.backup_sim.drive import URL, Drive, Killed
+from tools.backup_sim.expected import Expected
+from tools.backup_sim.locks import Paper, Password
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from pathlib import Path
+
+    from tools.backup_sim.locks import Lock
+
+WORKERS: Final = 1
+"""One thread, so that the requests of a seed come in the same order each time."""
+LATE_S: Final = 23 * 3_600.0
+"""Less than half of the three days after which unused objects may be removed."""
+COPY_NIGHTS: Final = 10
+"""Nights between two copies of the storage, which its owner may put back."""
+NOTICE_NIGHTS: Final = 7
+"""The owner reads what the app says once a week."""
+
+
+class LostError(Exception):
+    """A file did not come back."""
+
+
+def offered(call: Callable[..., object], **arguments: Any) -> dict[str, Any]:
+    """Those arguments that this version of the client has."""
+    parameters = inspect.signature(call).parameters
+    return {name: value for name, value in arguments.items() if name in parameters}
+
+
+class Household:
+    """All devices, their owner, and the provider.
+
+    Attributes:
+        lock: digits in every second seed, otherwise a password.
+        troubles: states of the drive, each with the night on which it ends.
+        log: what happened.
+        commands: those of the owner that were completed.
+        hints: the id of the last backup that should have read a content; the check tries it first.
+
+    """
+
+    def __init__(self, root: Path, seed: int, without: frozenset[int] = frozenset()) -> None:
+        self.root = root
+        self.seed = seed
+        self.without = without
+        self.clock = Clock()
+        self.drive = Drive(self.clock)
+        self.expected = Expected()
+        self.devices: list[Device] = []
+        self.lock: Lock = Paper() if seed % 2 else Password()
+        self.troubles: dict[str, int] = {}
+        self.log: list[str] = []
+        self.hints: dict[bytes, bytes] = {}
+        self.commands: set[str] = set()
+        self.night = 0
+        self._copy_storage()
+
+    def trouble(self, kind: str, nights: int) -> None:
+        """Let the provider be away, full or late for some nights."""
+        self.say(f"the provider is {kind} for {nights} nights")
+        self.troubles[kind] = self.night + nights
+        self._set_drive()
+
+    def _set_drive(self) -> None:
+        self.troubles = {kind: end for kind, end in self.troubles.items() if self.night < end}
+        self.drive.away = "away" in self.troubles
+        self.drive.full = "full" in self.troubles
+        self.drive.late_s = LATE_S if "late" in self.troubles else 0.0
+
+    def say(self, text: str) -> None:
+        """Note what happened."""
+        self.log.append(f"night {self.night}: {text}")
+
+    # ------------------------------------------------------------ nights
+
+    def next_night(self, day: Callable[[Household, random.Random], None]) -> None:
+        """Let the events of `day` happen, then back up all devices that are awake."""
+        draws = self._next_day()
+        day(self, draws)
+        self._back_up_all(draws)
+        if self.night % COPY_NIGHTS == 0:
+            self._copy_storage()
+
+    def quiet_night(self) -> None:
+        """All mishaps are over, and every device that is awake makes a backup."""
+        self.troubles.clear()
+        for device in self.awake():
+            device.hidden = dict.fromkeys(device.hidden, 0)
+        self._back_up_all(self._next_day())
+
+    def _next_day(self) -> random.Random:
+        self.night += 1
+        self.clock.now_s = max(self.clock.now_s, START_S + self.night * DAY_S)
+        draws = random.Random(f"{self.seed}/{self.night}")  # noqa: S311 - a seed reproduces
+        self._set_drive()
+        self.drive.drop_traces()
+        self._settle(draws)
+        return draws
+
+    def _back_up_all(self, draws: random.Random) -> None:
+        tonight = self.night
+        for device in draws.sample(self.devices, len(self.devices)):
+            if device in self.awake() and self.night == tonight:
+                self.back_up(device)
+                self.clock.sleep(draws.randrange(3_600))
+
+    def _settle(self, draws: random.Random) -> None:
+        for device in self.awake():
+            device.show(self.night)
+            device.unnamed = set()
+            device.unreadable = set()
+            if device.is_off:
+                self.attempt(self.turn_on, device)
+            if device.unfinished is not None and draws.random() < 0.5:
+                self.attempt(partial(self._until_done, device.unfinished), device)
+
+    def awake(self) -> list[Device]:
+        """The devices that make a backup tonight, if nothing stops them."""
+        return [
+            device
+            for device in self.devices
+            if not (device.lost or device.running)
+            and max(device.asleep_until, device.off_until) <= self.night
+        ]
+
+    def _copy_storage(self) -> None:
+        self._copy = self.drive.copy(), dict(self.expected.last_owned)
+
+    def put_back_storage(self) -> None:
+        """The owner returns the storage to an older copy."""
+        objects, expected = self._copy
+        self.drive.restore(objects)
+        self.expected.roll_back(expected)
+        self.say("the storage returns to an older state")
+
+    # ------------------------------------------------------------ devices
+
+    def add(self, name: str, sources: list[str], keep_days: int) -> Device:
+        """Buy a device."""
+        device = Device(name, self.root / name, keep_days, sources)
+        self.devices.append(device)
+        return device
+
+    def write(self, device: Device, path: str) -> None:
+        """Give a file a content that no other version has."""
+        self.clock.sleep(1)
+        text = f"{path} of {device}, night {self.night}, {self.clock.now_s:.0f} s\n"
+        device.write(path, text.encode(), self.clock.now_s)
+
+    def open(self, device: Device) -> Backup:
+        """Start the app on a device."""
+        return Backup(
+            URL,
+            device.profile,
+            vault=self.lock.vault,
+            storage_options={"device": device.name},
+            **offered(Backup, device_name=device.name),
+        )
+
+    def attempt(self, action: Callable[[Device], None], device: Device) -> None:
+        """Do something that may fail."""
+        try:
+            with patch.object(self.drive, "nightly", new=False):
+                action(device)
+        except Killed:
+            self.drive.raise_mistake()
+            self.say(f"{device}: killed")
+        except (BackupError, VaultError) as error:
+            self.say(f"{device}: {type(error).__name__}: {error}")
+        finally:
+            self.drive.undisturbed(device.name)
+
+    # ------------------------------------------------------------ the key
+
+    def turn_on(self, device: Device) -> None:
+        """Recover the key on a device."""
+        with self.open(device) as backup:
+            device.key = self.lock.turn_on(backup)
+        device.is_off = False
+
+    def new_key(self, device: Device, *, leaked: bool) -> None:
+        """Replace the key of a device."""
+        readable = device.readable()
+        if leaked:
+            self.expected.last_owned.clear()
+        with self.clock.wrong_by(device.clock_error_s), self.open(device) as backup:
+            device.key = self.lock.new_key(
+                backup,
+                [device.folder / name for name in device.sources],
+                device.key,
+                workers=WORKERS,
+                **offered(backup.new_key, leaked=leaked),
+            )
+        self._expect(device, readable)
+        self.commands.add("new-key --leaked" if leaked else "new-key")
+        self._copy_storage()  # nobody could open an older copy with the new key
+
+    # ------------------------------------------------------------ the nightly backup
+
+    def back_up(self, device: Device) -> None:
+        """Make the nightly backup; after an error, try what owners try."""
+        readable, skip = device.readable(), False
+        for remedy in (self._wait, self.turn_on, self._reinstall, None, None):
+            try:
+                self._create(device, skip=skip)
+                break
+            except Killed:
+                self.drive.raise_mistake()
+                self.say(f"{device}: the backup was killed")
+                readable = {}
+                break
+            except (BackupError, VaultError) as error:
+                self.say(f"{device}: {type(error).__name__}: {error}")
+                if self.drive.away or self.drive.full:
+                    readable = {}
+                    break
+                if isinstance(error, SourceError) and device.unfinished is not None:
+                    self.attempt(partial(self._until_done, device.unfinished), device)
+                elif isinstance(error, SourceError):  # a first backup wants all that is named
+                    if skip or not readable:
+                        break
+                    skip, device.unnamed = True, device.unnamed.union(device.hidden)
+                elif remedy is not None:
+                    self.attempt(remedy, device)
+        self.drive.undisturbed(device.name)
+        self._expect(device, readable)
+
+    def _expect(self, device: Device, readable: dict[str, bytes]) -> None:
+        self.expected.night(
+            self.night,
+            device.name,
+            owned=device.files,
+            readable=readable,
+            keep_days=device.keep_days,
+        )
+
+    def _create(self, device: Device, *, skip: bool) -> None:
+        named = [device.folder / name for name in device.sources if name not in device.unnamed]
+        with (
+            self.clock.wrong_by(device.clock_error_s),
+            device.closed(),
+            patch.object(device, "running", new=True),
+            patch.object(self.drive, "nightly", new=True),
+            self.open(device) as backup,
+        ):
+            made = backup.create(
+                named,
+                skip_unreadable=skip,
+                workers=WORKERS,
+                **offered(
+                    backup.create,
+                    keep_days=device.keep_days,
+                    drop=[device.folder / name for name in device.dropped],
+                ),
+            )
+        self.hints.update(dict.fromkeys(device.readable().values(), made.backup_id))
+        name = getattr(made, "device", device.name)
+        if device.series[-1:] != [name]:
+            self.say(f"{device}: its backups are named {name}")
+            device.series.append(name)
+            device.in_series = set()
+        device.in_series.update(device.readable().values())
+        told = any(notice.code == "key-replaced" for notice in getattr(made, "notices", ()))
+        if told and self.night % NOTICE_NIGHTS == 0:
+            self.say(f"{device}: gets the new key")
+            self.attempt(self.turn_on, device)
+
+    def _wait(self, device: Device) -> None:
+        del device
+        self.clock.sleep(3_600)
+
+    def _reinstall(self, device: Device) -> None:
+        """Remove the app with its profile, and set it up again."""
+        self.say(f"{device}: the app is installed again")
+        shutil.rmtree(device.profile)
+        self.turn_on(device)
+
+    # ------------------------------------------------------------ restores
+
+    def restore(self, target: str, only: list[str], device: Device) -> None:
+        """Restore some files to a folder of a device."""
+
+        def run(device: Device) -> None:
+            with self.open(device) as backup:
+                backup.restore(device.folder / target, only=only, workers=WORKERS)
+            device.look()
+
+        self._until_done(run, device)
+
+    def move_in(self, old: Device, only: list[str], new: Device) -> None:
+        """Restore the newest backup of a device, or some of its sources, to a new one.
+
+        Raises:
+            LostError: something that its owner still had is missing.
+
+        """
+
+        def run(new: Device) -> None:
+            with self.open(new) as backup:
+                device = offered(backup.restore, device=[old.name, *old.series][-1])
+                backup.restore(new.folder, only=only, workers=WORKERS, **device)
+            new.look()
+
+        self._until_done(run, new)
+        for _, path, content in self.expected.of(old.name):
+            # `check` looks for what only an earlier series of that device has.
+            wanted = content in old.in_series and (not only or path.partition("/")[0] in only)
+            if wanted and old.files.get(path) == content != new.files.get(path):
+                raise LostError(f"{path} is not in the newest backup of {old}")
+
+    def _until_done(self, action: Callable[[Device], None], device: Device) -> None:
+        """Do something; if it is interrupted, the owner finishes it on another day."""
+        device.unfinished = action
+        action(device)
+        device.unfinished = None
+
+    # ------------------------------------------------------------ removals
+
+    def forget(self, other: Device, device: Device) -> None:
+        """Remove the backups of another device, if this version of the client can."""
+        with self.open(device) as backup:
+            call = getattr(backup, "forget", None)
+            if call is not None:
+                self.say(f"{device}: forgets {other}")
+                self.expected.forget(other.name)
+                call(other.name)
+                self.commands.add("forget")
+
+    def disable(self, device: Device, *, delete_copies: bool) -> None:
+        """Turn backups off on a device."""
+        if delete_copies:
+            self.expected.forget(device.name)
+        device.is_off = True
+        with self.open(device) as backup:
+            backup.disable(delete_copies=delete_copies)
+        self.commands.add("disable --delete-copies" if delete_copies else "disable")
