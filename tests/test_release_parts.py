@@ -17,6 +17,17 @@ from tests.support import ROOT, machine
 from tests.support.deploy.compose_stack import PLACES, Stack
 from tools.runs.parts import GATE, PLATFORMS, SELECTIONS
 
+OLD_PARTS = {
+    "test-marked": "containers incidents upgrades images sites kubernetes machines packages "
+    "desktops python-hosts nodes simulations progress backups libraries",
+    "test-clients-release": "typescript mobile phones languages clients",
+    "test-trials": "scale operations",
+    "bug-bank": "bugs-1 bugs-2",
+    "soak": "soak",
+    "fuzz": "fuzz-replicated fuzz-python fuzz-rust",
+}
+"""The targets `test-release-NAME` of release 0.7.0, by the target that now runs their tests."""
+
 
 @functools.cache
 def commands(*targets: str) -> list[str]:
@@ -29,11 +40,6 @@ def commands(*targets: str) -> list[str]:
         text=True,
     )
     return [" ".join(line.split()) for line in printed.splitlines()]
-
-
-def parts() -> list[str]:
-    (whole,) = commands("test-release")
-    return re.findall(r"test-release-\S+", whole)
 
 
 def collects(command: str, file: Path) -> bool:
@@ -53,29 +59,12 @@ def files_of_tests(*patterns: str) -> list[Path]:
     ]
 
 
-@pytest.mark.slow
-def test_every_test_marked_release_belongs_to_exactly_one_part():
-    """Parts choose by file and by that mark alone, so it is enough to look at every file."""
-    marked = [each for each in commands(*parts()) if "-m release" in each]
-    shape = r"\S+python -m pytest -m release --durations 10( (--ignore=)?[\w/]+(\.py)?)+"
-    assert [each for each in marked if not re.fullmatch(shape, each)] == []
-    files = files_of_tests("test_*.py")
-    assert Path(__file__).relative_to(ROOT) in files
-    assert [file for file in files if sum(collects(each, file) for each in marked) != 1] == []
-
-
-def test_the_parts_also_run_every_trial_the_bug_bank_the_soak_and_the_fuzzers():
-    in_parts = commands(*parts())
-    trials = functools.partial(re.findall, r"\S+_trial\.py")
-    assert trials(" ".join(in_parts)) == trials(" ".join(commands("test-trials"))) != []
-    soak, fuzz_python, fuzz_rust = commands("soak", "fuzz")
-    assert {soak, fuzz_rust} <= set(in_parts)
-    fuzzers = [each for each in in_parts if each.startswith(fuzz_python)]
-    files = [file.relative_to(ROOT) for file in (ROOT / "tests/fuzz").glob("test_*.py")]
-    assert {sum(collects(each, file) for each in fuzzers) for file in files} == {1}
-    (bank,) = commands("bug-bank")
-    shares = [each.removeprefix(bank) for each in in_parts if each.startswith(bank)]
-    assert shares == [" --part 1 2", " --part 2 2"]
+@pytest.mark.parametrize(("target", "names"), OLD_PARTS.items())
+def test_each_part_of_the_old_test_release_runs_the_target_that_has_its_tests(target, names):
+    for name in names.split():
+        assert commands(f"test-release-{name}") == commands(target) != []
+    (whole,) = commands("test-release")
+    assert target in whole.split()
 
 
 @pytest.mark.slow

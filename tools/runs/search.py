@@ -50,7 +50,7 @@ def all_parts(seed: int) -> Iterator[Part]:
     for file in sorted(ROOT.glob("tests/fuzz/test_*.py")):
         command = (*pytest, "--timeout=3600", f"tests/fuzz/{file.name}")
         yield Part(f"fuzz {file.stem}", ("QUORUMVAULT_FUZZ_EXAMPLES=3000", *command))
-    yield Part("fuzz rust", ("make", "test-release-fuzz-rust"))
+    yield Part("fuzz rust", ("make", "fuzz-rust"))
     for number in range(SIMULATIONS):
         first = seed + number * SEEDS_IN_A_SIMULATION
         seeds = f"{first}..{first + SEEDS_IN_A_SIMULATION - 1}"
