@@ -7,6 +7,7 @@ import os
 import re
 import shlex
 import subprocess
+import sys
 from contextlib import ExitStack
 from dataclasses import astuple
 from pathlib import Path
@@ -76,9 +77,11 @@ def test_every_file_belongs_to_exactly_one_part_of_the_gate_and_of_the_platforms
     assert {name for part in table for name in part.after} <= {part.name for part in table}
 
 
-def test_the_page_for_contributors_lists_every_part_of_the_gate():
-    page = (ROOT / "docs/internals/releasing.md").read_text()
-    assert re.findall(r"(?m)^\| `([\w-]+)` \|", page) == [part.name for part in GATE]
+@pytest.mark.parametrize(("module", "table"), [("gate", GATE), ("platforms", PLATFORMS)])
+def test_the_help_says_what_each_part_runs(module, table):
+    argv = [sys.executable, "-S", "-m", f"tools.runs.{module}", "--help"]
+    listed = subprocess.check_output(argv, cwd=ROOT, text=True).partition("parts:")[2]
+    assert re.findall(r"(?m)^  (\S+) +\w", listed) == [part.name for part in table]
 
 
 def test_the_operators_targets_need_no_folder_of_tests(tmp_path):

@@ -83,8 +83,13 @@ def run_here(parts: Sequence[Part], logs: str, at_once: int) -> int:
 def named_parts(parts: Sequence[Part], command: str) -> list[Part]:
     """Return the parts that the command line names."""
     names = [part.name for part in parts]
-    parser = argparse.ArgumentParser(usage=f'{command} [ARGS="PART ..."]')
-    parser.add_argument("part", nargs="*", help=f"run only these parts: {', '.join(names)}")
+    width = max(map(len, names))
+    parser = argparse.ArgumentParser(
+        usage=f'{command} [ARGS="PART ..."]',
+        epilog="\n".join(["parts:", *(f"  {part.name:{width}}  {part.summary}" for part in parts)]),
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    parser.add_argument("part", nargs="*", help="run only these parts")
     chosen = parser.parse_args().part
     if unknown := [name for name in chosen if name not in names]:
         parser.error(f"there is no part {unknown[0]}; the parts are {', '.join(names)}")
