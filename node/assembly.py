@@ -7,7 +7,7 @@ import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from node.admission.gate import AccountRate, RequestGate
+from node.admission.intake import AccountRate, Intake
 from node.admission.queue import CallQueue
 from node.api.context import AkeKeys, CallContext
 from node.api.replica import Replica
@@ -50,9 +50,9 @@ class Assembly:
     exchange: Exchange
     api: Api
     queue: CallQueue
-    gate: RequestGate
+    intake: Intake
     check: Callable[[], HealthInputs]
-    """Reads the worker's health, and closes the gate while the disk is nearly full or slow."""
+    """Reads the worker's health, and closes the intake while the disk is nearly full or slow."""
     metrics: Metrics
     witness: WitnessFile
 
@@ -117,7 +117,7 @@ def assemble(
     shares = RecentShares(on_new=queue.reconsider)
     service = ShareService(scheme, host, hsm, witness, metrics, recent=shares)
     exchange = Exchange(entry.id, service, send, metrics, route)
-    gate = RequestGate()
+    intake = Intake()
     record_key, cluster_id = hsm.record_key, cluster.cluster_id
     context = CallContext(
         cluster=cluster,
@@ -146,7 +146,7 @@ def assemble(
         ),
         queue,
         AccountRate(config.limits.account_per_minute),
-        gate,
+        intake,
         shares=shares,
         max_body=config.limits.body_bytes,
         origins=config.clients.origins,
@@ -162,18 +162,18 @@ def assemble(
             space=space(),
             hsm=hsm.healthy,
             hsm_reason=hsm.reason,
-            stopping=gate.stopping,
-            drained=gate.drained,
+            stopping=intake.stopping,
+            drained=intake.drained,
             share_servers=host.fewest_share_servers(),
             threshold=cluster.threshold,
             lost_files=(),
         )
-        gate.halted = status.halted
-        gate.disk_short = inputs.is_short
-        gate.disk_slow = status.disk_refuses
+        intake.halted = status.halted
+        intake.disk_short = inputs.is_short
+        intake.disk_slow = status.disk_refuses
         return inputs
 
     metrics.gauge("requests_in_flight", "Client requests under way.").set_function(
         lambda: queue.running + queue.waiting
     )
-    return Assembly(context, exchange, api, queue, gate, check, metrics, witness)
+    return Assembly(context, exchange, api, queue, intake, check, metrics, witness)

@@ -13,7 +13,7 @@ from cluster.api import NotLeader, NotVoter, TargetNotReady, TimedOut, Transferr
 from cluster.host.host import Host
 from cluster.host.runtime import Runtime
 from cluster.workers import worker_of
-from node.admission.gate import RequestGate
+from node.admission.intake import Intake
 from node.monitoring.guess_sources import BusiestSources, GuessSources, busiest
 
 if TYPE_CHECKING:
@@ -70,7 +70,7 @@ class OperatorActions:
 
     def _set_drained(self, *, drained: bool) -> None:
         self._drained = drained
-        self._workers.tell_all(RequestGate.set_drained, drained=drained)
+        self._workers.tell_all(Intake.set_drained, drained=drained)
         self._workers.tell_all(Host.set_drained, drained=drained)
 
     async def transfer(self, operator: str, shard: int, to: int) -> TransferResult:

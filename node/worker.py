@@ -26,8 +26,8 @@ from cluster.transport.links import PeerLinks
 from cluster.types import NodeId
 from hsm.errors import HsmAway, HsmBusy
 from node import logs
-from node.admission.gate import RequestGate
 from node.admission.handshakes import HandshakePacer
+from node.admission.intake import Intake
 from node.api.key_sets import KeySetCopies, KeySets
 from node.assembly import assemble
 from node.config import public_certificate
@@ -142,7 +142,7 @@ class Worker:
         group.provide(Worker, self)
         group.provide(Runtime, self.runtime)
         group.provide(Host, self.runtime.host)
-        group.provide(RequestGate, self.parts.gate)
+        group.provide(Intake, self.parts.intake)
         group.provide(GuessSources, self.parts.api.guess_sources)
         group.provide(KeySetCopies, self._key_sets)
 
@@ -202,7 +202,7 @@ class Worker:
 
     def refuse_requests(self) -> int:
         """Refuse new requests from now on, and return the number of those under way."""
-        self.parts.gate.stopping = True
+        self.parts.intake.stopping = True
         return self.parts.queue.running + self.parts.queue.waiting
 
     async def finish_requests(self) -> None:
@@ -238,7 +238,7 @@ class Worker:
             self.links.reconnect("an authority was removed from tls.ca_file")
 
     def check(self) -> WorkerState:
-        """Bring the host and the request gate up to date with HSM, certificate and disk."""
+        """Bring the host and the intake up to date with HSM, certificate and disk."""
         self._update_hsm()  # a hanging HSM cannot report that it is unhealthy
         self.runtime.host.set_certificate(valid=not self._certificate_problem())
         self.runtime.set_overloaded(overloaded=self.parts.queue.refusals.short() is not None)

@@ -16,7 +16,7 @@ from cluster.raft.hash_check import HashCheck
 from cluster.raft.leadership import Leadership, Transfers
 from cluster.raft.proposals import Proposals
 from cluster.raft.quorum_waits import QuorumWaits
-from cluster.raft.rollback_check import PeerMemory, StartGate
+from cluster.raft.rollback_check import PeerMemory, StartCheck
 from cluster.raft.share_servers import Shares
 from cluster.raft.stamp_waits import StampWaits
 from cluster.raft.state import Group, HostState, Peer
@@ -75,9 +75,9 @@ class HostComponents:
         """Random for each start: it tells apart two processes with the same incarnation."""
         self.memory = PeerMemory(core.peers, state.marks, shards)
         marks = [group.mark for group in core.groups.values()]
-        self.gate = StartGate(self.nonce, marks, config.majority - 1, core.peers)
+        self.start_check = StartCheck(self.nonce, marks, config.majority - 1, core.peers)
         self.hashes = HashCheck(core.peers, shards)
-        self.shares = Shares(core, rules, self.hashes, self.gate)
+        self.shares = Shares(core, rules, self.hashes, self.start_check)
         self.machine = _make_machine(core, rules, state)
         self.watchers = Watchers(call_soon)
         self.late_copies = LateCopies(core.now())

@@ -171,7 +171,7 @@ class Host:
     def on_link_down(self, peer: NodeId) -> None:
         """Frames to `peer` can no longer be sent."""
         self._messaging.link_down(peer)
-        if self._parts.gate.open:
+        if self._parts.start_check.passed:
             self._messaging.report_unreachable(peer)
         self._parts.sender.link_lost(peer)
         self._parts.ledger_receiver.link_lost(peer)
@@ -194,7 +194,7 @@ class Host:
             more = self._messaging.receive(now)
             if ticked:
                 self._timers.tick(now)
-            if parts.gate.open:
+            if parts.start_check.passed:
                 parts.router.send(now)
                 if not parts.durability.busy:
                     more = self._make_batch(now) or more
@@ -382,7 +382,7 @@ class Host:
             parts.durability.require_sync()  # raises the store's format, also in an idle vault
         core.config = config
         parts.memory.adopt(core.peers)
-        parts.gate.adopt(core.peers)
+        parts.start_check.adopt(core.peers)
         parts.hashes.adopt(core.peers)
         self._timers.reconcile_soon()
         core.ports.wake()
@@ -398,7 +398,7 @@ class Host:
             groups = tuple(replace(each, role="follower", leader=0) for each in last.groups)
             return replace(last, groups=groups, batch_in_flight_ms=0.0)
         unstamped = "" if self._stamped else "the HSM to stamp this start"
-        return status(self._parts, waiting_for=unstamped or self._parts.gate.waiting_for)
+        return status(self._parts, waiting_for=unstamped or self._parts.start_check.waiting_for)
 
     def drain(self, done: Callable[[], None]) -> None:
         """Refuse new proposals and hand leadership over, before the node stops.

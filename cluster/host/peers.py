@@ -273,7 +273,7 @@ class PeerMessaging:
         self._queue_all_marks(peer)
 
     def _on_welcome(self, peer: Peer, welcome: Welcome, incarnation: int) -> None:
-        if not self._parts.gate.on_welcome(peer.node_id, welcome):
+        if not self._parts.start_check.on_welcome(peer.node_id, welcome):
             self._core.alarm(
                 f"node {peer.node_id} refuses this node, because it has seen its incarnation"
                 f" {welcome.incarnation}: if one more node refuses it, it stops"
@@ -333,7 +333,7 @@ class PeerMessaging:
             self._parts.hashes.on_report(peer.node_id, point, applied, now, from_leader=leads)
 
     def _on_raft_messages(self, peer: Peer, item: RaftMessages) -> None:
-        if not self._parts.gate.open:
+        if not self._parts.start_check.passed:
             return
         try:
             self._parts.inbound.step_all(peer, item.messages)

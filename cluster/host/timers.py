@@ -1,6 +1,6 @@
 """Runs Raft's tick, and everything else that is due after some time (I10).
 
-Most parts know their own periods. Until the start gate is open, only status heartbeats, timeouts
+Most parts know their own periods. Until the start check passes, only status heartbeats, timeouts
 and stamps go on.
 """
 
@@ -47,8 +47,8 @@ class HostTimers:
             core.disk.still_writing(now)
         elif core.disk.needs_probe(now) and self._may_probe():
             parts.durability.probe_disk()
-        parts.gate.tick(now)
-        if parts.gate.open:
+        parts.start_check.tick(now)
+        if parts.start_check.passed:
             self.update_campaigns()
             stamping = parts.stamp_waits.waiting_shards(parts.durability.unstamped, now)
             core.raft.tick_all(stamping + parts.quorum_waits.waiting_shards(stamping, now))
@@ -58,7 +58,7 @@ class HostTimers:
         self._messaging.tick(now)
         if parts.durability.stamp_due(now):
             parts.durability.stamp()
-        if parts.gate.open:
+        if parts.start_check.passed:
             self._tick_parts(now)
 
     def _may_probe(self) -> bool:

@@ -11,7 +11,7 @@ only at starts and elections, and a software token may be rolled back together w
 peers cover the time between. Every node tells the others how far its disk has got in each shard,
 which is a *mark*, and they keep the highest (`PeerMemory`). A starting node asks for its own marks
 back, and neither handles nor sends a Raft message until it has compared them with its disk
-(`StartGate`). If the disk is behind, the node stops, and the operator has to replace it.
+(`StartCheck`). If the disk is behind, the node stops, and the operator has to replace it.
 
 A second process with the same node id would vote twice in one term. So a greeting carries the
 number of the node's start, its *incarnation*, and a random nonce. A peer refuses a lower
@@ -132,8 +132,8 @@ def _later(old: ShardMark, new: ShardMark) -> ShardMark:
     return ShardMark(old.shard, term, last, max(old.commit, new.commit))
 
 
-class StartGate:
-    """Opens when `needed` other voters have returned this node's marks.
+class StartCheck:
+    """Passes when `needed` other voters have returned this node's marks.
 
     It also waits for the remaining members, at most START_PATIENCE_NS. `needed` answers are enough
     when two data centers are down. Otherwise a remaining member may be the only one that remembers:
@@ -150,17 +150,17 @@ class StartGate:
         self._returned: set[NodeId] = set()
         self._refused: set[NodeId] = set()
         self._enough_since: int | None = None
-        self._open = False
+        self._passed = False
 
     @property
-    def open(self) -> bool:
+    def passed(self) -> bool:
         """Whether Raft may run."""
-        return self._open
+        return self._passed
 
     @property
     def waiting_for(self) -> str:
-        """Why the gate is closed, in words; empty if it is open."""
-        if self._open:
+        """What the check still needs, in words; empty if it has passed."""
+        if self._passed:
             return ""
         missing = max(0, self._needed - len(self._returned))
         if missing:
@@ -168,19 +168,19 @@ class StartGate:
         return "marks of this node from the remaining members, for up to 2 s"
 
     def adopt(self, peers: Iterable[NodeId]) -> None:
-        """Set the peers, after a change of the cluster file; an open gate stays open."""
-        if not self._open:
+        """Set the peers, after a change of the cluster file; a passed check stays passed."""
+        if not self._passed:
             self._returned &= set(peers)
             self._silent &= set(peers)
 
     def tick(self, now: int) -> None:
-        """Open the gate if nothing is left to wait for."""
-        if self._open or len(self._returned) < self._needed:
+        """Pass the check if nothing is left to wait for."""
+        if self._passed or len(self._returned) < self._needed:
             self._enough_since = None
             return
         if self._enough_since is None:
             self._enough_since = now
-        self._open = not self._silent or now - self._enough_since >= START_PATIENCE_NS
+        self._passed = not self._silent or now - self._enough_since >= START_PATIENCE_NS
 
     def on_welcome(self, peer: NodeId, welcome: Welcome) -> bool:
         """Take a peer's answer; False if it is the first to refuse this node while it runs.
@@ -197,7 +197,7 @@ class StartGate:
             return True  # the answer is for an earlier process of this node
         if not welcome.accepted:
             self._refused.add(peer)
-            if self._open and len(self._refused) < REFUSALS:
+            if self._passed and len(self._refused) < REFUSALS:
                 return False
             raise HostStopped(
                 f"node {peer} has seen incarnation {welcome.incarnation} of this node id already:"
@@ -205,7 +205,7 @@ class StartGate:
                 + replace_node()
             )
         self._refused.discard(peer)
-        if self._open:
+        if self._passed:
             return True
         for mark in welcome.marks:
             self._check(peer, mark)

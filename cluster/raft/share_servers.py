@@ -43,7 +43,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from cluster.raft.hash_check import HashCheck
-    from cluster.raft.rollback_check import StartGate
+    from cluster.raft.rollback_check import StartCheck
     from cluster.raft.state import Group, HostState, Peer
     from cluster.state_machine.record import Record, Rules
 
@@ -56,11 +56,13 @@ def is_server(core: HostState, peer: Peer, shard: ShardId, now: int) -> bool:
 class Shares:
     """This node as a share server, and the others that it knows."""
 
-    def __init__(self, core: HostState, rules: Rules, hashes: HashCheck, gate: StartGate) -> None:
+    def __init__(
+        self, core: HostState, rules: Rules, hashes: HashCheck, start_check: StartCheck
+    ) -> None:
         self._core = core
         self._rules = rules
         self._hashes = hashes
-        self._gate = gate
+        self._start_check = start_check
 
     def served(self, groups: Iterable[Group]) -> list[int]:
         """Those of the shards of which this node is a share server."""
@@ -88,7 +90,7 @@ class Shares:
             return "its state is contradicted"
         if self._core.room is SpaceLevel.FULL:  # a full node takes no entries and falls behind
             return "its disk is full"
-        return self._gate.waiting_for
+        return self._start_check.waiting_for
 
     def servers(self, shard: ShardId) -> list[ShareServer]:
         """See `Host.share_servers`: one for each seat, nearest first."""

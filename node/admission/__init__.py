@@ -2,6 +2,6 @@
 
 `queue` makes the surplus wait before anything is charged. `limit` tells it how many calls may run,
 and `node.api.priority` which requests belong to a call that has begun. `handshakes` keeps TLS from
-taking the CPU time of those calls. `gate` has the refusals that do not depend on the load.
+taking the CPU time of those calls. `intake` has the refusals that do not depend on the load.
 docs/spec/admission.md describes the whole.
 """

@@ -54,7 +54,7 @@ if TYPE_CHECKING:
     from msgspec import Struct
 
     from cluster.membership.cluster_file import ClusterFile
-    from node.admission.gate import AccountRate, RequestGate
+    from node.admission.intake import AccountRate, Intake
     from node.admission.queue import CallQueue
     from node.api.context import CallContext
     from node.api.events import TenantEvents
@@ -94,7 +94,7 @@ class Api:
         tokens: Tokens,
         queue: CallQueue,
         rate: AccountRate,
-        gate: RequestGate,
+        intake: Intake,
         *,
         shares: RecentShares,
         max_body: int,
@@ -107,7 +107,7 @@ class Api:
         self._queue = queue
         self._shares = shares
         self._rate = rate
-        self._gate = gate
+        self._intake = intake
         self._max_body = max_body
         self._origins = origins
         self._fatal = fatal
@@ -194,7 +194,7 @@ class Api:
         path, *path_id = split_path(raw_path)
         operation = self._operations[call.method, path]
         try:
-            self._gate.check()
+            self._intake.check()
             if isinstance(call.caller, bytes):
                 authorization = call.caller.decode(errors=_ANY_TEXT)
                 return await self._perform_for_tenant(operation, authorization, query)
@@ -240,7 +240,7 @@ class Api:
     async def _answer(
         self, request: web.BaseRequest, operation: ApiOperation, path_id: list[str], query: str
     ) -> bytes:
-        self._gate.check()
+        self._intake.check()
         # Neither a slow body nor a request without a token may occupy a place in the queue.
         body = await self._body(request)
         if operation.name == "attempt" and client_has_left(request):
@@ -309,7 +309,7 @@ class Api:
         continues = partial(continues_a_call, self._context, record_id, fields, self._shares)
         places = REGISTRATION_PLACES if operation.name == "startRegistration" else 1
         async with self._queue.turn(caller.tenant, record_id, continues, places):
-            self._gate.check()  # a drain may have begun while the request waited
+            self._intake.check()  # a drain may have begun while the request waited
             if operation.name == "attempt":
                 attempt = Attempt(self._context, caller, arguments[0], sent_after)
                 return encode(await self._counted(caller.tenant, attempt.answer()))
@@ -321,7 +321,7 @@ class Api:
     async def _answer_tenant(
         self, request: web.BaseRequest, operation: ApiOperation, query: str
     ) -> bytes:
-        self._gate.check()
+        self._intake.check()
         authorization = request.headers.get("Authorization", "")
         if self._workers is None or self._workers.index == 0:
             return await self._perform_for_tenant(operation, authorization, query)
@@ -411,7 +411,7 @@ class Api:
             headers |= problem.headers()
             headers["Content-Type"] = PROBLEM_CONTENT_TYPE
         response = web.Response(status=status, body=body, headers=headers)
-        if self._gate.drained or self._gate.stopping:
+        if self._intake.drained or self._intake.stopping:
             response.force_close()
         seconds = time.perf_counter() - began
         self._context.metrics.request(route, code, seconds)

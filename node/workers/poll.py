@@ -22,7 +22,7 @@ SILENT_S: Final = 2.0
 """A node is not ready while one of its workers has not answered for this long. After this time,
 other nodes take over the shards that the worker was leading."""
 WATCH_S: Final = 1.0
-"""Interval of the health checks that keep the request gate up to date and record events."""
+"""Interval of the health checks that keep the intake up to date and record events."""
 
 
 class Poll(Generic[T]):

@@ -16,7 +16,7 @@ from chaos.sim.trace import Trace
 from chaos.sim.units import CLUSTER, MS, SECOND
 from chaos.sim.worker import NO_SPACE
 from cluster.host.peers import PeerMessaging
-from cluster.raft.rollback_check import StartGate
+from cluster.raft.rollback_check import StartCheck
 from cluster.state_machine.record import Rules
 from cluster.storage.disk_space import FULL_BYTES, SHORT_BYTES, SpaceLevel
 from cluster.types import ShardId
@@ -217,7 +217,7 @@ def test_restoring_an_up_to_date_disk_image_loses_nothing(bench):
 def test_the_simulator_reports_an_old_disk_that_a_node_accepts(monkeypatch):
     bench = Bench()
     aged(bench, bench.follower.id)
-    monkeypatch.setattr(StartGate, "_check", lambda *_: None)
+    monkeypatch.setattr(StartCheck, "_check", lambda *_: None)
     # Rule (d) does not stop it either.
     monkeypatch.setattr(PeerMessaging, "_on_raft_messages", lambda *_: None)
     bench.do(f.DiskRestored(bench.follower.id))

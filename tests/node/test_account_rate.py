@@ -6,14 +6,14 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.admission.gate import AccountRate
+from node.admission.intake import AccountRate
 from node.problems import Problem
 
 
 def test_the_rate_limit_refills_evenly_and_forgets_idle_accounts(monkeypatch):
-    from node.admission import gate
+    from node.admission import intake
 
-    monkeypatch.setattr(gate, "MAX_ACCOUNTS", 10)
+    monkeypatch.setattr(intake, "MAX_ACCOUNTS", 10)
     clock = SimpleNamespace(now=0.0)
     rate = AccountRate(6, lambda: clock.now)
     for _ in range(6):

@@ -441,7 +441,7 @@ async def test_a_valid_request_id_is_returned_and_any_other_replaced(edge, given
 
 
 async def test_a_draining_node_refuses_new_requests_and_charges_nothing(edge):
-    edge.vault.nodes[1].assembly.gate.stopping = True
+    edge.vault.nodes[1].assembly.intake.stopping = True
     status, body, headers = await edge.ask("POST", "/v1/attempts", good_values(AttemptBody))
     assert (status, body["code"], body["charged"]) == (503, "draining", "no")
     assert int(headers["Retry-After"]) >= 1
@@ -450,7 +450,7 @@ async def test_a_draining_node_refuses_new_requests_and_charges_nothing(edge):
 
 @pytest.mark.parametrize("trouble", ["disk_short", "disk_slow"])
 async def test_a_node_with_a_disk_problem_refuses_and_charges_nothing(edge, trouble):
-    setattr(edge.vault.nodes[1].assembly.gate, trouble, True)
+    setattr(edge.vault.nodes[1].assembly.intake, trouble, True)
     body = await edge.problem("POST", "/v1/attempts", good_values(AttemptBody))
     assert (body["status"], body["code"], body["charged"]) == (429, "busy", "no")
 
@@ -582,7 +582,7 @@ async def test_cors_allows_only_the_configured_origins_also_for_errors(edge):
     node.api.retune(
         replace(edge.vault.config(1, Limits()), clients=ClientsTable(("https://app.test",)))
     )
-    node.assembly.gate.drained = True
+    node.assembly.intake.drained = True
     status, _, headers = await edge.ask(
         "OPTIONS", "/v1/record", token=None, headers=page | preflight
     )

@@ -29,7 +29,7 @@ from cluster.transport.certificates import (
     to_pem,
 )
 from node import reload
-from node.admission.gate import AccountRate
+from node.admission.intake import AccountRate
 from node.admission.queue import CallQueue
 from node.api.tokens import Scope, Tokens
 from node.config import tls_files as pairs

@@ -151,7 +151,7 @@ async def test_a_client_that_hangs_up_frees_its_slot_and_is_counted(two):
 async def test_both_workers_wait_for_a_forwarded_request_when_they_drain(two):
     held = await held_attempt(two)
     idle = [asyncio.create_task(x.assembly.queue.until_idle()) for x in (two.entry, two.owner)]
-    two.owner.assembly.gate.stopping = True
+    two.owner.assembly.intake.stopping = True
     body = await two.edge.problem(*two.attempt)
     assert (body["code"], body["charged"]) == ("draining", "no")
     assert not any(each.done() for each in idle)

@@ -13,7 +13,7 @@ from cluster.api import NotLeader, NotVoter, TargetNotReady, TimedOut, Transferr
 from cluster.host.host import Host
 from cluster.host.runtime import Runtime
 from cluster.storage.disk_space import Space
-from node.admission.gate import RequestGate
+from node.admission.intake import Intake
 from node.monitoring.events import EventLog, Query
 from node.monitoring.health import HealthInputs, checks
 from node.operator_actions import OperatorActions, Stopping
@@ -23,11 +23,11 @@ from node.workers.group import WorkerGroup
 
 @pytest.mark.parametrize(("flag", "words"), [("drained", "drained"), ("stopping", "shutting down")])
 def test_a_refused_request_gets_the_reason_and_charges_nothing(flag, words):
-    gate = RequestGate()
-    gate.check()
-    setattr(gate, flag, True)
+    intake = Intake()
+    intake.check()
+    setattr(intake, flag, True)
     with pytest.raises(Problem, match=words) as told:
-        gate.check()
+        intake.check()
     assert (told.value.code, str(told.value.charged)) == (Code.DRAINING, "no")
 
 
@@ -55,33 +55,33 @@ async def test_a_drained_node_is_not_ready_and_names_the_shards_that_it_still_le
 
 def steering(sim, node, *, leaving):
     log = SimpleNamespace(log=lambda *_args, **_facts: None)
-    workers, gate = WorkerGroup(), RequestGate()
+    workers, intake = WorkerGroup(), Intake()
     workers.provide(Host, sim.nodes[node].host)
-    workers.provide(RequestGate, gate)
-    return OperatorActions(workers, sim.shards, lambda: leaving, EventLog(log)), gate
+    workers.provide(Intake, intake)
+    return OperatorActions(workers, sim.shards, lambda: leaving, EventLog(log)), intake
 
 
 async def test_drain_returns_the_number_of_shards_still_led():
     sim = World(shards=4).start()
     sim.run(1)
     leader = sim.leader(0)
-    actions, gate = steering(sim, leader, leaving=False)
+    actions, intake = steering(sim, leader, leaving=False)
     assert await actions.drain("ada") == sum(sim.leader(shard) == leader for shard in range(4))
     sim.until(lambda: leader not in [sim.leader(shard) for shard in range(4)])
     assert await actions.drain("ada") == 0
-    assert gate.drained
+    assert intake.drained
     await actions.undrain("ada")
-    assert not gate.drained
+    assert not intake.drained
     assert not sim.nodes[leader].host.status().drained
 
 
 async def test_a_stopping_node_cannot_be_undrained():
     sim = World().start()
-    actions, gate = steering(sim, 1, leaving=True)
+    actions, intake = steering(sim, 1, leaving=True)
     await actions.drain("ada")
     with pytest.raises(Stopping, match="is stopping"):
         await actions.undrain("ada")
-    assert gate.drained
+    assert intake.drained
     assert sim.nodes[1].host.status().drained
 
 

@@ -10,8 +10,8 @@ import pytest
 from cluster.state_machine import ledger
 from tests.support.liars.search import Run
 from tests.support.sdk.client_mistakes import apply, never
-from tests.support.search.command import CLIENTS
-from tests.support.search.seeds import PARTS, first_to_break, passing_runs
+from tests.support.seeded_runs.command import CLIENTS
+from tests.support.seeded_runs.seeds import PARTS, first_to_break, passing_runs
 
 
 @pytest.mark.slow

@@ -18,9 +18,9 @@ from quorumvault._protocol.record import was_used
 from quorumvault.conformance.wire import Call
 from tests.support.honest.vault import SignInVault
 from tests.support.sdk.effects import Killed
-from tests.support.search.accounts import KEY, Passwords
-from tests.support.search.app import DAY_S, DEVICE_FAILURES, HOUR_S, Outcome
-from tests.support.search.verdict import COUNTED, UNCONFIRMED, Verdict
+from tests.support.seeded_runs.accounts import KEY, Passwords
+from tests.support.seeded_runs.app import DAY_S, DEVICE_FAILURES, HOUR_S, Outcome
+from tests.support.seeded_runs.verdict import COUNTED, UNCONFIRMED, Verdict
 
 LOGINS = {"recover", "change_password"}
 

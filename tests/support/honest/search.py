@@ -21,8 +21,8 @@ from tests.support.honest.judge import Facts, Judge
 from tests.support.honest.vault import SignInVault
 from tests.support.sdk.client import Client
 from tests.support.sdk.effects import Fault, Killed
-from tests.support.search.accounts import KEY, Passwords, templates
-from tests.support.search.app import (
+from tests.support.seeded_runs.accounts import KEY, Passwords, templates
+from tests.support.seeded_runs.app import (
     DAY_S,
     HOUR_S,
     MOST_REPEATS,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from cluster.state_machine.commands import OutcomeStatus, Prove
 from cluster.state_machine.record import apply, is_last_proof
 from quorumvault.conformance.wire import Call, Reply, problem
-from tests.support.search.accounts import CopiedVault
+from tests.support.seeded_runs.accounts import CopiedVault
 
 
 class SignInVault(CopiedVault):

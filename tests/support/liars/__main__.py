@@ -3,7 +3,7 @@
 import sys
 
 from tests.support.liars.search import Run
-from tests.support.search.command import main
+from tests.support.seeded_runs.command import main
 
 if __name__ == "__main__":
     sys.exit(main(__package__, Run, max))

@@ -17,9 +17,9 @@ from quorumvault_engines.encoding import b64u_encode
 from quorumvault_engines.identifiers import attempt_id
 from tests.support.liars.vault import LedgerVault
 from tests.support.sdk.client import Killed
-from tests.support.search.accounts import KEY, OTHER_KEY, Passwords, account
-from tests.support.search.app import DEVICE_FAILURES, Outcome
-from tests.support.search.verdict import UNCONFIRMED, Verdict
+from tests.support.seeded_runs.accounts import KEY, OTHER_KEY, Passwords, account
+from tests.support.seeded_runs.app import DEVICE_FAILURES, Outcome
+from tests.support.seeded_runs.verdict import UNCONFIRMED, Verdict
 
 ENDS_A_TYPING = (errors.WrongPassword, errors.Superseded, errors.Locked, errors.NotRegistered)
 OPENED_WITHIN_S = 0.05

@@ -21,7 +21,7 @@ from quorumvault_engines import _engines
 from quorumvault_engines.encoding import b64u_decode
 from quorumvault_engines.identifiers import attempt_id
 from tests.support.liars.vault import LedgerVault
-from tests.support.search.accounts import OTHER_KEY, CopiedVault, account
+from tests.support.seeded_runs.accounts import OTHER_KEY, CopiedVault, account
 
 if TYPE_CHECKING:
     from tests.support.liars.search import Run

@@ -20,8 +20,8 @@ from tests.support.liars.judge import Judge
 from tests.support.liars.vault import LedgerVault
 from tests.support.sdk.client import Client
 from tests.support.sdk.effects import Fault, Killed
-from tests.support.search.accounts import KEY, CopiedVault, Passwords, templates
-from tests.support.search.app import (
+from tests.support.seeded_runs.accounts import KEY, CopiedVault, Passwords, templates
+from tests.support.seeded_runs.app import (
     DAY_S,
     HOUR_S,
     MOST_REPEATS,

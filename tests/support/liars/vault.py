@@ -17,7 +17,7 @@ from cluster.state_machine.commands import RecordCommand
 from cluster.state_machine.record import Record, apply, decode_record, encode_record
 from quorumvault.conformance.vault import SEATS, THRESHOLD, HonestVault
 from quorumvault.conformance.wire import Call, Reply
-from tests.support.search.accounts import CopiedVault
+from tests.support.seeded_runs.accounts import CopiedVault
 
 
 @dataclass

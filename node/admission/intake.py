@@ -71,7 +71,7 @@ DRAIN_RETRY_S = 5
 """Long enough for a restart of this node: some clients know no other one."""
 
 
-class RequestGate:
+class Intake:
     """Refuses new requests while the node drains, or while its disk is nearly full or slow."""
 
     def __init__(self) -> None:

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.support.search.app import App
-from tests.support.search.command import CLIENTS
+from tests.support.seeded_runs.app import App
+from tests.support.seeded_runs.command import CLIENTS
 
 SHORT, LONG = range(30), range(30, 3000)
 PART = 500

@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 from tests.support.sdk.python_flows import PythonFlows
 from tests.support.sdk.rust_core import RustCore
-from tests.support.search.app import App
+from tests.support.seeded_runs.app import App
 
 CLIENTS = {"python": PythonFlows, "core": RustCore}
 

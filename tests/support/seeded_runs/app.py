@@ -26,7 +26,7 @@ from quorumvault.conformance.vault import HonestVault
 from tests.support.backup.phones import BackupUser, FlowVault
 from tests.support.sdk.client import Client
 from tests.support.sdk.effects import EffectError, Killed
-from tests.support.search.verdict import Verdict
+from tests.support.seeded_runs.verdict import Verdict
 
 HOUR_S, DAY_S = 3600, 86_400
 MOST_REPEATS = 30
