@@ -181,14 +181,24 @@ async def test_a_cut_link_is_dialled_again(pair: tuple[LinkNode, LinkNode]) -> N
 
 
 async def test_renewed_certificates_are_used_for_new_links(
-    mesh: Mesh, pair: tuple[LinkNode, LinkNode]
+    mesh: Mesh, pair: tuple[LinkNode, LinkNode], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     one, two = pair
+    presented, read = set(), ssl.SSLObject.getpeercert
+
+    def note(connection: ssl.SSLObject, *arguments, **options):
+        side = "as a client" if connection.server_side else "as a server"
+        presented.add((side, read(connection, binary_form=True)))
+        return read(connection, *arguments, **options)
+
     tls = write_tls(mesh.root / "tls1", mesh.authority, node_uri(CLUSTER_ID, 1))
     replace_certificate(one.links.contexts, tls.cert.read_bytes(), tls.key.read_bytes())
+    monkeypatch.setattr(ssl.SSLObject, "getpeercert", note)
     one.links.cut(2, "use the new certificate")
     await one.heard.wait_for(lambda: one.heard.up == [2, 2])
     await two.heard.wait_for(lambda: two.heard.up == [1, 1])
+    renewed = ssl.PEM_cert_to_DER_cert(tls.cert.read_text())
+    assert {side for side, each in presented if each == renewed} == {"as a client", "as a server"}
 
 
 # ---- who may not
