@@ -1,7 +1,7 @@
 # Receivers for alertmanager.yml, in place of its empty ones. Secrets belong in files, never in git.
 # The container sees their folder as /run/alerting:
 #   on the services' machine    the folder of alertmanager.yml. 'quorumvault site apply' checks them
-#   in the trial in containers  deploy/run/alerting, where the files need mode 0444
+#   in the vault in containers  deploy/run/alerting, where the files need mode 0444
 route:
   receiver: ticket
 
