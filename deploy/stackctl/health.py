@@ -95,7 +95,7 @@ def memory_kills(stack: Stack) -> Problems:
     )
     return {
         seat: f"{node.name} was killed because it ran out of memory: raise mem_limit and "
-        "memswap_limit in an override (docs/operate/plan.md says how much it needs)"
+        "memswap_limit in an override (docs/operate/tuning.md says how much it needs)"
         for seat in SEATS
         if (node := stack.containers.get(f"node-{seat}"))
         and (node.out_of_memory or (node.restarts and node.name in recent.stdout.split()))

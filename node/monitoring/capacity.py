@@ -1,4 +1,4 @@
-"""How close a node is to each fixed limit of a vault (docs/operate/plan.md).
+"""How close a node is to each fixed limit of a vault (docs/operate/tuning.md).
 
 The status, the metric `capacity_used_ratio`, `doctor` and the alert CapacityLimit take every limit
 from here. To watch another one, add it to `used_shares`, to that page and to the alert's runbook.

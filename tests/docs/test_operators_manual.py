@@ -28,10 +28,10 @@ def commands(page: str, heading: str) -> list[str]:
 
 
 def test_every_page_installs_the_command_in_the_same_way():
-    get, site = commands("create", "1. Get the command"), commands("site", "Install")
+    get, site = commands("create", "1. Get the command"), commands("site", "Get the command")
     services = commands("backups", "Start the backup service and the probe")
-    # The trial with real containers runs only one copy of these.
-    assert get == site[:2] == services[:2] == commands("upgrade", "1. Install the new release")[:2]
+    # The tests with real containers run only one copy of these.
+    assert get == site == services[:2] == commands("upgrade", "1. Install the new release")[:2]
     assert all(VERSION in line for line in get)
 
 

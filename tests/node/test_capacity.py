@@ -52,7 +52,7 @@ def test_the_map_is_used_up_when_the_node_refuses_new_work():
         assert is_short == (shares_of(node, space)["store-map"] > 1)
 
 
-@pytest.mark.parametrize("page", ["operate/plan.md", "runbooks/CapacityLimit.md"])
+@pytest.mark.parametrize("page", ["operate/tuning.md", "runbooks/CapacityLimit.md"])
 def test_every_limit_is_explained(page):
     text = (ROOT / "docs" / page).read_text()
     assert [name for name in shares_of(World().start().nodes[1]) if f"`{name}`" not in text] == []
