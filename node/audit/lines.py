@@ -1,4 +1,4 @@
-"""The lines of an audit trail and their hash chain (docs/reference/audit-format.md)."""
+"""The lines of an audit trail and their hash chain (audit.md, Format)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`cluster deploy` with the files of docs/reference/deploy.md: its refusals, plans and order."""
+"""`cluster deploy` with the files of docs/operate/install.md: its refusals, plans and order."""
 
 import hashlib
 import os
@@ -44,7 +44,7 @@ from tests.support.docs.pages import blocks
 from tests.support.node.five_reports import changed, five
 from tests.support.sdk.served_vault import skip_pauses
 
-UNPACK, CONFIGURATION, OF_SITE = blocks("docs/reference/deploy.md")["The files"]
+UNPACK, CONFIGURATION, OF_SITE = blocks("docs/operate/install.md")["The files"]
 TENANTS = tenant_tables.first(("my-app", "probe"))
 SEATS = range(1, 6)
 INVENTORY, NODE = Path("inventory.toml"), Path("config/node.toml")

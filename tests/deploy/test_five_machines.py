@@ -57,11 +57,10 @@ def installation(package: Path | str) -> list[str]:
 
 def script() -> str:
     """Install, replace a node, change an address, renew the certificates and deploy over SSH."""
-    replace, move, certificates = (
-        blocks(f"docs/operate/{name}.md") for name in ("replace", "move", "certificates")
+    replace, certificates = (
+        blocks(f"docs/operate/{name}.md") for name in ("replace", "certificates")
     )
-    deploy = blocks("docs/reference/deploy.md")
-    unpack, configuration, inventory = deploy["The files"]
+    unpack, configuration, inventory = PAGE["The files"]
     inventory = inventory.replace("quorumvault.deb", f"{ROOT}/dist/quorumvault.deb")
     request, sign, _apply = map(str.strip, certificates["Renew"])
     moved = {6 if number == 5 else number: name for number, name in NAMES.items()}
@@ -71,7 +70,7 @@ def script() -> str:
         f"cp sites/prod-seat1-v1.site . && {unpack.strip()} --fingerprint $(fingerprint)",
         f"cat >> site/config/node.toml <<END\n{configuration}END",
         f'cat > site.toml <<END\nssh_config = "ssh/config"\n{inventory}END',
-        *deploy["Install"],
+        *PAGE["Deploy"],
         "on 2 sudo systemctl stop quorumvault",
         "on 2 sudo quorumvault-local compact",
         "on 2 sudo systemctl start quorumvault",
@@ -82,7 +81,7 @@ def script() -> str:
         *replace["3. Wait"],
         f"on 4 {replace['4. Erase the old node'][0].strip()} --yes",
         "machines.sh move 5 6",
-        f"coordinator {move['Change an address or host name'][0]}apply 6 seat5",
+        f"coordinator {replace['Change an address or host name'][0]}apply 6 seat5",
         *(
             f"on {each} {request} 2>> asked\non {each} 'cat *.request' > {each}.request"
             for each in moved

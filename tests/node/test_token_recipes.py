@@ -1,4 +1,4 @@
-"""The tables of docs/apps/tokens.md, as they are copied, with tokens in each provider's format."""
+"""The manual's tables for tenants, as they are copied, with tokens in each provider's format."""
 
 from __future__ import annotations
 
@@ -24,7 +24,8 @@ from tests.support.node.verifier import JWK, KEYS, PLAIN, RSA
 from tests.support.node.verifier import node as node  # noqa: PLC0414 - a fixture
 
 PAGE = (ROOT / "docs/apps/tokens.md").read_text()
-TABLES = "".join(re.findall(r"```toml\n(.*?)```", PAGE, re.DOTALL))
+PROVIDERS = (ROOT / "docs/apps/identity-providers.md").read_text()
+TABLES = "".join(re.findall(r"```toml\n(.*?)```", PAGE + PROVIDERS, re.DOTALL))
 
 
 @pytest.fixture(scope="module")
@@ -173,7 +174,7 @@ SIGNED_IN = {"methods": [{"name": "pwd", "timestamp": "2027-01-15T07:59:00.500Z"
     ],
 )
 async def test_the_action_for_auth0_counts_only_a_real_sign_in(documented, event, refusal):
-    action = re.findall(r"(?s)```js\n(.*?)```", PAGE)[1]
+    (action,) = re.findall(r"(?s)```js\n(.*?)```", PROVIDERS)
     api = "{accessToken: {setCustomClaim: (k, v) => console.log(JSON.stringify({[k]: v}))}}"
     added = run_in_node(f"{action} exports.onExecutePostLogin({json.dumps(event)}, {api})")
     token = documented.sign("rsa", AUTH0 | json.loads(added))

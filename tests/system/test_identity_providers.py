@@ -1,4 +1,4 @@
-"""A user signs in at real identity providers, with the tables of tokens.md, while keys rotate."""
+"""A user signs in at real identity providers, with the manual's tables, while keys rotate."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.support.system.rotation import reload
 
 pytestmark = [pytest.mark.gate, pytest.mark.timeout(900)]
 
-PAGE = (ROOT / "docs/apps/tokens.md").read_text()
+PAGE = (ROOT / "docs/apps/identity-providers.md").read_text()
 PASSWORD = "maple tundra violin 47 orbit"
 AS_ADVISED = {"max_age": 600, "prompt": "login"}
 

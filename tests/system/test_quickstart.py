@@ -8,8 +8,6 @@ from __future__ import annotations
 
 import json
 import re
-import shlex
-import subprocess
 import sys
 import urllib.error
 import urllib.request
@@ -19,7 +17,6 @@ from pathlib import Path
 import psutil
 import pytest
 
-from quorumvault.local.python_process import QUORUMVAULT
 from tests.support import ROOT
 from tests.support.docs.pages import blocks
 from tests.support.terminal import CTRL_C, Terminal
@@ -81,7 +78,8 @@ def end_nodes_below(folder: Path) -> None:
 def test_every_step_works_as_written_and_ctrl_c_leaves_nothing_behind(tmp_path: Path):
     shown = outputs(PAGE) + outputs("README.md")
     written = [each for section in blocks(PAGE).values() for each in section if each not in shown]
-    watch, start, try_it, python, back_up, break_it, heal = written
+    watch, start, try_it, back_up, break_it, heal = written
+    (python,) = [each for each in blocks("README.md")["Use it"] if "import Vault" in each]
     assert watch == "make demo\n"
     home, temporary = tmp_path / "home", tmp_path / "tmp"
     (home / "Documents").mkdir(parents=True)
@@ -134,13 +132,3 @@ def test_every_step_works_as_written_and_ctrl_c_leaves_nothing_behind(tmp_path: 
     assert keys == [keys[0]] * 3
     assert (home / "Restored" / "Documents" / "letter.txt").read_text() == "Dear Bob"
     assert list(temporary.iterdir()) == []
-
-
-@pytest.mark.gate
-def test_the_python_example_works_in_a_new_demo_after_that_of_the_readme(tmp_path: Path):
-    (first,) = [each for each in blocks("README.md")["Use it"] if "import Vault" in each]
-    (second,) = blocks(PAGE)["3. Use it from Python"]
-    demo = [*QUORUMVAULT, "demo", "--wan=none", "--shards=1", "--connection-file=connection.json"]
-    for example in (first, second):
-        python = shlex.join([sys.executable, "-c", example])
-        subprocess.run([*demo, "--exec", python], cwd=tmp_path, check=True)

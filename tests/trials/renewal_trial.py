@@ -22,7 +22,7 @@ from tests.support.system.harness import vault5
 from tests.support.system.rotation import OLD_PYTHON, SteadyClients, reload, run
 from tests.support.waiting import wait_until
 
-PAGE = (ROOT / "docs/reference/signing-command.md").read_text()
+PAGE = (ROOT / "docs/operate/external-ca.md").read_text()
 RECIPE = PAGE.split("## HashiCorp Vault")[1]
 NODE_ROLE, OPERATOR_ROLE, SIGN = re.findall(r"(?s)```sh\n(.*?)```", RECIPE)[:3]
 ENGINES = """
@@ -71,7 +71,7 @@ def test_expired_certificates_are_renewed_and_a_node_moves_to_a_new_host(tmp_pat
         wait_until(lambda: {*map(type, admin.statuses().values())} == {https.Expired}, "a start")
         sh(f"CLUSTER_ID={admin.cluster_id} NAME=operator\n{OPERATOR_ROLE}")
         for n in nodes:
-            sh(f"CLUSTER_ID={admin.cluster_id} ID={n} SEAT={n} HOST=localhost\n{NODE_ROLE}")
+            sh(f"CLUSTER_ID={admin.cluster_id} NODE_ID={n} SEAT={n} HOST=localhost\n{NODE_ROLE}")
             token = sh(f"vault token create -field=token -policy=node-{n}")
             commands[n] = "--if-due", "--sign-command", f"env VAULT_TOKEN={token} {sign}"
         said = [run("node", "reload", 1, "--connection", connection, code=3) + "\n"]

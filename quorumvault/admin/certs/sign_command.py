@@ -98,7 +98,7 @@ class SignCommand:
             ) as error:
                 raise InvalidInputError(
                     f"the certificate from {self._name} is refused, and {holder.cert} is "
-                    f"unchanged: {cut(str(error), 600)} (docs/reference/signing-command.md)"
+                    f"unchanged: {cut(str(error), 600)} (docs/operate/external-ca.md)"
                 ) from None
         return Issued(to_pem(dict.fromkeys(chain)), private_pem(key))
 

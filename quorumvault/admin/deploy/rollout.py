@@ -57,7 +57,7 @@ def deploy(
         warn(
             f"this run logs in as root on {len(machines)} machines, and whoever is root on "
             f"{wanted.cluster.threshold} can guess every password offline. For a real vault, let "
-            "each site deploy its own machine (docs/reference/deploy.md)."
+            "each site deploy its own machine (docs/operate/install.md)."
         )
     with exclusive(wanted.directory):
         changes = plan.changes(wanted, machines, ssh.inspect_all(machines))

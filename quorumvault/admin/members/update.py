@@ -1,4 +1,4 @@
-"""Changes the addresses of a node (docs/operate/move.md).
+"""Changes the addresses of a node (docs/operate/replace.md).
 
 An address only says where to connect. Peers, operators and clients identify a node by its
 certificate. The node keeps its id, disk and HSM, so no attempt counter changes (I6). The

@@ -130,7 +130,7 @@ def create(
 
 @app.command("deploy")
 def deploy(
-    inventory: Annotated[Path, typer.Argument(help="The machines; see docs/reference/deploy.md.")],
+    inventory: Annotated[Path, typer.Argument(help="The machines; see docs/operate/install.md.")],
     seat: Annotated[
         list[int] | None,
         typer.Option(min=1, max=5, help="Deploy only this seat.", show_default="all listed"),
