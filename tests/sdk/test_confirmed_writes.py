@@ -69,6 +69,17 @@ def test_a_false_receipt_does_not_silence_the_second_data_center():
     fail(errors.RollbackDetected, phone.delete)
 
 
+def test_the_error_after_a_false_receipt_names_the_cure():
+    phone = Client(vault := registered(), None)
+    receipt = vault.receipt() | {"index": vault.index + 99}
+    serve(vault, {1}, record=lambda answer: answer().but(receipt=receipt))
+    phone.status()
+    serve(vault)
+    with pytest.raises(errors.RollbackDetected, match=r"false receipt.*remove the account's state"):
+        phone.status()
+    assert Client(vault, None).status().state == "active"
+
+
 def test_a_false_era_does_not_hide_that_an_unfinished_first_key_can_become_active():
     phone = Client(vault := HonestVault(), None)
     serve(vault, put=lost)

@@ -541,8 +541,9 @@ fn refuse_going_back(who: &str, old: &Receipt, new: &Receipt) -> Result<()> {
     ] {
         if shown < seen {
             let error = ErrorKind::RollbackDetected.error(format!(
-                "{who} shows {name} {shown} after {seen} was seen: the vault went back in time; \
-                 tell its operator before going on"
+                "{who} shows {name} {shown} after {seen} was seen: the vault went back in time, \
+                 or a node gave a false receipt. Tell its operator before going on. If the \
+                 operator rules out a rollback, remove the account's state from this device"
             ));
             // A receipt's version belongs to one record; its other fields belong to the shard.
             return Err(match name {
