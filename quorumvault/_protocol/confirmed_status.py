@@ -15,24 +15,28 @@ from quorumvault._protocol.session import Session, log
 from quorumvault_engines.api import RecordAnswer
 
 if TYPE_CHECKING:
+    from quorumvault._confirmation import Confirmation
     from quorumvault._protocol.effect import Flow
 
 
-def confirmed_status(session: Session, *, required: bool) -> Flow[record.RecordStatus]:
+def confirmed_status(session: Session, confirmation: Confirmation) -> Flow[record.RecordStatus]:
     """A status whose state and registration two data centers show. A majority settles a dispute.
 
-    Unless the confirmation is `required`, the call only warns if no second data center answers.
+    Unless the confirmation is required, the call only warns if no second data center answers.
     """
     if mover := (yield from succession.mover_for(session)):
         return (yield from succession.status(mover))  # this reads at three data centers
     status = yield from record.status(session)
-    shown = yield from _read_at_two(session, required=required)
+    if confirmation.was_missed:
+        return status
+    shown = yield from _read_at_two(session, required=confirmation.required)
     facts = {(each.state, each.registration_id) for each in (status, *shown)}
     if len(facts) > 1:
         agreed = yield from agreed_record(session, min(MAJORITY, len(session.nodes)))
         return (yield from record.with_content_compared(session, record.describe(session, agreed)))
     if len(shown) <= 1:
         log.warning("No second data center has confirmed which key the vault has, if any")
+        confirmation.was_missed = True
     return status
 
 

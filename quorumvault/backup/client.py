@@ -98,7 +98,8 @@ class Backup:
         device: the folder for this device's settings and state, called its profile. It is created
             with mode 0700. Do not back it up or copy it to another device.
         vault: a function that takes the path of a state file and returns the account's `Vault`. It
-            is called only when the vault is needed.
+            is called only when the vault is needed. A wrapper or a fake needs only the public
+            methods.
         key_store: where the key is stored; default: files in `device`.
         storage_options: JSON-compatible options for fsspec; None uses the saved ones.
         device_name: the name that `list` shows; defaults to the saved name, else the host name.
@@ -672,7 +673,7 @@ class Backup:
 
         """
         delete_copies = _arguments.flag(delete_copies, "delete_copies")
-        with self._parts.device.locked():
+        with self._parts.device.locked(), self._parts.vault.waiting_once():
             disabled = devices.disable(self._parts, delete_copies=delete_copies, stop=stop)
         for notice in disabled.notices:
             back_up.log.warning("%s", notice.message)

@@ -165,10 +165,6 @@ class AccountVault(Vault):
             mine=active is not None and own == active,
         )
 
-    def _confirmed_status(self, *, required: bool) -> RecordStatus:
-        del required
-        return self.status()
-
     def delete(self, *, only: bytes | None = None) -> None:
         """Destroy the key."""
         if only in {None, self._record.registration_id}:

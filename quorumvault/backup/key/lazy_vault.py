@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import threading
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, TypeAlias
 
 from msgspec.structs import replace
 
+from quorumvault._confirmation import Confirmation
 from quorumvault._io.state_file import StateFile
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
     from pathlib import Path
 
     from quorumvault._protocol.record import RecordStatus
@@ -31,6 +33,7 @@ class LazyVault:
         self._state_file = state_file
         self._vault: Vault | None = None
         self._lock = threading.Lock()
+        self._shared: Confirmation | None = None
 
     @property
     def configured(self) -> bool:
@@ -53,12 +56,23 @@ class LazyVault:
                 self._vault = self._make(self._state_file)
             return self._vault
 
-    def confirmed_status(self, *, required: bool) -> RecordStatus:
-        """The status at two data centers; unless that is `required`, at one with a warning."""
-        vault = self.open()
-        if not hasattr(vault, "_confirmed_status"):  # an app's stand-in with the public methods
-            return vault.status()
-        return vault._confirmed_status(required=required)  # noqa: SLF001 - it exists for this library
+    def confirmed_status(self, *, required: bool, **limit: float) -> RecordStatus:
+        """The status at two data centers; unless that is `required`, at one with a warning.
+
+        `limit` may have the `timeout_s` of `Vault.status`.
+        """
+        vault, shared = self.open(), None if required else self._shared
+        with (shared or Confirmation(required)).wanted():
+            return vault.status(**limit)
+
+    @contextmanager
+    def waiting_once(self) -> Iterator[None]:
+        """In this block, wait only once in vain for a confirmation that is not required."""
+        self._shared = Confirmation(required=False)
+        try:
+            yield
+        finally:
+            self._shared = None
 
     def state(self) -> State:
         """What the SDK has saved."""

@@ -131,7 +131,8 @@ class KeySteps:
             if change.cleared or change.shared or not change.vault or self._is_vault_empty():
                 self.erase_device()  # this loses nothing, so the user need not confirm it
             return self._device.load()
-        if strict and change == SwitchToDigits(confirmed=True) and self._is_vault_empty():
+        is_deleting = change == SwitchToDigits(confirmed=True)
+        if is_deleting and self._is_vault_empty(unattended=not strict):
             return self._save(profile, registration=None, change=None)
         if needs_user(change):
             return profile
@@ -145,17 +146,23 @@ class KeySteps:
                 raise
         return self._device.load()
 
-    def _is_vault_empty(self) -> bool:
-        """Whether an interrupted deletion is known to have nothing left to delete."""
-        if not self._vault.configured or self._vault.has_pending_registration():
-            return False
+    def _is_vault_empty(self, *, unattended: bool = False) -> bool:
+        """Whether an interrupted deletion is known to have nothing left to delete.
+
+        During a backup nobody may read a warning, so one data center's word is not enough then.
+        """
+        vault, limit = self._vault, {"timeout_s": ASK_TIMEOUT_S} if unattended else {}
         try:
             return (
-                self._vault.open().status(timeout_s=ASK_TIMEOUT_S).registration_id is None
-                and self._vault.confirmed_status(required=False).registration_id is None
+                vault.configured
+                and not vault.has_pending_registration()
+                and vault.open().status(timeout_s=ASK_TIMEOUT_S).registration_id is None
+                and vault.confirmed_status(required=unattended, **limit).registration_id is None
             )
-        except VaultError:
-            return False
+        except Exception as error:  # the app's functions open the vault and make tokens
+            if unattended or isinstance(error, VaultError):
+                return False
+            raise
 
     def _continue(self, profile: Profile, change: Change) -> None:
         match change:

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, NoReturn
 import msgspec
 import typer
 
+from quorumvault._confirmation import Confirmation
 from quorumvault._protocol.password import password_bytes
 from quorumvault._protocol.record import was_used
 from quorumvault.cli.exits import Exit, Failure, failing
@@ -191,7 +192,8 @@ def _confirm_replacement(vault: Vault, options: RecordOptions) -> bool:
     """Whether there is a registration to replace; a repeated command must not destroy a key."""
     seen = vault.status()
     if seen.state in {"none", "locked"}:  # one node could hide the key
-        seen = vault._confirmed_status(required=True)  # noqa: SLF001 - not for apps
+        with Confirmation(required=True).wanted():
+            seen = vault.status()
     if seen.state in {"none", "locked"}:  # an exhausted key can still be saved by its last guess
         return seen.registration_id is not None
     if not sys.stdin.isatty():

@@ -119,6 +119,13 @@ def test_a_deletion_succeeds_with_a_warning_if_one_node_answers(user, deletion, 
     assert "No second data center" in caplog.text
 
 
+def test_disabling_waits_only_once_for_a_second_status_that_does_not_come(user, caplog):
+    user.phone().create([user.data])
+    user.vault.interfere = lambda call, answer: answer() if call.node == 1 else None
+    assert user.phone().disable(delete_copies=True).record_deleted
+    assert caplog.text.count("No second data center has confirmed which key") == 1
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("write", WRITES)
 @pytest.mark.parametrize("event", ["changed-elsewhere", "lost-state", "restore", "move", "outage"])

@@ -6,7 +6,7 @@ import contextlib
 
 import pytest
 
-from quorumvault import Unavailable
+from quorumvault import StateFileError, Unavailable
 from quorumvault.backup import BackupError
 from quorumvault.conformance.vault import SEATS
 from tests.support.backup.phones import OTHER_PASSWORD, PASSWORD, BackupUser
@@ -113,6 +113,30 @@ def test_a_new_password_ends_an_interrupted_switch_once_it_is_registered(user):
     user.phone().switch_to_password(OTHER_PASSWORD)
     assert not warns(user)
     assert Client(user.vault, None).recover(OTHER_PASSWORD) == user.key()
+
+
+def test_a_backup_notices_that_only_the_answer_to_the_deletion_was_lost(user):
+    def lose_answer(request, answer):
+        reply = answer()
+        return None if request.step == "delete" else reply
+
+    user.vault.interfere = lose_answer
+    with pytest.raises(Unavailable):
+        INTENTIONS["switch"](user.phone(), user)
+    user.vault.interfere = lambda call, answer: answer() if call.node == 1 else None
+    assert warns(user)  # one node could hide the password
+    user.vault.interfere = None
+    assert not warns(user)
+    assert user.phone().status().unfinished is None
+
+
+@pytest.mark.parametrize("error", [RuntimeError("signed out"), StateFileError("damaged")])
+def test_a_vault_that_cannot_be_opened_stops_no_backup_after_an_interrupted_switch(user, error):
+    def fail(_):
+        raise error
+
+    interrupt(user, "switch")
+    assert user.phone(vault=fail).create([user.data]).notices[-1].code == "password-remains"
 
 
 @pytest.mark.parametrize("call", ["finish", "confirm"])

@@ -16,6 +16,7 @@ from typing import Any
 
 import pytest
 
+from quorumvault._confirmation import WANTED
 from quorumvault._protocol.confirmed_status import confirmed_status
 from quorumvault.backup.client import Backup
 from quorumvault.backup.key import copies, replaced_keys
@@ -109,10 +110,9 @@ class FlowVault:
         return self._client.recover(password)
 
     def status(self, *, timeout_s=None):
+        if wanted := WANTED.get():
+            return PythonFlows(self._client).run(partial(confirmed_status, confirmation=wanted))
         return self._client.status()
-
-    def _confirmed_status(self, *, required):
-        return PythonFlows(self._client).run(partial(confirmed_status, required=required))
 
     def delete(self, *, only=None):
         self._client.delete(only)

@@ -18,6 +18,7 @@ from typing import Self
 from unittest import mock
 
 from quorumvault import errors
+from quorumvault._confirmation import WANTED
 from quorumvault._io.state_file import StateFile
 from quorumvault._protocol import open_attempts
 from quorumvault.backup import Backup, BackupError
@@ -107,9 +108,11 @@ class _LibraryVault(FlowVault):
         phone.store = StateFile(path)
         self._client = phone
 
-    def _confirmed_status(self, *, required):
-        read = partial(super()._confirmed_status, required=required)
-        return self._client.watched("confirmed status" if required else "status", read)
+    def status(self, *, timeout_s=None):
+        if not (wanted := WANTED.get()):
+            return super().status()
+        name = "confirmed status" if wanted.required else "status"
+        return self._client.watched(name, super().status)
 
 
 class App(abc.ABC):

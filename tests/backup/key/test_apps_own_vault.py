@@ -1,0 +1,95 @@
+"""The library calls only the public methods of the `Vault` that an app gives it."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from unittest import mock
+
+import pytest
+
+from quorumvault import Vault
+from quorumvault.backup import AlreadyEnabled, Backup
+from quorumvault.conformance.vault import HonestVault
+from tests.support.backup.phones import PASSWORD
+from tests.support.sdk.client import Client
+from tests.support.sdk.served_vault import open_vault
+
+EMPTY = SimpleNamespace(state="none", registration_id=None, mine=False, restored=False, move=None)
+REGISTERED = SimpleNamespace(registration_id=bytes(32), doubts=())
+
+
+class Fake(Vault):
+    def status(self, **_):
+        return EMPTY
+
+    def register(self, *_, **__):
+        return REGISTERED
+
+    def close(self):
+        pass
+
+
+def answering(fake):
+    fake.status, fake.register = mock.Mock(return_value=EMPTY), mock.Mock(return_value=REGISTERED)
+    return fake
+
+
+FAKES = {
+    "subclass": lambda _: Fake.__new__(Fake),
+    "subclass with endpoints": lambda served: open_vault(served, kind=Fake),
+    "autospec": lambda _: answering(mock.create_autospec(Vault, instance=True)),
+    "mock": lambda _: answering(mock.MagicMock()),
+    "patched": lambda served: answering(open_vault(served)),
+}
+
+
+@pytest.mark.parametrize("fake", FAKES)
+def test_a_fake_turns_backups_on_without_a_request(tmp_path, served, fake):
+    with Backup(
+        tmp_path / "copies", tmp_path / "phone", vault=lambda _: FAKES[fake](served)
+    ) as app:
+        assert app.enable_with_password(PASSWORD).mode == "password"
+    assert served.vault.calls == []
+
+
+class Logging(Vault):
+    def status(self, **options):
+        return super().status(**options)
+
+
+def public_methods(vault):
+    names = (name for name in vars(Vault) if not name.startswith("_"))
+    return SimpleNamespace(**{name: getattr(vault, name) for name in names})
+
+
+WRAPPERS = {
+    "none": open_vault,
+    "subclass": lambda served, **options: open_vault(served, kind=Logging, **options),
+    "public methods": lambda served, **options: public_methods(open_vault(served, **options)),
+}
+
+
+@pytest.mark.parametrize("wrapper", WRAPPERS)
+def test_a_wrapper_around_a_real_vault_believes_no_single_node(tmp_path, served, wrapper):
+    """The first node that is asked hides the key."""
+    vault, readers = served.vault, []
+    empty = HonestVault(key_seed=vault.key_seed)
+    empty.record_id, empty.receipt = vault.record_id, vault.receipt
+    Client(vault, None).register()
+
+    def serve(node, method, path, *rest):
+        if path == "/v1/record":
+            readers.append(node)
+        return HonestVault.serve(
+            empty if [node] == readers[:1] else vault, node, method, path, *rest
+        )
+
+    def make(state_file):
+        return WRAPPERS[wrapper](served, state_file=state_file)
+
+    vault.serve = serve
+    with (
+        Backup(tmp_path / "copies", tmp_path / "phone", vault=make) as app,
+        pytest.raises(AlreadyEnabled),
+    ):
+        app.enable_with_password(PASSWORD)
