@@ -26,6 +26,7 @@ nav:
       - apps/typescript.md
       - apps/kotlin.md
       - apps/swift.md
+      - apps/passwords.md
       - apps/tokens.md
       - apps/chaos-tests.md
       - apps/*
@@ -44,35 +45,45 @@ nav:
           - operate/backups.md
           - operate/monitor.md
           - operate/checklist.md
+      - Try it:
+          - operate/containers.md
+          - operate/drill.md
       - operate/incidents.md
-      - operate/replace.md
-      - operate/upgrade.md
-      - operate/certificates.md
-      - operate/disaster-recovery.md
-      - operate/*
       - Runbooks:
           - runbooks/*
+      - operate/replace.md
+      - operate/disaster-recovery.md
+      - operate/upgrade.md
+      - operate/configure.md
+      - operate/certificates.md
+      - operate/external-ca.md
+      - operate/*
   - Reference:
       - reference/configuration.md
       - reference/commands.md
       - reference/python-api.md
       - reference/*
-  - Protocol:
+  - Write a client:
       - protocol/client.md
       - protocol/*
+  - Specification:
+      - spec/rules.md
+      - spec/crypto.md
+      - spec/state-machine.md
+      - spec/raft-host.md
+      - spec/workers.md
+      - spec/*
   - Internals:
       - repository/ARCHITECTURE.md
       - repository/CONTRIBUTING.md
+      - internals/testing.md
       - internals/*
-      - Specification:
-          - spec/README.md
-          - spec/*
-      - Decisions:
-          - adr/README.md
-          - adr/*
 
+# The two pages of reference/ only point to other pages. Released programs name them in messages.
 not_in_nav: |
   /repository/
+  /reference/deploy.md
+  /reference/signing-command.md
 
 validation:
   omitted_files: warn

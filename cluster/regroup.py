@@ -1,4 +1,4 @@
-"""Computes a node's stores and stamps for a new number of workers (I4, I8; worker-stores.md).
+"""Computes a node's stores and stamps for a new number of workers (I4, I8; workers.md, Move).
 
 Rows of a shard are copied unchanged. Ledger totals, marks and the head of the audit trail belong to
 a whole store, so they are divided or joined. From level 5 on, the new stores have a sharded ledger,

@@ -165,7 +165,8 @@ class PeerMessaging:
 
         A frame costs both nodes more than its items. So answers that nobody waits for, and an
         unchanged status, travel with the next frame, within one heartbeat period. Changed marks do
-        too; with `marks`, once a tick, they are sent in any case.
+        too; with `marks`, once a tick, they are sent in any case. While any peer is silent, nothing
+        waits, because one late answer could then make the leader step down.
         """
         for peer in self._core.peers.values():
             if (

@@ -3,7 +3,8 @@
 Spreading is slow on purpose: one shard at a time, and only to a preferred seat that was healthy for
 half a minute and has nearly the whole log. Each transfer costs an election, and a peer with a good
 connection to this leader may reach too few others to win it. So after a failed transfer the same
-peer is not asked again for a long time.
+peer is not asked again for a long time. A peer is healthy while its link and HSM work, it does not
+fall silent, and neither its round trip nor its writes are slow (`Peer.tick`).
 
 raft-rs gives a transfer up when the target does not catch up within an election timeout; the target
 may also lose its election. A transfer that was given up is started again, which costs nothing. A

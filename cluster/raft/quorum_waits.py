@@ -31,7 +31,10 @@ WRITES_PER_STEP: Final = 4
 
 
 def quorum_delay_ms(core: HostState, now: int) -> int:
-    """The delay of the slowest node in the fastest majority; 0 if it is fast, or there is none."""
+    """The delay of the slowest node in the fastest majority; 0 if it is fast, or there is none.
+
+    A slow or lying minority therefore cannot hold up a failover.
+    """
     majority, delays = core.config.majority, [core.disk.write_ms]
     for peer in core.peers.values():
         if peer.heard(now) and any(peer.serves_bits):

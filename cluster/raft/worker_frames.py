@@ -5,6 +5,11 @@ items of its own shards, and what they say about the whole node is joined. If on
 frames pass without being decoded.
 
 No item of a shard is repeated or changes its order: a Forward that came twice would break I12.
+If one part of a split frame is dropped, the host treats the whole frame as lost. The other parts
+may have arrived, so the host assumes that any command in the frame may have reached the log.
+
+A worker that receives an item for another worker's shard closes its links to the sender. Votes,
+refusals and hashes count once for each node, so a peer gains nothing by lying about its workers.
 """
 
 from __future__ import annotations

@@ -3,10 +3,12 @@
 A node ends if a batch cannot be written, so it reduces its work before the disk is full. It never
 acknowledges what it did not fsync.
 
-- SHORT: it avoids leadership, campaigns last and accepts nothing new from clients. It still
-  follows, so no write loses a copy.
+- SHORT: it hands over its shards, campaigns last, refuses new client requests as `busy` and begins
+  no snapshot for others. It still follows and gives shares, so no write loses a copy.
 - FULL: it also accepts no log entry and no snapshot, because those make the store grow. It lags,
-  is no share server, and still votes.
+  proposes nothing, is no share server and starts no election. It still votes.
+
+Each threshold has a share and a size in bytes, but only the share applies to the store's map.
 """
 
 from __future__ import annotations

@@ -11,6 +11,8 @@ nothing. Credits have two sources:
 
 As in the queue, the newest connection goes first, and the others are kept for a while, because
 their clients would be back at once. Nothing depends on a client's address, which a proxy hides.
+Before TLS, a node knows neither the tenant nor whether the call is new. A connection enters the
+line only after it has sent a whole TLS record, so silent connections delay nobody.
 """
 
 from __future__ import annotations

@@ -28,7 +28,9 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterator
 
 WAIT_S: Final = 10
-"""The longest wait for a turn. Clients up to release 0.4.0 give a request up after 12 s."""
+"""The longest wait for a turn. Clients up to release 0.4.0 give a request up after 12 s.
+Waiting this long lets calls survive a burst or a failover. An earlier refusal would shorten the
+waits under overload, but the vault would complete fewer calls."""
 RETRY_AFTER_S: Final = 20
 """With WAIT_S, this is the default time limit of a call. A client that came back sooner would count
 as the newest, although it has too little time left to finish."""
@@ -183,7 +185,12 @@ class CallQueue:
         return request.account not in self._with_priority and request.continues()
 
     def _make_room(self, tenant: str, account: bytes, *, priority: bool) -> None:
-        """If the queue is full, refuse the request with the least claim to a turn."""
+        """If the queue is full, refuse the request with the least claim to a turn.
+
+        A new call is refused at once if its account already has a new call waiting. Otherwise the
+        request displaces the last new call of the tenant with the most new calls waiting. If no new
+        call waits, it displaces another request only if its own tenant has none waiting.
+        """
         if self.running + self.waiting < self.most:
             return
         last = self._new.waiting.last()

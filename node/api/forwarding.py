@@ -2,7 +2,12 @@
 
 The worker with the connection reads the request, verifies the token, and logs and counts the
 answer. The owner of the shard does the rest. A request is sent once. Once it has left, only the
-owner's answer can say that it was not charged (I12).
+owner's answer can say that it was not charged (I12). If the client disconnects, the owner cancels
+the request.
+
+A request is not sent if the socket to the owner is closed or holds 128 MiB of unread data. It is
+then refused as `busy`, and not charged. If the socket closes after the request was sent, or
+ANSWER_S passes, the answer is `draining`, and `charged` is `unknown` for an attempt.
 """
 
 from __future__ import annotations

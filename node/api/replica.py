@@ -43,7 +43,7 @@ if TYPE_CHECKING:
     from node.api.tokens import Caller
 
 PROPOSE_S: Final = 8.0
-"""The proposer's deadline (raft-host.md, Constants); an election takes less."""
+"""The proposer's deadline (`cluster.limits.PROPOSER_DEADLINE_S`); an election takes less."""
 BUSY: Final = "busy"
 """A reason of NotAppended: too many proposals are running."""
 DRAINING: Final = "draining"

@@ -1,4 +1,4 @@
-"""Compacts the stores and the audit trail of a stopped node (worker-stores.md, Rewrite).
+"""Compacts the stores and the audit trail of a stopped node (workers.md, Rewrite).
 
 LMDB and SQLite leave deleted data in the unused parts of their pages. Only a copy of the rows that
 are in use is sure to have none of it.

@@ -1,4 +1,4 @@
-"""Pairs the stores of a node's workers with their HSM stamps (I8, I9; worker-stores.md).
+"""Pairs the stores of a node's workers with their HSM stamps (I8, I9; workers.md, Layout).
 
 The node's stamp is that of its only worker, or names the number of workers, each of which then has
 a stamp of its own.

@@ -1,4 +1,4 @@
-"""What a quiet cluster sends, and what waits for the next frame (raft-host.md, Frames)."""
+"""What a quiet cluster sends, and what waits for the next frame."""
 
 import sys
 

@@ -55,7 +55,8 @@ def test_every_cited_rule_exists():
 
 
 def test_every_cited_decision_exists():
-    numbers = {int(path.name[:4]) for path in pages.ROOT.glob("docs/adr/[0-9]*.md")}
+    titles = headings("decisions.md") or ()
+    numbers = {int(found[1]) for title in titles if (found := re.match(r"(\d+)\. ", title))}
     cited = lines_with("ADR [0-9]")
     unknown = [line for line in cited if not numbers.issuperset(map(int, ADR.findall(line)))]
     assert not unknown, "\n".join(unknown)

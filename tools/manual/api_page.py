@@ -37,7 +37,7 @@ _PROBLEMS: Final = """Every failure is `application/problem+json` (RFC 9457) wit
 the next step), `retryable`, `charged`, and `guesses_remaining` if it is known. 429 and 503 have a
 `Retry-After`. It is 0 if `busy` refuses an attempt that may be a
 [late copy](../spec/state-machine.md#late-copies): send the request again at once. A request that
-was [turned away](../spec/admission.md) because the vault has too many calls also has
+was [turned away](../spec/state-machine.md#admission) because the vault has too many calls also has
 `overloaded: true`.
 """
 

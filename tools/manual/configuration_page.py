@@ -138,7 +138,7 @@ MEANINGS: Final = {
     "clients.origins": "The origins whose pages may call the API, such as `https://app.example.com`.",
     "clients.cert_file": "A certificate chain from a public CA for the client listener.",
     "clients.key_file": "The private key of that certificate. Set both files or neither.",
-    "limits.concurrent_requests": "The most client requests in progress, including those that [wait for their turn](../spec/admission.md). The surplus gets 429 `busy`.",
+    "limits.concurrent_requests": "The most client requests in progress, including those that [wait for their turn](../spec/state-machine.md#admission). The surplus gets 429 `busy`.",
     "limits.account_per_minute": "The most requests of one account in a minute; 0 means no limit.",
     "limits.body_bytes": "The largest body of a request.",
     "limits.client_connections": "The most open connections of clients.",

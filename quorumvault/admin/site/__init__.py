@@ -1,4 +1,4 @@
-"""One file for each machine of a vault, and the command that applies it (docs/spec/site-file.md).
+"""One file for each machine of a vault, and the command that applies it.
 
 `site_file` is the format. The coordinator writes such files with `hand_out`, and answers the
 machines' `requests` for certificates with them.

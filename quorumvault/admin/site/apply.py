@@ -10,6 +10,9 @@ files, so a new plan continues an interrupted one. The steps "write", "switch", 
     in_node ARGUMENTS           quorumvault-local where the node runs
     check_service SERVICE FILE COMMAND   a check of FILE, in a new container of that service
     try_backup [force]          the backup service's own command, for one turn
+
+`changes` decides what a site file does to the machine. The secrets then move out of the file, so
+the file can be applied again, but cannot install a second machine.
 """
 
 from __future__ import annotations

@@ -1,6 +1,26 @@
 """Compares a site file with a machine's files, refuses a wrong one, and writes the difference.
 
 `compare` only reads. `write` may be interrupted anywhere, because `compare` then finds the rest.
+
+What happens depends on what the machine has:
+
+- Nothing: the node or the services are installed.
+- Another vault or seat: the file is refused.
+- A newer site file, cluster file or restore: the file is refused. But if the file has a new key and
+  only its cluster file is outdated, everything except the cluster file is applied.
+- An earlier node of the seat, or a node from before the file's restore: that node is stopped, and
+  its files move to the folder `old`. If it still serves, this needs --force.
+- The same node, whose folder or data is gone: the file is refused, because three nodes without data
+  would create an empty vault (backups.md, Two histories).
+- The same node: the changed files are written. A new certificate must name this node. Its key must
+  be in the file, or be the node's present key or the key of its pending request.
+
+Each file updates the tenants' keys that the coordinator has changed since the machine's previous
+file. If the file has `[[tenants]]`, they replace those in node.toml, and the other settings stay.
+Tables or keys that were edited on the machine are refused, even without a new file. If the file has
+no tables, the machine keeps its own, and warns if their keys differ from the file's. If neither has
+tables, a founding node's first installation gives each key a table without sign-in limits, and no
+other node is started.
 """
 
 from __future__ import annotations

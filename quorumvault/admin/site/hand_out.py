@@ -2,6 +2,7 @@
 
 A machine's private key moves from the directory into that machine's file, so the coordinator keeps
 no copy. For that reason no file is ever overwritten: each gets the next version in its name.
+sites.json in the cluster directory records what each machine was sent, and has no secret.
 """
 
 from __future__ import annotations

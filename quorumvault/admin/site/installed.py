@@ -2,6 +2,7 @@
 
 The files count first, so a machine that was installed or changed by hand needs no record. The
 record lies outside the seat's folder, so it still names the node when that folder's disk is gone.
+The record says what the machine has applied, and has no secret.
 """
 
 from __future__ import annotations

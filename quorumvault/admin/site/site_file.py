@@ -1,8 +1,12 @@
-"""The file that carries everything from the coordinator to one machine (docs/spec/site-file.md).
+"""The file that carries everything from the coordinator to one machine (crypto.md, Site files).
 
 It has data only: no image, path, HSM module or command. The checksum detects damage. A forged file
 is detected only by its fingerprint, which people compare. What differs between machines or between
 renewals cannot be part of the fingerprint, so it is signed with a key that is.
+
+The file is text. Its first line is `MAGIC FORMAT CHECKSUM`, and the rest is a `SiteFile` in JSON.
+The checksum is the SHA-256 of that JSON with LF as line end, in hex. Unknown formats and fields are
+refused. The format is 2 if the cluster directory has tenants/tenants.toml, and otherwise 1.
 """
 
 from __future__ import annotations
@@ -58,20 +62,29 @@ class SiteFile(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, di
     written: _Time
     """The Unix time of writing. It is higher in each later file of a vault."""
     cluster_json: str
+    """The text of cluster.json, which names the vault, the seat's node and the revision."""
     ca: str
     tenants: Annotated[dict[_TenantName, str], Meta(max_length=MAX_TENANTS)]
+    """The public keys of tenants/NAME.pem. A key that no table names must be Ed25519."""
     connection: ConnectionFields
+    """The fields of the connection file that cannot be derived from the cluster file."""
     certificate: str = ""
+    """The machine's newest certificate."""
     certified: _Time = 0
     """`written` of the first file that had this certificate."""
     key: str = ""
+    """The certificate's key, only in the first file after the coordinator has made that key."""
     package: bytes = b""
+    """The seat package, only for a new node, and only if the cluster directory has it."""
     probe_key: str = ""
+    """The probe's key, only together with the `key` of the services' machine."""
     tables: list[Table] = []
-    """The `[[tenants]]` of every node. If there are none, each site writes its own."""
+    """The `[[tenants]]` of every node. If there are none, each site writes its own. They name no
+    file except NAME.pem for a name in `tenants`."""
     signer: bytes = b""
     """The coordinator's Ed25519 public key. A file has it exactly if it has `tables`."""
     signature: bytes = b""
+    """The signer's signature of all fields except `key`, `package` and `probe_key`."""
 
     def __repr__(self) -> str:
         return f"<site file of {machine_name(self.seat)}>"
