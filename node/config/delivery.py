@@ -39,23 +39,39 @@ class SinkTable(Struct, frozen=True, forbid_unknown_fields=True):
     """One `[[sinks]]` as it is written."""
 
     name: Annotated[str, Meta(pattern=r"^[A-Za-z0-9_-]{1,32}\Z")]
+    """A unique name of up to 32 letters, digits, `_` and `-`."""
     file: _Text | None = None
+    """A file to which JSON lines are appended."""
     syslog: _Text | None = None
+    """`unix:///dev/log`, `tcp://host:port` or `tls://host:port`."""
     url: _Text | None = None
+    """An HTTP or HTTPS endpoint."""
     authorization_file: _Text | None = None
+    """A file with the value of the `Authorization` header. If you set it, `url` must use HTTPS or
+    point to this machine."""
     ca_file: _Text | None = None
+    """The CAs to trust instead of the system's."""
     cert_file: _Text | None = None
+    """A client certificate for the sink."""
     key_file: _Text | None = None
+    """The private key of that certificate."""
 
 
 class SubscriptionTable(Struct, frozen=True, forbid_unknown_fields=True):
     """One `[[subscriptions]]` as it is written."""
 
     tenant: _Text
+    """The tenant's name."""
     token_file: _Text
+    """A file with the token for reading events. During a rotation, it has the old and the new
+    token, one per line."""
     url: _Text | None = None
+    """The webhook's URL, which must use HTTPS or point to this machine. Also set `secret_file`."""
     secret_file: _Text | None = None
+    """A file with the secret that signs webhooks. During a rotation, it has both secrets, one per
+    line."""
     ca_file: _Text | None = None
+    """The CAs to trust for `url` instead of the system's."""
 
 
 @dataclass(frozen=True, slots=True)

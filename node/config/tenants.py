@@ -49,31 +49,67 @@ class TenantTable(Struct, frozen=True, forbid_unknown_fields=True):
     """One `[[tenants]]` as it is written (docs/apps/tokens.md)."""
 
     iss: _Texts
+    """The accepted values of the claim `iss`. If you give a list, also set `name`. **All issuers in
+    a list share their accounts.**"""
     name: _Text | None = None
+    """The tenant's name; by default its `iss`. **It is part of every account's identity, so never
+    change it.**"""
     public_key_file: str | None = None
+    """One public key that verifies tokens."""
     alg: Algorithm | None = None
+    """The key's algorithm; required with `public_key_file`. An RSA key must have at least 2,048
+    bits."""
     kid: _Text | None = None
+    """The key id of `public_key_file`. Several keys of one issuer need different ids."""
     jwks_file: str | None = None
+    """A file with a JWK Set."""
     jwks_url: Annotated[str, Meta(max_length=2048)] | None = None
+    """The HTTPS URL of a JWK Set."""
     jwks_ca_file: str | None = None
+    """The CAs to trust for `jwks_url` instead of the system's."""
     jwks_rsa_alg: RsaAlgorithm | None = None
+    """The algorithm of the RSA keys to which the JWK Set gives no `alg`, or several; by default
+    `RS256`."""
     audience: _Texts | None = None
+    """The accepted audiences; by default the name of the vault."""
     audience_claim: _Texts | None = None
+    """The claim with the audience; by default `aud`. If you set `audience_claim`, also set
+    `audience`."""
     account_claim: _Texts = "sub"
+    """The claim that names the account."""
     abandon_name: _Text | None = None
+    """The former `name`. It [confirms a change](docs/operate/configure.md#rename-a-tenant) that
+    hides all existing accounts."""
     abandon_account_claim: _Texts | None = None
+    """The former `account_claim`. It confirms a change in the same way."""
     integer_account: bool = False
+    """Accept an integer as the account, and treat it as a string of digits."""
     scope_claim: _Texts | None = None
+    """The claim with the scopes; by default `scope`."""
     restore_scope: _Text | None = None
+    """The issuer's name for the scope `vault:restore`."""
     manage_scope: _Text | None = None
+    """The issuer's name for the scope `vault:manage`."""
     grant: _Scopes | None = None
+    """Scopes to grant to every valid token, whatever it was issued for."""
     device_claim: _Texts | None = None
+    """The claim that marks the user's primary device; by default `device`. The vault refuses a
+    token unless this claim is `primary`."""
     any_device: bool = False
+    """Do not check the device claim."""
     max_token_bytes: Annotated[int, Meta(ge=1024, le=LARGEST_TOKEN_BYTES)] = MAX_TOKEN_BYTES
+    """The largest accepted token."""
     max_lifetime_s: Annotated[int, Meta(ge=60, le=30 * 86_400)] = MAX_LIFETIME_S
+    """The longest accepted time from `iat` to `exp`."""
     auth_time_claim: _Texts = "auth_time"
+    """The claim with the time of the user's sign-in. It cannot be `iat` or `nbf`, because each
+    refreshed token would then count as a new sign-in."""
     max_auth_age_s: Annotated[int, Meta(ge=60, le=365 * 86_400)] | None = None
+    """Guessing, registering and deleting are allowed only within this many seconds of the user's
+    sign-in. This limits the harm of a [stolen token](docs/apps/tokens.md#stolen-tokens). It is off
+    by default."""
     guesses_per_sign_in: Annotated[int, Meta(ge=2, le=MAX_LIMIT)] | None = None
+    """The number of wrong guesses after which the user must sign in again. It is off by default."""
 
 
 @dataclass(frozen=True, slots=True)

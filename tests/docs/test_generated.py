@@ -29,8 +29,8 @@ def test_the_metrics_page_begins_as_its_generator_does():
     assert _read("docs/reference/metrics.md").startswith(metrics_page.HEAD), metrics_page.RENEW
 
 
-def test_every_setting_has_a_meaning_and_every_meaning_a_setting():
-    assert set(configuration_page.MEANINGS) == set(dict(configuration_page.settings()))
+def test_every_setting_has_a_meaning():
+    assert [key for key, _, meaning in configuration_page.settings() if not meaning] == []
 
 
 def test_the_example_of_a_configuration_is_complete(tmp_path):

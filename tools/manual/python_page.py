@@ -9,13 +9,13 @@ import enum
 import inspect
 import itertools
 import re
-from functools import cache
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, get_args
 
 import msgspec
 
 from tools import ROOT
+from tools.manual.docstrings import statements
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -116,15 +116,9 @@ def _class(name: str, kind: type) -> Iterator[str]:
         yield from _text(method.__doc__)
 
 
-@cache
-def _classes(module_name: str) -> dict[str, ast.ClassDef]:
-    tree = ast.parse(inspect.getsource(import_module(module_name)))
-    return {each.name: each for each in tree.body if isinstance(each, ast.ClassDef)}
-
-
 def _attributes(kind: type, described: dict[str, str]) -> Iterator[str]:
     """Fields, members of an enum and properties. A field's docstring is only in the source."""
-    body = _classes(kind.__module__)[kind.__name__].body
+    body = statements(kind)
     is_result = bool(described)  # callers never construct results, so defaults are not shown
     for one, after in itertools.pairwise([*body, None]):
         match one:
