@@ -22,7 +22,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # some tests run earlier releases
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
       - run: rustup toolchain install 1.95.0 --profile minimal --component clippy,rustfmt && rustup default 1.95.0
       - if: matrix.target == 'search'
         run: sudo --preserve-env env "PATH=$PATH" make search MINUTES=300
@@ -31,7 +31,7 @@ jobs:
       - if: matrix.target == 'platforms'
         run: sudo --preserve-env env "PATH=$PATH" make platforms
       - if: always()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v6
         with:
           name: logs-${{ matrix.target }}
           path: |
