@@ -12,7 +12,7 @@ services:
     command: [--profile, "${QUORUMVAULT_WAN:-europe}", --net, "${QUORUMVAULT_NET:-172.30}"]
     read_only: true
     cap_drop: [ALL]
-    security_opt: ["no-new-privileges:true"]
+    security_opt: [no-new-privileges]
     mem_limit: 256m
     pids_limit: 32
     restart: unless-stopped

@@ -9,7 +9,8 @@ x-contained: &contained
   image: ${QUORUMVAULT_IMAGE:-quorumvault:local}
   read_only: true
   cap_drop: [ALL]
-  security_opt: ["no-new-privileges:true"]
+  # SELinux would deny the mounts of the clone. They cannot be relabelled, because some are /dev/null.
+  security_opt: [no-new-privileges, label=disable]
   tmpfs: ["/tmp:size=16m,mode=1777"]
   mem_limit: 512m
   memswap_limit: 512m
@@ -62,6 +63,7 @@ services:
     build:
       context: ..
       dockerfile: deploy/image/Dockerfile
+      network: host # as in image/build.sh, so that both share the cache
       args: [EXTRA_CA, DEBIAN_MIRROR, PIP_INDEX_URL, CARGO_MIRROR]
     entrypoint:
       - tini
@@ -285,7 +287,7 @@ services:
     <<: *monitor
     container_name: ${COMPOSE_PROJECT_NAME}-prometheus
     pull_policy: never
-    build: {context: .., dockerfile: deploy/image/Monitoring.Dockerfile, args: [DEBIAN_MIRROR]}
+    build: {context: .., dockerfile: deploy/image/Monitoring.Dockerfile, network: host, args: [DEBIAN_MIRROR]}
     command:
       - prometheus
       - --config.file=/etc/prometheus/prometheus.yml

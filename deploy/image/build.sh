@@ -3,7 +3,7 @@
 #   build.sh [NAME]                the vault, by default as quorumvault:local
 #   build.sh --monitoring [NAME]   Prometheus and Alertmanager, by default as quorumvault-monitoring:local
 # WHEEL names a wheel of this tree, which saves compiling the crate. The Dockerfile lists the other
-# variables. Without EXTRA_CA, the build trusts what this machine's administrator has added to its authorities.
+# variables. If TLS fails without EXTRA_CA, the build also trusts the authorities that were added to this machine.
 set -eu
 cd "$(dirname "$0")/../.."
 mkdir -p dist
@@ -26,9 +26,8 @@ deploy/image/base.sh $(sed -n 's/^FROM \([^ ]*:[^ ]*\).*/\1/p' "$file")
 COMMIT=$(git rev-parse HEAD 2>/dev/null || echo unknown)
 [ -z "$(git status --porcelain -- . ':!deploy/.env' ':!deploy/config' 2>/dev/null)" ] || COMMIT=$COMMIT-changed
 export COMMIT
-# In a file, because they may not fit into a variable.
-{ [ -n "${EXTRA_CA:-}" ] || awk 1 /usr/local/share/ca-certificates/*.crt 2>/dev/null || true; } >"$work/added"
-mv "$work/added" deploy/image/extra-ca/this-machine.crt
+# With the containerd image store, an attestation would give every build a new id, even a cached one.
+export BUILDX_NO_DEFAULT_ATTESTATIONS=1
 set --
 for variable in COMMIT EXTRA_CA DEBIAN_MIRROR PIP_INDEX_URL CARGO_MIRROR HTTP_PROXY HTTPS_PROXY NO_PROXY http_proxy https_proxy no_proxy; do
     [ -z "$(printenv $variable)" ] || set -- "$@" --build-arg $variable
@@ -46,11 +45,24 @@ show_progress() {
     done
 }
 
+# The build must reach Debian even where containers have no access to the internet. docker-compose.yml
+# names the same network, because BuildKit shares no cached step between networks.
+build() {
+    { docker build --network host --file "$file" --tag "$name" "$@" . 2>&1 && touch "$work/built"; } |
+        tee "$work/log" | show_progress
+    [ -e "$work/built" ]
+}
+
+# Succeeds if that changes the file. A variable would be too small for a bundle of authorities.
+trust_this_machine() {
+    [ -z "${EXTRA_CA:-}" ] && awk 1 /usr/local/share/ca-certificates/*.crt >"$work/added" 2>/dev/null &&
+        ! cmp -s "$work/added" $trusted && mv "$work/added" $trusted
+}
+
 echo "  building $name; the first time this takes some minutes" >&2
-# --network host: the build must reach Debian even where containers have no access to the internet.
-{ docker build --network host --file "$file" --tag "$name" "$@" . 2>&1 && touch "$work/built"; } |
-    tee "$work/log" | show_progress
-[ -e "$work/built" ] || {
+# A change of this file voids the cache and compiles the crate again, so it changes only after TLS has failed.
+trusted=deploy/image/extra-ca/this-machine.crt
+build "$@" || { grep -q SSL "$work/log" && trust_this_machine && build "$@"; } || {
     tail -n 25 "$work/log" >&2
     echo "the image $name was not built: read the lines above" >&2
     exit 1

@@ -10,7 +10,7 @@ x-contained: &contained
   network_mode: host
   read_only: true
   cap_drop: [ALL]
-  security_opt: ["no-new-privileges:true"]
+  security_opt: [no-new-privileges]
   tmpfs: ["/tmp:size=16m,mode=1777"]
   # Keys must not reach the disk through swap or a core dump.
   mem_limit: ${MEMORY:-4g}

@@ -63,6 +63,11 @@ def highest_level(name: str) -> int:
     return int(must(done, f"{name} is not an image of the vault, so nothing was restarted"))
 
 
+def running_level(container: str) -> int:
+    """The highest level that a running container knows. A build may have deleted its image."""
+    return int(docker("exec", container, "python", "-Pc", HIGHEST_LEVEL))
+
+
 @cache
 def _ask_level(image: str) -> CompletedProcess[str]:
     options = ("--rm", "--network=none", "--entrypoint=python")

@@ -124,7 +124,7 @@ def roll(stack: Stack, _options: Sequence[str]) -> None:
     # The way back to an older image must not depend on a tree that builds.
     preflight.prepare(stack, build=not image)
     converge(stack, seats, force=True)
-    known = min(images.highest_level(stack.containers[f"node-{n}"].image_id) for n in SEATS)
+    known = min(images.running_level(f"{stack.project}-node-{n}") for n in SEATS)
     if stack.cluster and stack.cluster.level < known:
         say(
             f"The vault is still at level {stack.cluster.level}. 'make finalize' raises it to "

@@ -244,6 +244,7 @@ class Stack:
             files = [
                 f"--user={self.folder.stat().st_uid}",
                 f"--volume={self.folder}:{self.folder}:ro",
+                "--security-opt=label=disable",
             ]
             connection = f"{self.folder}/connection.json"
         return run(
@@ -253,9 +254,13 @@ class Stack:
         )  # fmt: skip
 
     def _any_image(self) -> str:
-        """The stack's image, or else that of a node; empty if there is neither."""
-        nodes = (each.image_id for name, each in self.containers.items() if "node-" in name)
-        return image_id(self.settings.image) or next(nodes, "")
+        """The stack's image, or else one of the nodes that Docker still has; empty if none is left.
+
+        The containerd image store forgets an image that loses its name, even while it runs.
+        """
+        nodes = [each for name, each in self.containers.items() if "node-" in name]
+        names = [self.settings.image, *(n.image for n in nodes), *(n.image_id for n in nodes)]
+        return next(filter(None, map(image_id, names)), "")
 
     # ------------------------------------------------------------ files
 

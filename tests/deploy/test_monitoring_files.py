@@ -41,7 +41,7 @@ def test_monitoring_containers_have_no_privileges_and_only_loopback_ports(name):
     service = COMPOSE["services"][name]
     assert service["read_only"] is True
     assert service["cap_drop"] == ["ALL"]
-    assert service["security_opt"] == ["no-new-privileges:true"]
+    assert "no-new-privileges" in service["security_opt"]
     assert all(port.startswith("127.0.0.1:") for port in service.get("ports", ()))
     mounts = [mount for mount in service["volumes"] if mount.startswith((".", "$", "probe:"))]
     assert mounts
