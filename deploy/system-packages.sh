@@ -5,7 +5,7 @@
 #   (no option)  SoftHSM's PKCS#11 module
 #   --test       also libsodium, for the tests' independent client, NSS, p11-kit, ip and PKCS#11 headers
 #   --clients    those of --test, and Node, a JDK, Chromium and fonts, for the packages for apps
-#   --test-all   also Prometheus and Alertmanager (for the alerts), docker-compose,
+#   --test-all   also Prometheus 2 and 3 and Alertmanager (for the alerts), Docker's Compose and buildx,
 #                systemd-analyze, ssh, Helm, valgrind, those of --base, and Apache, OpenSSH's server
 #                and rclone (as storages for backups)
 #   --release    also nginx and SeaweedFS (as storages for backups), HAProxy, Canaille (an identity provider),
@@ -13,11 +13,12 @@
 #                restores), Firefox, WebKitGTK with Xvfb, Kubernetes, Wine, MinGW, sudo, and those of --bench and --nat64
 #   --bench      only etcd and HashiCorp Vault, for comparison
 #   --nat64      only Unbound and TAYGA, for a network with DNS64 and NAT64
+#   --engines    only what the tests' own Docker engines need: the newest Compose, Compose 1.29, slirp4netns and sudo
 #   --base       only mmdebstrap and Debian's keys, for image/base.sh
 set -eu
 
 what=${1:-}
-missing=""
+missing="" log=""
 say() { printf '%s\n' "$*" >&2; }
 has() { command -v "$1" >/dev/null 2>&1; }
 need() { missing="$missing $1"; }
@@ -116,6 +117,39 @@ unpack() {
     rm -r "$packages"
 }
 
+# Unpacks the packages $2... of Debian's unstable suite in a folder named after $1, unless it is there.
+from_unstable() {
+    [ ! -d "/usr/local/lib/quorumvault-$1" ] || return 0
+    [ -w /usr/local/lib ] || fail "please run this as root once, to unpack $1 in /usr/local/lib"
+    for_the_base && install_missing
+    lock_folders
+    folder=/usr/local/lib/quorumvault-$1
+    say "unpacking $1 in $folder"
+    shift
+    [ -d "$folder" ] || "$(dirname "$0")/unpack-debian.sh" sid "$folder" "$@" || exit 1
+}
+
+# Debian 12 has neither 'docker compose' nor 'docker buildx'.
+for_compose() {
+    for plugin in compose buildx; do
+        ! docker $plugin version >/dev/null 2>&1 || continue
+        from_unstable docker-plugins docker-compose docker-buildx
+        mkdir -p /usr/local/lib/docker/cli-plugins &&
+            ln -sf /usr/local/lib/quorumvault-docker-plugins/usr/libexec/docker/cli-plugins/docker-$plugin \
+                /usr/local/lib/docker/cli-plugins/ || exit 1
+    done
+}
+
+for_the_engines() {
+    from_conda_forge compose docker-compose docker-compose
+    [ -x /usr/bin/docker-compose ] || need docker-compose
+    has slirp4netns || need slirp4netns
+    has iptables || need iptables
+    has ip || need iproute2
+    has sudo || need sudo
+    for_the_base
+}
+
 for_a_release() {
     from_conda_forge seaweedfs seaweedfs weed
     has sudo || need sudo
@@ -184,10 +218,52 @@ for_all_tests() {
     for_the_chart
     for_the_storages
     has promtool || need prometheus
+    from_unstable prometheus-3 prometheus promtool
     has amtool || need prometheus-alertmanager
     for_the_clients
     for_the_base
-    has docker-compose || docker compose version >/dev/null 2>&1 || need docker-compose
+    for_compose
+}
+
+# apt-get's own option for waiting does not cover the lock of `update`.
+apt_get() {
+    waited=0
+    until $run env LC_ALL=C DEBIAN_FRONTEND=noninteractive apt-get -q "$@" >"$log" 2>&1; do
+        if ! grep -q 'Could not get lock' "$log" || [ $waited -ge 600 ]; then
+            fail "apt-get could not install $missing: $(tail -n 20 "$log")"
+        fi
+        [ $waited -gt 0 ] || say "another program holds apt's lock: waiting up to ten minutes for it"
+        sleep 1
+        waited=$((waited + 1))
+    done
+}
+
+install_missing() {
+    exec 9<&- # a service that apt-get starts must not inherit the lock
+    missing=${missing# }
+    [ -n "$missing" ] || return 0
+    if has apt-get && [ "$(id -u)" = 0 ]; then
+        run=""
+    elif has apt-get && sudo -n true 2>/dev/null; then
+        run="sudo"
+    else
+        fail "please install: $missing (on Debian or Ubuntu: sudo apt-get install $missing), then run this again"
+    fi
+    say "installing $missing with apt-get"
+    log=${log:-$(mktemp)}
+    trap 'rm -f "$log"' EXIT
+    apt_get update
+    # shellcheck disable=SC2086 # a list of package names
+    apt_get install -y --no-install-recommends $missing
+    # Only the programs are needed; these packages also start services.
+    for package in $missing; do
+        case $package in prometheus* | etcd-server)
+            if has systemctl; then
+                $run systemctl disable --now "${package%-server}" >/dev/null 2>&1 || true
+            fi ;;
+        esac
+    done
+    missing=""
 }
 
 case $what in
@@ -203,44 +279,8 @@ case $what in
     ;;
 --bench) for_the_peers ;;
 --nat64) for_nat64 ;;
+--engines) for_the_engines ;;
 --base) for_the_base ;;
-*) say "unknown option $what: use --linux, --build, --test, --clients, --test-all, --release, --bench, --nat64, --base, or none" && exit 2 ;;
+*) say "unknown option $what: use --linux, --build, --test, --clients, --test-all, --release, --bench, --nat64, --engines, --base, or none" && exit 2 ;;
 esac
-exec 9<&- # a service that apt-get starts must not inherit the lock
-missing=${missing# }
-[ -n "$missing" ] || exit 0
-
-if has apt-get && [ "$(id -u)" = 0 ]; then
-    run=""
-elif has apt-get && sudo -n true 2>/dev/null; then
-    run="sudo"
-else
-    say "please install: $missing (on Debian or Ubuntu: sudo apt-get install $missing), then run this again"
-    exit 1
-fi
-say "installing $missing with apt-get"
-log=$(mktemp)
-trap 'rm -f "$log"' EXIT
-# apt-get's own option for waiting does not cover the lock of `update`.
-apt_get() {
-    waited=0
-    until $run env LC_ALL=C DEBIAN_FRONTEND=noninteractive apt-get -q "$@" >"$log" 2>&1; do
-        if ! grep -q 'Could not get lock' "$log" || [ $waited -ge 600 ]; then
-            fail "apt-get could not install $missing: $(tail -n 20 "$log")"
-        fi
-        [ $waited -gt 0 ] || say "another program holds apt's lock: waiting up to ten minutes for it"
-        sleep 1
-        waited=$((waited + 1))
-    done
-}
-apt_get update
-# shellcheck disable=SC2086 # a list of package names
-apt_get install -y --no-install-recommends $missing
-# Only the programs are needed; these packages also start services.
-for package in $missing; do
-    case $package in prometheus* | etcd-server)
-        if has systemctl; then
-            $run systemctl disable --now "${package%-server}" >/dev/null 2>&1 || true
-        fi ;;
-    esac
-done
+install_missing

@@ -3,7 +3,7 @@
 The tests share one stack and run in the order of its life: created and used with plain Compose,
 taken over by `make`, given a new node and authority, lost and restored thrice, stopped, destroyed.
 Each leaves it healthy for the next. `make test-all` runs only those that leave the stack of the
-first `up` in place. test_compose_release.py and test_compose_build.py have the upgrades.
+first `up` in place. test_compose_release.py and test_compose_upgrade.py have the upgrades.
 """
 
 from __future__ import annotations
@@ -191,7 +191,7 @@ def test_nodes_run_without_privileges_on_a_read_only_root(stack):
         assert host["CapDrop"] == ["ALL"]
         assert not host["CapAdd"]
         assert host["Privileged"] is False
-        assert "no-new-privileges:true" in host["SecurityOpt"]
+        assert "no-new-privileges" in host["SecurityOpt"]
         assert seen["Config"]["User"] == "vault"
         assert seen["Path"] == "tini"
         ports = {each["HostIp"] for bound in host["PortBindings"].values() for each in bound}

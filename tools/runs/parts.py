@@ -42,6 +42,10 @@ def by_path(mark: str, table: dict[str, tuple[str, str]]) -> Iterator[Part]:
 
 # The longest parts come first, so that no long part runs alone at the end.
 _GATE_TESTS = {
+    "engines": (
+        "tests/deploy/test_engines.py",
+        "a build from source and the manual's commands, on a current Docker and on Docker 20.10",
+    ),
     "incidents": (
         "tests/deploy/test_incidents.py",
         "every incident with its alert and its repair, with a quarter of the alerts' delays",
@@ -62,10 +66,7 @@ _GATE_TESTS = {
         "tests/deploy/test_five_machines.py",
         "five machines with systemd: the manual's tasks, and an upgrade",
     ),
-    "compose-upgrade": (
-        "tests/deploy/test_compose_build.py",
-        "the stack of 'make up', built from source, and an upgrade",
-    ),
+    "compose-upgrade": ("tests/deploy/test_compose_upgrade.py", "an upgrade with 'make roll'"),
     "nodes": ("tests/system tests/console", "the long tests of real nodes, and the console"),
     "kubernetes": (
         "tests/deploy/test_kubernetes.py",
@@ -82,8 +83,8 @@ _GATE_TESTS = {
     "backups": ("tests/backup", "file backups with real servers and disks"),
     "other": ("tests", "all other tests that are marked 'gate'"),
 }
-_SHARING = {"compose-upgrade": ("incidents", "compose"), "python-hosts": ("debian",)}
-"""Compose stacks share the monitoring's ports, and builds of a wheel share Cargo's output."""
+_SHARING = {"compose-upgrade": ("compose",), "python-hosts": ("debian",)}
+"""Only two Compose stacks can run at once, and builds of a wheel share Cargo's output."""
 
 BUILDS = ("setup", "images", "sdk-builds")
 GATE = (

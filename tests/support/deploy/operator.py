@@ -7,12 +7,10 @@ from __future__ import annotations
 
 import grp
 import os
-import shlex
 import shutil
 import subprocess
 from pathlib import Path
 
-from stackctl.docker import compose_program
 from tests.support.deploy.builds import ENVIRONMENT
 
 BASH = ("/usr/bin/env", "--default-signal=INT", "/bin/bash")
@@ -26,18 +24,6 @@ _ACCOUNTS = {
 ada ALL=(ALL:ALL) NOPASSWD: ALL
 """,
 }
-# The machine's Compose may be the program docker-compose, which needs -T without a terminal.
-_DOCKER = """#!/bin/bash
-[ "$1" != load ] || exec {docker} version >/dev/null # The test has built the images.
-[ "$1" = compose ] || exec {docker} "$@"
-words=() has_terminal=
-[[ ! -t 0 && " $* " != *" -T "* ]] || has_terminal=yes
-for word in "${{@:2}}"; do
-    words+=("$word")
-    [[ $has_terminal || ($word != run && $word != exec) ]] || words+=(-T) has_terminal=yes
-done
-exec {compose} "${{words[@]}}"
-"""
 _ENTER = """for name in passwd shadow sudoers; do mount --bind "$0/etc/$name" /etc/$name; done
 mount --bind /usr/local/bin "$0/programs"
 mount --bind "$0/bin" /usr/local/bin
@@ -56,13 +42,9 @@ class Operator:
             (root / name).mkdir()
         for name, text in _ACCOUNTS.items():
             (root / "etc" / name).write_text(text)
-        docker, compose = self._outside(["docker"]), self._outside(compose_program())
-        (root / "bin/docker").write_text(_DOCKER.format(docker=docker, compose=compose))
-        (root / "bin/docker").chmod(0o755)
-
-    def _outside(self, command: list[str]) -> str:
-        program = shutil.which(command[0]).replace("/usr/local/bin", f"{self.root}/programs")
-        return shlex.join([program, *command[1:]])
+        # The namespace hides the machine's /usr/local/bin, where Docker may be.
+        docker = shutil.which("docker").replace("/usr/local/bin", f"{root}/programs")
+        (root / "bin/docker").symlink_to(docker)
 
     def give(self, folder: Path) -> None:
         """Make the operator the owner of files that the test has put there."""

@@ -74,6 +74,7 @@ class Sites:
     def _process(self, script: str, folder: Path, **streams) -> subprocess.Popen:
         """Start an operator's shell. The operators of sites 1, 3 and 5 are in the group docker."""
         script = re.sub(r"vault(\d)\.example\.com", rf"{NET}.\1", script)
+        script = re.sub(r"sudo docker load .*", "", script)  # Docker has the images already.
         script = script.replace(
             f"quorumvault:{VERSION} site script", f"{self.image} site script --image {self.image}"
         )
@@ -207,7 +208,8 @@ class Sites:
         path.write_text(re.sub(rf"(?m)^{key} = .*", f'{key} = "{value}"', path.read_text()))
 
     def write_secret(self, seat: int, name: str, value: str) -> None:
-        self.as_root(seat, f"install -o 10001 -m 600 /dev/stdin seat/secrets/{name}", value)
+        path = f"seat/secrets/{name}"
+        self.as_root(seat, f"install -o 10001 -m 600 /dev/null {path}; cat >{path}", value)
 
 
 def _remove_containers() -> None:

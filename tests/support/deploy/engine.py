@@ -1,0 +1,160 @@
+"""A Docker engine of a chosen version, beside the machine's own.
+
+It has its own network, mounts and processes, so its ports, networks and containers meet nobody
+else's. Its builds reach the package mirrors through slirp4netns, which adds no route or firewall
+rule to the machine.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import signal
+import subprocess
+import tempfile
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from tests.support import ROOT
+from tests.support.deploy.builds import ENVIRONMENT
+from tests.support.machine import claim
+from tests.support.waiting import wait_until
+
+START_S = 300
+LOG = "engine.log"
+NEWEST_COMPOSE = Path("/usr/local/lib/quorumvault-compose/bin/docker-compose")
+SYSTEM_PATH = "/usr/local/bin:/usr/sbin:/usr/bin"
+
+
+@dataclass(frozen=True)
+class Version:
+    suite: str
+    """The suite of Debian that has the packages."""
+    packages: str
+    settings: dict[str, Any]
+    """The part of daemon.json that chooses the image store."""
+    compose: str
+    list_cache: str
+    """Prints one line with the command of each build step that has run."""
+
+
+VERSIONS = {
+    "current": Version(
+        "sid",
+        "docker.io docker-cli docker-buildx containerd runc tini-static "
+        "libc6 libseccomp2 libsystemd0",
+        {"features": {"containerd-snapshotter": True}},
+        "docker compose",
+        "docker buildx du --verbose | grep '^Description.* exec ' || true",
+    ),
+    "oldest": Version(
+        "bookworm",
+        "docker.io containerd runc tini",
+        {"storage-driver": "overlay2"},
+        "docker-compose",
+        "docker inspect --format '{{.ContainerConfig.Cmd}}' $(docker images -aq | sort -u)",
+    ),
+}
+
+
+class Engine:
+    """Runs commands for which `docker` is this engine. Their files belong in `folder`."""
+
+    def __init__(self, version: Version, folder: Path, pid: int) -> None:
+        self.version, self.folder, self._pid = version, folder, pid
+        self.log = folder / LOG
+        outside = {k: v for k, v in ENVIRONMENT.items() if not k.startswith(("DOCKER_", "BUILDX_"))}
+        self._environment = outside | {
+            "PATH": f"{SYSTEM_PATH}:{outside['PATH']}",
+            "DOCKER_CONFIG": str(folder / "client"),
+            "XDG_STATE_HOME": str(folder / "state"),
+        }
+
+    def start(self, script: str, folder: Path) -> subprocess.Popen[str]:
+        """Start commands of the manual in a shell. Compose 1.29 has another name there."""
+        script = script.replace("docker compose", self.version.compose)
+        enter = ["nsenter", f"--target={self._pid}", "--net", "--mount", "--pid"]
+        return subprocess.Popen(
+            [*enter, "env", f"--chdir={folder}", "bash", "-ec", script],
+            env=self._environment,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+        )
+
+    def run(self, script: str, folder: Path | None = None, typed: str = "") -> str:
+        """Run commands that must succeed, and return their output."""
+        process = self.start(script, folder or self.folder)
+        said = process.communicate(typed)[0]
+        print(f"$ {script}\n{said}", flush=True)  # noqa: T201 - a failed test shows it
+        assert process.returncode == 0, f"{script}\n{said}"
+        return said
+
+
+def _unpack(version: Version, programs: Path) -> None:
+    with claim("installation of the engines"):
+        subprocess.run([ROOT / "deploy/system-packages.sh", "--engines"], check=True)
+    script = ROOT / "deploy/unpack-debian.sh"
+    subprocess.run([script, version.suite, programs, *version.packages.split()], check=True)
+    if version.compose == "docker compose":
+        (programs / "usr/libexec/docker/cli-plugins/docker-compose").symlink_to(NEWEST_COMPOSE)
+
+
+def _remove_cgroups(name: str) -> None:
+    root = Path("/sys/fs/cgroup")
+    for group in (*root.glob(name), *root.glob(f"*/{name}")):
+        for folder, _, _ in os.walk(group, topdown=False):
+            Path(folder).rmdir()
+
+
+@contextlib.contextmanager
+def own_engine(name: str) -> Iterator[Engine]:
+    """Download and start an engine without images, and remove all of it at the end."""
+    version = VERSIONS[name]
+    with contextlib.ExitStack() as cleanup:
+        temporary = tempfile.TemporaryDirectory(prefix="quorumvault-engine-", dir="/var/tmp")
+        folder = Path(cleanup.enter_context(temporary))
+        folder.chmod(0o755)
+        _unpack(version, folder / "programs")
+        settings = version.settings | {
+            "data-root": str(folder / "docker"),
+            "cgroup-parent": f"/{folder.name}",
+            "exec-opts": ["native.cgroupdriver=cgroupfs"],
+        }
+        (folder / "daemon.json").write_text(json.dumps(settings))
+        cleanup.callback(_remove_cgroups, folder.name)
+
+        log = folder / LOG
+        output = {"stdout": cleanup.enter_context(log.open("w")), "stderr": subprocess.STDOUT}
+        unshare = ["unshare", "--net", "--mount", "--pid", "--kill-child", "--mount-proc"]
+        boot = [Path(__file__).with_name("engine_boot.sh"), folder, folder / "programs"]
+        daemon = subprocess.Popen([*unshare, *boot], env={"PATH": SYSTEM_PATH}, **output)
+        cleanup.callback(_kill, daemon)
+
+        def wait_for(condition, what: str) -> None:
+            wait_until(lambda: daemon.poll() is not None or condition(), what, START_S)
+            assert daemon.poll() is None, f"the {name} engine did not start:\n{log.read_text()}"
+
+        wait_for((folder / "entered").exists, "the engine has its namespaces")
+        (pid,) = _children(daemon)
+        slirp = ["slirp4netns", "--configure", "--disable-host-loopback", str(pid), "tap0"]
+        cleanup.callback(_kill, subprocess.Popen(slirp, **output))
+        wait_for(lambda: "API listen on" in log.read_text(), "the engine listens")
+        yield Engine(version, folder, pid)
+
+
+def _children(process: subprocess.Popen) -> list[int]:
+    children = Path(f"/proc/{process.pid}/task/{process.pid}/children")
+    return [int(each) for each in children.read_text().split()]
+
+
+def _kill(process: subprocess.Popen) -> None:
+    """Killing the first process of a namespace ends all others, and `unshare` waits for that."""
+    if process.poll() is None:
+        for pid in _children(process) or [process.pid]:
+            os.kill(pid, signal.SIGKILL)
+    process.wait()
