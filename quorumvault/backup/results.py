@@ -17,7 +17,30 @@ Reason: TypeAlias = Literal[
 
 @dataclass(frozen=True, slots=True)
 class Notice(Advising):
-    """A `message` to show the user, with a stable `code` for programs."""
+    """A `message` to show the user, with a stable `code` for programs.
+
+    Codes:
+        files-deleted, files-excluded, files-overwritten: Many files have gone or changed, as after
+            ransomware.
+        database-interrupted, database-locked, databases-apart, file-growing, link-not-followed,
+            time-not-kept: A file's backup might not match the original.
+        pattern-unmatched, source-excluded: An exclusion pattern matches nothing, or excludes a
+            whole source.
+        left-out: The backup skipped a socket, a named pipe, a profile, the storage's folder, or a
+            file with the 64 digits. Each is reported only the first time.
+        last-backup-missing, damage-remains, removal-blocked, profile-copied: The storage or the
+            profile needs attention.
+        files-lost, name-not-possible, unfinished-backup, carried-over, newer-backup: A restore is
+            incomplete, or did not return the newest data.
+        files-refused, objects-refused: The storage refused to deliver some objects, which may be
+            intact.
+        hidden-folder-stays: A finished restore could not remove its hidden working folder.
+        password-changed, key-replaced, old-backups-stay, leaked-key-erased, spare-digits-outdated:
+            The password or the key has changed.
+        password-remains: A switch to the digits was interrupted, and the password may still work.
+        other-devices, record-kept, copies-elsewhere: `disable` has left something behind.
+
+    """
 
     code: str
     message: str

@@ -26,6 +26,43 @@ class Remedy:
             enough.
         fields: what the application needs to offer the step.
 
+    Codes:
+        exclude (patterns): Call `create(exclude=patterns)`.
+        fix-pattern: Correct a pattern that matched nothing.
+        drop (path): Call `create(drop=[path])`.
+        new-source (path): Call `create([path], drop=[path])`, which replaces the earlier source of
+            that name.
+        snapshot-database (path): Back up a snapshot of this SQLite database.
+        create-backup: Call `create`.
+        new-disk: Call `create(new_disk=True)`.
+        free-storage: Call `forget_backups` or `forget`, then `free_space`.
+        forget-device (device): Call `forget(device)`, if that device's missing backups are gone for
+            good.
+        list-backups: Call `list`.
+        list-files: Call `files`.
+        select-backup (generation, device): Repeat the call with these arguments. `device` is None
+            if there is only one device.
+        restore-from-older: Call `restore(from_older=True)`.
+        restore-deleted (generation, path, target): Call `restore(target, generation=generation,
+            only=[path], missing=True)`. `target` is None if the user must choose a folder.
+        restore-path (path): Call `restore(only=[path])`.
+        restore-part: Call `restore(only=…)`.
+        restore-missing, skip-existing, skip-database: Call `restore(missing=True)`.
+        check-mount: Restore to a disk that supports random-access writes.
+        recover-new-key: Call `recover_with_password` or `recover_with_digits`.
+        test-password: Call `recover_with_password`.
+        finish-or-abandon: Repeat `new_key`, or call `abandon`.
+        finish-or-recover: Repeat `new_key` to finish the key change, or recover the key with the
+            newest password or digits.
+        finish-switch: Repeat `switch_to_digits` and `confirm_digits`, or call `abandon`.
+        replace-leaked-key: Call `new_key(leaked=True)`.
+        replace-vault-key: Call `change_password(replace=True)`.
+        show-digits: Call `show_digits`.
+        keep-copies: Call `disable(delete_copies=False)`.
+        delete-record: Call `Vault.delete`.
+        give-credentials: Set the storage option `credentials`.
+        allow-plain-http: Set the storage option `plain_http`.
+
     """
 
     code: str

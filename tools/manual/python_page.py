@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, get_args
 
 import msgspec
 
+from quorumvault.storage.messages import Remedy
 from tools import ROOT
 from tools.manual.docstrings import statements
 
@@ -40,9 +41,12 @@ This page lists the public names of [`quorumvault`](#quorumvault),
 [`quorumvault.events`](#quorumvaultevents), [`quorumvault.backup`](#quorumvaultbackup) and
 [`quorumvault.testing`](#quorumvaulttesting).
 """
+_REMEDIES: Final = """Errors, notices and statuses have `remedies`. Each has a stable `code`, and
+the `fields` that your app needs to offer the step. The table shows the fields in parentheses.
+"""
 _FIRST: Final = ("Vault", "AsyncVault", "Backup", "AsyncBackup")
 _TWINS: Final = {"AsyncVault": "Vault", "AsyncBackup": "Backup"}
-_SECTION: Final = re.compile(r"(?m)^(Args|Attributes|Returns|Yields|Raises):\n")
+_SECTION: Final = re.compile(r"(?m)^(Args|Attributes|Codes|Returns|Yields|Raises):\n")
 _PAGE: Final = re.compile(r"(?<![\w/])(?:docs/)?((?:\w+/)?[\w-]+\.md)")
 _WIDTH: Final = 88
 
@@ -70,6 +74,8 @@ def page() -> str:
                 errors.append(value)
             else:
                 parts += [f"### {name}\n", *_describe(name, value)]
+        if module == "quorumvault.backup":
+            parts += ["### Remedies\n", _REMEDIES, _codes(Remedy)]
         if errors:
             parts += [f"### Errors of {module}\n", "".join(_errors(errors, None, ""))]
     return "\n".join(parts)
@@ -100,7 +106,7 @@ def _class(name: str, kind: type) -> Iterator[str]:
         yield _signature(name, kind.__init__)
     text, *sections = _SECTION.split(inspect.cleandoc(kind.__doc__))
     described = dict(_pairs(sections[1])) if sections[:1] == ["Attributes"] else {}
-    yield from _text(text if described else kind.__doc__)
+    yield from _text(text if described or "Codes" in sections else kind.__doc__)
     methods = {
         word: getattr(each, "__func__", each)
         for word, each in vars(kind).items()
@@ -108,12 +114,24 @@ def _class(name: str, kind: type) -> Iterator[str]:
     }
     if items := "".join(_attributes(kind, described)):
         yield items
+    if "Codes" in sections:
+        yield _codes(kind)
     for word, method in methods.items():
         if method.__doc__.startswith("See `"):
             continue
         yield f"#### {name}.{word}\n"
         yield _signature(word, method)
         yield from _text(method.__doc__)
+
+
+def _codes(kind: type) -> str:
+    """The section `Codes` of a class's docstring, as a table."""
+    sections = _SECTION.split(inspect.cleandoc(kind.__doc__))
+    rows = ["| code | meaning |\n|---|---|\n"]
+    for names, meaning in _pairs(sections[sections.index("Codes") + 1]):
+        quoted = re.sub(r"[\w-]+", r"`\g<0>`", names)
+        rows.append(f"| {quoted} | {meaning} |\n")
+    return "".join(rows)
 
 
 def _attributes(kind: type, described: dict[str, str]) -> Iterator[str]:

@@ -63,10 +63,22 @@ def test_every_remedy_has_advice_and_is_documented_with_its_fields():
         if isinstance(node, ast.Call) and getattr(node.func, "id", None) == "Remedy"
     }
     assert codes == ADVICE.keys()
-    page = (ROOT / "docs/apps/file-backups.md").read_text().partition("## Remedies")[2]
+    page = (ROOT / "docs/reference/python-api.md").read_text().partition("### Remedies")[2]
     for code, advice in ADVICE.items():
-        [row] = [line for line in page.splitlines() if line.startswith("|") and f"`{code}`" in line]
+        [row] = [line for line in page.splitlines() if re.match(rf"\|[^|]*`{code}`", line)]
         assert all(f"`{name}`" in row for name in inspect.signature(advice).parameters), code
+
+
+@pytest.mark.slow
+def test_the_code_of_every_notice_is_documented():
+    codes = {
+        node.args[0].value
+        for _, node in library_nodes()
+        if isinstance(node, ast.Call) and getattr(node.func, "id", None) == "Notice"
+        if node.args and isinstance(node.args[0], ast.Constant)
+    }
+    assert len(codes) > 10
+    assert codes - set(re.findall(r"[\w-]+", Notice.__doc__)) == set()
 
 
 def test_an_app_gets_the_remedy_as_data_and_the_command_line_as_a_flag(tmp_path):
