@@ -141,6 +141,7 @@ def _call(operation: ApiOperation) -> Schema:
     call: Schema = {
         "operationId": operation.name,
         "summary": operation.summary,
+        **({"description": operation.description} if operation.description else {}),
         "parameters": [
             {"name": name, "in": place, "required": name not in operation.options, "schema": schema}
             for place, name, schema in places

@@ -19,6 +19,7 @@ class ApiOperation:
 
     Attributes:
         name: the `operationId`.
+        description: what a client must know besides the `summary`, in Markdown.
         problems: codes of this operation, in addition to those that all operations share.
         scopes: the token needs one of them; if empty, the operation needs no user's token.
         query: the names of its query parameters; all are counters and required.
@@ -38,6 +39,7 @@ class ApiOperation:
     query: tuple[str, ...] = ()
     options: tuple[str, ...] = ()
     subscription: bool = False
+    description: str = ""
 
 
 _RESTORE: Final = frozenset({Scope.RESTORE})
@@ -51,6 +53,10 @@ OPERATIONS: Final = (
         "Read the vault's id, public key and nodes.",
         api.VaultAnswer,
         (Code.MALFORMED,),
+        description="`limit` is the number of guesses between two proofs. A restored vault adds"
+        " the object `restored`. In that object, `epoch` is the restore epoch, and"
+        " `guesses` is the highest number of guesses that an account can have right"
+        " after the restore.",
     ),
     ApiOperation(
         "startRegistration",
@@ -62,6 +68,8 @@ OPERATIONS: Final = (
         _MANAGE,
         api.RegistrationStartBody,
         options=("pins",),
+        description="This request is the *start* of a registration. `verified` means that four or"
+        " more data centers took part and agree.",
     ),
     ApiOperation(
         "putRegistration",
@@ -80,6 +88,10 @@ OPERATIONS: Final = (
         ),
         _MANAGE,
         api.RegistrationBody,
+        description="The answer to a repeated request says `active` if the registration has been"
+        " activated since. The answers to the PUT and to the activation include"
+        " `content`, which the node computes from what it has stored. `content` is"
+        " absent if the node cannot compute it now.",
     ),
     ApiOperation(
         "activateRegistration",
@@ -90,6 +102,8 @@ OPERATIONS: Final = (
         (Code.CONFLICT, Code.PROOF_REJECTED),
         _MANAGE,
         api.ActivationBody,
+        description="The activation erases the previous registration, resets the count of"
+        " guesses, and raises the era by one.",
     ),
     ApiOperation(
         "attempt",
@@ -109,6 +123,12 @@ OPERATIONS: Final = (
         _RESTORE,
         api.AttemptBody,
         options=("pins",),
+        description="Within an era, the same `ke1` counts only once, even if copies arrive late"
+        " or at different nodes. `replayed` marks a repetition. Each answer has a"
+        " different, valid `ke2`. `guesses_remaining` is the number left after this"
+        " guess. If `verify` is true, the node compares the shares of four or five"
+        " data centers to detect a wrong share. `verified` says whether the node could"
+        " compare them.",
     ),
     ApiOperation(
         "prove",
@@ -120,6 +140,9 @@ OPERATIONS: Final = (
         (Code.SIGN_IN_REQUIRED, Code.SUPERSEDED, Code.PROOF_REJECTED, Code.HSM_UNAVAILABLE),
         _RESTORE,
         api.ProofBody,
+        description="A proof resets the count of guesses and raises the era by one. You may"
+        " repeat the request. A proof whose era has passed is *late*, and gets the key"
+        " only as long as the registration is active.",
     ),
     ApiOperation(
         "getRecord",
@@ -129,6 +152,11 @@ OPERATIONS: Final = (
         api.RecordAnswer,
         scopes=_RESTORE | _MANAGE,
         options=("pins",),
+        description="This read costs no guess. `state` is `none`, `active`, `exhausted` or"
+        " `locked`. `registration_id` and `content` belong to the active registration,"
+        " and are absent if there is none. No `content` is returned while the node's"
+        " HSM is unavailable. `guesses_remaining` is 0 in the states `exhausted` and"
+        " `locked`, and absent in `none`.",
     ),
     ApiOperation(
         "getEra",
@@ -150,6 +178,8 @@ OPERATIONS: Final = (
         _MANAGE,
         query=("era",),
         options=("reason",),
+        description="`era` is that of a fresh `GET /v1/record`. If nothing is left to erase, the"
+        " call succeeds with any era, so it may be repeated.",
     ),
     ApiOperation(
         "readEvents",

@@ -21,11 +21,15 @@ COMPARE_S: Final = 120.0
 
 
 class Begin(Struct, frozen=True, forbid_unknown_fields=True):
-    """Starts a backup and discards any unfinished one; the answer is `Begun`."""
+    """Starts a backup and discards any unfinished one.
+
+    The answer is `Begun`, or 503 with `no-quorum`, `disk` or `busy`.
+    """
 
     PATH: ClassVar[str] = "/v1/backup"
     id: DocumentId
     barrier: bool
+    """Whether the backup must have every write that the vault acknowledged before the call."""
 
 
 class Begun(Struct, frozen=True):
@@ -36,7 +40,10 @@ class Begun(Struct, frozen=True):
 
 
 class FetchShard(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Requests the sealed file of one shard; the node's pauses take at most `pause_s` in all."""
+    """Requests the sealed file of one shard; the node's pauses take at most `pause_s` in all.
+
+    The answer is 409 if another backup has begun in the meantime.
+    """
 
     PATH: ClassVar[str] = "/v1/backup/shard"
     id: DocumentId
@@ -45,14 +52,17 @@ class FetchShard(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=
 
 
 class Finish(Struct, frozen=True, forbid_unknown_fields=True):
-    """Completes the backup and requests its `backup.json`."""
+    """Completes the backup after all shards were fetched, and requests its `backup.json`."""
 
     PATH: ClassVar[str] = "/v1/backup/manifest"
     id: DocumentId
 
 
 class FetchEnded(Struct, frozen=True, forbid_unknown_fields=True):
-    """Requests the endings after the log indices in `since`, or all endings if it is empty."""
+    """Requests the endings, which are the locks and deletions, after the log indices in `since`.
+
+    `since` has one index for each shard. If it is empty, the answer has all endings.
+    """
 
     PATH: ClassVar[str] = "/v1/backup/ended"
     id: DocumentId
@@ -65,7 +75,9 @@ class Compare(Struct, frozen=True, forbid_unknown_fields=True):
     PATH: ClassVar[str] = "/v1/backup/compare"
     id: DocumentId
     epoch: Number
+    """With `id`, this identifies the backup."""
     file: ShardFile
+    """One entry of that backup's list `shards`."""
     head: Annotated[bytes, Meta(max_length=HEAD_BYTES)]
     """The beginning of the sealed file. If it is empty, only the totals in `file` are compared."""
 
@@ -90,6 +102,19 @@ class Stored(Struct, frozen=True, forbid_unknown_fields=True):
     """None if the storage has no backup."""
     ended: bool
     """Whether complete lists of ended registrations from two nodes were stored just now."""
+
+
+class Newest(Struct, frozen=True):
+    """The two newest whole backups of one storage. The fields are in the query of `Stored`."""
+
+    storage: Annotated[str, Meta(pattern=r"\A[0-9a-f]{16}\Z")]
+    """Tells the storages of a vault apart."""
+    newest: DocumentId | None = None
+    previous: DocumentId | None = None
+
+    def lacks(self, backup_id: str) -> bool:
+        """Whether a backup would be one of the two if it still existed, but is not."""
+        return backup_id != self.newest and backup_id > (self.previous or "")
 
 
 Call: TypeAlias = Begin | FetchShard | Finish | FetchEnded | Compare | Stored

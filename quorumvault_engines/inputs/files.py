@@ -1,4 +1,9 @@
-"""The reader of small files: bytes, text, secrets, JSON and TOML. A pipe is read like a file."""
+"""The reader of small files: bytes, text, secrets, JSON and TOML. A pipe is read like a file.
+
+Text may be UTF-8, or UTF-16 or UTF-32 with a byte-order mark, and may have any line ending. Only
+passwords and PINs must be UTF-8. TOML and JSON are refused if they use a key twice or are nested
+deeper than MAX_DEPTH. JSON may have neither comments nor a comma after the last item.
+"""
 
 from __future__ import annotations
 

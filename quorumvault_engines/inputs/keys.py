@@ -1,4 +1,7 @@
-"""Keys and certificates in the forms that common tools write: PEM, DER and OpenSSH."""
+"""Keys and certificates in the forms that common tools write: PEM, DER and OpenSSH.
+
+A file may have several certificates. An operator's certificate and key must be PEM in UTF-8.
+"""
 
 from __future__ import annotations
 

@@ -29,6 +29,8 @@ def parse_host(text: str, what: str, *, keep_dot: bool = False) -> str:
 
     A final dot tells the resolver not to try its search domains. Pass `keep_dot` for a name that
     will be looked up. `localhost` never keeps the dot, because /etc/hosts would not match it.
+    An IPv6 address needs brackets only if a port follows. A URL is refused, and so is a mistyped
+    IPv4 address such as `10.1.0.256` or `010.1.0.1`.
     """
     host = text.strip()
     if "/" in host:

@@ -87,6 +87,8 @@ def _call(path: str, method: str, call: Json, common: list[str]) -> str:
     elif "subscription" in call["security"][0]:
         lines[-1] += " Needs the token of a [subscription](../apps/events.md#cursor)."
     lines.append("")
+    if "description" in call:
+        lines += [call["description"], ""]
     lines += [
         f"- query: `{each['name']}`, {'required' if each['required'] else 'optional'}"
         for each in call["parameters"]

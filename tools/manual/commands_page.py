@@ -27,13 +27,36 @@ _HEAD: Final = """# Commands
 `quorumvault help COMMAND` prints what this page says about a command, with examples. Results
 go to standard output and messages to standard error. `NO_COLOR` turns colors off.
 All commands use the same [exit codes](exit-codes.md#the-command-line), so this page mentions only
-special cases. [Files and options](inputs.md) says which forms of input are accepted.
+special cases.
 
 The *cluster directory* (`DIR`) is the folder that `cluster create` writes. A
 [connection file](../spec/connection-file.md) tells a command how to reach the nodes. The
 [glossary](../start/glossary.md) explains the other terms.
 """
-_COMMON: Final = """## Common options
+_COMMON: Final = """## Files and secrets
+
+Commands and nodes refuse invalid input before they contact the vault or an HSM, and name the cause.
+
+- A password file has one line in UTF-8, with at most one final newline. Spaces and quotes are part
+  of the [password](../apps/passwords.md). In a PIN file, white space around the PIN is ignored. If
+  the name of either file ends in `.verbatim`, it is read
+  [as release 0.1.0 read it](older-releases.md#notes-on-010).
+- A file may have up to 1 MiB, and `cluster.json` up to 16 MiB. A key must have no passphrase.
+- You can give a pipe such as `<(pass show vault)` instead of a file. Paths in piped content are
+  relative to the working directory. Some inputs are read more than once, so they must be regular
+  files: certificates, the connection file of `bench`, and any file whose path `backup` saves.
+- No command takes a secret as an argument, and a private key or a URL with a password is refused
+  there. No message repeats a secret that was given by mistake, so a message may omit an argument,
+  the value of a storage option, or the name of a missing secret file.
+- `--password` and `--key` take no value, so `backup restore --password NAME` reads `NAME` as the
+  target folder. Because `NAME` might be a password, the command is refused unless that folder
+  exists or you give `--password-file` (`--digits-file` for `--key`). For a new folder, write
+  `./NAME`.
+- A boolean storage option is `true`, `yes`, `on` or `1`, or `false`, `no`, `off` or `0`.
+- A command that addresses one node checks that node's certificate before it sends anything. If a
+  different node answers, the exit code is 8.
+
+## Common options
 
 Options that several commands share are described once, here or at the start of their group.
 """
