@@ -34,6 +34,10 @@ class Notice(Advising):
             incomplete, or did not return the newest data.
         files-refused, objects-refused: The storage refused to deliver some objects, which may be
             intact.
+        nothing-dropped: A path in `drop` is in no source of this device.
+        attributes-not-kept: This system cannot back up extended attributes and ACLs.
+        other-restore-unfinished: An unfinished restore prevents backups of its target folder.
+        former-key-damaged: The backups under a former key cannot be opened.
         hidden-folder-stays: A finished restore could not remove its hidden working folder.
         password-changed, key-replaced, old-backups-stay, leaked-key-erased, spare-digits-outdated:
             The password or the key has changed.
