@@ -68,6 +68,7 @@ networkPolicy:
 # Refuses to evict a ready pod, because no site can see whether the others are up.
 podDisruptionBudget:
   enabled: true
+# For the probe, and for a site's own dashboards. The alerts need five fixed targets (docs/operate/kubernetes.md).
 serviceMonitor:
   enabled: false
   labels: {}
