@@ -63,7 +63,6 @@ services:
     build:
       context: ..
       dockerfile: deploy/image/Dockerfile
-      network: host # as in image/build.sh, so that both share the cache
       args: [EXTRA_CA, DEBIAN_MIRROR, PIP_INDEX_URL, CARGO_MIRROR]
     entrypoint:
       - tini
@@ -287,7 +286,7 @@ services:
     <<: *monitor
     container_name: ${COMPOSE_PROJECT_NAME}-prometheus
     pull_policy: never
-    build: {context: .., dockerfile: deploy/image/Monitoring.Dockerfile, network: host, args: [DEBIAN_MIRROR]}
+    build: {context: .., dockerfile: deploy/image/Monitoring.Dockerfile, args: [DEBIAN_MIRROR]}
     command:
       - prometheus
       - --config.file=/etc/prometheus/prometheus.yml

@@ -12,13 +12,13 @@
 FROM rust:1-slim-trixie AS wheel
 ARG DEBIAN_MIRROR EXTRA_CA PIP_INDEX_URL CARGO_MIRROR
 COPY deploy/image/apt-install.sh /usr/local/bin/apt-install
-RUN sh /usr/local/bin/apt-install python3-venv && python3 -m venv /tools
 COPY deploy/image/extra-ca /extra-ca
+RUN sh /usr/local/bin/apt-install python3-venv && python3 -m venv /tools \
+ && find /extra-ca -type f ! -name '.*' -exec awk 1 {} + >>/etc/ssl/certs/ca-certificates.crt
 ENV PATH=/tools/bin:$PATH PIP_CERT=/etc/ssl/certs/ca-certificates.crt PIP_NO_CACHE_DIR=1
 WORKDIR /source
 COPY requirements/build.lock ./
-RUN find /extra-ca -type f ! -name '.*' -exec awk 1 {} + >>/etc/ssl/certs/ca-certificates.crt \
- && pip install --quiet --require-hashes --no-deps -r build.lock \
+RUN pip install --quiet --require-hashes --no-deps -r build.lock \
  && if [ -n "$CARGO_MIRROR" ]; then \
       printf '[source]\ncrates-io.replace-with = "mirror"\nmirror.registry = "%s"\n' "$CARGO_MIRROR" >"$CARGO_HOME/config.toml"; \
     fi
@@ -49,10 +49,10 @@ RUN sh /usr/local/bin/apt-install python3 softhsm2 openssl tini \
 FROM base AS packages
 ARG DEBIAN_MIRROR EXTRA_CA PIP_INDEX_URL
 ENV PIP_CERT=/etc/ssl/certs/ca-certificates.crt PIP_NO_CACHE_DIR=1
-RUN sh /usr/local/bin/apt-install python3-pip
 COPY deploy/image/requirements.lock /
 COPY deploy/image/extra-ca /extra-ca
-RUN find /extra-ca -type f ! -name '.*' -exec awk 1 {} + >>/etc/ssl/certs/ca-certificates.crt \
+RUN sh /usr/local/bin/apt-install python3-pip \
+ && find /extra-ca -type f ! -name '.*' -exec awk 1 {} + >>/etc/ssl/certs/ca-certificates.crt \
  && python3 -m venv --without-pip /opt/quorumvault \
  && pip --python /opt/quorumvault install --quiet --require-hashes --no-deps -r /requirements.lock
 
@@ -85,6 +85,7 @@ COPY --from=vault /vault /
 ARG COMMIT=unknown
 LABEL org.opencontainers.image.title="Quorumvault" \
       quorumvault.site="1" \
+      quorumvault.build-network="default" \
       org.opencontainers.image.licenses="Apache-2.0" \
       org.opencontainers.image.version="0.8.0" \
       org.opencontainers.image.revision="$COMMIT"

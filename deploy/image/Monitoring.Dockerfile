@@ -22,4 +22,4 @@ RUN chmod 0755 /usr/local/bin/answers \
  && install -d /etc/prometheus /etc/alertmanager
 USER monitor
 WORKDIR /data
-LABEL org.opencontainers.image.title="Quorumvault"
+LABEL org.opencontainers.image.title="Quorumvault" quorumvault.build-network="default"

@@ -3,7 +3,7 @@
 #   build.sh [NAME]                the vault, by default as quorumvault:local
 #   build.sh --monitoring [NAME]   Prometheus and Alertmanager, by default as quorumvault-monitoring:local
 # WHEEL names a wheel of this tree, which saves compiling the crate. The Dockerfile lists the other
-# variables. If TLS fails without EXTRA_CA, the build also trusts the authorities that were added to this machine.
+# variables. Without EXTRA_CA, the build can trust what this machine's administrator has added to its authorities.
 set -eu
 cd "$(dirname "$0")/../.."
 mkdir -p dist
@@ -45,24 +45,29 @@ show_progress() {
     done
 }
 
-# The build must reach Debian even where containers have no access to the internet. docker-compose.yml
-# names the same network, because BuildKit shares no cached step between networks.
 build() {
-    { docker build --network host --file "$file" --tag "$name" "$@" . 2>&1 && touch "$work/built"; } |
-        tee "$work/log" | show_progress
+    { docker build --file "$file" --tag "$name" "$@" . 2>&1 && touch "$work/built"; } | tee "$work/log" | show_progress
     [ -e "$work/built" ]
 }
 
-# Succeeds if that changes the file. A variable would be too small for a bundle of authorities.
-trust_this_machine() {
-    [ -z "${EXTRA_CA:-}" ] && awk 1 /usr/local/share/ca-certificates/*.crt >"$work/added" 2>/dev/null &&
-        ! cmp -s "$work/added" $trusted && mv "$work/added" $trusted
+# This also works where containers cannot reach the internet, or where a proxy inspects TLS.
+build_with_this_machines_network() {
+    # The authorities go into a file, because they may not fit into a variable.
+    { [ -n "${EXTRA_CA:-}" ] || awk 1 /usr/local/share/ca-certificates/*.crt 2>/dev/null || true; } >"$work/added"
+    mv "$work/added" deploy/image/extra-ca/this-machine.crt
+    build --network host --label quorumvault.build-network=host "$@"
 }
 
 echo "  building $name; the first time this takes some minutes" >&2
-# A change of this file voids the cache and compiles the crate again, so it changes only after TLS has failed.
-trusted=deploy/image/extra-ca/this-machine.crt
-build "$@" || { grep -q SSL "$work/log" && trust_this_machine && build "$@"; } || {
+# Another network or another authority voids the cache, and the crate would be compiled again.
+# So an image that Compose has built is built in the same way, as long as that works.
+network=$(docker image inspect --format '{{index .Config.Labels "quorumvault.build-network"}}' "$name" 2>/dev/null) || true
+if [ "$network" = default ]; then
+    build "$@" || grep -q 'could not compile' "$work/log" || build_with_this_machines_network "$@" || true
+else
+    build_with_this_machines_network "$@" || true
+fi
+[ -e "$work/built" ] || {
     tail -n 25 "$work/log" >&2
     echo "the image $name was not built: read the lines above" >&2
     exit 1

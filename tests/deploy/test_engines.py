@@ -16,6 +16,7 @@ from quorumvault._constants import VERSION
 from quorumvault.admin.site import site_file
 from tests.support import ROOT
 from tests.support.deploy import coordinator
+from tests.support.deploy.builds import ENVIRONMENT
 from tests.support.deploy.compose_stack import READY_S, SEATS
 from tests.support.deploy.engine import VERSIONS, Engine, own_engine
 from tests.support.docs.pages import blocks
@@ -169,6 +170,20 @@ def test_a_lost_node_is_replaced(clone, key):
     clone.compose(LOSE)
     assert "Node 6 has replaced node 4" in clone.make("make replace SEAT=4 CONFIRM=yes")
     assert clone.record("recover") == key
+
+
+@pytest.mark.usefixtures("managed")
+def test_a_build_uses_the_machines_network_once_containers_have_none(clone):
+    """The monitoring's image is the smaller one. Another name of the mirror voids its cache."""
+    image, rule = "quorumvault-monitoring:test", "FORWARD --in-interface docker0 --jump REJECT"
+    label = '{{index .Config.Labels "quorumvault.build-network"}}'
+    mirror = ENVIRONMENT.get("DEBIAN_MIRROR", "http://deb.debian.org").removesuffix("/debian")
+    clone.make(f"docker tag quorumvault-monitoring:local {image}; iptables --insert {rule}")
+    try:
+        clone.make(f"DEBIAN_MIRROR={mirror}/debian deploy/image/build.sh --monitoring {image}")
+    finally:
+        clone.make(f"iptables --delete {rule}")
+    assert clone.make(f"docker image inspect --format '{label}' {image}") == "host\n"
 
 
 def test_a_site_is_installed_from_a_saved_image(clone):

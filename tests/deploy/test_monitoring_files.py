@@ -49,3 +49,9 @@ def test_monitoring_containers_have_no_privileges_and_only_loopback_ports(name):
     assert not any(mount.startswith("pin-") for mount in service["volumes"]), (
         "PINs are no business of a watcher"
     )
+
+
+@pytest.mark.parametrize("name", ["create", "prometheus"])
+def test_compose_builds_without_the_hosts_network(name):
+    """A daemon with userns-remap refuses that network."""
+    assert "network" not in COMPOSE["services"][name]["build"]
