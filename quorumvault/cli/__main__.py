@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import TextIO
 
 from quorumvault import _platform
-from quorumvault.cli import main
+from quorumvault.cli import collector, main
 from quorumvault.cli.exits import Exit
 
 
@@ -28,12 +28,16 @@ def run(program: Callable[[], None] | None = None) -> None:
             flushed = [_flush(stream) for stream in (sys.stdout, sys.stderr) if stream]
             os._exit(code or (Exit.OK if all(flushed) else Exit.UNEXPECTED))
 
+    if program is None:
+        collector.pause()
     try:
         (program or main)()
     except SystemExit as end:
         if not isinstance(end.code, str):
             code = end.code or 0
         raise
+    finally:
+        collector.resume()
 
 
 def _flush(stream: TextIO) -> bool:

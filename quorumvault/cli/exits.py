@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
+import io
+import os
 import platform
+import sys
+import textwrap
 from contextlib import contextmanager
 from enum import IntEnum
 from typing import TYPE_CHECKING, Final
 
 from quorumvault.admin import errors
+from quorumvault.cli import pasting
 from quorumvault_engines.inputs import InputError
+from quorumvault_engines.text import printable
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Mapping
+    from collections.abc import Callable, Collection, Iterator, Mapping
 
 
 class Exit(IntEnum):
@@ -94,3 +100,32 @@ def failing(codes: Mapping[type[Exception], Exit]) -> Iterator[None]:
         yield
     except tuple(codes) as error:
         raise Failure(str(error), exit_code(error, codes)) from error
+
+
+def run_program(program: Callable[[], object]) -> None:
+    """Run one command; print a failure as one line on stderr, and use its exit code."""
+    if isinstance(sys.stdout, io.TextIOWrapper) and sys.stdout.encoding != "utf-8":
+        sys.stdout.reconfigure(errors="backslashreplace")  # names may have any letter
+    try:
+        program()
+    except Failure as failure:
+        sys.stderr.write(_wrap(f"quorumvault: {failure}"))
+        sys.exit(failure.exit_code)
+    except KeyboardInterrupt:
+        sys.exit(Exit.CANCELLED)
+    except BrokenPipeError:
+        sys.exit(Exit.UNEXPECTED)
+    except OSError as error:
+        where = f"{printable(str(error.filename))}: " if error.filename else ""
+        sys.stderr.write(f"quorumvault: {where}{error.strerror}\n")
+        sys.exit(Exit.UNEXPECTED)
+
+
+def _wrap(text: str) -> str:
+    """Wrap a message on a terminal; elsewhere it stays one line."""
+    text = "\n".join(map(printable, text.split("\n")))
+    if sys.stderr.isatty() and not pasting.has_command(text):
+        width = os.get_terminal_size(sys.stderr.fileno()).columns
+        if width:  # 0 on some terminals
+            text = textwrap.fill(text, width, break_long_words=False, break_on_hyphens=False)
+    return f"{text}\n"

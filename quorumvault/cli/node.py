@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from quorumvault.cli import vault_restore
+from quorumvault.cli import node_run, vault_restore
 from quorumvault.cli.exits import Exit, Failure, require_linux
 from quorumvault.cli.options import AdminConnection, Format, NodeConfig, NodeId, Output
 from quorumvault.cli.output import print_json, print_message
@@ -18,10 +18,7 @@ app = typer.Typer(no_args_is_help=True)
 @app.command("run")
 def run(config: NodeConfig) -> None:
     """Run one node until SIGTERM. The node drains before it exits."""
-    require_linux()
-    from node.main import run as run_node
-
-    raise typer.Exit(run_node(config))
+    node_run.run(config)
 
 
 @app.command("drain")

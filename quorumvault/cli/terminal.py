@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import typer
-from rich.console import Console
 
 from quorumvault.cli import pasting
 from quorumvault.cli.exits import Exit, Failure
@@ -17,12 +16,11 @@ from quorumvault_engines.inputs import InputError
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-console = Console(stderr=True, highlight=False, soft_wrap=not sys.stderr.isatty())
-"""Wraps lines on a terminal, and never in a log file."""
-
 
 def say(text: str = "", style: str | None = None) -> None:
     """Print a message."""
+    from quorumvault.cli.console import console
+
     unbroken = pasting.has_command(text) or None
     console.print(
         pasting.completed(text), style=style, markup=False, emoji=False, soft_wrap=unbroken

@@ -13,6 +13,7 @@ from quorumvault.backup.archiver.sources import local_text
 from quorumvault.cli import doctor, pasting, terminal
 from quorumvault.cli.backup.advice import ADVICE
 from quorumvault.cli.backup.output import print_line
+from quorumvault.cli.console import console
 from tests.support import ROOT, forked
 
 NAMES = ["a b", "a  b", "it's", "-R", "$(id);*", "~", "a\\x41", "a\n\x1b[2J1", "é\udcff", ":key:"]
@@ -42,7 +43,7 @@ def test_the_doctors_advice_repairs_the_file(name, tmp_path):
 
 @pytest.mark.parametrize("name", NAMES, ids=ascii)
 def test_another_program_gets_the_real_name_of_a_file(name):
-    with terminal.console.capture() as printed:
+    with console.capture() as printed:
         terminal.say(ADVICE["snapshot-database"](local_text(os.fsencode(f"/data/{name}"))))
     assert words(printed.get()) == [":", "sqlite3", f"/data/{name}", ".backup COPY"]
 

@@ -34,9 +34,10 @@ from quorumvault.cli.backup.output import (
     stoppable,
 )
 from quorumvault.cli.backup.session import absolute, display_url, open_session, reporting_errors
+from quorumvault.cli.console import console
 from quorumvault.cli.exits import Exit
 from quorumvault.cli.output import one_line
-from quorumvault.cli.terminal import console, say
+from quorumvault.cli.terminal import say
 from quorumvault.storage.urls import same_storage
 from quorumvault_engines.text import size
 

@@ -18,6 +18,7 @@ from quorumvault.backup.errors import MistypedDigits, WeakPassword
 from quorumvault.backup.key import digits, strength
 from quorumvault.cli.backup.errors import Refused
 from quorumvault.cli.backup.qr import qr_lines
+from quorumvault.cli.console import console
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.output import one_line
 from quorumvault.cli.terminal import (
@@ -25,7 +26,6 @@ from quorumvault.cli.terminal import (
     ask_hidden,
     can_ask,
     confirm,
-    console,
     require_terminal,
     say,
     source_path,

@@ -37,10 +37,11 @@ from quorumvault.cli.backup.output import (
     stoppable,
 )
 from quorumvault.cli.backup.session import check_vault_options, open_session, storage_folder
+from quorumvault.cli.console import console
 from quorumvault.cli.exits import Exit
 from quorumvault.cli.options import TextFormat
 from quorumvault.cli.output import one_line, print_json
-from quorumvault.cli.terminal import can_ask, choose, console, say
+from quorumvault.cli.terminal import can_ask, choose, say
 from quorumvault.errors import Exhausted, NotRegistered, WrongPassword
 from quorumvault.storage.errors import ObjectRefused
 from quorumvault_engines.text import size

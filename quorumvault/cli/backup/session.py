@@ -33,10 +33,11 @@ from quorumvault.cli.backup.options import (
     Lock,
 )
 from quorumvault.cli.backup.output import lock_text, say_some, unfinished_text
+from quorumvault.cli.console import console
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.options import TextFormat, VaultOptions
 from quorumvault.cli.output import one_line, print_json
-from quorumvault.cli.terminal import console, say
+from quorumvault.cli.terminal import say
 from quorumvault.cli.token_command import CommandTokens, TokenCommand
 from quorumvault.cli.vault_access import (
     check_one_token,

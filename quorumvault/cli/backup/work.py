@@ -29,9 +29,9 @@ from quorumvault.cli.backup.output import (
     unfinished_text,
 )
 from quorumvault.cli.backup.session import display_url, open_session
+from quorumvault.cli.console import console
 from quorumvault.cli.options import TextFormat
 from quorumvault.cli.output import print_json, table
-from quorumvault.cli.terminal import console
 from quorumvault_engines.text import size
 
 if TYPE_CHECKING:

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
+from quorumvault.cli import collector
 from quorumvault.cli.exits import Exit
 from quorumvault.cli.options import AdminConnection, Format, Output
 from quorumvault.cli.output import print_json
@@ -83,7 +84,8 @@ def status(
     The exit code is 4 if the vault is degraded, and 5 if it has no quorum. With --watch, the last
     status decides the exit code.
     """
-    from quorumvault.admin.client import AdminClient
+    with collector.importing():
+        from quorumvault.admin.client import AdminClient
 
     client = AdminClient.from_connection(connection)
     if watch:

@@ -12,6 +12,7 @@ from typing import Annotated
 
 import typer
 
+from quorumvault.cli import collector
 from quorumvault.cli.options import PasswordFile, RecordOptions, Yes, with_options
 
 app = typer.Typer(no_args_is_help=True)
@@ -42,7 +43,8 @@ def register(
     if resume and abandon:
         raise typer.BadParameter("--resume and --abandon exclude each other; give only one")
 
-    from quorumvault.cli.record import work
+    with collector.importing():
+        from quorumvault.cli.record import work
 
     work.register(
         options,
@@ -58,7 +60,8 @@ def register(
 @with_options
 def recover(options: RecordOptions, password_file: PasswordFile = None) -> None:
     """Recover the backup key with the password. A wrong password costs a guess."""
-    from quorumvault.cli.record import work
+    with collector.importing():
+        from quorumvault.cli.record import work
 
     work.recover(options, password_file)
 
@@ -76,7 +79,8 @@ def change_password(
     if {password_file, new_password_file} == {"-"}:
         raise typer.BadParameter("only one of the two passwords can come from stdin")
 
-    from quorumvault.cli.record import work
+    with collector.importing():
+        from quorumvault.cli.record import work
 
     work.change_password(options, password_file, new_password_file)
 
@@ -85,7 +89,8 @@ def change_password(
 @with_options
 def status(options: RecordOptions) -> None:
     """Show what the vault stores for the account. This costs no guess."""
-    from quorumvault.cli.record import work
+    with collector.importing():
+        from quorumvault.cli.record import work
 
     work.status(options)
 
@@ -100,6 +105,7 @@ def delete(options: RecordOptions, yes: Yes = False) -> None:
     if not yes and not sys.stdin.isatty():
         raise typer.BadParameter("without a terminal, deleting needs --yes")
 
-    from quorumvault.cli.record import work
+    with collector.importing():
+        from quorumvault.cli.record import work
 
     work.delete(options, yes=yes)

@@ -25,6 +25,7 @@ from quorumvault.cli.terminal import ask_hidden, confirm_or_cancel, say, source_
 from quorumvault.cli.vault_access import disable_core_dumps, report_unused_pins, vault_access
 from quorumvault.cli.vault_errors import exit_code, facts
 from quorumvault.errors import AlreadyRegistered, VaultError
+from quorumvault.vault import Vault  # here, so that the SDK is imported before any secret is read
 from quorumvault_engines.encoding import b64u_decode, b64u_encode
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.files import place, read_password, read_text
@@ -37,7 +38,6 @@ if TYPE_CHECKING:
     from quorumvault._protocol.registration import Registered
     from quorumvault.cli.options import RecordOptions
     from quorumvault.cli.vault_access import VaultAccess
-    from quorumvault.vault import Vault
 
 _HAS_KEY = "the account has a key already, and registering destroys it: confirm with --replace"
 

@@ -101,7 +101,7 @@ def backup(
     from quorumvault.admin.vault_backup.job import BackupJob
     from quorumvault.admin.vault_backup.service import BackupService
     from quorumvault.cli.backup.output import Bars, stoppable
-    from quorumvault.cli.terminal import console
+    from quorumvault.cli.console import console
     from quorumvault.cli.vault_backup.report import BackupReport
     from quorumvault.cli.vault_backup.storage import open_storage, option_values, storage_errors
 
@@ -169,7 +169,7 @@ def backups(
 
     from quorumvault.admin.vault_backup import inventory
     from quorumvault.cli.backup.output import Bars
-    from quorumvault.cli.terminal import console
+    from quorumvault.cli.console import console
     from quorumvault.cli.vault_backup import listing
     from quorumvault.cli.vault_backup.storage import open_storage, storage_errors
 

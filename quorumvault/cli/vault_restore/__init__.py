@@ -100,7 +100,7 @@ def cluster_restore(
     """
     from quorumvault.admin.restore.vault import RestoreOptions, RestorePlan, prepare_restore
     from quorumvault.cli.backup.output import Bars
-    from quorumvault.cli.terminal import console
+    from quorumvault.cli.console import console
     from quorumvault.cli.vault_backup.storage import open_storage, storage_errors
     from quorumvault.cli.vault_restore import report
 
@@ -155,7 +155,7 @@ def node_restore(
     """
     from quorumvault.admin.restore.node import read_config, rehearse, restore_node
     from quorumvault.cli.backup.output import Bars
-    from quorumvault.cli.terminal import console
+    from quorumvault.cli.console import console
     from quorumvault.cli.vault_access import disable_core_dumps
     from quorumvault.cli.vault_backup.storage import open_storage, storage_errors
     from quorumvault.cli.vault_restore import report
