@@ -1,15 +1,20 @@
 """Lends connections to threads, for the packages whose connections are not thread-safe.
 
 A server or its firewall may admit only a few connections, and its refusal can look like any other
-failure. So a connection that cannot be opened is no error while another one is open.
+failure. So a connection that cannot be opened is no error while another one is open. That limit is
+only a guess, so the pool later asks for one more connection at a time. It does not repeat a refused
+login, because a server may ban a user for that.
 """
 
 from __future__ import annotations
 
 import contextlib
+import ftplib
 import logging
+import math
 import re
 import threading
+import time
 from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
 from quorumvault.storage.errors import StorageError
@@ -20,20 +25,26 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
+FIRST_PAUSE_S: Final = 30.0
+"""The pause between new connections once one was refused. It doubles after each further refusal.
+A firewall such as `ufw limit` blocks a device that opens six connections within this time."""
 _TURNED_AWAY: Final = re.compile(r"refused|reset|closed|EOF|banner|Unable to connect|No existing")
 
 log: Final = logging.getLogger("quorumvault.sftp")
 
 
 class Pool(Generic[T]):
-    """Begins with the connection `first`, and opens more on demand until one is refused."""
+    """Begins with the connection `first`, and opens more on demand."""
 
     def __init__(self, first: T, connect: Callable[[], T], disconnect: Callable[[T], None]) -> None:
         self._connect, self._disconnect = connect, disconnect
         self._changed = threading.Condition()
         self._idle = [first]
         self._open_count = 1  # idle or lent
-        self._is_at_limit = False
+        self._opening_count = 0
+        self._max_count = math.inf  # lowered by a refused login
+        self._pause_s = 0.0  # between new connections; 0 until one is refused
+        self._paused_until = -math.inf
 
     @contextlib.contextmanager
     def one(self) -> Iterator[T]:
@@ -54,7 +65,7 @@ class Pool(Generic[T]):
         with self._changed:
             closing, self._idle = [*self._idle, *lent], []
             self._open_count -= len(closing)
-            self._is_at_limit = False
+            self._pause(0)
             self._changed.notify_all()
         for each in closing:
             self._disconnect(each)
@@ -62,22 +73,44 @@ class Pool(Generic[T]):
     def _take(self) -> T:
         while True:
             with self._changed:
-                self._changed.wait_for(lambda: self._idle or not self._is_at_limit)
+                while not self._idle and (wait_s := self._until_connecting()) != 0:
+                    self._changed.wait(wait_s)
                 if self._idle:
                     return self._idle.pop()
+                self._opening_count += 1
+                earlier_pause_s = self._pause_s
             try:
                 connection = self._connect()
-            except Exception:  # each package has its own exceptions
+            except Exception as error:  # each package has its own exceptions
                 with self._changed:
                     if not self._open_count:
                         raise
-                    # Asking again could make a firewall block this device altogether.
-                    self._is_at_limit = True
+                    if _may_pass(error):
+                        self._pause(max(FIRST_PAUSE_S, 2 * earlier_pause_s))
+                    else:
+                        self._max_count = self._open_count
                 log.info("The server seems to limit its connections, so the open ones are shared.")
             else:
                 with self._changed:
                     self._open_count += 1
+                    self._max_count = max(self._max_count, self._open_count)
+                    if self._pause_s:
+                        self._pause(FIRST_PAUSE_S)
                 return connection
+            finally:
+                with self._changed:
+                    self._opening_count -= 1
+                    self._changed.notify_all()
+
+    def _until_connecting(self) -> float | None:
+        """The seconds until a connection may be opened, or None if waiting alone does not help."""
+        is_full = self._open_count + self._opening_count >= self._max_count
+        if is_full or (self._pause_s and self._opening_count):
+            return None
+        return max(0, self._paused_until - time.monotonic())
+
+    def _pause(self, seconds: float) -> None:
+        self._pause_s, self._paused_until = seconds, time.monotonic() + seconds
 
     def _give_back(self, connection: T) -> None:
         with self._changed:
@@ -97,6 +130,16 @@ def naming_limits(connect: Callable[[], T]) -> T:
             raise
         hint = "The server is down, or it or its firewall has a limit on connections"
         raise ConnectionError(f"{failure.text}. {hint}") from None
+
+
+def _may_pass(error: Exception) -> bool:
+    """Whether a connection was turned away for now, and not for its credentials or settings."""
+    if isinstance(error, StorageError):
+        return False
+    return isinstance(error, ftplib.error_temp) or classify(error).kind in {
+        "unreachable",
+        "timeout",
+    }
 
 
 def _is_answer(error: BaseException) -> bool:

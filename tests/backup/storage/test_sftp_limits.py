@@ -10,11 +10,12 @@ import paramiko
 import pytest
 
 from quorumvault.backup.errors import StorageDenied, StorageError, StorageUnreachable
-from quorumvault.storage import sftp
+from quorumvault.storage import pool, sftp
 from quorumvault.storage.client import Storage
 from tests.support.backup import ssh_user
 from tests.support.backup.real_servers import ACCOUNT, openssh, running
 from tests.support.backup.slow_link import Link
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 NAMES = [f"chunks/{number:02x}/piece" for number in range(256)]
@@ -126,6 +127,25 @@ def test_the_open_connections_do_the_work_of_the_refused_ones(sftp_server, limit
             [*threads.map(lambda name: storage.put(name, name.encode()), NAMES[:40])]
         assert listed(storage) == NAMES[:40]
     assert limit < link.dials <= THREADS + 1
+
+
+def test_a_server_that_has_refused_connections_for_a_moment_gets_more_later(
+    sftp_server, monkeypatch
+):
+    monkeypatch.setattr(pool, "FIRST_PAUSE_S", 0.2)
+    with Link(sftp_server.port) as link, sftp_server.storage(uuid4().hex, link.port) as storage:
+        link.max_dials, link.up.bytes_per_s = 1, 1000
+        with ThreadPoolExecutor(3) as threads:
+            uploads = [threads.submit(storage.put, name, bytes(200_000)) for name in NAMES[:3]]
+            try:
+                wait_until(lambda: link.dials > 3, "a refused connection is tried again", 20)
+                link.max_dials, link.up.bytes_per_s = float("inf"), 10_000
+                wait_until(lambda: len(link.sockets) > 2, "a second connection is open", 20)
+            finally:
+                link.up.bytes_per_s = 0
+        for upload in uploads:
+            upload.result()
+        assert [storage.size(name) for name in NAMES[:3]] == [200_000] * 3
 
 
 def test_a_refused_request_does_not_cost_the_only_connection(sftp_server):
