@@ -31,13 +31,19 @@ server that is away never makes a duty look hung."""
 FORGET_S: Final = 2 * MAX_PAUSE_S
 """An error is shown until a turn succeeds, but at most this long: more work may never come."""
 CHECK_S: Final = 5.0
+CATCH_UP: Final = 0.05
+"""The share of its interval by which a periodic duty may shorten a pause."""
 ALARM: Final = "the duty "
 """Each text about a duty begins with these words."""
 
 
 def until_next(interval_s: float) -> float:
-    """The pause of a periodic duty. All use the same moments, so an idle process wakes seldom."""
-    return interval_s - _loop_time() % interval_s
+    """The pause of a periodic duty. All aim at the same moments, so an idle process wakes seldom.
+
+    A duty that is late makes up only a little of that in each turn. So it takes fewer turns while
+    the process lacks CPU time, and then returns to those moments.
+    """
+    return interval_s - min(_loop_time() % interval_s, CATCH_UP * interval_s)
 
 
 def _loop_time() -> float:

@@ -6,7 +6,7 @@ from contextlib import suppress
 
 import pytest
 
-from cluster.duties import CHECK_S, FORGET_S, TURN_S, Duty, Supervisor
+from cluster.duties import CHECK_S, FORGET_S, TURN_S, Duty, Supervisor, until_next
 from tests.support.virtual_time import in_virtual_time, now, pass_time
 
 
@@ -101,3 +101,30 @@ async def test_a_duty_stops_even_if_its_turn_swallows_the_cancellation():
     await pass_time(1)
     await asyncio.wait_for(duty.stop(), 1)
     assert now() == 1
+
+
+async def turns_of(seconds: list[float], first_s: float = 0) -> list[float]:
+    """When the turns of a duty with an interval of 1 s begin, if they take this long."""
+    await pass_time(first_s)
+    began = []
+    for each in seconds:
+        began.append(now())
+        await pass_time(each)
+        await pass_time(until_next(1))
+    return began
+
+
+@pytest.mark.parametrize("late_s", [0.2, 0.5, 0.99, 1.7])
+@in_virtual_time
+async def test_a_duty_that_runs_late_takes_fewer_turns(late_s):
+    for before, after in itertools.pairwise(await turns_of([late_s] * 20)):
+        assert 0.94 <= after - before - late_s <= 1.01
+
+
+@in_virtual_time
+async def test_idle_duties_come_to_wake_together_also_after_a_busy_time():
+    idle = [0.002] * 30
+    duties = turns_of(idle), turns_of(idle, first_s=0.9), turns_of([0.3, 0.7, 0.4, *idle])
+    for began in await asyncio.gather(*duties):
+        last = round(began[-1])
+        assert began[-5:] == pytest.approx(range(last - 4, last + 1), abs=0.001)
