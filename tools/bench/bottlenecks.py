@@ -6,21 +6,17 @@ A call costs the SDK about as much CPU time as the nodes, so at full speed they 
 from __future__ import annotations
 
 import contextlib
-import os
-import signal
-import threading
-import time
 from enum import StrEnum
 from typing import TYPE_CHECKING, Final, assert_never
 
-from chaos.bench.cpu import process_cpu_s
 from chaos.bench.nodes import Nodes
 from chaos.process import disk_shim
 from chaos.process.slow_hsm import SlowHsm
 from quorumvault.local.workers import processes_of
+from tools.bench import cpu_quota
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator
+    from collections.abc import Iterator
     from pathlib import Path
 
 HMAC_S: Final = 0.04
@@ -28,10 +24,6 @@ WRITE_S: Final = 0.02
 """For each write and each fsync. A delay for fsyncs alone would not limit the rate, because any
 number of calls can share one."""
 NODE_CORES: Final = 0.2
-SLICE_S: Final = 0.01
-"""The nodes run for this long at a time. The pause that follows is far below any timeout."""
-CATCH_UP_S: Final = 0.1
-"""The nodes may make up for a delay of this length, but cannot save up for a burst."""
 
 
 class Bottleneck(StrEnum):
@@ -60,7 +52,7 @@ class Brake:
             match self.bottleneck:
                 case Bottleneck.CPU:
                     pids = [pid for node in Nodes(file).pids for pid in processes_of(node)]
-                    releasing.enter_context(slowed(pids))
+                    releasing.enter_context(cpu_quota.limited(pids, NODE_CORES))
                 case Bottleneck.HSM:
                     self._hsm.set(HMAC_S)
                     releasing.callback(self._hsm.set, 0)
@@ -71,37 +63,3 @@ class Brake:
                 case _:
                     assert_never(self.bottleneck)
             yield
-
-
-@contextlib.contextmanager
-def slowed(pids: Collection[int]) -> Iterator[None]:
-    """Hold these processes to NODE_CORES by pausing them; afterwards they run."""
-    done = threading.Event()
-
-    def send(sign: signal.Signals) -> None:
-        for pid in pids:
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(pid, sign)
-
-    def cost_s() -> float:
-        """The time in which NODE_CORES would have given them the CPU time that they have used."""
-        return sum(map(process_cpu_s, pids)) / NODE_CORES
-
-    def alternate() -> None:
-        due, before = time.monotonic(), cost_s()
-        while not done.wait(SLICE_S):
-            now = cost_s()
-            due, before = due + now - before, now
-            if (pause_s := due - time.monotonic()) > 0:
-                send(signal.SIGSTOP)
-                time.sleep(pause_s)
-                send(signal.SIGCONT)
-            due = max(due, time.monotonic() - CATCH_UP_S)
-
-    thread = threading.Thread(target=alternate)
-    thread.start()
-    try:
-        yield
-    finally:
-        done.set()
-        thread.join()
