@@ -1,11 +1,9 @@
-// Limits how much work runs at once. Callers share only these semaphores, and wait for them on dispatchers of their own.
+// Limits how much of the SDK's own computing runs at once. Callers share only these semaphores, and wait for them on
+// dispatchers of their own. Work that waits for the app's streams takes no shared place, because it may wait for ever.
 
 package quorumvault
 
 import kotlinx.coroutines.CoroutineScope
-import kotlinx.coroutines.Dispatchers
-import kotlinx.coroutines.coroutineScope
-import kotlinx.coroutines.currentCoroutineContext
 import kotlinx.coroutines.sync.Semaphore
 import kotlinx.coroutines.sync.withPermit
 import kotlinx.coroutines.withContext
@@ -16,18 +14,16 @@ import java.util.concurrent.ArrayBlockingQueue
 import java.util.concurrent.CountDownLatch
 import java.util.concurrent.TimeUnit
 import java.util.concurrent.atomic.AtomicReference
-import kotlin.coroutines.ContinuationInterceptor
 
 /** As many as `Dispatchers.IO` has threads. */
-private const val MAX_STREAMS = 64
+private const val MAX_LINGERING = 64
 
 /** As long as an idle thread of `Dispatchers.IO` lives. */
 private const val LINGER_SECONDS = 60L
 
 private val stretches = Semaphore(Runtime.getRuntime().availableProcessors())
 private val searches = Semaphore(Runtime.getRuntime().availableProcessors())
-private val streams = Semaphore(MAX_STREAMS)
-private val lingering = ArrayBlockingQueue<CountDownLatch>(MAX_STREAMS)
+private val lingering = ArrayBlockingQueue<CountDownLatch>(MAX_LINGERING)
 
 /** Each Argon2id takes 64 MiB, so no more run at once than there are cores. */
 internal suspend fun <T> stretching(work: () -> T): T = detached(ownThreads()) { stretches.withPermit(work) }
@@ -35,28 +31,30 @@ internal suspend fun <T> stretching(work: () -> T): T = detached(ownThreads()) {
 /** A search for typing errors can take many seconds, so it takes no place that a call with a deadline needs. */
 internal suspend fun <T> searching(work: () -> T): T = detached(ownThreads()) { searches.withPermit(work) }
 
-/** Runs all of [work] on one thread. A caller on `Dispatchers.IO` lends its own, unless it has to wait for a place. */
+/** Runs all of [work] on one thread of its own. */
 internal suspend fun streaming(output: OutputStream, work: CoroutineScope.() -> Unit) {
-    if (currentCoroutineContext()[ContinuationInterceptor] === Dispatchers.IO && streams.tryAcquire()) {
-        try {
-            return coroutineScope { work() }
-        } finally {
-            streams.release()
-        }
-    }
     val mayBePipe = output !is FileOutputStream && output !is ByteArrayOutputStream
     val writer = AtomicReference<Thread>()
-    withContext(ownThreads { if (mayBePipe && Thread.currentThread() === writer.get()) linger() }) {
-        streams.withPermit {
+    val returned = CountDownLatch(1)
+    try {
+        withContext(ownThreads { if (mayBePipe && Thread.currentThread() === writer.get()) linger(returned) }) {
             writer.set(Thread.currentThread())
             work()
         }
+    } finally {
+        returned.countDown()
     }
 }
 
-/** A `PipedOutputStream` breaks if its last writer ends before the app closes it, so the latest writers stay alive. */
-private fun linger() {
-    val dismissal = CountDownLatch(1)
-    while (!lingering.offer(dismissal)) lingering.poll()?.countDown()
-    runCatching { dismissal.await(LINGER_SECONDS, TimeUnit.SECONDS) }
+/**
+ * A `PipedOutputStream` breaks if its last writer ends before the app closes it. So each writer stays alive until its call
+ * has [returned], and the latest ones stay longer.
+ */
+private fun linger(returned: CountDownLatch) {
+    runCatching {
+        returned.await(LINGER_SECONDS, TimeUnit.SECONDS)
+        val dismissal = CountDownLatch(1)
+        while (!lingering.offer(dismissal)) lingering.poll()?.countDown()
+        dismissal.await(LINGER_SECONDS, TimeUnit.SECONDS)
+    }
 }

@@ -4,13 +4,14 @@ package tests
 
 import kotlinx.coroutines.CoroutineStart.UNDISPATCHED
 import kotlinx.coroutines.Dispatchers
-import kotlinx.coroutines.cancelAndJoin
 import kotlinx.coroutines.coroutineScope
 import kotlinx.coroutines.delay
+import kotlinx.coroutines.joinAll
 import kotlinx.coroutines.launch
 import kotlinx.coroutines.withContext
 import quorumvault.BackupKey
 import quorumvault.searching
+import java.io.ByteArrayOutputStream
 import java.io.OutputStream
 import java.io.PipedInputStream
 import java.io.PipedOutputStream
@@ -23,18 +24,15 @@ private val key = BackupKey(ByteArray(32) { 9 })
 
 internal fun limits() {
     for (dispatcher in listOf(Dispatchers.IO, Dispatchers.Default, Dispatchers.Unconfined)) {
-        test("64 streams of $dispatcher run at once, and the others wait without a thread") {
+        test("200 stalled streams of $dispatcher hold up neither another stream nor the app's own work") {
             val earlier = liveThreads().toSet()
             val mayEnd = CountDownLatch(1)
             val upload = Upload(mayEnd)
             coroutineScope {
                 try {
                     repeat(200) { launch(dispatcher) { key.encrypt("Hello".byteInputStream(), upload) } }
-                    while (upload.writers.size < 64) delay(10)
-                    val waiting = launch(start = UNDISPATCHED) { key.encrypt("Hello".byteInputStream(), upload) }
-                    while (!upload.writers.containsAll(liveThreads() - earlier)) delay(10)
-                    same(64, upload.writers.size)
-                    waiting.cancelAndJoin()
+                    while (upload.writers.size < 200) delay(10)
+                    withContext(Dispatchers.IO) { key.encrypt("Hello".byteInputStream(), ByteArrayOutputStream()) }
                 } finally {
                     mayEnd.countDown()
                 }
@@ -42,15 +40,62 @@ internal fun limits() {
             while ((liveThreads() - earlier).size > 64) delay(10)
         }
     }
-    test("a stream stays on one thread, which is its caller's only on Dispatchers.IO") {
+    test("a stream stays on one thread, which is not its caller's") {
         for (dispatcher in listOf(Dispatchers.IO, Dispatchers.Unconfined)) {
             withContext(dispatcher) {
                 val caller = Thread.currentThread()
                 val upload = Upload(CountDownLatch(0))
                 key.encrypt(ByteArray(1_000_000).inputStream(), upload)
-                same(dispatcher == Dispatchers.IO, upload.writers.single() == caller)
+                check(upload.writers.single() != caller)
             }
         }
+    }
+    test("a cancelled stream ends after the piece that it is writing") {
+        val mayEnd = CountDownLatch(1)
+        val (input, upload) = ByteArray(5_000_000).inputStream() to Upload(mayEnd)
+        coroutineScope {
+            val stream = launch(Dispatchers.IO) { key.encrypt(input, upload) }
+            while (upload.writers.isEmpty()) delay(10)
+            stream.cancel()
+            mayEnd.countDown()
+        }
+        check(input.available() > 0)
+    }
+    test("100 decryptions are piped into as many encryptions") {
+        val plain = ByteArray(5000) { 1 }
+        val sealed = ByteArrayOutputStream().also { key.encrypt(plain.inputStream(), it) }.toByteArray()
+        val pipes = List(100) { PipedInputStream() }
+        val results = pipes.map { ByteArrayOutputStream() }
+        coroutineScope {
+            try {
+                for (pipe in pipes) {
+                    launch(start = UNDISPATCHED) {
+                        PipedOutputStream(pipe).use { key.decrypt(sealed.inputStream(), it) }
+                    }
+                }
+                pipes.zip(results) { pipe, result -> launch { key.encrypt(pipe, result) } }.joinAll()
+            } finally {
+                pipes.forEach(PipedInputStream::close)
+            }
+        }
+        same(setOf(sealed.size), results.map { it.size() }.toSet())
+    }
+    test("100 pipes stay whole while their callers wait for a busy dispatcher") {
+        val pipes = List(100) { PipedInputStream() }
+        val readings = pipes.map { FutureTask(it::readBytes) }
+        val earlier = liveThreads().toSet()
+        coroutineScope {
+            for (pipe in pipes) {
+                launch(start = UNDISPATCHED) {
+                    PipedOutputStream(pipe).use { key.encrypt("Hello".byteInputStream(), it) }
+                }
+            }
+            // This blocks the only thread on which the callers can go on.
+            while ((liveThreads() - earlier).any { it.state != Thread.State.TIMED_WAITING }) Thread.sleep(10)
+            val readers = readings.map { thread(block = it::run) }
+            while (readers.any { it.isAlive && it.state != Thread.State.TIMED_WAITING }) Thread.sleep(10)
+        }
+        readings.forEach { key.decrypt(it.get().inputStream(), ByteArrayOutputStream()) }
     }
     test("a pipe stays whole between the end of the encryption and its closing") {
         val pipe = PipedInputStream()
