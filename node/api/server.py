@@ -373,7 +373,9 @@ class Api:
             return await self._rest_of_body(request)
         except TimeoutError:
             detail = f"body: did not arrive within {BODY_TIMEOUT_S:.0f} s; send the request again"
-            raise Problem(Code.BUSY, detail, retry_after_s=0) from None  # a 400 would end the call
+            raise _SlowBody(
+                Code.BUSY, detail, retry_after_s=0
+            ) from None  # a 400 would end the call
         except web.PayloadAccessError:
             raise malformed("body", "is not readable") from None
 
@@ -414,7 +416,8 @@ class Api:
         if self._intake.drained or self._intake.stopping:
             response.force_close()
         seconds = time.perf_counter() - began
-        self._context.metrics.request(route, code, seconds)
+        counted = "slow-body" if isinstance(problem, _SlowBody) else code
+        self._context.metrics.request(route, counted, seconds)
         self._context.log.info(
             "request",
             id=request_id,
@@ -423,6 +426,7 @@ class Api:
             code=code,
             charged=None if problem is None else str(problem.charged),
             ms=round(seconds * 1000, 2),
+            **_refusal(problem),
         )
         return response
 
@@ -440,6 +444,17 @@ def _check_size(request: web.BaseRequest, limit: int) -> None:
     length = request.content_length
     if length is not None and length > limit:
         raise _too_large(limit)
+
+
+class _SlowBody(Problem):
+    """It is not counted as `busy`, because a caller without a token could then raise ErrorsHigh."""
+
+
+def _refusal(problem: Problem | None) -> dict[str, str]:
+    """Why a token was refused, for the log. The text never has the value of a claim (I11)."""
+    if problem is None or problem.code not in (Code.TOKEN, Code.FORBIDDEN):
+        return {}
+    return {"reason": problem.detail.partition("; ")[0]}
 
 
 def _too_large(limit: int) -> Problem:

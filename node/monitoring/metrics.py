@@ -96,7 +96,12 @@ class Metrics:
         )
 
     def _add_requests(self) -> None:
-        self._requests = self._counter("requests", "Client requests.", "route", "code")
+        self._requests = self._counter(
+            "requests",
+            "Client requests. One whose body did not arrive in time has the code `slow-body`.",
+            "route",
+            "code",
+        )
         self._seconds = self._histogram(
             "request_seconds", "Duration of client requests.", BUCKETS_S, "route"
         )

@@ -14,6 +14,7 @@ import jwt
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from msgspec.structs import replace
+from structlog.testing import capture_logs
 
 from node.api.fields import KINDS, REQUIRED
 from node.config.schema import ClientsTable, Limits
@@ -663,6 +664,28 @@ async def test_a_body_that_stalls_may_be_sent_again(edge, monkeypatch):
     monkeypatch.setattr("node.api.server.BODY_TIMEOUT_S", 0.01)
     body = await edge.problem("POST", "/v1/attempts", raw=stalled())
     assert (body["code"], body["retryable"], body["charged"]) == ("busy", True, "no")
+
+
+async def test_a_stranger_who_stalls_a_body_counts_as_no_error_of_the_node(edge, monkeypatch):
+    async def stalled():
+        yield b"{"
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr("node.api.server.BODY_TIMEOUT_S", 0.01)
+    await edge.problem("POST", "/v1/attempts", raw=stalled(), token=None)
+    assert DirectPhone(edge.vault).parts(1).metrics.answered() == {"slow-body": 1}
+
+
+async def test_the_request_log_says_why_a_token_was_refused_and_quotes_none_of_it(edge):
+    expired = edge.vault.token(time.time() - 7200)
+    with capture_logs() as lines:
+        for token in (expired, None, edge.token):
+            await edge.ask("GET", "/v1/record", token=token)
+    assert [(each["status"], each.get("reason")) for each in lines] == [
+        (401, "exp: the token has expired"),
+        (401, "Authorization: is missing"),
+        (200, None),
+    ]
 
 
 async def pins_of(edge, **changes):
