@@ -16,7 +16,7 @@ from cluster import duties
 from cluster.raft.alarms import critical_runbook
 from cluster.transport.certificates import AUTHORITY_NOTICE_DAYS
 from node.monitoring.untrusted import cut
-from node.monitoring.verdict import OVERLOADED, SYNC, Alarm, ranges
+from node.monitoring.verdict import OVERLOADED, SYNC, Alarm, ranges, unseen
 from quorumvault_engines.text import printable
 from quorumvault_engines.version import describe
 
@@ -64,13 +64,9 @@ def alarms(
 ) -> list[Alarm]:
     """All alarms; each text has at most MAX_LINE characters."""
     answering = [node for node in nodes if node.reachable]
-    found = [
-        Alarm("critical", f"{node.name} does not answer: {node.detail}", "NodeDown")
-        for node in nodes
-        if not node.reachable
-    ]
+    found = [*_of_silent(nodes)]
     found += [*_of_shards(shards), *_of_links(answering, links), *_of_clocks(answering, reports)]
-    found += _of_readiness(answering, shards, links)
+    found += _of_readiness(nodes, shards, links)
     found += _of_refused_tenants([reports[node.node] for node in answering if node.ready], links)
     found += [*_of_overload(reports), *_of_authority(reports)]
     found += _of_disks(reports, links)
@@ -104,8 +100,7 @@ def alarms(
         found += _of_certificates(node, report)
     # A thief can choose the node, so the weakest settings are the vault's.
     found += [Alarm("critical", text, "SettingsDiffer") for text in unequal_settings(reports)]
-    if backup.state in ("old", "missing"):
-        found.append(Alarm("warning", f"backup: {backup.text}", "BackupOld", degrades=False))
+    found += _of_backup(backup)
     versions = sorted({describe(report.version, report.commit) for report in reports.values()})
     if len(versions) > 1:
         text = f"the nodes run different versions: {', '.join(versions)}"
@@ -131,6 +126,23 @@ def unequal_settings(reports: Mapping[int, StatusReport]) -> Iterator[str]:
 def shortage(resource: str) -> str:
     """Say that this resource is short."""
     return SHORTAGES.get(resource, f"{resource} is short")
+
+
+def _of_silent(nodes: Sequence[NodeLine]) -> Iterator[Alarm]:
+    for node in nodes:
+        if not node.reachable:
+            yield Alarm("critical", f"{node.name} does not answer: {node.detail}", "NodeDown")
+    if running := unseen(nodes):
+        text = f"do not restart node {ranges(running)}, which the other nodes still hear"
+        yield Alarm("critical", text, "NodeDown")
+
+
+def _of_backup(backup: BackupLine) -> Iterator[Alarm]:
+    """These alarms do not degrade the vault, because it serves as before and may be restarted."""
+    if backup.lost_age_s is not None:
+        yield Alarm("critical", f"backup: {backup.text}", "BackupLost", degrades=False)
+    if backup.state in ("old", "missing"):
+        yield Alarm("warning", f"backup: {backup.text}", "BackupOld", degrades=False)
 
 
 def _of_overload(reports: Mapping[int, StatusReport]) -> Iterator[Alarm]:
@@ -166,11 +178,11 @@ def _of_shards(shards: Sequence[ShardLine]) -> Iterator[Alarm]:
 
 
 def _of_readiness(
-    answering: Sequence[NodeLine], shards: Sequence[ShardLine], links: Reachability
+    nodes: Sequence[NodeLine], shards: Sequence[ShardLine], links: Reachability
 ) -> Iterator[Alarm]:
-    """Raft works, but too few nodes serve clients."""
-    ready, needed = sum(node.ready for node in answering), links.members // 2 + 1
-    if ready < needed and shards and all(line.served for line in shards):
+    """Raft works, but too few nodes serve clients, even if all unseen ones do."""
+    ready, needed = sum(node.ready for node in nodes), links.members // 2 + 1
+    if ready + len(unseen(nodes)) < needed and shards and all(line.served for line in shards):
         text = f"{ready} of {links.members} nodes are ready, and clients need {needed}"
         yield Alarm("critical", text, "ClientsRefused")
 

@@ -4,6 +4,9 @@
 which node they can switch off next, so it counts a node as working only if the node answers, votes,
 has its HSM and a valid certificate, is not about to stop, and exchanges frames with the leader of
 the shard. A data center that is cut off counts as a failure although its node still answers.
+
+A node that does not answer may be running, for example behind an expired certificate. If the other
+nodes use it, the vault is not down. But nothing shows that it is well, so it adds no tolerance.
 """
 
 from __future__ import annotations
@@ -27,6 +30,8 @@ if TYPE_CHECKING:
 
 BACKUP_OLD_S: Final = 3 * 3600
 """As in the alert BackupOld."""
+BACKUP_LOST_S: Final = 24 * 3600
+"""As in the alert BackupLost. A job that deletes backups every night keeps the alarm on."""
 
 
 def judge(places: Sequence[NodeLocation], answers: Mapping[int, StatusReport | Silent]) -> Overview:
@@ -38,9 +43,10 @@ def judge(places: Sequence[NodeLocation], answers: Mapping[int, StatusReport | S
         for group in report.groups:
             leader = group.leader or report.electing.get(group.shard, 0)
             groups.setdefault(group.shard, {})[node] = replace(group, leader=leader)
-    shards = [_shard_line(shard, groups[shard], reports, links) for shard in sorted(groups)]
+    unseen = [each for each in places if each.node not in reports and links.gives_shares(each.node)]
+    shards = [_shard_line(shard, groups[shard], reports, unseen, links) for shard in sorted(groups)]
     nodes = [_node_line(place, answers[place.node], shards, links) for place in places]
-    backup = _backup_line(reports.values())
+    backup = _with_loss(_backup_line(reports.values()), reports.values())
     found = alarms(nodes, reports, shards, links, backup)
     why = [alarm.text for alarm in found if alarm.degrades]
     verdict: Verdict = "degraded" if why else "healthy"
@@ -68,15 +74,32 @@ def _backup_line(reports: Iterable[StatusReport]) -> BackupLine:
         return BackupLine("unknown", None, "none was reported to the nodes")
     if (age_s := median_low(ages)) == inf:
         return BackupLine("missing", None, "this vault has none")
-    age = f"{age_s / 60:.0f} min" if age_s < BACKUP_OLD_S else f"{age_s / 3600:.0f} h"
     state: Literal["recent", "old"] = "recent" if age_s < BACKUP_OLD_S else "old"
-    return BackupLine(state, int(age_s), f"the newest is {age} old")
+    return BackupLine(state, int(age_s), f"the newest is {_span(age_s)} old")
+
+
+def _with_loss(line: BackupLine, reports: Iterable[StatusReport]) -> BackupLine:
+    """Add a recent loss of backups, if at least half of the nodes that can tell know of it."""
+    ages = [
+        max(0.0, each.clock_s - each.backup_lost_at_s) if each.backup_lost_at_s else inf
+        for each in reports
+        if each.backup_lost_at_s is not None and each.clock_s is not None
+    ]
+    if (age_s := median_low(ages or [inf])) >= BACKUP_LOST_S:
+        return line
+    text = f"{line.text}; a backup vanished from the storage {_span(age_s)} ago"
+    return BackupLine(line.state, line.age_s, text, int(age_s))
+
+
+def _span(seconds: float) -> str:
+    return f"{seconds / 60:.0f} min" if seconds < BACKUP_OLD_S else f"{seconds / 3600:.0f} h"
 
 
 def _shard_line(
     shard: int,
     groups: Mapping[int, GroupLine],
     reports: Mapping[int, StatusReport],
+    unseen: Sequence[NodeLocation],
     links: Reachability,
 ) -> ShardLine:
     leader = _leader(groups, links)
@@ -91,11 +114,13 @@ def _shard_line(
         and groups[node].leader  # a node that claims to lead while no other follows is no leader
         and (node == leader or links.both_ways(node, leader))
     }
-    seats = {reports[node].seat for node in sound if groups[node].ledger_complete}
+    servers = [reports[node] for node in sound if groups[node].ledger_complete]
+    others = [each for each in unseen if each.node in seen.voters]
+    seats = {each.seat for each in servers} | {each.seat for each in others}
+    majority = len(seen.voters) // 2 + 1
     threshold = links.members // 2 + 1  # cluster_file.THRESHOLD_OF_SEATS
-    spare = min(len(sound) - (len(seen.voters) // 2 + 1), len(seats) - threshold)
-    # A registration needs the client listeners of `threshold` nodes.
-    usable = sum(_passes(reports[node], CLIENT_CHECKS) for node in sound)
+    # A registration needs the client listeners of `threshold` share servers.
+    usable = {each.seat for each in servers if _passes(each, CLIENT_CHECKS)}
     return ShardLine(
         shard=shard,
         leader=leader,
@@ -104,8 +129,10 @@ def _shard_line(
         applied=seen.applied,
         applied_min=min(group.applied for group in groups.values()),
         state_hash=_agreement([(g.hash_index, g.hash) for g in groups.values() if g.hash]),
-        served=leader is not None and spare >= 0,
-        tolerated=max(0, min(spare, usable - threshold)),
+        served=(
+            leader is not None and len(sound) + len(others) >= majority and len(seats) >= threshold
+        ),
+        tolerated=max(0, min(len(sound) - majority, len(usable) - threshold)),
         voters=list(seen.voters),
     )
 
@@ -167,6 +194,7 @@ def _node_line(
             place.node, place.seat, place.dc, reachable=False, ready=False, state="no answer",
             label="no answer", detail=answer.reason, leads=leads, lag=None, heard_ms=heard_ms,
             hsm="unknown", state_hash="unknown", problem=answer.reason,
+            running=links.is_running(place.node),
         )  # fmt: skip
     state, detail = _state(answer, links)
     label = _cause(answer) if state == "not ready" else state
@@ -189,6 +217,7 @@ def _node_line(
         hsm="working" if answer.hsm.healthy else "away",
         state_hash=answer.hash_agreement,
         problem=", ".join([*failed, *answer.alarms]),
+        running=True,
     )
 
 

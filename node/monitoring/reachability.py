@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Callable, Mapping
 
     from node.monitoring.status_report import PeerLine, StatusReport
 
@@ -30,6 +30,23 @@ class Reachability:
         """`node` received a frame from `other` lately."""
         peer = self._peers.get(node, {}).get(other)
         return peer is not None and _is_fresh(peer)
+
+    def is_running(self, node: int) -> bool:
+        """`node` answers, or a majority of the answering nodes hears it."""
+        return node in self._peers or self._most_say(node, _is_fresh)
+
+    def gives_shares(self, node: int) -> bool:
+        """A majority of the answering nodes uses `node` as a share server.
+
+        The word of a lone node is not enough, or it could hide that the four others are dead.
+        """
+        return len(self._peers) > 1 and self._most_say(
+            node, lambda peer: peer.connected and _is_fresh(peer) and peer.share_giver
+        )
+
+    def _most_say(self, node: int, holds: Callable[[PeerLine], bool]) -> bool:
+        saying = sum(node in peers and holds(peers[node]) for peers in self._peers.values())
+        return 2 * saying > len(self._peers)
 
     def reached(self, node: int) -> list[int]:
         """The other nodes with which `node` exchanges frames, according to its own report."""

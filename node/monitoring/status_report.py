@@ -173,6 +173,8 @@ class StatusReport(Struct, frozen=True):
     admission: AdmissionLine = field(default_factory=AdmissionLine)
     lagging_disk: bool = False
     """Its writes have repeatedly taken 0.5 s or more within the last 30 s."""
+    backup_lost_at_s: int | None = None
+    """When a backup last vanished from its storage, by `clock_s`. 0: never; None: not known."""
 
 
 class Counts(Struct, frozen=True):

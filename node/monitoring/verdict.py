@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from typing import TYPE_CHECKING, Any, Final, Literal
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Sequence
 
 LEADER: Final = "leader"
 OUTAGES: Final = ("NoLeader", "ShareGiversShort", "ClientsRefused", "TenantRefused")
@@ -82,6 +82,8 @@ class NodeLine:
     state_hash: Agreement
     problem: str
     """Names of the failed checks, and the alarms; or why the node does not answer."""
+    running: bool = field(default=False, kw_only=True)
+    """It answers, or a majority of the answering nodes hears it."""
 
     @property
     def name(self) -> str:
@@ -108,6 +110,8 @@ class BackupLine:
     state: Literal["recent", "old", "missing", "unknown"]
     age_s: int | None
     text: str
+    lost_age_s: int | None = None
+    """How long ago a backup vanished from the storage, if that was within the last day."""
 
 
 @dataclass(frozen=True)
@@ -135,9 +139,15 @@ class Overview:
         return any(alarm.runbook == OVERLOADED for alarm in self.alarms)
 
     @property
+    def is_well(self) -> bool:
+        """Whether the headline calls the vault healthy."""
+        return self.headline.startswith("healthy")
+
+    @property
     def headline(self) -> str:
         """Whether clients are served, and if so how many more nodes may fail."""
-        if not any(line.reachable for line in self.nodes):
+        answering = sum(line.reachable for line in self.nodes)
+        if not answering or (answering == 1 and unseen(self.nodes)):
             return "no-quorum: the vault is down, or cannot be reached from here"
         if self.verdict == "no-quorum":
             return "no-quorum: the vault is down"
@@ -146,7 +156,11 @@ class Overview:
         if any(alarm.runbook == "ClientsRefused" for alarm in self.alarms):
             return "clients are refused: too few nodes are ready"
         nodes = "node" if self.failures_tolerated == 1 else "nodes"
-        word = "overloaded" if self.verdict == "healthy" and self.is_overloaded else self.verdict
+        word: str = self.verdict
+        if word == "healthy" and self.is_overloaded:
+            word = "overloaded"
+        elif word == "healthy" and self.backup.lost_age_s is not None:
+            word = "backups lost"
         return f"{word}: {self.failures_tolerated} more {nodes} may fail"
 
     @property
@@ -164,12 +178,9 @@ class Overview:
 
     @property
     def next_step(self) -> str:
-        """What to do while some clients are not served; else empty."""
+        """What to do while some clients are not served, or most nodes are silent; else empty."""
         if sum(line.reachable for line in self.nodes) <= len(self.nodes) // 2:
-            return (
-                "start the nodes that do not answer, or repair the network or their certificates"
-                " (docs/runbooks/NodeDown.md). Restore a backup only if three are lost for good"
-            )
+            return _step_for_silent(self.nodes)
         pages = [alarm.runbook for alarm in self.alarms if alarm.runbook in OUTAGES]
         if pages and any(alarm.runbook == "FilesGone" for alarm in self.alarms):
             pages = ["FilesGone"]  # the other runbooks may advise a restart, which loses the data
@@ -185,6 +196,24 @@ class Overview:
     def to_dict(self) -> dict[str, Any]:
         """For ``-o json``."""
         return asdict(self)
+
+
+def unseen(nodes: Iterable[NodeLine]) -> list[int]:
+    """The nodes that are running, but do not answer."""
+    return sorted(line.node for line in nodes if line.running and not line.reachable)
+
+
+def _step_for_silent(nodes: Sequence[NodeLine]) -> str:
+    """A restart closes a node's links, and an expired certificate cannot open them again."""
+    repair = "repair the network or their certificates (docs/runbooks/NodeDown.md)"
+    if running := unseen(nodes):
+        step = f"do not restart node {ranges(running)}, which the other nodes hear: {repair}"
+        rest = sorted(line.node for line in nodes if not line.running)
+        return f"{step}. Start node {ranges(rest)} if the process has ended" if rest else step
+    return (
+        "of the nodes that do not answer, start only those whose process has ended. For the others,"
+        f" {repair}. Restore a backup only if three are lost for good"
+    )
 
 
 def ranges(numbers: Iterable[int]) -> str:

@@ -134,6 +134,7 @@ class Reporter:
             halted=status.halted,
             lagging_disk=status.lagging_disk,
             backup_at_s=self._last_stored.backup_at_s,
+            backup_lost_at_s=self._last_stored.lost_at_s,
             settings=self.shared_settings(),
             capacity=used_shares(inputs),
             admission=msgspec.convert(

@@ -1,7 +1,8 @@
 """When a backup and the lists of ended registrations last reached the storage.
 
 Only the backup command knows these times, so it reports them to every node. A file in the data
-directory keeps the times over a restart.
+directory keeps the times over a restart. The node also remembers the newest backup of each storage,
+because the command remembers nothing between its runs, and so cannot tell that one has vanished.
 """
 
 from __future__ import annotations
@@ -26,14 +27,19 @@ if TYPE_CHECKING:
 
     from cluster.membership.cluster_file import ClusterFile
     from node.monitoring.metrics import Metrics
-    from node.vault_backup.calls import Stored
+    from node.vault_backup.calls import Newest, Stored
 
 FILE_NAME: Final = "last-backup.json"
+MAX_STORAGES: Final = 8
+"""The storages that are remembered. The one that was reported least recently is forgotten."""
 
 
 class _Times(Struct, frozen=True):
     backup: UnixTime = 0
     ended: UnixTime = 0
+    lost: UnixTime = 0
+    newest: dict[str, str] = {}
+    """The id of the newest backup, by storage."""
 
 
 class LastStored:
@@ -56,6 +62,10 @@ class LastStored:
             "backup_ended_timestamp_seconds",
             "Unix time at which locks and deletions were last backed up from two nodes, or 0.",
         ).set_function(lambda: self._times.ended)
+        metrics.gauge(
+            "backup_lost_timestamp_seconds",
+            "Unix time at which the newest backup was last found to be missing or damaged, or 0.",
+        ).set_function(lambda: self._times.lost)
         self._clock_offset = metrics.gauge(
             "backup_clock_offset_seconds",
             "How far the backup service's clock was ahead at its last report; 0 within 10 minutes.",
@@ -69,14 +79,28 @@ class LastStored:
         """
         return self._times.backup if self._is_expected else None
 
-    async def update(self, stored: Stored, certificate: bytes, clock_offset_s: int) -> None:
+    @property
+    def lost_at_s(self) -> int:
+        """When a backup last vanished from its storage; 0 if none has."""
+        return self._times.lost
+
+    async def update(
+        self, stored: Stored, certificate: bytes, clock_offset_s: int, found: Newest | None
+    ) -> None:
         """Update and save the times from the backup command's report and certificate (DER)."""
         self.certificate_end = x509.load_der_x509_certificate(certificate).not_valid_after_utc
         self._clock_offset.set(clock_offset_s)
         now, self._is_expected = int(time.time()), True
+        lost, newest = self._times.lost, dict(self._times.newest)
+        if found is not None:
+            if found.lacks(newest.pop(found.storage, "")):
+                lost = now
+            newest[found.storage] = found.newest or ""
         self._times = _Times(
             backup=0 if stored.backup_age_s is None else max(0, now - stored.backup_age_s),
             ended=now if stored.ended else self._times.ended,
+            lost=lost,
+            newest=dict(list(newest.items())[-MAX_STORAGES:]),
         )
         data = msgspec.json.encode(self._times)
         with suppress(OSError):  # a full disk has its own alert

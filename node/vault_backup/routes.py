@@ -48,7 +48,8 @@ class BackupRoutes:
                 case calls.Compare():
                     answer = msgspec.json.encode(await self.source.compare(call))
                 case calls.Stored():
-                    await self.last_stored.update(call, certificate, _clock_offset_s(request))
+                    offset_s, newest = _clock_offset_s(request), _newest(request)
+                    await self.last_stored.update(call, certificate, offset_s, newest)
                     answer = b"{}"
                 case _:
                     assert_never(call)
@@ -84,6 +85,17 @@ def _decode(path: str, body: bytes) -> calls.Call:
         fields = " and ".join(kind.__struct_fields__)
         raise BackupRefused(400, "malformed", f"send a JSON object with valid {fields}") from error
     return call
+
+
+def _newest(request: web.BaseRequest) -> calls.Newest | None:
+    """Commands before 0.8.0 name no storage."""
+    if "storage" not in request.query:
+        return None
+    try:
+        return msgspec.convert(dict(request.query), calls.Newest)
+    except msgspec.ValidationError as error:
+        text = "give storage as 16 hexadecimal digits, and newest and previous as ids of backups"
+        raise BackupRefused(400, "malformed", text) from error
 
 
 def _clock_offset_s(request: web.BaseRequest) -> int:

@@ -29,7 +29,7 @@ from quorumvault.storage.failures import too_large
 from quorumvault.storage.folder import FolderStore
 from quorumvault.storage.key_folders import KEY_FOLDER, KEY_FOLDER_PREFIX
 from quorumvault.storage.refusals import Refusals
-from quorumvault.storage.urls import check_name, check_prefix, is_name, parse_url
+from quorumvault.storage.urls import check_name, check_prefix, is_name, parse_url, place
 from quorumvault_engines.text import printable
 
 if TYPE_CHECKING:
@@ -136,6 +136,10 @@ class Storage:
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+    def place(self) -> tuple[object, ...]:
+        """What tells this storage from the others that this machine can reach."""
+        return place(self._url, self._options)
 
     def require_folder(self, key_folders: Sequence[str]) -> None:
         """Check, before writing, that one of the folders of earlier backups is there.

@@ -220,12 +220,13 @@ def same_storage(
     if (first, first_options) == (second, second_options):
         return True  # without a look at the disk, which may hang
     try:
-        return _place(first, first_options) == _place(second, second_options)
+        return place(first, first_options) == place(second, second_options)
     except StorageError:  # a URL can't be parsed, perhaps because an option is missing
         return first == second
 
 
-def _place(url: str, options: Mapping[str, object] | None) -> tuple[object, ...]:
+def place(url: str, options: Mapping[str, object] | None) -> tuple[object, ...]:
+    """The parts of a URL and its options that say which storage it is; they have no secret."""
     location = parse_url(url, options)
     if location.protocol == "folder":
         return "folder", os.path.realpath(location.address)

@@ -108,7 +108,7 @@ def test_without_reports_only_the_listeners_are_judged():
 
 
 def test_an_untrusted_certificate_has_its_own_next_step():
-    reason = "[SSL: CERTIFICATE_VERIFY_FAILED] certificate has expired"
+    reason = "[SSL: CERTIFICATE_VERIFY_FAILED] unable to get local issuer certificate"
     assert "ca_file" in text(judge(five(client=reason), NOW), "client listener node 3")
 
 

@@ -644,3 +644,94 @@ def test_slow_disks_degrade_the_vault_when_every_majority_has_one(lagging, down,
         told[node] = f.changed(told[node], lagging_disk=True)
     dead(*down)(told)
     assert any("waits for a slow disk" in text for text in judge(f.PLACES, told).why) == waits
+
+
+# ---- nodes that run, but do not answer the operator
+
+EXPIRED = "certificate verify failed: certificate has expired"
+
+
+def hidden(told, *nodes, reason="no answer within 3 s"):
+    told.update(dict.fromkeys(nodes, Silent(reason)))
+    return told
+
+
+@pytest.mark.parametrize("nodes", [(1, 2, 3), (3, 4, 5)])
+def test_nodes_that_the_others_hear_are_running_but_not_healthy(nodes):
+    found = judge(f.PLACES, hidden(f.five(), *nodes))
+    assert (found.verdict, found.headline) == ("degraded", "degraded: 0 more nodes may fail")
+    assert tuple(line.node for line in found.nodes if line.running and not line.ready) == nodes
+    assert found.next_step.startswith("do not restart node")
+    assert "do not restart" in " ".join(found.why)
+
+
+def test_a_lone_node_prevents_restarts_but_does_not_show_that_the_vault_works():
+    found = judge(f.PLACES, hidden(f.five(), 1, 2, 3, 4))
+    assert found.headline == "no-quorum: the vault is down, or cannot be reached from here"
+    assert found.next_step.startswith("do not restart node 1-4")
+
+
+def test_one_node_cannot_vouch_for_dead_nodes_against_another():
+    dead(1, 2, 3)(told := f.five())
+    told[5] = f.with_groups(f.report(5), role="leader", leader=5, term=9)
+    found = judge(f.PLACES, told)
+    assert found.headline == "no-quorum: the vault is down"
+    assert [line.node for line in found.nodes if line.running] == [4, 5]
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda report: f.with_groups(report, role="follower", leader=0),
+        lambda report: f.with_peers(report, {1, 2, 3}, hsm=False, share_giver=False),
+        lambda report: f.with_peers(report, {1, 2, 3}, connected=False),
+    ],
+    ids=["no leader", "no HSMs", "nothing reaches them"],
+)
+def test_a_vault_of_running_nodes_can_be_down_and_is_not_told_to_start_them(change):
+    told = hidden({node: change(each) for node, each in f.five().items()}, 1, 2, 3)
+    found = judge(f.PLACES, told)
+    assert found.headline == "no-quorum: the vault is down"
+    assert found.next_step.startswith("do not restart node 1-3")
+
+
+def test_an_operator_who_reaches_no_node_is_not_told_to_start_running_ones():
+    found = judge(f.PLACES, hidden({}, *f.DCS))
+    assert found.verdict == "no-quorum"
+    assert "start only those whose process has ended" in found.next_step
+
+
+def test_doctor_names_an_expired_certificate_and_its_renewal():
+    facts = NodeFacts(
+        node=1, seat=1, dc="frankfurt", client="", ops="", not_after=None, clock_ahead_s=None,
+        admin=EXPIRED, report=None,
+    )  # fmt: skip
+    (finding,) = (each for each in judge_online.listeners([facts]) if each.next_step)
+    assert "renew" in finding.next_step
+    assert "does not match" not in finding.next_step
+
+
+# ---- backups that have vanished
+
+
+@pytest.mark.parametrize(
+    ("lost_at", "is_alarm"),
+    [
+        ([99_400] * 3 + [0, 0], True),
+        ([99_400] * 2 + [0] * 3, False),
+        ([99_400] * 2 + [None] * 3, True),
+        ([9_000] * 5, False),
+        ([None] * 5, False),
+    ],
+)
+def test_a_loss_that_most_nodes_report_outlasts_a_new_backup_for_a_day(lost_at, is_alarm):
+    told = {
+        node: f.changed(each, clock_s=1e5, backup_at_s=99_900, backup_lost_at_s=lost_at[node - 1])
+        for node, each in f.five().items()
+    }
+    found = judge(f.PLACES, told)
+    assert (found.verdict, found.backup.state) == ("healthy", "recent")
+    assert found.headline.startswith("backups lost" if is_alarm else "healthy")
+    assert found.runbooks == ["docs/runbooks/BackupLost.md"] * is_alarm
+    assert ("BackupLost" in judge_online.backup(found).next_step) == is_alarm
+    assert judge_online.cluster(found).level == ("warn" if is_alarm else "ok")

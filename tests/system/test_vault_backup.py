@@ -8,6 +8,7 @@ import sys
 import time
 import urllib.request
 from contextlib import closing
+from functools import partial
 from uuid import UUID
 
 import msgspec
@@ -16,6 +17,7 @@ import pytest
 from cluster.vault_backup.document import new_id, node_of
 from cluster.vault_backup.shard_file import HEAD_BYTES
 from node.vault_backup.calls import BY_PATH, Compare, Compared
+from node.vault_backup.last_stored import FILE_NAME
 from quorumvault.admin.client import AdminClient
 from quorumvault.admin.vault_backup.repository import Repository
 from quorumvault.storage.client import Storage
@@ -31,6 +33,17 @@ pytestmark = pytest.mark.system
 def repository(shared_vault, tmp_path):
     with Storage(str(tmp_path / "storage")) as storage:
         yield Repository(storage, UUID(shared_vault.connection["cluster_id"]))
+
+
+@pytest.fixture
+def _forget_the_loss(shared_vault):
+    """The alarm about a lost backup lasts for a day, and other tests share the vault."""
+    yield
+    shared_vault.kill(*shared_vault.ids)
+    for file in list(shared_vault.root.rglob(FILE_NAME)):
+        file.unlink()
+    shared_vault.restart(*shared_vault.ids)
+    until_linked(shared_vault)
 
 
 def back_up(vault, repository, *options):
@@ -80,6 +93,9 @@ def test_a_node_refuses_malformed_calls_and_calls_out_of_order(shared_vault):
     client = AdminClient.from_connection(shared_vault.connection_file)
     for path in BY_PATH:
         assert client.call(1, "POST", path, b'{"id": "../x"}').code == "malformed"
+    for query in ("storage=x", f"storage={'0' * 16}&newest=x"):
+        report = b'{"backup_age_s": 0, "ended": false}'
+        assert client.call(1, "POST", f"/v1/backup/stored?{query}", report).code == "malformed"
     body = b'{"id": "%s", "shard": 0}' % new_id(0, 1).encode()
     assert client.call(1, "POST", "/v1/backup/shard", body).code == "conflict"
 
@@ -113,6 +129,7 @@ def test_the_service_waits_for_its_storage_and_ends_cleanly(shared_vault, reposi
     assert repository.age_s(time.time()) is not None
 
 
+@pytest.mark.usefixtures("_forget_the_loss")
 def test_the_service_at_once_replaces_backups_that_were_deleted(shared_vault, repository, tmp_path):
     folder, log = repository.storage.folder, tmp_path / "log"
     command = [sys.executable, "-m", "quorumvault.cli", "cluster", "backup", folder, "--service"]
@@ -129,6 +146,33 @@ def test_the_service_at_once_replaces_backups_that_were_deleted(shared_vault, re
     assert repository.age_s(time.time(), epoch=1) is None, "it would not count after a restore"
     overview, _ = AdminClient.from_connection(shared_vault.connection_file).overview()
     assert overview.backup.state == "recent"
+    assert "a backup vanished" in overview.backup.text
+
+
+@pytest.mark.usefixtures("_forget_the_loss")
+def test_only_a_backup_that_vanishes_is_an_alarm_and_a_new_one_does_not_clear_it(
+    killable_vault, repository, tmp_path
+):
+    vault, folder = killable_vault, repository.storage.folder
+    lost = partial(gauge, vault, 1, "backup_lost_timestamp_seconds")
+    for _ in range(4):
+        assert back_up(vault, repository, "--keep", 1)
+    repository.remove_backup(repository.backups()[-1].id)  # as a provider lets old files expire
+    result_of("backup", tmp_path / "new", "--ended-only", "--connection", vault.connection_file)
+    back_up(vault, repository, "--ended-only")
+    assert lost() == 0
+
+    began = time.time()
+    for file in folder.rglob("shard-*"):
+        file.unlink()
+    back_up(vault, repository)
+    vault.kill(1)
+    vault.restart(1)
+    back_up(vault, repository)
+    assert lost() >= int(began)
+    overview, _ = AdminClient.from_connection(vault.connection_file).overview()
+    assert overview.backup.state == "recent"
+    assert "docs/runbooks/BackupLost.md" in overview.runbooks
 
 
 def test_a_restarted_survivor_can_be_backed_up_without_a_quorum(killable_vault, repository):

@@ -38,6 +38,7 @@ CLOCK_WARN_S: Final = 2.0
 CLOCK_FAIL_S: Final = 10.0
 """At this clock difference, `cluster status` reports a degraded cluster."""
 ON_ITS_MACHINE: Final = "run 'quorumvault-local doctor' on its machine"
+RENEW: Final = "renew its certificate (docs/operate/certificates.md)"
 TEST_THE_MTU: Final = (
     "check that the node is running, then test the path with large packets"
     " (docs/runbooks/PeerLinkDown.md, Large packets)"
@@ -77,7 +78,7 @@ def judge(nodes: Sequence[NodeFacts], now: dt.datetime) -> list[Finding]:
 
 def cluster(found: Overview) -> Finding:
     """Report the verdict of `cluster status`."""
-    if found.verdict == "healthy" and not found.is_overloaded:
+    if found.is_well:
         return ok("cluster", found.headline)
     step = "solve the problems below; quorumvault cluster status shows when the vault is healthy"
     kind = fail if found.verdict == "no-quorum" else warn
@@ -149,6 +150,8 @@ def key_exchanges(nodes: Sequence[NodeFacts]) -> list[Finding]:
 def _next_step(error: str) -> str:
     if NO_TLS in error:
         return TEST_THE_MTU
+    if "certificate has expired" in error:
+        return f"{RENEW}. Do not restart it: its open links to other nodes may still work"
     if "certificate" in error.lower():
         return f"its certificate does not match its address or your ca_file: {ON_ITS_MACHINE}"
     return f"check that it runs and that no firewall blocks it: {ON_ITS_MACHINE}"
@@ -385,6 +388,8 @@ def settings(reports: Reports) -> list[Finding]:
 
 def backup(found: Overview) -> Finding:
     """Check the age of the newest backup. Only a vault on loopback passes without one."""
+    if found.backup.lost_age_s is not None:
+        return warn("backup", found.backup.text, "follow docs/runbooks/BackupLost.md")
     if found.backup.state in ("old", "missing"):
         return warn("backup", found.backup.text, "follow docs/runbooks/BackupOld.md")
     return ok("backup", found.backup.text)

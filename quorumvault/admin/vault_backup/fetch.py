@@ -5,13 +5,18 @@ All data arrives sealed. A node that fails or sends invalid data is skipped.
 
 from __future__ import annotations
 
+import hashlib
+import socket
 import tempfile
+import threading
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
+from itertools import islice
 from statistics import median_low
 from typing import TYPE_CHECKING, Final
+from urllib.parse import urlencode
 
 import msgspec
 from cryptography import x509
@@ -53,7 +58,6 @@ from quorumvault.admin.vault_backup.retention import (
 from quorumvault.storage.errors import StorageError
 
 if TYPE_CHECKING:
-    import threading
     from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 
     from cluster.vault_backup.document import Document, S
@@ -77,6 +81,8 @@ NEXT_STEPS: Final[Mapping[type[AdminError], str]] = {
     UnreachableError: "",
 }
 """The advice for each kind of failure. Of several kinds, the one listed first is reported."""
+_REPORTING: Final = threading.Lock()
+"""If a report overtook an earlier one, the nodes would take the newest backup for lost."""
 
 
 class _TemporaryFileError(DegradedError):
@@ -368,13 +374,22 @@ class BackupFetcher:
         """
         if self.only is not None:  # backups made with --node do not count towards the age metric
             return None
-        age_s = self.repository.age_s(self.now(), epoch)
-        body = msgspec.json.encode(calls.Stored(None if age_s is None else int(age_s), ended))
-        query = f"?{calls.Stored.CLOCK_OFFSET}={self.clock_offset_s}" if self.clock_offset_s else ""
-        with ThreadPoolExecutor(len(self._nodes)) as pool:
+        with _REPORTING, ThreadPoolExecutor(len(self._nodes)) as pool:
+            age_s = self.repository.age_s(self.now(), epoch)
+            body = msgspec.json.encode(calls.Stored(None if age_s is None else int(age_s), ended))
+            ids = (each.id for each in self.repository.confirmed(self.now()))
+            fields = msgspec.structs.asdict(calls.Newest(self._storage_digest(), *islice(ids, 2)))
+            fields[calls.Stored.CLOCK_OFFSET] = self.clock_offset_s
+            query = urlencode({name: value for name, value in fields.items() if value})
             for node in self._nodes:
-                pool.submit(self.client.call, node, "POST", calls.Stored.PATH + query, body)
+                pool.submit(self.client.call, node, "POST", f"{calls.Stored.PATH}?{query}", body)
         return age_s
+
+    def _storage_digest(self) -> str:
+        """One path names another folder on each machine, so the machine's name is included."""
+        storage = self.repository.storage
+        host = socket.gethostname() if storage.folder else ""
+        return hashlib.sha256(repr((host, storage.place())).encode()).hexdigest()[:16]
 
     def _call(self, node: int, call: calls.Call, limits: StreamLimits) -> Iterator[bytes]:
         self._end_if_stopped()

@@ -73,6 +73,7 @@ class BackupJob:
         """Store a backup, remove old ones, and store each node's list of ended registrations."""
         with self.fetcher() as fetcher:
             summary, failures = self.store_backup(fetcher, progress)
+            fetcher.report(summary.epoch, ended=False)  # before its predecessor may be removed
             progress.phase("clean", None)
             pruned = self.prune(fetcher)
             ended = fetcher.ended()

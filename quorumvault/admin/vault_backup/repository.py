@@ -37,6 +37,7 @@ from quorumvault_engines.stream import SEGMENT_BYTES
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Sequence
 
+    from cluster.vault_backup.manifest import BackupSummary
     from quorumvault.storage.client import Storage
 
 _VAULT: Final = re.compile(r"vault-([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12})")
@@ -107,14 +108,17 @@ class Repository:
 
         Backups from before the restore that began `epoch` do not count.
         """
+        current = (each for each in self.confirmed(now) if each.epoch >= epoch)
+        return next((max(0.0, now - time_of(each.id)) for each in current), None)
+
+    def confirmed(self, now: float) -> Iterator[BackupSummary]:
+        """The whole backups that a quorum confirmed, newest first; each is read when it is due."""
         for backup_id, sizes in self._list("backups", _BACKUP_FILE).items():
-            age_s = now - time_of(backup_id)
             manifest = self._judge(backup_id, sizes).manifest
             # Ignore a backup dated in the future: it would hide that backups have stopped.
-            current = manifest and manifest.summary.barrier and manifest.summary.epoch >= epoch
-            if current and age_s > -CLOCK_SKEW.total_seconds():
-                return max(0.0, age_s)
-        return None
+            is_past = time_of(backup_id) < now + CLOCK_SKEW.total_seconds()
+            if manifest and manifest.summary.barrier and is_past:
+                yield manifest.summary
 
     def _judge(self, backup_id: str, sizes: dict[str, int]) -> VaultBackup:
         name = f"backup.json of backup {backup_id}"
