@@ -1,1 +1,1 @@
-"""Benchmarks of the vault; docs/internals/benchmarks.md has the method."""
+"""Benchmarks of the vault; docs/reference/performance.md has the method."""

@@ -1,4 +1,4 @@
-"""The figures of `quorumvault bench`; see benchmarks.md. None: not measurable."""
+"""The figures of `quorumvault bench`; its help explains them. None: not measurable."""
 
 from __future__ import annotations
 

@@ -29,6 +29,22 @@ def bench(
 
     The test accounts are named bench-… and stay in the vault. They skip Argon2, so ordinary clients
     cannot log in to them. Up to 4,096 accounts fit in the nodes' caches.
+
+    CPU times need local process ids in the connection file, and counts need each node's `ops_url`;
+    otherwise they are null. The CPU use of nodes in local containers counts as that of other
+    programs.
+
+    In the JSON, `valid`, `invalid_because`, `failures` and `ranges` show the validity and the
+    spread of all runs. `other_cpu_percent` and `stolen_cpu_percent` are the shares of all cores
+    that other programs and the host took in the worst run. `pgo` says whether the nodes' Python was
+    built with profile-guided optimisation.
+
+    `idle_cpu_percent` is the nodes' CPU use before the load, which
+    `node_cpu_ms_per_login_without_idle` leaves out. `thread_cpu_ms_per_login` has the CPU time by
+    thread. `per_login` counts Raft turns, batches (one fsync each), HSM requests and traffic.
+    `main_thread_ceiling` and `busiest_thread_ceiling` are the computed logins a second at which
+    that thread would fill a core. `registrations` has the rate and cost of registering the
+    accounts.
     """
     import msgspec
 

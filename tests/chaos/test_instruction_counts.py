@@ -1,4 +1,4 @@
-"""Apply and the Raft host's turn must not get slower unnoticed (docs/internals/benchmarks.md)."""
+"""Apply and the Raft host's turn must not get slower unnoticed (docs/reference/performance.md)."""
 
 import pytest
 

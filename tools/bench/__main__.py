@@ -59,7 +59,19 @@ def main(
         Path, typer.Option(file_okay=False, help="For all data and report.json; on a real disk.")
     ] = Path("target/bench"),
 ) -> None:
-    """Measure this build. Exit code 1 if a part failed, or a run outside `overload` is invalid."""
+    """Measure this build. Exit code 1 if a part failed, or a run outside `overload` is invalid.
+
+    Every run measures new devices, warm logins and idle nodes. The parts add:
+
+    failover: four failovers in each round.
+    overload: each bottleneck and load for 180 s, about an hour for each build.
+    etcd, userpass, approle: the comparisons of `make bench-peers`.
+    shards, workers: vaults with two shards, and with four workers on each node.
+
+    With --other, both builds are measured in turn, each with its own nodes and
+    SDK, and the ratios are printed. A checkout must have run `make setup`.
+    A commit uses this checkout's compiled extension.
+    """
     chosen = {Part.LOGINS, *(parts or Part)}
     load = Load(clients, seconds)
     variants = {name: variant for name, variant in VARIANTS.items() if name in chosen}
