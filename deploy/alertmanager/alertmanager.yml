@@ -17,7 +17,7 @@ route:
     # A second node with one of these faults must wake somebody again.
     - matchers: ['alertname =~ "FilesGone|DiskFull|StateHashMismatch"']
       receiver: page
-      group_by: [alertname, dc]
+      group_by: [alertname, dc, node]
       repeat_interval: 1h
     - matchers: ['severity = "page"']
       receiver: page
@@ -28,7 +28,8 @@ receivers:
   - name: ticket
   - name: watchdog
 
-# An alert that another one explains is shown, but sent only if it outlasts the other one.
+# An alert that another one explains is shown, but sent only if it outlasts the other one. A silenced
+# alert still inhibits, so none may inhibit a worse one. Several nodes may have one dc.
 inhibit_rules:
   # Without a leader the vault does not answer. The others are causes or effects of that.
   - source_matchers: ['alertname = "NoLeader"']
@@ -42,21 +43,21 @@ inhibit_rules:
   # The page about an outage replaces the warnings that one may come, and its effects.
   - source_matchers: ['alertname = "ClientsRefused"']
     target_matchers: ['alertname =~ "ProbeFailing|QuorumAtRisk|ShareGiversShort|ErrorsHigh|TokensRefused"']
+  # A node that is down does not tell Prometheus its id.
   - source_matchers: ['alertname =~ "NodeDown|NodeNotReady"']
     target_matchers: ['alertname = "ProbeFailing"']
     equal: [dc]
   - source_matchers: ['alertname = "PeerLinkDown"', 'to = "most other nodes"']
     target_matchers: ['alertname =~ "NodeNotReady|ProbeFailing"']
-    equal: [dc]
+    equal: [dc, node]
   # These pages say why the node answers with errors or reports an alarm.
   - source_matchers: ['alertname =~ "FilesGone|DiskFull|StateHashMismatch"']
     target_matchers: ['alertname =~ "ErrorsHigh|NodeAlarm"']
-    equal: [dc]
-  - source_matchers: ['alertname = "GuessesRunningOut"']
-    target_matchers: ['alertname = "LockoutSpike"']
-  # If the probe's key is gone too, the cause is not one tenant's issuer.
-  - source_matchers: ['alertname = "ProbeKeyGone"']
-    target_matchers: ['alertname = "AccountsNotFound"']
+    equal: [dc, node]
+  # A page about a tenant's users replaces the weaker sign.
+  - source_matchers: ['alertname =~ "TokensRefused|AccountsNotFound|GuessesRunningOut"']
+    target_matchers: ['alertname = "UsersFailing"']
+    equal: [tenant]
   # The page about a tenant replaces the ticket of each node.
   - source_matchers: ['alertname = "TenantRefused"']
     target_matchers: ['alertname =~ "IssuerUnavailable|TokensRefused"']
@@ -64,7 +65,7 @@ inhibit_rules:
   # These say why the node is not ready.
   - source_matchers: ['alertname =~ "HSMDown|FilesGone|DiskFull|DiskSlow|StateHashMismatch"']
     target_matchers: ['alertname =~ "NodeNotReady|HSMErrors|DiskFillsSoon"']
-    equal: [dc]
+    equal: [dc, node]
   # These are effects of an overload.
   - source_matchers: ['alertname = "Overloaded"']
     target_matchers: ['alertname =~ "ProbeFailing|SlowRequests|EventLoopSlow|ListenerFull"']

@@ -148,9 +148,11 @@ def page() -> dict[str, Any]:
                 ),
                 Panel(
                     "Lockouts in 15 minutes",
-                    "Records that were erased because no guesses were left. LockoutSpike pages above 20.",
-                    (("max(increase(quorumvault_lockouts_total[15m]))", "lockouts"),),
-                    steps=((None, GREEN), (20, RED)),
+                    "Records that were erased because no guesses were left. LockoutSpike pages at 20 more than four times the usual number.",
+                    (
+                        ("quantile(0.5, increase(quorumvault_lockouts_total[15m]))", "lockouts"),
+                        ("quorumvault:accounts_lost:usual15m", "usual"),
+                    ),
                 ),
                 Panel(
                     "Records by state",

@@ -7,6 +7,7 @@
 # A window remembers a fault after its repair, so `for` could run out when all is well again. Such
 # rules have the clause `unless (the last minute was well unless the fault was there before)`. Its
 # offset is the window plus `for`, so only a fault that keeps coming back outlasts a good minute.
+# The last minute is `x - x offset 1m`, because `rate(x[1m])` is empty at one scrape a minute.
 groups:
   - name: quorumvault
     rules:
@@ -20,18 +21,24 @@ groups:
           count(quorumvault_stepping == 1 and on (instance) avg by (instance) (quorumvault_peer_connected) >= 0.5
             unless on (instance) quorumvault_check{check="certificate"} == 0)
           or vector(0)
-      # Those of them that clients can use (node/monitoring/client_checks.py).
+      # The nodes that `cluster status` counts on (node/monitoring/judge.py).
       - record: quorumvault:nodes_usable:count
         expr: |-
           count(quorumvault_stepping == 1 and on (instance) avg by (instance) (quorumvault_peer_connected) >= 0.5
-            unless on (instance) quorumvault_check{check=~"certificate|client-listener|clock|public-certificate|tenant-keys"} == 0)
+            unless on (instance) (
+              quorumvault_check{check=~"hsm|quorum|caught-up|state-hash|certificate|client-listener|clock|public-certificate|tenant-keys"} == 0
+              or quorumvault_disk_room{room="full"} == 1
+              or quorumvault_shards_joining > 0))
           or vector(0)
-      # Nodes that do not answer Prometheus, although they have just served the probe. The window is
-      # longer than the `for` of MonitoringBlind, so that a slow probe cannot keep all pages pending.
+      # Nodes that do not answer Prometheus, although they have just served the probe. Several nodes
+      # may have one dc. The window is longer than the `for` of MonitoringBlind, so that a slow probe
+      # cannot keep all pages pending.
       - record: quorumvault:nodes_unseen:count
         expr: |-
-          count(up{job="quorumvault"} == 0 and on (dc) (quorumvault_probe_success == 1
-            and on (instance) changes(quorumvault_probe_timestamp_seconds[2m]) > 0))
+          sum(
+            count by (dc) (max by (dc, node) (
+              quorumvault_probe_success == 1 and on (instance) changes(quorumvault_probe_timestamp_seconds[150s]) > 0))
+            - sum by (dc) (up{job="quorumvault"}) > 0)
           or vector(0)
       # The links that are slow, or that are down although both of their nodes answer Prometheus.
       - record: link:quorumvault_link_faults:info
@@ -65,12 +72,76 @@ groups:
             < (max(quorumvault_share_givers) - max(quorumvault_share_threshold))
             or max(quorumvault_share_givers) - max(quorumvault_share_threshold)
             or vector(0), 0)
-      - record: tenant:quorumvault_tokens_accepted:sum
-        expr: sum by (tenant) (quorumvault_tenant_tokens_total{result="accepted"})
-      - record: quorumvault:tokens_of_no_tenant:increase1m
+      # The calls of users that pass each of two steps: their token is accepted, and their account has
+      # a key. The average call shows its token three times.
+      - record: step:quorumvault_calls_passed:increase5m
         expr: |-
-          sum(increase(quorumvault_requests_total{code="token"}[1m]))
-          - (sum(increase(quorumvault_tenant_tokens_total{result!="accepted"}[1m])) or vector(0))
+          label_replace(
+            sum by (tenant) (increase(quorumvault_tenant_tokens_total{result="accepted",tenant!="quorumvault-probe"}[5m])) / 3,
+            "step", "token", "", "")
+          or label_replace(
+            sum by (tenant) (increase(quorumvault_tenant_guesses_total{charged="yes",tenant!="quorumvault-probe"}[5m])),
+            "step", "key", "", "")
+      - record: step:quorumvault_calls_passed:avg1h
+        expr: avg_over_time(step:quorumvault_calls_passed:increase5m[1h])
+      # How many should pass in five minutes: as many as in the last hour if that was too busy for a
+      # few phones, and else as many as found a key a week ago. A short rush must not raise this, so
+      # it is at most twice the day's average.
+      - record: step:quorumvault_calls_passed:usual5m
+        expr: |-
+          (
+            step:quorumvault_calls_passed:avg1h > 25
+            or 0 * step:quorumvault_calls_passed:avg1h + on (tenant) group_left step:quorumvault_calls_passed:avg1h{step="key"} offset 7d
+            or 0 * step:quorumvault_calls_passed:avg1h
+          ) < 2 * avg_over_time(step:quorumvault_calls_passed:increase5m[1d])
+          or 2 * avg_over_time(step:quorumvault_calls_passed:increase5m[1d])
+      # While no call passes, this adds up those that should have. It never falls during an outage.
+      - record: step:quorumvault_calls_missing:sum
+        expr: |-
+          (
+            step:quorumvault_calls_missing:sum
+              + step:quorumvault_calls_passed:usual5m * (time() - timestamp(step:quorumvault_calls_missing:sum)) / 300
+            or step:quorumvault_calls_passed:usual5m
+          )
+          and step:quorumvault_calls_passed:increase5m == 0
+      # Tokens of no known issuer could be those of any tenant, so each has them as the result "iss".
+      - record: result:quorumvault_tokens_refused:increase5m
+        expr: |-
+          sum by (tenant, result) (increase(quorumvault_tenant_tokens_total{result!="accepted"}[5m]))
+          or label_replace(group by (tenant) (quorumvault_tenant_keys), "result", "iss", "", "") * scalar(
+            sum(increase(quorumvault_requests_total{code="token"}[5m]))
+            - (sum(increase(quorumvault_tenant_tokens_total{result!="accepted"}[5m])) or vector(0))
+            or vector(0))
+      # Accounts whose last guess was wrong. Every node counts all of them, and the median leaves out
+      # a node that is catching up.
+      - record: quorumvault:accounts_lost:increase15m
+        expr: |-
+          clamp_min(quantile(0.5, sum by (instance) (
+            increase(quorumvault_lockouts_total[15m]) or delta(quorumvault_records{state="exhausted"}[15m]))), 0)
+      # A tenant's counter includes last guesses that were right, which are frequent after a restore.
+      - record: tenant:quorumvault_accounts_lost:increase15m
+        expr: |-
+          sum by (tenant) (increase(quorumvault_tenant_last_guesses_total[15m])) * scalar(
+            quorumvault:accounts_lost:increase15m / sum(increase(quorumvault_tenant_last_guesses_total[15m])) < 1
+            or vector(1))
+      - record: tenant:quorumvault_logins:increase15m
+        expr: sum by (tenant) (increase(quorumvault_tenant_proofs_total{tenant!="quorumvault-probe"}[15m]))
+      # Losses for each login. The constants pull the ratio of a tenant with few logins towards 2 %.
+      - record: tenant:quorumvault_accounts_lost:ratio1d
+        expr: |-
+          (sum_over_time(tenant:quorumvault_accounts_lost:increase15m[1d:15m]) + 4)
+          / (sum_over_time((tenant:quorumvault_logins:increase15m and tenant:quorumvault_accounts_lost:increase15m)[1d:15m]) + 200)
+      # The losses that forgetful users explain. The lower of an old and a recent ratio counts, up to
+      # 5 %, so that a slow or repeated attack does not become usual.
+      - record: tenant:quorumvault_accounts_lost:usual15m
+        expr: |-
+          tenant:quorumvault_logins:increase15m * clamp_max(
+            (tenant:quorumvault_accounts_lost:ratio1d offset 12d or tenant:quorumvault_accounts_lost:ratio1d offset 7d)
+              < tenant:quorumvault_accounts_lost:ratio1d offset 15m
+            or tenant:quorumvault_accounts_lost:ratio1d offset 15m, 0.05)
+          or tenant:quorumvault_logins:increase15m * 0.02
+      - record: quorumvault:accounts_lost:usual15m
+        expr: sum(tenant:quorumvault_accounts_lost:usual15m) or vector(0)
       - record: instance:quorumvault_disk_commit_seconds:p99_rate5m
         expr: histogram_quantile(0.99, rate(quorumvault_disk_commit_seconds_bucket[5m]))
       - record: instance:quorumvault_loop_late_seconds:p99_rate5m
@@ -168,48 +239,66 @@ groups:
             Fewer than three ready nodes have a key that verifies the tokens of {{ $labels.tenant }}.
             Its users cannot register, and may be unable to recover their keys.
           runbook_url: "{{ $externalURL }}/user/runbooks/TenantRefused.md"
-      # The probe has its own tenant, so it cannot see this. The first case leaves out a tenant that
-      # is still being set up. In the second case, tokens of no known issuer have begun to arrive in
-      # place of those of a busy tenant that is still configured.
+      # The probe has its own tenant, so it cannot see this. Anybody can send bad tokens, so they only
+      # name the cause of missing calls. The alert then stays until a call passes, even at night.
       - alert: TokensRefused
         expr: |-
           (
-            sum by (tenant, result) (increase(quorumvault_tenant_tokens_total{result!="accepted"}[1m])) > 3
-              and on (tenant) max_over_time(tenant:quorumvault_tokens_accepted:sum[6h]) > 100
-            or on (tenant) label_replace(
-              sum by (tenant) (increase(quorumvault_tenant_tokens_total{result="accepted"}[1h])) > 500
-                and on (tenant) quorumvault_tenant_keys
-                and on () (quorumvault:tokens_of_no_tenant:increase1m > 3 unless quorumvault:tokens_of_no_tenant:increase1m offset 1h > 0),
-              "result", "iss", "", "")
+            group by (tenant, result) (ALERTS{alertname="TokensRefused",alertstate="firing"}) and on (tenant) quorumvault_tenant_keys
+            or on (tenant) topk by (tenant) (1, result:quorumvault_tokens_refused:increase5m)
+              > on (tenant) group_left step:quorumvault_calls_passed:usual5m{step="token"}
           )
-          and on (tenant) sum by (tenant) (increase(quorumvault_tenant_tokens_total{result="accepted"}[1m])) == 0
-        for: 3m
+          and on (tenant) step:quorumvault_calls_missing:sum{step="token"} > 40
+        for: 30s
         labels:
           severity: page
         annotations:
           summary: "All tokens of the tenant {{ $labels.tenant }} are refused (failed check: {{ $labels.result }})"
           description: >-
-            For three minutes, tokens of {{ $labels.tenant }} have kept arriving, and no node has
-            accepted any. The tenant's issuer or its settings have probably changed.
+            The usual calls of {{ $labels.tenant }} are missing, and refused tokens arrive in their
+            place. The tenant's issuer or its settings have probably changed.
           runbook_url: "{{ $externalURL }}/user/runbooks/TokensRefused.md"
-      # The probe cannot see this either. The last two clauses leave out a tenant that is still being
-      # set up, and one whose app usually tries a recovery for users who have no key.
+      # The probe cannot see this either.
       - alert: AccountsNotFound
         expr: |-
-          sum by (tenant) (increase(quorumvault_tenant_not_registered_total[1m])) > 3
-          and sum by (tenant) (increase(quorumvault_tenant_guesses_total{charged="yes"}[1m])) == 0
-          and sum by (tenant) (increase(quorumvault_tenant_guesses_total{charged="yes"}[6h])) > 100
-          unless sum by (tenant) (increase(quorumvault_tenant_not_registered_total[6h] offset 1h))
-            > sum by (tenant) (increase(quorumvault_tenant_guesses_total{charged="yes"}[6h] offset 1h))
-        for: 3m
+          (
+            group by (tenant) (ALERTS{alertname="AccountsNotFound",alertstate="firing"}) and on (tenant) quorumvault_tenant_keys
+            or sum by (tenant) (increase(quorumvault_tenant_not_registered_total[5m]))
+              > on (tenant) step:quorumvault_calls_passed:usual5m{step="key"}
+          )
+          and on (tenant) step:quorumvault_calls_missing:sum{step="key"} > 40
+        for: 30s
         labels:
           severity: page
         annotations:
           summary: "No recovery of the tenant {{ $labels.tenant }} finds a key"
           description: >-
-            For three minutes, users of {{ $labels.tenant }} have had valid tokens, but only for
+            The usual recoveries of {{ $labels.tenant }} are missing, and its valid tokens name only
             accounts without a key. The tenant's issuer has probably changed its user ids (sub).
           runbook_url: "{{ $externalURL }}/user/runbooks/AccountsNotFound.md"
+      # The signs of the two alerts above and of GuessesRunningOut, if one phone or chance may explain them.
+      - alert: UsersFailing
+        expr: |-
+          label_replace(
+            sum by (tenant) (result:quorumvault_tokens_refused:increase5m{result!="iss"}) > 15
+              and on (tenant) step:quorumvault_calls_missing:sum{step="token"},
+            "finding", "only refused tokens", "", "")
+          or label_replace(
+            sum by (tenant) (increase(quorumvault_tenant_not_registered_total[5m])) > 15
+              and on (tenant) step:quorumvault_calls_missing:sum{step="key"},
+            "finding", "only accounts without a key", "", "")
+          or label_replace(
+            tenant:quorumvault_accounts_lost:increase15m
+              > 4.5 + 4 * avg_over_time(tenant:quorumvault_accounts_lost:increase15m[1d] offset 15m),
+            "finding", "more lost accounts than usual", "", "")
+        labels:
+          severity: ticket
+        annotations:
+          summary: "The tenant {{ $labels.tenant }} has {{ $labels.finding }}"
+          description: >-
+            Users of {{ $labels.tenant }} may be failing. There are too few calls to tell that from
+            one broken phone, or from chance.
+          runbook_url: "{{ $externalURL }}/user/runbooks/UsersFailing.md"
       # The vault as a whole decides when this fires, because the short resource may keep changing.
       # Repeated bursts count too, because each of them silences ErrorsHigh for five minutes.
       - alert: Overloaded
@@ -234,7 +323,7 @@ groups:
             min_over_time(quorumvault_probe_success[1m]) == 1
             unless avg_over_time(quorumvault_probe_success[2m] offset 5m) < 0.8
           )
-          unless on (dc) quorumvault_draining == 1
+          unless on (dc, node) quorumvault_draining == 1
         for: 3m
         labels:
           severity: ticket
@@ -315,17 +404,20 @@ groups:
             The clock of the backup service or the probe differs from the nodes' by
             {{ $value | humanizeDuration }}. Backups stop if TLS or the storage refuses it.
           runbook_url: "{{ $externalURL }}/user/runbooks/ServicesClockSkew.md"
+      # The second case is the status's "0 more nodes may fail", unless ShareGiversShort says why.
       - alert: QuorumAtRisk
         expr: |-
           quorumvault:nodes_taking_part:count + quorumvault:nodes_unseen:count <= (quorumvault:nodes:count + 1) / 2
+          or quorumvault:nodes_usable:count + quorumvault:nodes_unseen:count <= (quorumvault:nodes:count + 1) / 2
+            unless max(quorumvault_share_givers) <= max(quorumvault_share_threshold)
         for: 1m
         labels:
           severity: page
         annotations:
           summary: "One more loss stops the vault"
           description: >-
-            Only {{ $value }} nodes take part in Raft and reach a majority. With three of five, one
-            more loss stops the vault; with fewer, it does not answer.
+            Only {{ $value }} nodes reach a majority and can serve clients. With three of five, one
+            more loss stops the vault; with fewer, calls fail.
           runbook_url: "{{ $externalURL }}/user/runbooks/QuorumAtRisk.md"
       - alert: NoLeader
         expr: |-
@@ -370,7 +462,7 @@ groups:
         expr: |-
           sum without (operation) (rate(quorumvault_hsm_errors_total[5m])) > 0.05
           unless (
-            sum without (operation) (rate(quorumvault_hsm_errors_total[1m])) == 0
+            sum without (operation) (quorumvault_hsm_errors_total - quorumvault_hsm_errors_total offset 1m) == 0
             unless sum without (operation) (rate(quorumvault_hsm_errors_total[5m] offset 10m)) > 0.05
           )
           or changes(quorumvault_hsm_sessions_lost_total[4m]) > 2
@@ -447,7 +539,7 @@ groups:
           quorumvault_disk_slow == 1
           or instance:quorumvault_disk_commit_seconds:p99_rate5m > 0.5
           unless (
-            histogram_quantile(0.99, rate(quorumvault_disk_commit_seconds_bucket[1m])) <= 0.5
+            histogram_quantile(0.99, quorumvault_disk_commit_seconds_bucket - quorumvault_disk_commit_seconds_bucket offset 1m) <= 0.5
             unless instance:quorumvault_disk_commit_seconds:p99_rate5m offset 10m > 0.5
           )
         for: 5m
@@ -516,31 +608,31 @@ groups:
             Node {{ $labels.peer }} has been over 5,000 entries behind the leader of a shard for
             five minutes.
           runbook_url: "{{ $externalURL }}/user/runbooks/ReplicaLags.md"
-      # A tenant with more logins has more users who forget their password. The second clause finds a
-      # caller that hangs up before the node has learnt the outcome of its guess.
+      # The second clause finds a caller that hangs up before the node has learnt the outcome of its guess.
       - alert: GuessesRunningOut
         expr: |-
-          sum by (tenant) (increase(quorumvault_tenant_last_guesses_total[15m]))
-            > clamp(sum by (tenant) (increase(quorumvault_tenant_proofs_total[15m])) / 100, 4.5, 20)
+          tenant:quorumvault_accounts_lost:increase15m > 12 + 4 * tenant:quorumvault_accounts_lost:usual15m
           or on () label_replace(
-            quantile(0.5, sum by (instance) (delta(quorumvault_records{state="exhausted"}[15m]))) > 20,
+            quorumvault:accounts_lost:increase15m > 20 + 4 * quorumvault:accounts_lost:usual15m,
             "tenant", "unknown", "", "")
         labels:
           severity: page
         annotations:
           summary: "Accounts of the tenant {{ $labels.tenant }} are running out of guesses"
           description: >-
-            Unusually many accounts have used their last guess within 15 minutes. Their keys are
+            Far more accounts than usual have used all guesses within 15 minutes. Their keys are
             destroyed when the grace period ends. `quorumvault cluster guesses` shows the caller.
           runbook_url: "{{ $externalURL }}/user/runbooks/GuessesRunningOut.md"
+      # A lock comes one grace period after the last guess, and that may be a day.
       - alert: LockoutSpike
-        expr: max(increase(quorumvault_lockouts_total[15m])) > 20
+        expr: |-
+          quantile(0.5, increase(quorumvault_lockouts_total[15m])) > 20 + 4 * max_over_time(quorumvault:accounts_lost:usual15m[1d])
         labels:
           severity: page
         annotations:
           summary: "Many accounts lost their keys"
           description: >-
-            More than 20 records ran out of guesses and were locked within 15 minutes. Either
+            Far more accounts than usual ran out of guesses and were locked within 15 minutes. Either
             an attacker guesses passwords, or an app sends wrong ones.
           runbook_url: "{{ $externalURL }}/user/runbooks/LockoutSpike.md"
       - alert: WrongShares
@@ -681,7 +773,7 @@ groups:
           runbook_url: "{{ $externalURL }}/user/runbooks/ChangeUnfinished.md"
       - alert: NodeAlarm
         expr: |-
-          quorumvault_host_alarms > 0 or increase(quorumvault_log_lines_dropped_total[1m]) > 0
+          quorumvault_host_alarms > 0 or quorumvault_log_lines_dropped_total - quorumvault_log_lines_dropped_total offset 1m > 0
         for: 10m
         labels:
           severity: ticket
@@ -717,7 +809,7 @@ groups:
         expr: |-
           sum without (reason) (rate(quorumvault_connections_cut_total{reason=~"room|refused"}[5m])) > 0.1
           unless (
-            sum without (reason) (rate(quorumvault_connections_cut_total{reason=~"room|refused"}[1m])) == 0
+            sum without (reason) (quorumvault_connections_cut_total{reason=~"room|refused"} - quorumvault_connections_cut_total offset 1m) == 0
             unless sum without (reason) (rate(quorumvault_connections_cut_total{reason=~"room|refused"}[5m] offset 10m)) > 0.1
           )
         for: 5m
@@ -734,7 +826,7 @@ groups:
         expr: |-
           instance:quorumvault_loop_late_seconds:p99_rate5m > 0.25
           unless (
-            histogram_quantile(0.99, rate(quorumvault_loop_late_seconds_bucket[1m])) <= 0.25
+            histogram_quantile(0.99, quorumvault_loop_late_seconds_bucket - quorumvault_loop_late_seconds_bucket offset 1m) <= 0.25
             unless instance:quorumvault_loop_late_seconds:p99_rate5m offset 15m > 0.25
           )
           or quantile_over_time(0.5, quorumvault_loop_late_max_seconds[5m]) > 0.25
@@ -763,8 +855,8 @@ groups:
               / sum without (code, route) (rate(quorumvault_requests_total[5m])) > 0.05
           )
           unless (
-            sum without (code, route) (rate(quorumvault_requests_total{code=~"internal|no-quorum|hsm-unavailable|ledger-full|busy"}[1m]))
-              <= 0.05 * sum without (code, route) (rate(quorumvault_requests_total[1m]))
+            sum without (code, route) (quorumvault_requests_total{code=~"internal|no-quorum|hsm-unavailable|ledger-full|busy"} - quorumvault_requests_total offset 1m)
+              <= 0.05 * sum without (code, route) (quorumvault_requests_total - quorumvault_requests_total offset 1m)
             unless instance:quorumvault_requests_failed:ratio_rate5m offset 10m > 0.05
           )
         for: 5m
@@ -781,7 +873,7 @@ groups:
         expr: |-
           instance_route:quorumvault_request_seconds:p99_rate5m > 3.2
           unless (
-            histogram_quantile(0.99, rate(quorumvault_request_seconds_bucket[1m])) <= 3.2
+            histogram_quantile(0.99, quorumvault_request_seconds_bucket - quorumvault_request_seconds_bucket offset 1m) <= 3.2
             unless instance_route:quorumvault_request_seconds:p99_rate5m offset 15m > 3.2
           )
         for: 10m
@@ -839,6 +931,17 @@ groups:
             No backup of the last three hours is stored. A restore would lose every registration
             since the last one.
           runbook_url: "{{ $externalURL }}/user/runbooks/BackupOld.md"
+      - alert: BackupLost
+        expr: |-
+          time() - (quantile(0.5, quorumvault_backup_lost_timestamp_seconds) > 0) < 86400
+        labels:
+          severity: ticket
+        annotations:
+          summary: "A backup has vanished from the storage"
+          description: >-
+            Within the last day, the newest backup was deleted or damaged. A new one may have been
+            made, but whatever removed the old one can remove that too.
+          runbook_url: "{{ $externalURL }}/user/runbooks/BackupLost.md"
       - alert: EndedListsOld
         expr: |-
           time() - quantile(0.5, quorumvault_backup_ended_timestamp_seconds) > 600

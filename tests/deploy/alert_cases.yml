@@ -18,6 +18,13 @@ Watchdog:
     at 33m: []
 
 MonitoringBlind:
+  two nodes that it cannot reach share a data center:
+    up{job="quorumvault",instance="node-1",dc="dc-1"}: "0x90"
+    up{job="quorumvault",instance="node-2",dc="dc-1"}: "0x90"
+    quorumvault_probe_success{instance="probe",node="1",dc="dc-1"}: "1x90"
+    quorumvault_probe_success{instance="probe",node="2",dc="dc-1"}: "1x90"
+    quorumvault_probe_timestamp_seconds{instance="probe"}: "0+60x90"
+    at 30m: ['{finding="cannot reach nodes that serve the probe"}']
   a slow probe:
     up{$1}: "0x90"
     up{$2}: "0x90"
@@ -634,12 +641,12 @@ ReplicaLags:
 
 GuessesRunningOut:
   fires:
-    quorumvault_tenant_last_guesses_total{$1,tenant="app"}: "0x29 3x60"
-    quorumvault_tenant_last_guesses_total{$2,tenant="app"}: "0x29 2x60"
+    quorumvault_tenant_last_guesses_total{$1,tenant="app"}: "0x29 7x60"
+    quorumvault_tenant_last_guesses_total{$2,tenant="app"}: "0x29 6x60"
     quorumvault_tenant_proofs_total{$1,tenant="app"}: "0x90"
     at 30m: ['{tenant="app"}']
   near miss:
-    quorumvault_tenant_last_guesses_total{$1,tenant="app"}: "0x29 4x60"
+    quorumvault_tenant_last_guesses_total{$1,tenant="app"}: "0x29 11x60"
     quorumvault_tenant_proofs_total{$1,tenant="app"}: "0x90"
     at 30m: []
   clears:
@@ -652,44 +659,77 @@ GuessesRunningOut:
     quorumvault_tenant_last_guesses_total{$1,tenant="app"}: "0+1x90"
     quorumvault_tenant_proofs_total{$1,tenant="app"}: "0+200x90"
     at 30m: []
+  most last guesses are right, as after a restore:
+    quorumvault_tenant_last_guesses_total{$1,tenant="app"}: "0x60 0+3x30"
+    quorumvault_tenant_proofs_total{$1,tenant="app"}: "0+30x90"
+    quorumvault_lockouts_total{$1}: "0x70 5x20"
+    at 80m: []
+  Prometheus has no history:
+    quorumvault_tenant_last_guesses_total{$1,tenant="app"}: "5000+20x10"
+    quorumvault_tenant_proofs_total{$1,tenant="app"}: "900000+30x10"
+    at 2m: ['{tenant="app"}']
+  the nodes of a busy vault do not count last guesses:
+    quorumvault_tenant_proofs_total{$1,tenant="app"}: "0+100x90"
+    quorumvault_lockouts_total{$1}: "0+2x90"
+    at 60m: []
   the caller hangs up:
     quorumvault_records{$1,shard="1",state="exhausted"}: "0+2x90"
     at 30m: ['{tenant="unknown"}']
 
 TokensRefused:
   fires:
-    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+10x30 300x60"
-    quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0x30 10+10x60"
-    at 34m: ['{tenant="app",result="kid"}']
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+30x30 900x60"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0x30 30+30x60"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="exp"}: "0+6x90"
+    at 36m: ['{tenant="app",result="kid"}']
   near miss:
     quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "300+1x90"
     quorumvault_tenant_tokens_total{$2,tenant="app",result="kid"}: "0+900x90"
     at 30m: []
   clears:
-    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "300x30 301+1x60"
-    quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0+10x90"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+30x20 600x9 601+1x60"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0+30x90"
+    quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
     at 30m: ['{tenant="app",result="kid"}']
     at 32m: []
+  the users give up, but the outage goes on:
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+30x30 900x420"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0x30 30+30x10 330x410"
+    quorumvault_tenant_keys{$1,tenant="app"}: "1x450"
+    at 450m: ['{tenant="app",result="kid"}']
   the nodes were restarted with the wrong key:
-    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "300x20 0x70"
-    quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0x20 10+10x70"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "3000+40x20 0x70"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0x20 40+40x70"
     at 30m: ['{tenant="app",result="kid"}']
   the issuer has another name, until the tenant is removed:
     quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+50x30 1500x60"
     quorumvault_requests_total{$1,code="token"}: "0x30 50+50x60"
     quorumvault_tenant_keys{$1,tenant="app"}: "1x40 stale"
-    at 34m: ['{tenant="app",result="iss"}']
+    at 36m: ['{tenant="app",result="iss"}']
     at 42m: []
   the tenant is being set up:
     quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "5x90"
     quorumvault_tenant_tokens_total{$1,tenant="app",result="aud"}: "0+10x90"
     at 30m: []
+  a stranger sends tokens in a quiet hour:
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+6x50 300x40"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="signature"}: "0+900x90"
+    at 58m: []
+    at 90m: []
+  a busy tenant falls silent, except for one phone:
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+300x30 9000x60"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="exp"}: "0+6x90"
+    at 40m: []
+  the probe has stopped, and a stranger sends tokens:
+    quorumvault_tenant_tokens_total{$1,tenant="quorumvault-probe",result="accepted"}: "0+90x30 2700x60"
+    quorumvault_tenant_tokens_total{$1,tenant="quorumvault-probe",result="kid"}: "0+900x90"
+    at 40m: []
 
 AccountsNotFound:
   fires:
     quorumvault_tenant_guesses_total{$1,tenant="app",charged="yes"}: "0+10x30 300x60"
     quorumvault_tenant_not_registered_total{$2,tenant="app"}: "0x30 10+10x60"
-    at 34m: ['{tenant="app"}']
+    at 36m: ['{tenant="app"}']
   near miss:
     quorumvault_tenant_guesses_total{$1,tenant="app",charged="yes"}: "0+10x90"
     quorumvault_tenant_not_registered_total{$2,tenant="app"}: "0+900x90"
@@ -697,8 +737,14 @@ AccountsNotFound:
   clears:
     quorumvault_tenant_guesses_total{$1,tenant="app",charged="yes"}: "0+10x20 200x9 201+1x60"
     quorumvault_tenant_not_registered_total{$2,tenant="app"}: "0x20 10+10x70"
+    quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
     at 30m: ['{tenant="app"}']
     at 32m: []
+  the users give up, but the outage goes on:
+    quorumvault_tenant_guesses_total{$1,tenant="app",charged="yes"}: "0+10x30 300x420"
+    quorumvault_tenant_not_registered_total{$2,tenant="app"}: "0x30 20+20x10 220x410"
+    quorumvault_tenant_keys{$1,tenant="app"}: "1x450"
+    at 450m: ['{tenant="app"}']
   the tenant is being set up:
     quorumvault_tenant_guesses_total{$1,tenant="app",charged="yes"}: "0+1x5 5x85"
     quorumvault_tenant_not_registered_total{$2,tenant="app"}: "0+10x90"
@@ -707,6 +753,39 @@ AccountsNotFound:
     quorumvault_tenant_guesses_total{$1,tenant="app",charged="yes"}: "0+2x80 160x10"
     quorumvault_tenant_not_registered_total{$2,tenant="app"}: "0+10x90"
     at 88m: []
+
+UsersFailing:
+  fires:
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+10x30 300x60"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0x30 10+10x60"
+    at 35m: ['{tenant="app",finding="only refused tokens"}']
+  near miss:
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "300+1x90"
+    quorumvault_tenant_tokens_total{$2,tenant="app",result="kid"}: "0+900x90"
+    quorumvault_tenant_last_guesses_total{$1,tenant="app"}: "0x29 4x60"
+    at 30m: []
+  clears:
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "300x30 301+1x60"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0+10x90"
+    at 30m: ['{tenant="app",finding="only refused tokens"}']
+    at 32m: []
+  the nodes of a quiet vault were restarted with the wrong key:
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "300x20 0x70"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0x20 10+10x70"
+    at 30m: ['{tenant="app",finding="only refused tokens"}']
+  a few recoveries find no key:
+    quorumvault_tenant_guesses_total{$1,tenant="app",charged="yes"}: "0+2x30 60x60"
+    quorumvault_tenant_not_registered_total{$2,tenant="app"}: "0x30 4+4x60"
+    at 35m: ['{tenant="app",finding="only accounts without a key"}']
+  five accounts use their last guess:
+    quorumvault_tenant_last_guesses_total{$1,tenant="app"}: "0x29 3x60"
+    quorumvault_tenant_last_guesses_total{$2,tenant="app"}: "0x29 2x60"
+    quorumvault_tenant_proofs_total{$1,tenant="app"}: "0x90"
+    at 30m: ['{tenant="app",finding="more lost accounts than usual"}']
+  an attacker hides the losses behind logins of its own:
+    quorumvault_tenant_last_guesses_total{$1,tenant="app"}: "0x60 0+2x30"
+    quorumvault_tenant_proofs_total{$1,tenant="app"}: "0+1x60 60+300x30"
+    at 75m: ['{tenant="app",finding="more lost accounts than usual"}']
 
 ProbeKeyGone:
   fires:
@@ -768,6 +847,15 @@ NodeAlarm:
     at 60m: []
 
 LockoutSpike:
+  a node catches up:
+    quorumvault_lockouts_total{$1}: "0+1x90"
+    quorumvault_lockouts_total{$2}: "0+1x90"
+    quorumvault_lockouts_total{$3}: "0x59 60+1x30"
+    at 65m: []
+  the locks of a busy day come at night, after a long grace period:
+    quorumvault_tenant_proofs_total{$1,tenant="app"}: "0+100x30 3000x90"
+    quorumvault_lockouts_total{$1}: "0x60 0+2x30"
+    at 80m: []
   fires:
     quorumvault_lockouts_total{$1}: "0+2x90"
     at 30m: ['{}']
@@ -1114,6 +1202,22 @@ BackupOld:
     quorumvault_backup_timestamp_seconds{node="3"}: "0x300"
     at 200m: ['{}']
     at 220m: []
+
+BackupLost:
+  fires:
+    quorumvault_backup_lost_timestamp_seconds{node="1"}: "0x9 600x50"
+    quorumvault_backup_lost_timestamp_seconds{node="2"}: "0x9 600x50"
+    quorumvault_backup_lost_timestamp_seconds{node="3"}: "0x60"
+    at 50m: ['{}']
+  near miss:
+    quorumvault_backup_lost_timestamp_seconds{node="1"}: "0x9 600x50"
+    quorumvault_backup_lost_timestamp_seconds{node="2"}: "0x60"
+    quorumvault_backup_lost_timestamp_seconds{node="3"}: "0x60"
+    at 50m: []
+  clears:
+    quorumvault_backup_lost_timestamp_seconds{node="1"}: "0 60x1450"
+    at 24h: ['{}']
+    at 1442m: []
 
 EndedListsOld:
   fires:

@@ -18,12 +18,14 @@ from tests.support.deploy.prometheus_rules import (
     ALL_RULES,
     METRIC,
     PROMETHEUS,
+    PROMTOOLS,
     RECORD,
     RECORDED,
     RULES,
     run_tool,
     with_records,
 )
+from tests.support.deploy.quicker import milliseconds
 
 ALERTS = [rule for rule in ALL_RULES if "alert" in rule]
 ALERTMANAGER = ROOT / "deploy" / "alertmanager"
@@ -41,13 +43,15 @@ def alert(request):
 
 @pytest.mark.slow
 def test_the_rules_and_the_configurations_are_well_formed():
-    run_tool("promtool", "check", "rules", str(RULES))
-    run_tool("promtool", "check", "config", str(PROMETHEUS / "prometheus.yml"))
+    for promtool in PROMTOOLS.values():
+        run_tool(promtool, "check", "rules", str(RULES))
+        run_tool(promtool, "check", "config", str(PROMETHEUS / "prometheus.yml"))
     run_tool("amtool", "check-config", *map(str, ALERTMANAGER.glob("*.yml")))
 
 
 @pytest.mark.slow
-def test_every_alert_fires_clears_and_ignores_a_near_miss(tmp_path, monkeypatch):
+@pytest.mark.parametrize("version", PROMTOOLS)
+def test_every_alert_fires_clears_and_ignores_a_near_miss(tmp_path, version):
     files = [PROMETHEUS / "tests" / "recorded.yml"]
     for alert in ALERTS:
         rules, tests = tmp_path / f"{name(alert)}-rules.yml", tmp_path / f"{name(alert)}.yml"
@@ -56,9 +60,14 @@ def test_every_alert_fires_clears_and_ignores_a_near_miss(tmp_path, monkeypatch)
         document = {"rule_files": [rules.name], "tests": promtool_tests(alert)}
         tests.write_text(yaml.safe_dump(document))
         files.append(tests)
-    if Path("/dev/shm").is_dir():
-        monkeypatch.setenv("TMPDIR", "/dev/shm")  # each case creates and syncs a database
-    run_tool("promtool", "test", "rules", *map(str, files))
+    run_tool(PROMTOOLS[version], "test", "rules", *map(str, files))
+
+
+def test_no_rule_needs_more_than_one_scrape_a_minute():
+    for rule in ALL_RULES:
+        pairs = r"(?:rate|increase|delta|changes)\([^()]*\[(\w+)\]"
+        windows = re.findall(pairs, rule["expr"])
+        assert all(milliseconds(each) >= 120_000 for each in windows), rule
 
 
 def test_every_case_belongs_to_an_alert():

@@ -6,13 +6,11 @@ from itertools import accumulate
 import pytest
 import yaml
 
-from tests.support.deploy.prometheus_rules import ALL_RULES, run_tool, with_records
+from tests.support.deploy.prometheus_rules import ALERTS, PROMTOOLS, run_tool, with_records
 
-STEP_S = 15
 REPAIR_S = 2100
 END_S = REPAIR_S + 1200
 LENGTHS_S = (15, 60, 105, 180, 240, 300, 360, 480, 600, 660, 900, 1500)
-ALERTS = {rule["alert"]: rule for rule in ALL_RULES if "alert" in rule}
 
 
 def histogram(name, good):
@@ -45,15 +43,15 @@ def test_every_alert_that_could_begin_late_is_tried():
         if re.search(r'\[\d|rate5m|fault="down"', rule["expr"])
         and rule.get("for", "1m") not in {"30s", "1m"}
     }
-    # alert_cases.yml has the rest. The first takes hours, and one good minute ends the next three.
-    # DutyFailing reports a bug, which remains although the duty works again.
-    rest = {"DiskFillsSoon", "TokensRefused", "AccountsNotFound", "NodeAlarm", "DutyFailing"}
+    # alert_cases.yml has the rest. The first takes hours. DutyFailing reports a bug, which remains
+    # although the duty works again.
+    rest = {"DiskFillsSoon", "DutyFailing"}
     assert could == {*FAULTS, *rest}
 
 
-def series(alert, instance, faulty_s):
+def series(alert, step_s, instance, faulty_s):
     for name, levels in FAULTS[alert].items():
-        values = [levels[at_s in faulty_s] for at_s in range(0, END_S + 1, STEP_S)]
+        values = [levels[at_s in faulty_s] for at_s in range(0, END_S + 1, step_s)]
         if re.search("_total|_bucket", name):
             values = accumulate(values)
         labelled = f'quorumvault_{name}instance="$"}}'.replace("$", str(instance))
@@ -62,24 +60,29 @@ def series(alert, instance, faulty_s):
 
 @pytest.mark.slow
 @pytest.mark.sample(2)
+@pytest.mark.parametrize(("version", "step_s"), [("2", 15), ("3", 15), ("3", 60)])
 @pytest.mark.parametrize("alert", FAULTS)
-def test_it_fires_for_a_long_or_recurring_fault_but_never_begins_late(alert, tmp_path):
+def test_it_fires_for_a_long_or_recurring_fault_but_never_begins_late(
+    alert, version, step_s, tmp_path
+):
     faults = {length: range(REPAIR_S - length, REPAIR_S) for length in LENGTHS_S}
     faults["recurring"] = {at_s for at_s in range(END_S) if at_s % 120 < 45}
     firing = 'ALERTS{alertstate="firing"}'
-    begins = f"({firing} unless {firing} offset {STEP_S}s)"
+    begins = f"({firing} unless {firing} offset {step_s}s)"
     must_be_empty = {
-        f"count_over_time({begins}[{END_S - REPAIR_S - 61}s:{STEP_S}s])": END_S,
-        f'absent(ALERTS{{alertstate="firing",instance="{LENGTHS_S[-1]}"}})': REPAIR_S - STEP_S,
+        f"count_over_time({begins}[{END_S - REPAIR_S - 61}s:{step_s}s])": END_S,
+        f'absent(ALERTS{{alertstate="firing",instance="{LENGTHS_S[-1]}"}})': REPAIR_S - step_s,
         'absent(ALERTS{alertstate="firing",instance="recurring"})': END_S,
     }
     test = {
-        "interval": f"{STEP_S}s",
-        "input_series": [each for fault in faults.items() for each in series(alert, *fault)],
+        "interval": f"{step_s}s",
+        "input_series": [
+            each for fault in faults.items() for each in series(alert, step_s, *fault)
+        ],
         "promql_expr_test": [{"expr": x, "eval_time": f"{at}s"} for x, at in must_be_empty.items()],
     }
     group = {"name": "quorumvault", "rules": with_records(ALERTS[alert])}
     (tmp_path / "rules.yml").write_text(yaml.safe_dump({"groups": [group]}))
-    document = {"rule_files": ["rules.yml"], "evaluation_interval": f"{STEP_S}s", "tests": [test]}
+    document = {"rule_files": ["rules.yml"], "evaluation_interval": f"{step_s}s", "tests": [test]}
     (tmp_path / "test.yml").write_text(yaml.safe_dump(document))
-    run_tool("promtool", "test", "rules", str(tmp_path / "test.yml"))
+    run_tool(PROMTOOLS[version], "test", "rules", str(tmp_path / "test.yml"))

@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.gate, pytest.mark.system, pytest.mark.timeout(180)]
 
 GUESSES = 2
 MANY = 24
-"""The alert LockoutSpike fires at more than 20 lockouts."""
+"""Without logins of users, the alert LockoutSpike fires at more than 20 lockouts."""
 
 
 @pytest.fixture(scope="module")
@@ -85,8 +85,8 @@ def spike(vault, watch):
 
 def test_many_lockouts_raise_an_alert_at_once(spike, watch):
     spike.fires(tenant="demo")
-    wait_until(lambda: "LockoutSpike" in watch.firing(), "the locks are reported too")
     spike.is_told_to("page")
+    wait_until(lambda: watch.told("LockoutSpike", "firing"), "the locks are sent too")
 
 
 @pytest.mark.parametrize("path", dashboards.FILES, ids=lambda path: path.stem)

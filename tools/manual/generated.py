@@ -5,9 +5,17 @@ from __future__ import annotations
 from typing import Final
 
 from tools import ROOT
-from tools.manual import api_page, commands_page, configuration_page, faults_page, python_page
+from tools.manual import (
+    alerts_page,
+    api_page,
+    commands_page,
+    configuration_page,
+    faults_page,
+    python_page,
+)
 
 PAGES: Final = {
+    "docs/reference/alerts.md": alerts_page.page,
     "docs/reference/client-api.md": api_page.page,
     "docs/reference/commands.md": commands_page.page,
     "docs/reference/configuration.md": configuration_page.page,

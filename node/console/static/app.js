@@ -19,7 +19,7 @@ const ANSWER_MS = 5000; // the node waits up to 3.5 s for its peers
 const STALE_MS = 6000; // three polls without an answer
 const TICK_MS = 1000;
 const WHY_LINES = 5;
-const LOCKOUTS = 20; // in 15 minutes; the threshold of the alert LockoutSpike
+const LOCKOUTS = 20; // in 15 minutes; the lowest threshold of the alert LockoutSpike
 
 const SAFE = "Nothing is lost or miscounted.";
 const VERDICTS = {

@@ -48,6 +48,12 @@ def rules(
                 lambda found: window(found[1], factor, longest_ms),
                 rule["expr"],
             )
+            # `x - x offset 1m` is a window too.
+            rule["expr"] = re.sub(
+                rf"( - \w+ offset )({DURATION})",
+                lambda found: found[1] + window(found[2], factor, longest_ms).strip("[]"),
+                rule["expr"],
+            )
     return quick
 
 
