@@ -58,7 +58,8 @@ def test_an_incident_is_reported_with_its_cause_and_its_repair_works(stack, on_c
         seen = on_call.read_until(incident.signs)
         assert incident.advice in " ".join(f"{seen} {runbooks.ALL[incident.alert].text}".split())
         assert name == "old-disk" or not DESTRUCTIVE.search(seen)
-        assert on_call.sent("page") in ([], [incident.alert])
+        pages = [each for each in on_call.sent("page") if each != incident.warned_by]
+        assert pages in ([], [incident.alert])
     finally:
         assert incident.story in stack.must("incident", UNDO="yes")
     kept(stack)

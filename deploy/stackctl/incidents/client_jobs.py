@@ -1,5 +1,6 @@
 """Faulty programs of a tenant. They run in a container, and use only accounts that they create."""
 
+import itertools
 import secrets
 import time
 from contextlib import suppress
@@ -9,6 +10,9 @@ from quorumvault.connection import load
 
 CONNECTION = "/tenant/connection.json"
 MAX_ACCOUNTS = 200
+GOOD_CALLS = 600
+PAUSE_S = 0.15
+"""Keeps the one account below its limit of 600 requests a minute."""
 
 
 def repeat_an_old_password() -> None:
@@ -31,11 +35,9 @@ def change_the_signing_key() -> None:
     connection = load(CONNECTION)
     token = connection.token("incident")
     with Vault(**connection.arguments, token=lambda: token, state_file=None) as vault:
-        for _ in range(150):
+        for call in itertools.count():
+            if call == GOOD_CALLS:
+                token = f"{token.rpartition('.')[0]}.{secrets.token_urlsafe(64)}"
             with suppress(VaultError):
                 vault.status()
-        token = f"{token.rpartition('.')[0]}.{secrets.token_urlsafe(64)}"
-        while True:
-            with suppress(VaultError):
-                vault.status()
-            time.sleep(0.5)
+            time.sleep(PAUSE_S)

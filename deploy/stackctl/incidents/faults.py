@@ -13,10 +13,11 @@ import shutil
 import time
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Literal, Protocol
 
-from stackctl import SEATS, health
+from stackctl import SEATS, StackError, health
 from stackctl.docker import docker, must, run
 
 if TYPE_CHECKING:
@@ -29,6 +30,7 @@ STRANGER: Final = 200
 """The last number of the mesh address of a container that an incident adds."""
 SPARE_KIB: Final = 200 * 1024
 SPARE_FILES: Final = 2000
+FIRST_BACKUP_S: Final = 300
 
 
 class Fault(Protocol):
@@ -102,6 +104,56 @@ class Edit:
             (machine.path(name), Path(f"{note}.good"), Path(f"{note}.bad"))
             for name, note in zip(names, notes, strict=True)
         ]
+
+
+@dataclass(frozen=True)
+class ExpiredCertificates:
+    """The renewal has stopped, and the certificates of running nodes expire."""
+
+    seats: tuple[int, ...]
+
+    def cause(self, machine: Machine) -> None:
+        run("docker", "stop", machine.container("renew"))
+        self._edit(machine).cause(machine)
+        Reload().cause(machine)
+
+    def repair(self, machine: Machine) -> None:
+        self._edit(machine).repair(machine)
+        Reload().repair(machine)
+
+    def _edit(self, machine: Machine) -> Edit:
+        return Edit("node-{}/etc/cert.pem", self.seats, partial(_shortened, machine))
+
+
+def _shortened(machine: Machine, certificate: str) -> str:
+    key = machine.path("ceremony/cluster/offline/ca.key")
+    source = Path(__file__).with_name("short_certificate.py").read_text()
+    done = run(
+        "docker", "run", "--rm", "--interactive", "--network=none", "--cap-drop=ALL",
+        f"--mount=type=bind,source={key},target=/ca.key,readonly", "--entrypoint=python3",
+        machine.stack.settings.image, "-Pc", source, given=certificate.encode(),
+    )  # fmt: skip
+    return must(done)
+
+
+class DeletedShards:
+    """The shard files of all backups are gone. They only get another name, so nothing is lost."""
+
+    def cause(self, machine: Machine) -> None:
+        folder, end = machine.path("backups"), time.monotonic() + FIRST_BACKUP_S
+        while not any(folder.rglob("backup.json")):
+            if time.monotonic() > end:
+                raise StackError("this stack has no backup yet: run 'make incident UNDO=yes'")
+            time.sleep(health.POLL_S)
+        for file in list(folder.rglob("shard-*")):
+            file.rename(file.with_name(f"deleted-{file.name}"))
+
+    def repair(self, machine: Machine) -> None:
+        with machine.stopped("backup", *NODES):
+            for file in list(machine.path("backups").rglob("deleted-shard-*")):
+                file.rename(file.with_name(file.name.removeprefix("deleted-")))
+            for node in NODES:  # otherwise the alert would stay for a day
+                machine.path(f"{node}/data/last-backup.json").unlink(missing_ok=True)
 
 
 @dataclass(frozen=True)
@@ -233,14 +285,14 @@ class FullDisk:
 
     def repair(self, machine: Machine) -> None:
         path = machine.path(self.service)
-        partial, saved = path.with_suffix(".saving"), path.with_suffix(".saved")
+        saving, saved = path.with_suffix(".saving"), path.with_suffix(".saved")
         with machine.stopped(self.service, "renew"):
             if path.is_mount():
-                for each in (path / "spool", partial, saved):
+                for each in (path / "spool", saving, saved):
                     shutil.rmtree(each, ignore_errors=True)
-                must(run("cp", "-aT", path, partial))
-                must(run("sync", "--file-system", partial))
-                partial.rename(saved)
+                must(run("cp", "-aT", path, saving))
+                must(run("sync", "--file-system", saving))
+                saving.rename(saved)
             machine.unmount(self.service)
             if saved.exists():
                 shutil.rmtree(path, ignore_errors=True)

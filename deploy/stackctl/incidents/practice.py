@@ -60,7 +60,7 @@ def _possible(machine: Machine) -> list[str]:
     has_own_probe = "--key" in machine.inspect("probe", "{{.Config.Cmd}}")
     names = [name for name, each in INCIDENTS.items() if has_own_probe or not each.needs_own_probe]
     if machine.stack.settings.backup_url != "volume":
-        names.remove("read-only-backups")
+        names = [name for name in names if name not in {"read-only-backups", "deleted-backups"}]
     if machine.stack.settings.wan != "none":  # the nodes reach each other through a proxy
         names = [name for name in names if name not in {"broken-switch", "taken-address"}]
     return names

@@ -13,7 +13,9 @@ from stackctl.docker import must, run
 from stackctl.incidents.faults import (
     NODES,
     Client,
+    DeletedShards,
     Edit,
+    ExpiredCertificates,
     Fault,
     Firewall,
     ForgottenContainer,
@@ -37,12 +39,13 @@ class Incident(NamedTuple):
     Attributes:
         story: what has happened.
         faults: they are caused in this order, and repaired in the same order.
-        alert: the alert that is sent. If any alert pages, it is this one.
+        alert: the alert that is sent. No other one pages, except for `warned_by`.
         signs: words that name the cause, in an alert, `make status`, `cluster guesses`, `events` or
             the last line of a log.
         advice: the words, there or in the alert's runbook, that lead to the repair.
         source: a public report of the same cause in another system.
         needs_own_probe: the alert fires only if the probe has a tenant of its own.
+        warned_by: an alert that pages before the harm begins.
 
     """
 
@@ -53,6 +56,7 @@ class Incident(NamedTuple):
     advice: str
     source: str = ""
     needs_own_probe: bool = False
+    warned_by: str = ""
 
 
 def _another_key(_: str) -> str:
@@ -155,6 +159,21 @@ INCIDENTS: Final = {
         "EndedListsOld",
         ("Read-only file system",),
         "repair the storage",
+    ),
+    "deleted-backups": Incident(
+        "A cleanup job deleted the shard files of all backups.",
+        (DeletedShards(),),
+        "BackupLost",
+        ("backups lost: 2 more nodes may fail", "a backup vanished from the storage"),
+        "Stop the job",
+    ),
+    "expired-certificates": Incident(
+        "The certificates of nodes 1 to 3 expired, while their open links went on working.",
+        (ExpiredCertificates((1, 2, 3)),),
+        "ClientsRefused",
+        ("degraded: 0 more nodes", "certificate has expired", "do not restart node 1-3"),
+        "Renew the certificates",
+        warned_by="CertificateExpiresSoon",
     ),
     "broken-switch": Incident(
         "A switch drops the packets between nodes 1 and 3, and no others.",
