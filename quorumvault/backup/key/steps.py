@@ -1,6 +1,6 @@
 """The durable steps of every change to the backup key, and how they are finished after a kill.
 
-The order of the steps makes a kill harmless at any moment (ADR 14 has a table):
+The order of the steps makes a kill harmless at any moment (ADR 14):
 
 1. A new key is saved in slot `next` before anything else knows it.
 2. The profile names the change before the vault is asked.
