@@ -104,14 +104,18 @@ groups:
             or step:quorumvault_calls_passed:usual5m
           )
           and step:quorumvault_calls_passed:increase5m == 0
+      - record: tenant:quorumvault_tokens_accepted:sum
+        expr: sum by (tenant) (quorumvault_tenant_tokens_total{result="accepted"})
+      - record: quorumvault:tokens_of_no_tenant:increase1m
+        expr: |-
+          60 * (sum(rate(quorumvault_requests_total{code="token"}[5m]))
+            - (sum(rate(quorumvault_tenant_tokens_total{result!="accepted"}[5m])) or vector(0)))
       # Tokens of no known issuer could be those of any tenant, so each has them as the result "iss".
       - record: result:quorumvault_tokens_refused:increase5m
         expr: |-
           sum by (tenant, result) (increase(quorumvault_tenant_tokens_total{result!="accepted"}[5m]))
-          or label_replace(group by (tenant) (quorumvault_tenant_keys), "result", "iss", "", "") * scalar(
-            sum(increase(quorumvault_requests_total{code="token"}[5m]))
-            - (sum(increase(quorumvault_tenant_tokens_total{result!="accepted"}[5m])) or vector(0))
-            or vector(0))
+          or label_replace(group by (tenant) (quorumvault_tenant_keys), "result", "iss", "", "")
+            * on () group_left quorumvault:tokens_of_no_tenant:increase1m * 5
       # Accounts whose last guess was wrong. Every node counts all of them, and the median leaves out
       # a node that is catching up.
       - record: quorumvault:accounts_lost:increase15m

@@ -37,7 +37,7 @@ def validate(vault, node, *options):
 def test_two_wrong_clocks_make_only_their_own_nodes_unready(vault):
     views, alerts = examine(vault, FAULTS["clock-behind"])
     assert views.status == "degraded, 0"
-    assert {"ClockSkew", "ProbeFailing"} <= set(alerts)
+    assert {"ClockSkew", "ProbeFailing", "QuorumAtRisk"} <= set(alerts)
     assert vault.probe(5, "/readyz?exclude=hsm&exclude=clock")[0] == 200
     assert vault.command("probe", "--node", "5").exit_code == 6
     assert vault.command("probe", "--node", "3").exit_code == 0

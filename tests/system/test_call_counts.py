@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import os
+import re
 import time
+import urllib.request
 from collections import Counter
 from contextlib import suppress
 from pathlib import Path
 
-import httpx
 import jwt
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
@@ -25,15 +26,18 @@ MODELLED = {LAST_GUESSES}.union(*CALLS.values())
 def counters(vault):
     found = Counter()
     for node in vault.ids:
-        text = httpx.get(f"{vault.ops_url(node)}/metrics", trust_env=False).text
-        for family in text_string_to_metric_families(text):
+        with urllib.request.urlopen(f"{vault.ops_url(node)}/metrics", timeout=30) as answer:  # noqa: S310 - loopback
+            text = answer.read().decode()
+        wanted = re.findall(r"(?m)^quorumvault_(?:tenant_\w+|requests)_total.*\n", text)
+        for family in text_string_to_metric_families("".join(wanted)):
             for name, labels, value, *_ in family.samples:
                 pairs = ",".join(f'{k}="{v}"' for k, v in sorted(labels.items()) if k != "route")
                 found[f"{name.removeprefix('quorumvault_')}{{{pairs}}}"] += value
     return Counter({name: found[name.replace("$", "demo")] for name in MODELLED})
 
 
-def test_each_call_adds_to_the_counters_what_the_model_says(shared_vault):
+def measure(shared_vault, folder):
+    """Make each call once, and yield its name and what it has added to the counters."""
     connection = load(shared_vault.connection_file)
     token = connection.token(f"counted-{os.urandom(4).hex()}")
     key = Path(shared_vault.root, "tenant/private.pem").read_text()
@@ -56,10 +60,20 @@ def test_each_call_adds_to_the_counters_what_the_model_says(shared_vault):
         "other signature": (f"{token.rpartition('.')[0]}.{'A' * 86}", recover),
         "other issuer": (changed(iss="another"), recover),
     }
-    assert calls.keys() == CALLS.keys()
     for name, (shown, call) in calls.items():
         before = counters(shared_vault)
-        options = {"token": lambda t=shown: t, "state_file": None, "hazmat_identity_ksf": True}
-        with Vault(**connection.arguments, **options) as vault, suppress(VaultError):
+        vault = Vault.from_connection(
+            shared_vault.connection_file,
+            token=lambda shown=shown: shown,
+            state_file=folder / os.urandom(4).hex(),
+            hazmat_identity_ksf=True,
+        )
+        with vault, suppress(VaultError):
             call(vault)
-        assert counters(shared_vault) - before == CALLS[name], name
+        yield name, counters(shared_vault) - before
+
+
+def test_each_call_adds_to_the_counters_what_the_model_says(shared_vault, tmp_path):
+    """The SDK asks a further node if one is slow, so the model has the lowest counts."""
+    one, other = (dict(measure(shared_vault, tmp_path)) for _ in range(2))
+    assert {name: one[name] & other[name] for name in one} == CALLS

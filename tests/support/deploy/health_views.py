@@ -26,7 +26,7 @@ from tests.support.waiting import wait_until
 RULES = DEPLOY / "prometheus" / "rules.yml"
 MINUTES = 31
 """The alerts are evaluated over this time, which exceeds the delay of the alert DrainedLong."""
-UNRELATED = {"Watchdog", "BackupOld"}
+UNRELATED = {"Watchdog", "BackupOld", "BackupLost"}
 
 
 @dataclass
