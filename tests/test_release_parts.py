@@ -18,16 +18,19 @@ from tests.support import ROOT, machine
 from tests.support.deploy.compose_stack import PLACES, Stack
 from tools.runs.parts import GATE, PLATFORMS, SELECTIONS
 
+OLD_MARKED = (
+    "containers incidents upgrades images sites kubernetes machines packages desktops "
+    "python-hosts nodes simulations progress backups libraries"
+)
+"""The targets `test-release-NAME` of release 0.7.0 that run some of the tests of `test-marked`."""
 OLD_PARTS = {
-    "test-marked": "containers incidents upgrades images sites kubernetes machines packages "
-    "desktops python-hosts nodes simulations progress backups libraries",
     "test-clients-release": "typescript mobile phones languages clients",
     "test-trials": "scale operations",
     "bug-bank": "bugs-1 bugs-2",
     "soak": "soak",
     "fuzz": "fuzz-replicated fuzz-python fuzz-rust",
 }
-"""The targets `test-release-NAME` of release 0.7.0, by the target that now runs their tests."""
+"""The other targets of that kind, by the target that now runs their tests."""
 
 
 @functools.cache
@@ -66,6 +69,18 @@ def test_each_part_of_the_old_test_release_runs_the_target_that_has_its_tests(ta
         assert commands(f"test-release-{name}") == commands(target) != []
     (whole,) = commands("test-release")
     assert target in whole.split()
+
+
+def test_an_old_target_for_marked_tests_runs_some_files_and_not_all():
+    files = [file for file in files_of_tests("test_*.py") if file.is_relative_to("tests")]
+    found = commands(*(f"test-release-{name}" for name in OLD_MARKED.split()))
+    (whole,) = commands("test-marked")
+    assert len(found) == len(OLD_MARKED.split())
+    for command in found:
+        assert command.startswith(whole)
+        assert any(collects(command, file) for file in files), command
+        assert not all(collects(command, file) for file in files), command
+    assert "test-marked" in commands("test-release")[0].split()
 
 
 @pytest.mark.slow
