@@ -1,4 +1,8 @@
-"""A custodian's words as people write them down; errors name a word's place, never the word."""
+"""A custodian's words as people write them down; errors name a word's place, never the word.
+
+The first four letters of each word are enough. Any case, punctuation, numbered lists and columns
+are accepted.
+"""
 
 from __future__ import annotations
 

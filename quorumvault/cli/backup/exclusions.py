@@ -85,7 +85,11 @@ def _can_be_read_again(path: str) -> bool:
 
 
 def read_files(paths: Iterable[Path]) -> Iterator[str]:
-    """The patterns in these exclude files; raises InputError."""
+    """The patterns in these exclude files; raises InputError.
+
+    Each line has one pattern, with or without quotes. Blank lines and lines that begin with `#` are
+    skipped, and `!pattern` is refused.
+    """
     for path in paths:
         lines = map(str.strip, read_text(path, "--exclude-file").split("\n"))
         for number, line in enumerate(lines, start=1):
