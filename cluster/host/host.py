@@ -24,7 +24,7 @@ acknowledgements leave (`cluster.raft.durability`). A node that acknowledged an 
 a crash could help to elect a leader without that entry. If the entry was a counted guess, the guess
 would be free.
 
-Two gates come before all of this. A starting node says nothing until the HSM has recorded its
+Two checks come before all of this. A starting node says nothing until the HSM has recorded its
 start, and it runs no Raft until its peers have confirmed that its disk has not gone back in time
 (`cluster.raft.rollback_check`).
 
