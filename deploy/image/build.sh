@@ -8,7 +8,14 @@ set -eu
 cd "$(dirname "$0")/../.."
 mkdir -p dist
 work=$(mktemp -d dist/image.XXXXXX)
-trap 'rm -rf "$work"' EXIT
+trusted=deploy/image/extra-ca/this-machine.crt
+# A new file among the authorities would void the cache of an image that Compose has built.
+clean_up() {
+    [ ! -e "$work/trusted-is-new" ] ||
+        [ -z "$(docker images --quiet --filter label=quorumvault.build-network=default)" ] || rm -f $trusted
+    rm -rf "$work"
+}
+trap clean_up EXIT
 trap 'exit 130' INT TERM
 
 file=deploy/image/Dockerfile name=${1:-quorumvault:local}
@@ -54,7 +61,8 @@ build() {
 build_with_this_machines_network() {
     # The authorities go into a file, because they may not fit into a variable.
     { [ -n "${EXTRA_CA:-}" ] || awk 1 /usr/local/share/ca-certificates/*.crt 2>/dev/null || true; } >"$work/added"
-    mv "$work/added" deploy/image/extra-ca/this-machine.crt
+    [ -e $trusted ] || touch "$work/trusted-is-new"
+    mv "$work/added" $trusted
     build --network host --label quorumvault.build-network=host "$@"
 }
 
@@ -62,9 +70,10 @@ echo "  building $name; the first time this takes some minutes" >&2
 # Another network or another authority voids the cache, and the crate would be compiled again.
 # So an image that Compose has built is built in the same way, as long as that works.
 network=$(docker image inspect --format '{{index .Config.Labels "quorumvault.build-network"}}' "$name" 2>/dev/null) || true
-if [ "$network" = default ]; then
-    build "$@" || grep -q 'could not compile' "$work/log" || build_with_this_machines_network "$@" || true
-else
+if [ "$network" != default ]; then
+    build_with_this_machines_network "$@" || true
+elif ! build "$@" && ! grep -q 'could not compile' "$work/log"; then
+    echo "  the build failed: trying again with this machine's network and authorities" >&2
     build_with_this_machines_network "$@" || true
 fi
 [ -e "$work/built" ] || {

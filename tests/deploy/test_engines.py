@@ -99,7 +99,6 @@ def key(clone):
 @pytest.fixture(scope="module")
 def managed(clone, key):
     """The first `make up` records the commit in the image, so it restarts each node."""
-    clone.compose("docker compose --profile monitoring up -d")
     clone.make("make up MONITORING=yes")
 
 
@@ -141,13 +140,12 @@ def test_the_key_outlasts_the_faults_of_the_manual_and_restarts(clone, key):
 
 @pytest.mark.usefixtures("managed")
 def test_make_up_takes_the_steps_of_compose_from_the_cache(clone):
-    for step in ("--out /tmp/crate", "--out /wheel", "apt-install prometheus"):
-        assert len(clone.built(step)) == 1, step
+    assert len(clone.built("--out /tmp/crate")) == len(clone.built("--out /wheel")) == 1
 
 
 @pytest.mark.usefixtures("managed")
 def test_an_unchanged_clone_builds_nothing_and_restarts_nothing(clone):
-    containers = "docker ps --format '{{.Names}} {{.ID}}' | sort"
+    containers = "docker ps --all --format '{{.Names}} {{.ID}}' | sort"
     before = clone.built(), clone.engine.run(containers)
     assert clone.restarted_by("make up") == []
     assert (clone.built(), clone.engine.run(containers)) == before
@@ -172,18 +170,21 @@ def test_a_lost_node_is_replaced(clone, key):
     assert clone.record("recover") == key
 
 
-@pytest.mark.usefixtures("managed")
 def test_a_build_uses_the_machines_network_once_containers_have_none(clone):
     """The monitoring's image is the smaller one. Another name of the mirror voids its cache."""
     image, rule = "quorumvault-monitoring:test", "FORWARD --in-interface docker0 --jump REJECT"
     label = '{{index .Config.Labels "quorumvault.build-network"}}'
-    mirror = ENVIRONMENT.get("DEBIAN_MIRROR", "http://deb.debian.org").removesuffix("/debian")
-    clone.make(f"docker tag quorumvault-monitoring:local {image}; iptables --insert {rule}")
+    mirror = ENVIRONMENT.get("DEBIAN_MIRROR", "http://deb.debian.org")
+    other = mirror.removesuffix("/debian") if mirror.endswith("/debian") else f"{mirror}/debian"
+    clone.compose(f"QUORUMVAULT_MONITORING_IMAGE={image} docker compose build prometheus")
+    clone.make(f"iptables --insert {rule}")
     try:
-        clone.make(f"DEBIAN_MIRROR={mirror}/debian deploy/image/build.sh --monitoring {image}")
+        said = clone.make(f"DEBIAN_MIRROR={other} deploy/image/build.sh --monitoring {image}")
     finally:
         clone.make(f"iptables --delete {rule}")
+    assert "trying again with this machine's network" in said
     assert clone.make(f"docker image inspect --format '{label}' {image}") == "host\n"
+    assert not (clone.root / "deploy/image/extra-ca/this-machine.crt").exists()
 
 
 def test_a_site_is_installed_from_a_saved_image(clone):
