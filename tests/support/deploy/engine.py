@@ -10,9 +10,9 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import shutil
 import signal
 import subprocess
-import tempfile
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -104,21 +104,24 @@ def _unpack(version: Version, programs: Path) -> None:
         (programs / "usr/libexec/docker/cli-plugins/docker-compose").symlink_to(NEWEST_COMPOSE)
 
 
-def _remove_cgroups(name: str) -> None:
+def _remove(folder: Path) -> None:
+    """Remove the files and cgroups of an engine that has ended."""
     root = Path("/sys/fs/cgroup")
-    for group in (*root.glob(name), *root.glob(f"*/{name}")):
-        for folder, _, _ in os.walk(group, topdown=False):
-            Path(folder).rmdir()
+    for group in (*root.glob(folder.name), *root.glob(f"*/{folder.name}")):
+        for each, _, _ in os.walk(group, topdown=False):
+            Path(each).rmdir()
+    if folder.exists():
+        shutil.rmtree(folder)
 
 
 @contextlib.contextmanager
 def own_engine(name: str) -> Iterator[Engine]:
     """Download and start an engine without images, and remove all of it at the end."""
-    version = VERSIONS[name]
-    with contextlib.ExitStack() as cleanup:
-        temporary = tempfile.TemporaryDirectory(prefix="quorumvault-engine-", dir="/var/tmp")
-        folder = Path(cleanup.enter_context(temporary))
-        folder.chmod(0o755)
+    version, folder = VERSIONS[name], Path(f"/var/tmp/quorumvault-engine-{name}")
+    with claim(f"{name} engine"), contextlib.ExitStack() as cleanup:
+        _remove(folder)  # A run that was killed has left these.
+        folder.mkdir()
+        cleanup.callback(_remove, folder)
         _unpack(version, folder / "programs")
         settings = version.settings | {
             "data-root": str(folder / "docker"),
@@ -126,24 +129,36 @@ def own_engine(name: str) -> Iterator[Engine]:
             "exec-opts": ["native.cgroupdriver=cgroupfs"],
         }
         (folder / "daemon.json").write_text(json.dumps(settings))
-        cleanup.callback(_remove_cgroups, folder.name)
+        log, processes = folder / LOG, []
 
-        log = folder / LOG
-        output = {"stdout": cleanup.enter_context(log.open("w")), "stderr": subprocess.STDOUT}
-        unshare = ["unshare", "--net", "--mount", "--pid", "--kill-child", "--mount-proc"]
+        def start(*argv: str | Path) -> subprocess.Popen:
+            with log.open("a") as output:
+                process = subprocess.Popen(
+                    ["/usr/bin/setpriv", "--pdeathsig=KILL", *argv],
+                    env={"PATH": SYSTEM_PATH},
+                    stdout=output,
+                    stderr=subprocess.STDOUT,
+                )
+            processes.append(process)
+            cleanup.callback(_kill, process)
+            return process
+
+        def wait_for(condition) -> None:
+            with contextlib.suppress(AssertionError):
+                wait_until(
+                    lambda: condition() or any(each.poll() is not None for each in processes),
+                    timeout_s=START_S,
+                )
+            assert condition(), f"the {name} engine did not start:\n{log.read_text()}"
+
         boot = [Path(__file__).with_name("engine_boot.sh"), folder, folder / "programs"]
-        daemon = subprocess.Popen([*unshare, *boot], env={"PATH": SYSTEM_PATH}, **output)
-        cleanup.callback(_kill, daemon)
-
-        def wait_for(condition, what: str) -> None:
-            wait_until(lambda: daemon.poll() is not None or condition(), what, START_S)
-            assert daemon.poll() is None, f"the {name} engine did not start:\n{log.read_text()}"
-
-        wait_for((folder / "entered").exists, "the engine has its namespaces")
-        (pid,) = _children(daemon)
-        slirp = ["slirp4netns", "--configure", "--disable-host-loopback", str(pid), "tap0"]
-        cleanup.callback(_kill, subprocess.Popen(slirp, **output))
-        wait_for(lambda: "API listen on" in log.read_text(), "the engine listens")
+        unshare = start(
+            "unshare", "--net", "--mount", "--pid", "--kill-child", "--mount-proc", *boot
+        )
+        wait_for((folder / "entered").exists)
+        (pid,) = _children(unshare)
+        start("slirp4netns", "--configure", "--disable-host-loopback", str(pid), "tap0")
+        wait_for(lambda: "API listen on" in log.read_text())
         yield Engine(version, folder, pid)
 
 

@@ -29,6 +29,8 @@ mount -t overlay -o lowerdir=/etc,upperdir=etc-changes,workdir=etc-work overlay 
 mount --bind srv /srv
 rm -f /etc/resolv.conf
 echo "nameserver 10.0.2.3" >/etc/resolv.conf # the address at which slirp4netns answers
+# Otherwise 'sudo docker' would read root's settings, which can name another daemon.
+echo 'Defaults env_keep += DOCKER_CONFIG' >/etc/sudoers.d/quorumvault-engine
 mount --make-rshared /
 
 touch entered
