@@ -8,9 +8,10 @@
 #   --test-all   also Prometheus 2 and 3 and Alertmanager (for the alerts), Docker's Compose and buildx,
 #                systemd-analyze, ssh, Helm, valgrind, those of --base, and Apache, OpenSSH's server
 #                and rclone (as storages for backups)
-#   --release    also nginx and SeaweedFS (as storages for backups), HAProxy, Canaille (an identity provider),
-#                opencryptoki (a PKCS#11 library), NTFS, ext2 and Debian's rclone (as targets of
-#                restores), Firefox, WebKitGTK with Xvfb, Kubernetes, Wine, MinGW, sudo, and those of --bench and --nat64
+#   --release    also nginx and SeaweedFS (as storages for backups), HAProxy, Compose 1.29, Canaille
+#                (an identity provider), opencryptoki (a PKCS#11 library), NTFS, ext2 and Debian's rclone
+#                (as targets of restores), Firefox, WebKitGTK with Xvfb, Kubernetes, Wine, MinGW, sudo, and those
+#                of --bench and --nat64
 #   --bench      only etcd and HashiCorp Vault, for comparison
 #   --nat64      only Unbound and TAYGA, for a network with DNS64 and NAT64
 #   --engines    only what the tests' own Docker engines need: the newest Compose, Compose 1.29, slirp4netns and sudo
@@ -50,16 +51,18 @@ for_the_base() {
     [ -e /usr/share/keyrings/debian-archive-keyring.gpg ] || need debian-archive-keyring
 }
 
+# Debian keeps libraries in /usr/lib/PROCESSOR-linux-gnu, and Fedora in /usr/lib64.
+has_library() { [ -n "$(find /usr/lib/*-linux-* /usr/lib64 -maxdepth 2 -name "$1" 2>/dev/null)" ]; }
+
 for_the_tests() {
     [ -e /usr/include/p11-kit-1/p11-kit/pkcs11.h ] || need libp11-kit-dev
-    [ -n "$(find /usr/lib -maxdepth 3 -name p11-kit-client.so 2>/dev/null)" ] || need p11-kit-modules
+    has_library p11-kit-client.so || need p11-kit-modules
     has p11-kit || need p11-kit
     has ip || need iproute2
-    [ -n "$(find /usr/lib/*-linux-* -maxdepth 2 -name libsoftokn3.so 2>/dev/null)" ] || need libnss3
-    for library in /usr/lib/libsodium.so.23 /usr/lib/*/libsodium.so.23; do
-        [ -e "$library" ] && return
-    done
-    need libsodium23
+    has_library libsoftokn3.so || need libnss3
+    has_library 'libsodium.so.*' || need libsodium-dev # the library's own package has its version in its name
+    [ -z "$missing" ] || has apt-get || ! has dnf ||
+        fail "the tests need more packages: run 'sudo dnf install p11-kit-devel p11-kit-server p11-kit-client iproute nss-softokn libsodium --skip-unavailable', then run this again"
 }
 
 # Two clones that are set up at once take turns in /usr/local/lib.
@@ -153,6 +156,7 @@ for_the_engines() {
 for_a_release() {
     from_conda_forge seaweedfs seaweedfs weed
     has sudo || need sudo
+    [ -x /usr/bin/docker-compose ] || need docker-compose
     unpack nginx nginx nginx libnginx-mod-http-dav-ext
     unpack haproxy haproxy haproxy liblua5.3-0 libopentracing-c-wrapper0 libopentracing1
     unpack opencryptoki pkcsslotd opencryptoki libopencryptoki0

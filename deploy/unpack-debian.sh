@@ -15,7 +15,7 @@ echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] ${mirror%/d
 
 apt_get() {
     (cd "$work" && apt-get -qq -o APT::Update::Error-Mode=any -o APT::Sandbox::User=root -o Acquire::Languages=none "$@") || {
-        echo "apt-get could not download the packages of Debian $suite: read the lines above, and check DEBIAN_MIRROR" >&2
+        echo "apt-get could not download the packages of Debian $suite: read the lines above. Check DEBIAN_MIRROR, and update debian-archive-keyring if a key is missing" >&2
         exit 1
     }
 }

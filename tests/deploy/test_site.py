@@ -62,8 +62,6 @@ Python does not see a signal that arrives just before a read, until that read re
 (INSTALL,) = PAGE["Install"]
 (APPLY,) = PAGE["Apply a change"]
 (CHECK,) = CREATE["4. Check the vault"]
-APART = INSTEAD_OF_NODE.replace("compose", "compose --project-name beside")
-"""docker-compose 1.29 cannot `run` a service of the host's network in a project where it is up."""
 BACKUPS, CERTIFICATES, REPLACE, RESTORE, UPGRADE = (
     blocks(f"docs/operate/{name}.md")
     for name in ("backups", "certificates", "replace", "disaster-recovery", "upgrade")
@@ -214,9 +212,9 @@ def survive_down_v(sites: Sites, key: str) -> None:
     for found in (sites.at(3, beside, succeeds=None), sites.at(1, apart, succeeds=None)):
         assert "[ok]   HSM stamp" in found, found
     assert "runs in another container" in sites.at(
-        3, f"{APART} quorumvault-local doctor", succeeds=False
+        3, f"{INSTEAD_OF_NODE} quorumvault-local doctor", succeeds=False
     )
-    destroy = f"{APART} quorumvault-local destroy --yes"
+    destroy = f"{INSTEAD_OF_NODE} quorumvault-local destroy --yes"
     assert "the node is running" in sites.at(3, destroy, succeeds=False)
     assert "is compacted" in sites.at(1, f"{INSTEAD_OF_NODE} quorumvault-local compact")
     sites.at(1, START)
@@ -269,7 +267,8 @@ def start_services(sites: Sites) -> None:
     wait_until(lambda: "Watchdog" in answers(alerts), "an alert arrives", READY_S)
     assert answers("http://127.0.0.1:9092/user/runbooks/NodeDown.md")
     assert (
-        sites.at(SERVICES, "sudo docker compose down &> /dev/null; sudo docker compose ps -q") == ""
+        sites.at(SERVICES, "sudo docker compose down &> /dev/null; sudo docker compose ps -aq")
+        == ""
     )
     sites.at(SERVICES, START)
     assert has_backup(sites.folder(SERVICES) / "backups")
@@ -548,7 +547,7 @@ def test_the_services_store_where_the_operator_says_and_outlast_each_wrong_setti
         ("BACKUP_OPTIONS=--storage-option key=@absent", "key cannot be read"),
         ("BACKUP_URL=s4://bucket", "s4"),
         (f"BACKUP_URL={sites.root}/unmounted", "mount or create"),
-        ("MEMORY=much", "much"),  # Compose 1.29 notices it only when it creates a container.
+        ("MEMORY=much", "much"),
     ):
         refused(env, f"{settings}{line}\n", ".env", name)
     hook = f"http://{NET}.{SERVICES}:8080/"

@@ -13,7 +13,6 @@ from quorumvault.admin.site import compose, debian, listeners
 from quorumvault.admin.site.apply import Apply, Options
 from quorumvault.admin.site.compose_view import ComposeView
 from quorumvault.admin.site.host import NODE_LISTENERS, Listener
-from stackctl.docker import compose_program
 from tests.support.deploy.compose_stack import ENVIRONMENT
 from tests.support.deploy.site_folders import USER, compose_host, debian_host, file_of, files
 
@@ -153,7 +152,11 @@ def test_silent_services_and_a_missing_backup_are_no_success(services, monkeypat
 @pytest.mark.parametrize(
     ("seat", "ports"), [(1, [8443, 7443, 9443, 9190]), (0, [9091, 9092, 9093])]
 )
-def test_the_ports_are_those_that_the_real_compose_reports(machine, seat, ports):
+@pytest.mark.parametrize(
+    "program",
+    ["docker compose", pytest.param("/usr/bin/docker-compose", marks=pytest.mark.gate, id="1.29")],
+)
+def test_the_ports_are_those_that_the_real_compose_reports(machine, seat, ports, program):
     images = compose.Images("vault:1", "id", "monitoring:1")
     machine.host = compose.ComposeHost(Path("machine"), images, ComposeView())
     machine.apply(file_of(seat))
@@ -161,7 +164,7 @@ def test_the_ports_are_those_that_the_real_compose_reports(machine, seat, ports)
     if seat:
         moved = "{node: {environment: ['QUORUMVAULT_LISTEN_OPS=${ADDRESS}:9190']}}"
         add(f"services: {moved}", ENV.with_name("docker-compose.override.yml"))
-    command = [*compose_program(), "config"]
+    command = [*program.split(), "config"]
     config = subprocess.check_output(command, cwd="machine", env=ENVIRONMENT, text=True)
     host = compose.ComposeHost(Path("machine"), images, ComposeView(config.rstrip()))
     found = [each.address for each in host.listeners(seat)]

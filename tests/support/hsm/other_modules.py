@@ -33,10 +33,14 @@ def outside_session(token) -> pkcs11.Session:
     return slot.get_token().open(rw=True)
 
 
+def _libraries(name: str) -> list[Path]:
+    """Find a file in the library folders of Debian and of Fedora."""
+    return [*Path("/usr/lib").glob(f"*-linux-*/{name}"), *Path("/usr/lib64").glob(name)]
+
+
 def nss_token(folder: Path, label: str, pin: str) -> HsmSettings:
     """Create an empty NSS database with a password, as `certutil -N` does."""
-    found = list(Path("/usr/lib").glob("*-linux-*/libsoftokn3.so"))  # not Firefox's own copy
-    found += Path("/usr/lib").glob("*-linux-*/nss/libsoftokn3.so")
+    found = _libraries("libsoftokn3.so") + _libraries("nss/libsoftokn3.so")  # not Firefox's copy
     assert found, "NSS is missing: run deploy/system-packages.sh --test"
     folder.mkdir()
     init_args = f"configdir='sql:{folder}' dbTokenDescription='{label}'"
@@ -92,7 +96,7 @@ class P11KitServer:
     """
 
     def __init__(self, path: Path, label: str) -> None:
-        found = list(Path("/usr/lib").glob("*-linux-*/pkcs11/p11-kit-client.so"))
+        found = _libraries("pkcs11/p11-kit-client.so")
         assert found, "p11-kit is missing: run deploy/system-packages.sh --test"
         self.client, self.address = found[0], f"unix:path={path}"
         self._socket, self._label = path, label

@@ -9,6 +9,7 @@ from __future__ import annotations
 import base64
 import binascii
 import ctypes
+import ctypes.util
 import hashlib
 import hmac
 import struct
@@ -20,7 +21,7 @@ from nacl import bindings
 from nacl.exceptions import CryptoError
 from nacl.signing import SigningKey
 
-_sodium = ctypes.CDLL("libsodium.so.23")
+_sodium = ctypes.CDLL(ctypes.util.find_library("sodium") or "libsodium.so.23")
 if _sodium.sodium_init() < 0:  # pragma: no cover
     raise ImportError("libsodium does not start")
 
