@@ -7,10 +7,11 @@
 #   CARGO_MIRROR    replaces crates.io, such as sparse+https://mirror.example/index/
 #   COMMIT          the commit that `quorumvault --version` names
 # The PEM files in deploy/image/extra-ca are trusted like EXTRA_CA, which holds at most 128 KiB.
+# The defaults are empty, because Compose 1.29 passes empty values and must share its cache with build.sh.
 
 # Debian 13 has Rust 1.85, which is too old for the crate.
 FROM rust:1-slim-trixie AS wheel
-ARG DEBIAN_MIRROR EXTRA_CA PIP_INDEX_URL CARGO_MIRROR
+ARG DEBIAN_MIRROR="" EXTRA_CA="" PIP_INDEX_URL="" CARGO_MIRROR=""
 COPY deploy/image/apt-install.sh /usr/local/bin/apt-install
 COPY deploy/image/extra-ca /extra-ca
 RUN sh /usr/local/bin/apt-install python3-venv && python3 -m venv /tools \
@@ -35,7 +36,7 @@ COPY . .
 RUN maturin build --release --locked --compatibility off --out /wheel
 
 FROM debian:trixie-slim AS base
-ARG DEBIAN_MIRROR
+ARG DEBIAN_MIRROR=""
 COPY deploy/image/apt-install.sh /usr/local/bin/apt-install
 # A new volume takes its owner from the folder that it covers.
 RUN sh /usr/local/bin/apt-install python3 softhsm2 openssl tini \
@@ -47,7 +48,7 @@ RUN sh /usr/local/bin/apt-install python3 softhsm2 openssl tini \
  && chmod 0700 /root
 
 FROM base AS packages
-ARG DEBIAN_MIRROR EXTRA_CA PIP_INDEX_URL
+ARG DEBIAN_MIRROR="" EXTRA_CA="" PIP_INDEX_URL=""
 ENV PIP_CERT=/etc/ssl/certs/ca-certificates.crt PIP_NO_CACHE_DIR=1
 COPY deploy/image/requirements.lock /
 COPY deploy/image/extra-ca /extra-ca

@@ -2,7 +2,7 @@
 # is needed. They run unprivileged and write only to /data. 200 MB of JavaScript and time zones in the
 # packages, which their pages never load, are left out.
 FROM debian:trixie-slim AS packages
-ARG DEBIAN_MIRROR
+ARG DEBIAN_MIRROR=""
 COPY deploy/image/apt-install.sh /usr/local/bin/apt-install
 RUN sh /usr/local/bin/apt-install prometheus prometheus-alertmanager \
  && cp -rL /usr/share/prometheus /pages \
