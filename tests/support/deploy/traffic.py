@@ -108,7 +108,10 @@ class _Vault:
         calls: Counter[tuple[str, str]] = Counter()
         if up := [node for node in NODES if node not in now.down]:
             calls[PROBE, "right password"] = 6 * len(up)
-            calls.update({(tenant, call): times for tenant, call, times in repeated})
+            for tenant, call, times in repeated:
+                # A stuck phone gets its tokens from the same issuer as the users.
+                is_hit = tenant == "app" and call == "no key" and now.every_call
+                calls[tenant, now.every_call if is_hit else call] += times
             for tenant, size in tenants.items():
                 rate = size * self._users.accounts / (365 * DAY) * _activity(minute)
                 calls.update({(tenant, k): n for k, n in self._calls(tenant, rate, now).items()})
