@@ -400,7 +400,7 @@ class AsyncVault:
         `timeout_s` overrides the client's time limit for this call.
         """
         timeout_s = None if timeout_s is None else _arguments.seconds(timeout_s, "timeout_s")
-        wanted = _confirmation.WANTED.get()
+        wanted = _confirmation.wanted_for(self._account.state_path)
         flow = partial(confirmed_status, confirmation=wanted) if wanted else operations.status
         return await self._account.call(flow, timeout_s, read_only=True)
 

@@ -99,7 +99,7 @@ class Backup:
             with mode 0700. Do not back it up or copy it to another device.
         vault: a function that takes the path of a state file and returns the account's `Vault`. It
             is called only when the vault is needed. A wrapper or a fake needs only the public
-            methods.
+            methods. A wrapper must not cache `status`, which decides whether a key is replaced.
         key_store: where the key is stored; default: files in `device`.
         storage_options: JSON-compatible options for fsspec; None uses the saved ones.
         device_name: the name that `list` shows; defaults to the saved name, else the host name.

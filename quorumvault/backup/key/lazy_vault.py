@@ -62,7 +62,7 @@ class LazyVault:
         `limit` may have the `timeout_s` of `Vault.status`.
         """
         vault, shared = self.open(), None if required else self._shared
-        with (shared or Confirmation(required)).wanted():
+        with (shared or Confirmation(required)).wanted(self._state_file):
             return vault.status(**limit)
 
     @contextmanager

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 from unittest import mock
 
@@ -57,6 +58,12 @@ class Logging(Vault):
         return super().status(**options)
 
 
+class InWorker(Vault):
+    def status(self, **options):
+        with ThreadPoolExecutor(1) as worker:
+            return worker.submit(super().status, **options).result()
+
+
 def public_methods(vault):
     names = (name for name in vars(Vault) if not name.startswith("_"))
     return SimpleNamespace(**{name: getattr(vault, name) for name in names})
@@ -65,6 +72,7 @@ def public_methods(vault):
 WRAPPERS = {
     "none": open_vault,
     "subclass": lambda served, **options: open_vault(served, kind=Logging, **options),
+    "worker thread": lambda served, **options: open_vault(served, kind=InWorker, **options),
     "public methods": lambda served, **options: public_methods(open_vault(served, **options)),
 }
 
