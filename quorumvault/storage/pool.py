@@ -136,10 +136,9 @@ def _may_pass(error: Exception) -> bool:
     """Whether a connection was turned away for now, and not for its credentials or settings."""
     if isinstance(error, StorageError):
         return False
-    return isinstance(error, ftplib.error_temp) or classify(error).kind in {
-        "unreachable",
-        "timeout",
-    }
+    if isinstance(error, ftplib.error_temp):
+        return str(error).startswith("421")  # 430 is a wrong password
+    return classify(error).kind in {"unreachable", "timeout"}
 
 
 def _is_answer(error: BaseException) -> bool:

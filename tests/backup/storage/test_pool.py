@@ -19,6 +19,7 @@ from tests.support.waiting import wait_until
 PAUSE_S = 0.05
 THREADS = 4
 FTP_LIMIT, FTP_LOGIN = ftplib.error_temp("421 Too many"), ftplib.error_perm("530 No")  # noqa: S321
+FTP_PASSWORD = ftplib.error_temp("430 Invalid username or password")  # noqa: S321
 
 
 class Server:
@@ -92,7 +93,7 @@ def test_connections_return_one_at_a_time_so_that_a_firewall_counts_few():
 
 @pytest.mark.parametrize(
     "refusal",
-    [StorageDenied("no key"), paramiko.AuthenticationException(), FTP_LOGIN],
+    [StorageDenied("no key"), paramiko.AuthenticationException(), FTP_LOGIN, FTP_PASSWORD],
 )
 def test_a_refused_login_is_not_repeated_even_when_a_lost_connection_is_replaced(
     refusal, monkeypatch
