@@ -136,13 +136,13 @@ groups:
           (sum_over_time(tenant:quorumvault_accounts_lost:increase15m[1d:15m]) + 4)
           / (sum_over_time((tenant:quorumvault_logins:increase15m and tenant:quorumvault_accounts_lost:increase15m)[1d:15m]) + 200)
       # The losses that forgetful users explain. The lower of an old and a recent ratio counts, up to
-      # 5 %, so that a slow or repeated attack does not become usual.
+      # 3 %, so that a slow or repeated attack does not become usual.
       - record: tenant:quorumvault_accounts_lost:usual15m
         expr: |-
           tenant:quorumvault_logins:increase15m * clamp_max(
             (tenant:quorumvault_accounts_lost:ratio1d offset 12d or tenant:quorumvault_accounts_lost:ratio1d offset 7d)
               < tenant:quorumvault_accounts_lost:ratio1d offset 15m
-            or tenant:quorumvault_accounts_lost:ratio1d offset 15m, 0.05)
+            or tenant:quorumvault_accounts_lost:ratio1d offset 15m, 0.03)
           or tenant:quorumvault_logins:increase15m * 0.02
       - record: quorumvault:accounts_lost:usual15m
         expr: sum(tenant:quorumvault_accounts_lost:usual15m) or vector(0)

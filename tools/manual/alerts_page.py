@@ -60,7 +60,7 @@ calls take their place | the calls of the last hour if there were over five a mi
 otherwise the recoveries at the same time a week ago | A busy tenant needs a few minutes of \
 successful calls. A quiet one needs a week, and gets only the ticket until then |
 | GuessesRunningOut, LockoutSpike | far more accounts than usual use all guesses | the losses for\
- each login, either on the last day or up to 13 days ago, whichever is lower, and at most 5 % | \
+ each login, either on the last day or up to 13 days ago, whichever is lower, and at most 3 % | \
 The usual losses are 2 % of the logins |
 
 A tenant with fewer than about 40 recoveries a day may raise neither a page nor the ticket when \
