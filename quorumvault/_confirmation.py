@@ -32,7 +32,8 @@ class Confirmation:
 
     Attributes:
         required: the call fails without it. Otherwise the call only warns.
-        was_missed: a call has waited for it in vain, so further calls with this wish do not wait.
+        was_missed: a call has waited for it in vain, so further calls with this wish do not wait
+            if they see the device's own registration.
 
     """
 

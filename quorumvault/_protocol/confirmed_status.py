@@ -27,7 +27,8 @@ def confirmed_status(session: Session, confirmation: Confirmation) -> Flow[recor
     if mover := (yield from succession.mover_for(session)):
         return (yield from succession.status(mover))  # this reads at three data centers
     status = yield from record.status(session)
-    if confirmation.was_missed:
+    is_own = status.mine or status.registration_id == session.state.recovered_from
+    if confirmation.was_missed and is_own:  # any other status would leave the key in the vault
         return status
     shown = yield from _read_at_two(session, required=confirmation.required)
     facts = {(each.state, each.registration_id) for each in (status, *shown)}

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import threading
+import time
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 from msgspec.structs import replace
 
@@ -21,6 +22,9 @@ if TYPE_CHECKING:
 
     VaultMaker: TypeAlias = Callable[[Path], Vault]
 
+MISS_LIFE_S: Final = 30.0
+"""After this long, the data centers that a status has missed may be back."""
+
 
 class LazyVault:
     """Calls `make(state_file)` at the first `open`; `make` is None if there is no vault."""
@@ -34,6 +38,7 @@ class LazyVault:
         self._vault: Vault | None = None
         self._lock = threading.Lock()
         self._shared: Confirmation | None = None
+        self._answered_at = 0.0
 
     @property
     def configured(self) -> bool:
@@ -62,12 +67,16 @@ class LazyVault:
         `limit` may have the `timeout_s` of `Vault.status`.
         """
         vault, shared = self.open(), None if required else self._shared
+        if shared and time.monotonic() - self._answered_at > MISS_LIFE_S:
+            shared.was_missed = False
         with (shared or Confirmation(required)).wanted(self._state_file):
-            return vault.status(**limit)
+            status = vault.status(**limit)
+        self._answered_at = time.monotonic()
+        return status
 
     @contextmanager
     def waiting_once(self) -> Iterator[None]:
-        """In this block, wait only once in vain for a confirmation that is not required."""
+        """In this block, do not wait again for an optional confirmation that was just missed."""
         self._shared = Confirmation(required=False)
         try:
             yield

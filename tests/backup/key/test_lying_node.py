@@ -10,6 +10,7 @@ import pytest
 
 from quorumvault import Unavailable, VaultError
 from quorumvault.backup import AlreadyEnabled, BackupError
+from quorumvault.backup.key import lazy_vault
 from quorumvault.conformance.vault import HonestVault
 from tests.support.backup.phones import OTHER_PASSWORD, PASSWORD, BackupUser
 from tests.support.sdk.client import Client
@@ -119,11 +120,40 @@ def test_a_deletion_succeeds_with_a_warning_if_one_node_answers(user, deletion, 
     assert "No second data center" in caplog.text
 
 
-def test_disabling_waits_only_once_for_a_second_status_that_does_not_come(user, caplog):
-    user.phone().create([user.data])
+@pytest.mark.parametrize("name", ["phone", "new"])
+def test_disabling_waits_only_once_for_a_second_status_that_does_not_come(user, name, caplog):
+    if name == "new":
+        user.phone(name).recover_with_password(PASSWORD)
+    user.phone(name).create([user.data])
     user.vault.interfere = lambda call, answer: answer() if call.node == 1 else None
-    assert user.phone().disable(delete_copies=True).record_deleted
+    assert user.phone(name).disable(delete_copies=True).record_deleted
     assert caplog.text.count("No second data center has confirmed which key") == 1
+
+
+def silence_others_until_missed(vault: HonestVault, caplog) -> None:
+    vault.interfere = lambda call, answer: (
+        answer() if call.node == 1 or "No second data center" in caplog.text else None
+    )
+
+
+def test_disabling_asks_again_if_deleting_the_copies_took_long(user, caplog, monkeypatch):
+    monkeypatch.setattr(lazy_vault, "MISS_LIFE_S", -1)
+    earlier = copy.copy(user.vault)
+    user.phone("new").enable_with_password(OTHER_PASSWORD, replace=True)
+    record = user.vault.record
+    lie(user.vault, earlier, READS)
+    silence_others_until_missed(user.vault, caplog)
+    assert not user.phone().disable(delete_copies=True).record_deleted
+    assert user.vault.record == record
+
+
+@pytest.mark.parametrize("shown", [None, FALSE_KEY], ids=["empty", "foreign"])
+def test_disabling_asks_again_before_it_leaves_a_key_in_the_vault(user, shown, caplog):
+    lie(user.vault, other_account(user.vault, shown), READS)
+    silence_others_until_missed(user.vault, caplog)
+    with contextlib.suppress(VaultError):
+        user.phone().disable(delete_copies=True)
+    assert user.vault.active is None or user.phone().status().unfinished
 
 
 @pytest.mark.slow
