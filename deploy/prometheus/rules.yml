@@ -14,6 +14,10 @@ groups:
       - record: quorumvault:nodes:count
         expr: |-
           count(up{job="quorumvault"})
+      # A Prometheus with one target, such as a site's own, cannot judge the vault.
+      - record: quorumvault:majority:count
+        expr: |-
+          vector(3) and quorumvault:nodes:count > 1
       # A node that is cut off from its peers still answers Prometheus. It counts only if it reaches
       # a majority and has a valid certificate.
       - record: quorumvault:nodes_taking_part:count
@@ -184,9 +188,11 @@ groups:
             Check its disk, its configuration and its network. Until then, use `quorumvault cluster
             status`.
           runbook_url: "{{ $externalURL }}/user/runbooks/MonitoringBlind.md"
+      # With service discovery, a node whose pod is gone is no target any more.
       - alert: NodeDown
         expr: |-
           up{job="quorumvault"} == 0
+          or label_replace(quorumvault:nodes:count < 5, "dc", "a site that is not among the targets", "", "")
         for: 1m
         labels:
           severity: ticket
@@ -213,6 +219,7 @@ groups:
       - alert: ClientsRefused
         expr: |-
           sum(quorumvault_ready) + quorumvault:nodes_unseen:count < max(quorumvault_share_threshold)
+            unless quorumvault:nodes:count == 1
           or (
             sum(max by (node) (quorumvault_probe_success)) < max(quorumvault_share_threshold)
             unless on () max_over_time(quorumvault_overloaded[1m]) == 1
@@ -411,8 +418,8 @@ groups:
       # The second case is the status's "0 more nodes may fail", unless ShareGiversShort says why.
       - alert: QuorumAtRisk
         expr: |-
-          quorumvault:nodes_taking_part:count + quorumvault:nodes_unseen:count <= (quorumvault:nodes:count + 1) / 2
-          or quorumvault:nodes_usable:count + quorumvault:nodes_unseen:count <= (quorumvault:nodes:count + 1) / 2
+          quorumvault:nodes_taking_part:count + quorumvault:nodes_unseen:count <= quorumvault:majority:count
+          or quorumvault:nodes_usable:count + quorumvault:nodes_unseen:count <= quorumvault:majority:count
             unless max(quorumvault_share_givers) <= max(quorumvault_share_threshold)
         for: 1m
         labels:

@@ -54,14 +54,34 @@ MonitoringBlind:
 NodeDown:
   fires:
     up{job="quorumvault",instance="node-1:9090",dc="dc-1"}: "0x90"
+    up{$2}: "1x90"
+    up{$3}: "1x90"
+    up{$4}: "1x90"
+    up{$5}: "1x90"
     at 30m: ['{job="quorumvault",instance="node-1:9090",dc="dc-1"}']
   near miss:
     up{job="quorumvault",instance="node-1:9090",dc="dc-1"}: "0 1x90"
+    up{$2}: "1x90"
+    up{$3}: "1x90"
+    up{$4}: "1x90"
+    up{$5}: "1x90"
     at 30m: []
   clears:
     up{job="quorumvault",instance="node-1:9090",dc="dc-1"}: "0x30 1x60"
+    up{$2}: "1x90"
+    up{$3}: "1x90"
+    up{$4}: "1x90"
+    up{$5}: "1x90"
     at 30m: ['{job="quorumvault",instance="node-1:9090",dc="dc-1"}']
     at 60m: []
+  a pod and its target vanish:
+    up{$1}: "1x10 stale _x20 1x30"
+    up{$2}: "1x90"
+    up{$3}: "1x90"
+    up{$4}: "1x90"
+    up{$5}: "1x90"
+    at 20m: ['{dc="a site that is not among the targets"}']
+    at 40m: []
 
 NodeNotReady:
   comes and goes:
@@ -117,6 +137,11 @@ Overloaded:
     at 32m: []
 
 ClientsRefused:
+  a site's own Prometheus:
+    up{$1}: "1x90"
+    quorumvault_ready{$1}: "1x90"
+    quorumvault_share_threshold{$1}: "3x90"
+    at 30m: []
   overload explains a failing probe, but not unready nodes:
     quorumvault_probe_success{node="1"}: "0x90"
     quorumvault_ready{node="1"}: "1x90"
@@ -239,6 +264,11 @@ ServicesClockSkew:
     at 60m: []
 
 QuorumAtRisk:
+  a site's own Prometheus:
+    up{$1}: "1x90"
+    quorumvault_stepping{$1}: "1x90"
+    quorumvault_peer_connected{$1,peer="2"}: "1x90"
+    at 30m: []
   fires:
     up{$1}: "1x90"
     quorumvault_stepping{$1}: "1x90"
