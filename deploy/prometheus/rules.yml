@@ -300,7 +300,10 @@ groups:
             "finding", "only accounts without a key", "", "")
           or label_replace(
             tenant:quorumvault_accounts_lost:increase15m
-              > 4.5 + 4 * avg_over_time(tenant:quorumvault_accounts_lost:increase15m[1d] offset 15m),
+              > 4.5 + 4 * avg_over_time(tenant:quorumvault_accounts_lost:increase15m[1d] offset 15m)
+            or on () label_replace(
+              quorumvault:accounts_lost:increase15m > 20 + 4 * avg_over_time(quorumvault:accounts_lost:increase15m[1d] offset 15m),
+              "tenant", "unknown", "", ""),
             "finding", "more lost accounts than usual", "", "")
         labels:
           severity: ticket

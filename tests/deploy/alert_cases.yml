@@ -816,6 +816,11 @@ UsersFailing:
     quorumvault_tenant_last_guesses_total{$1,tenant="app"}: "0x60 0+2x30"
     quorumvault_tenant_proofs_total{$1,tenant="app"}: "0+1x60 60+300x30"
     at 75m: ['{tenant="app",finding="more lost accounts than usual"}']
+  such an attacker also hangs up:
+    quorumvault_tenant_last_guesses_total{$1,tenant="app"}: "0x90"
+    quorumvault_tenant_proofs_total{$1,tenant="app"}: "0+1x60 60+300x30"
+    quorumvault_lockouts_total{$1}: "0x60 0+10x30"
+    at 75m: ['{tenant="unknown",finding="more lost accounts than usual"}']
 
 ProbeKeyGone:
   fires:
