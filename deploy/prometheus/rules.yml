@@ -89,25 +89,17 @@ groups:
       - record: step:quorumvault_calls_passed:avg1h
         expr: avg_over_time(step:quorumvault_calls_passed:increase5m[1h])
       # How many should pass in five minutes: as many as in the last hour if that was too busy for a
-      # few phones, and else as many as found a key a week ago. A short rush must not raise this, so
-      # it is at most twice the day's average.
+      # few phones, and else as many as found a key a week ago.
+      - record: step:quorumvault_calls_passed:expected5m
+        expr: |-
+          step:quorumvault_calls_passed:avg1h > 25
+          or step:quorumvault_calls_passed:avg1h{step="key"} offset 7d
+          or label_replace(step:quorumvault_calls_passed:avg1h{step="key"} offset 7d, "step", "token", "", "")
+      # A short rush must not become usual, so this is at most twice the day's average.
       - record: step:quorumvault_calls_passed:usual5m
         expr: |-
-          (
-            step:quorumvault_calls_passed:avg1h > 25
-            or 0 * step:quorumvault_calls_passed:avg1h + on (tenant) group_left step:quorumvault_calls_passed:avg1h{step="key"} offset 7d
-            or 0 * step:quorumvault_calls_passed:avg1h
-          ) < 2 * avg_over_time(step:quorumvault_calls_passed:increase5m[1d])
-          or 2 * avg_over_time(step:quorumvault_calls_passed:increase5m[1d])
-      # While no call passes, this adds up those that should have. It never falls during an outage.
-      - record: step:quorumvault_calls_missing:sum
-        expr: |-
-          (
-            step:quorumvault_calls_missing:sum
-              + step:quorumvault_calls_passed:usual5m * (time() - timestamp(step:quorumvault_calls_missing:sum)) / 300
-            or step:quorumvault_calls_passed:usual5m
-          )
-          and step:quorumvault_calls_passed:increase5m == 0
+          step:quorumvault_calls_passed:expected5m < 2 * avg_over_time(step:quorumvault_calls_passed:increase5m[1d])
+          or 2 * avg_over_time(step:quorumvault_calls_passed:increase5m[1d]) and step:quorumvault_calls_passed:expected5m
       - record: tenant:quorumvault_tokens_accepted:sum
         expr: sum by (tenant) (quorumvault_tenant_tokens_total{result="accepted"})
       - record: quorumvault:tokens_of_no_tenant:increase1m
@@ -120,6 +112,29 @@ groups:
           sum by (tenant, result) (increase(quorumvault_tenant_tokens_total{result!="accepted"}[5m]))
           or label_replace(group by (tenant) (quorumvault_tenant_keys), "result", "iss", "", "")
             * on () group_left quorumvault:tokens_of_no_tenant:increase1m * 5
+      # The requests that fail at each step. Of the refused tokens, the most frequent result counts.
+      - record: step:quorumvault_requests_failed:increase5m
+        expr: |-
+          label_replace(topk by (tenant) (1, result:quorumvault_tokens_refused:increase5m), "step", "token", "", "")
+          or label_replace(sum by (tenant) (increase(quorumvault_tenant_not_registered_total[5m])), "step", "key", "", "")
+      # The usual calls if enough requests fail to take their place, and else 0. The usual number fades
+      # in an hour of silence, so the failures are compared with that hour's highest.
+      - record: step:quorumvault_calls_replaced:usual5m
+        expr: |-
+          step:quorumvault_calls_passed:usual5m * on (tenant, step) group_right () (
+            step:quorumvault_requests_failed:increase5m
+              > bool on (tenant, step) group_left max_over_time(step:quorumvault_calls_passed:usual5m[1h]) / 4)
+      # Adds those up until a call passes. It never falls before that, so an outage pages all night.
+      - record: step:quorumvault_calls_replaced:sum
+        expr: |-
+          (
+            step:quorumvault_calls_replaced:sum
+              + step:quorumvault_calls_replaced:usual5m * (time() - timestamp(step:quorumvault_calls_replaced:sum)) / 300
+            or step:quorumvault_calls_replaced:sum
+            or step:quorumvault_calls_replaced:usual5m
+          )
+          and on (tenant, step) step:quorumvault_calls_passed:increase5m == 0
+          and on (tenant) quorumvault_tenant_keys
       # Accounts whose last guess was wrong. Every node counts all of them, and the median leaves out
       # a node that is catching up.
       - record: quorumvault:accounts_lost:increase15m
@@ -141,15 +156,25 @@ groups:
           / (sum_over_time((tenant:quorumvault_logins:increase15m and tenant:quorumvault_accounts_lost:increase15m)[1d:15m]) + 200)
       # The losses that forgetful users explain. The lower of an old and a recent ratio counts, up to
       # 3 %, so that a slow or repeated attack does not become usual.
-      - record: tenant:quorumvault_accounts_lost:usual15m
+      - record: tenant:quorumvault_accounts_lost:expected15m
         expr: |-
           tenant:quorumvault_logins:increase15m * clamp_max(
             (tenant:quorumvault_accounts_lost:ratio1d offset 12d or tenant:quorumvault_accounts_lost:ratio1d offset 7d)
               < tenant:quorumvault_accounts_lost:ratio1d offset 15m
             or tenant:quorumvault_accounts_lost:ratio1d offset 15m, 0.03)
           or tenant:quorumvault_logins:increase15m * 0.02
+      # An attacker can add logins, so they explain at most 2 % of ten times the logins of the week's
+      # busy hours. That leaves room for a password reminder, and the 30 for a tenant's launch.
+      - record: tenant:quorumvault_accounts_lost:usual15m
+        expr: |-
+          clamp_min(0.02 * 10 * quantile_over_time(0.75, tenant:quorumvault_logins:increase15m[7d:1h]), 30)
+            < tenant:quorumvault_accounts_lost:expected15m
+          or tenant:quorumvault_accounts_lost:expected15m
       - record: quorumvault:accounts_lost:usual15m
         expr: sum(tenant:quorumvault_accounts_lost:usual15m) or vector(0)
+      # The usual losses that really happened. Only they become locks.
+      - record: quorumvault:accounts_lost:explained15m
+        expr: quorumvault:accounts_lost:increase15m < quorumvault:accounts_lost:usual15m or quorumvault:accounts_lost:usual15m
       - record: instance:quorumvault_disk_commit_seconds:p99_rate5m
         expr: histogram_quantile(0.99, rate(quorumvault_disk_commit_seconds_bucket[5m]))
       - record: instance:quorumvault_loop_late_seconds:p99_rate5m
@@ -250,16 +275,10 @@ groups:
             Fewer than three ready nodes have a key that verifies the tokens of {{ $labels.tenant }}.
             Its users cannot register, and may be unable to recover their keys.
           runbook_url: "{{ $externalURL }}/user/runbooks/TenantRefused.md"
-      # The probe has its own tenant, so it cannot see this. Anybody can send bad tokens, so they only
-      # name the cause of missing calls. The alert then stays until a call passes, even at night.
+      # The probe has its own tenant, so it cannot see this. Anybody can send bad tokens, so they count
+      # only in the place of usual calls.
       - alert: TokensRefused
-        expr: |-
-          (
-            group by (tenant, result) (ALERTS{alertname="TokensRefused",alertstate="firing"}) and on (tenant) quorumvault_tenant_keys
-            or on (tenant) topk by (tenant) (1, result:quorumvault_tokens_refused:increase5m)
-              > on (tenant) group_left step:quorumvault_calls_passed:usual5m{step="token"}
-          )
-          and on (tenant) step:quorumvault_calls_missing:sum{step="token"} > 40
+        expr: sum by (tenant, result) (step:quorumvault_calls_replaced:sum{step="token"}) > 40
         for: 30s
         labels:
           severity: page
@@ -271,13 +290,7 @@ groups:
           runbook_url: "{{ $externalURL }}/user/runbooks/TokensRefused.md"
       # The probe cannot see this either.
       - alert: AccountsNotFound
-        expr: |-
-          (
-            group by (tenant) (ALERTS{alertname="AccountsNotFound",alertstate="firing"}) and on (tenant) quorumvault_tenant_keys
-            or sum by (tenant) (increase(quorumvault_tenant_not_registered_total[5m]))
-              > on (tenant) step:quorumvault_calls_passed:usual5m{step="key"}
-          )
-          and on (tenant) step:quorumvault_calls_missing:sum{step="key"} > 40
+        expr: sum by (tenant) (step:quorumvault_calls_replaced:sum{step="key"}) > 40
         for: 30s
         labels:
           severity: page
@@ -292,11 +305,11 @@ groups:
         expr: |-
           label_replace(
             sum by (tenant) (result:quorumvault_tokens_refused:increase5m{result!="iss"}) > 15
-              and on (tenant) step:quorumvault_calls_missing:sum{step="token"},
+              and on (tenant) step:quorumvault_calls_passed:increase5m{step="token"} == 0,
             "finding", "only refused tokens", "", "")
           or label_replace(
             sum by (tenant) (increase(quorumvault_tenant_not_registered_total[5m])) > 15
-              and on (tenant) step:quorumvault_calls_missing:sum{step="key"},
+              and on (tenant) step:quorumvault_calls_passed:increase5m{step="key"} == 0,
             "finding", "only accounts without a key", "", "")
           or label_replace(
             tenant:quorumvault_accounts_lost:increase15m
@@ -640,7 +653,7 @@ groups:
       # A lock comes one grace period after the last guess, and that may be a day.
       - alert: LockoutSpike
         expr: |-
-          quantile(0.5, increase(quorumvault_lockouts_total[15m])) > 20 + 4 * max_over_time(quorumvault:accounts_lost:usual15m[1d])
+          quantile(0.5, increase(quorumvault_lockouts_total[15m])) > 20 + 4 * max_over_time(quorumvault:accounts_lost:explained15m[1d])
         labels:
           severity: page
         annotations:

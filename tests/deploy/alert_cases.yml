@@ -702,6 +702,19 @@ GuessesRunningOut:
     quorumvault_tenant_proofs_total{$1,tenant="app"}: "0+100x90"
     quorumvault_lockouts_total{$1}: "0+2x90"
     at 60m: []
+  an attacker adds logins of its own:
+    quorumvault_tenant_last_guesses_total{$1,tenant="app"}: "0x60 0+10x50"
+    quorumvault_tenant_proofs_total{$1,tenant="app"}: "0+1x60 60+300x50"
+    at 76m: ['{tenant="app"}']
+    at 110m: ['{tenant="app"}']
+  such an attacker also hangs up:
+    quorumvault_tenant_proofs_total{$1,tenant="app"}: "0+1x60 60+300x30"
+    quorumvault_lockouts_total{$1}: "0x60 0+10x30"
+    at 76m: ['{tenant="unknown"}']
+  a password reminder brings ten times the logins, and 3 % of them fail:
+    quorumvault_tenant_last_guesses_total{$1,tenant="app"}: "0+1x60 75+15x30"
+    quorumvault_tenant_proofs_total{$1,tenant="app"}: "0+50x60 3500+500x30"
+    at 76m: []
   the caller hangs up:
     quorumvault_records{$1,shard="1",state="exhausted"}: "0+2x90"
     at 30m: ['{tenant="unknown"}']
@@ -711,10 +724,12 @@ TokensRefused:
     quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+30x30 900x60"
     quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0x30 30+30x60"
     quorumvault_tenant_tokens_total{$1,tenant="app",result="exp"}: "0+6x90"
+    quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
     at 36m: ['{tenant="app",result="kid"}']
   near miss:
     quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "300+1x90"
     quorumvault_tenant_tokens_total{$2,tenant="app",result="kid"}: "0+900x90"
+    quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
     at 30m: []
   clears:
     quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+30x20 600x9 601+1x60"
@@ -730,6 +745,7 @@ TokensRefused:
   the nodes were restarted with the wrong key:
     quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "3000+40x20 0x70"
     quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0x20 40+40x70"
+    quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
     at 30m: ['{tenant="app",result="kid"}']
   the issuer has another name, until the tenant is removed:
     quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+50x30 1500x60"
@@ -740,29 +756,47 @@ TokensRefused:
   the tenant is being set up:
     quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "5x90"
     quorumvault_tenant_tokens_total{$1,tenant="app",result="aud"}: "0+10x90"
+    quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
     at 30m: []
   a stranger sends tokens in a quiet hour:
     quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+6x50 300x40"
     quorumvault_tenant_tokens_total{$1,tenant="app",result="signature"}: "0+900x90"
+    quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
     at 58m: []
     at 90m: []
   a busy tenant falls silent, except for one phone:
-    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+300x30 9000x60"
-    quorumvault_tenant_tokens_total{$1,tenant="app",result="exp"}: "0+6x90"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+300x30 9000x90"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="exp"}: "0+6x120"
+    quorumvault_tenant_keys{$1,tenant="app"}: "1x100"
     at 40m: []
+    at 100m: []
+  two hours into a silence, a stranger sends two requests and then a flood:
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+60x60 3600x150"
+    quorumvault_requests_total{$1,code="token"}: "1x180 3x10 3+900x20"
+    quorumvault_tenant_keys{$1,tenant="app"}: "1x205"
+    at 185m: []
+    at 205m: []
+  every user fails, but fewer try:
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+90x60 5400x30"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0x60 15+15x30"
+    quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
+    at 66m: ['{tenant="app",result="kid"}']
   the probe has stopped, and a stranger sends tokens:
     quorumvault_tenant_tokens_total{$1,tenant="quorumvault-probe",result="accepted"}: "0+90x30 2700x60"
     quorumvault_tenant_tokens_total{$1,tenant="quorumvault-probe",result="kid"}: "0+900x90"
+    quorumvault_tenant_keys{$1,tenant="quorumvault-probe"}: "1x90"
     at 40m: []
 
 AccountsNotFound:
   fires:
     quorumvault_tenant_guesses_total{$1,tenant="app",charged="yes"}: "0+10x30 300x60"
     quorumvault_tenant_not_registered_total{$2,tenant="app"}: "0x30 10+10x60"
+    quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
     at 36m: ['{tenant="app"}']
   near miss:
     quorumvault_tenant_guesses_total{$1,tenant="app",charged="yes"}: "0+10x90"
     quorumvault_tenant_not_registered_total{$2,tenant="app"}: "0+900x90"
+    quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
     at 30m: []
   clears:
     quorumvault_tenant_guesses_total{$1,tenant="app",charged="yes"}: "0+10x20 200x9 201+1x60"
@@ -778,10 +812,22 @@ AccountsNotFound:
   the tenant is being set up:
     quorumvault_tenant_guesses_total{$1,tenant="app",charged="yes"}: "0+1x5 5x85"
     quorumvault_tenant_not_registered_total{$2,tenant="app"}: "0+10x90"
+    quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
     at 30m: []
+  a busy tenant falls silent, except for one phone:
+    quorumvault_tenant_guesses_total{$1,tenant="app",charged="yes"}: "0+30x30 900x90"
+    quorumvault_tenant_not_registered_total{$2,tenant="app"}: "0+4x120"
+    quorumvault_tenant_keys{$1,tenant="app"}: "1x100"
+    at 100m: []
+  every user fails, but fewer try:
+    quorumvault_tenant_guesses_total{$1,tenant="app",charged="yes"}: "0+30x60 1800x30"
+    quorumvault_tenant_not_registered_total{$2,tenant="app"}: "0x60 15+15x30"
+    quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
+    at 66m: ['{tenant="app"}']
   the app tries a recovery for each new user:
     quorumvault_tenant_guesses_total{$1,tenant="app",charged="yes"}: "0+2x80 160x10"
     quorumvault_tenant_not_registered_total{$2,tenant="app"}: "0+10x90"
+    quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
     at 88m: []
 
 UsersFailing:
@@ -889,8 +935,17 @@ LockoutSpike:
     at 65m: []
   the locks of a busy day come at night, after a long grace period:
     quorumvault_tenant_proofs_total{$1,tenant="app"}: "0+100x30 3000x90"
+    quorumvault_records{$1,shard="1",state="exhausted"}: "0+2x30 60x29 60-2x30"
     quorumvault_lockouts_total{$1}: "0x60 0+2x30"
     at 80m: []
+  an attacker adds logins of its own:
+    quorumvault_tenant_proofs_total{$1,tenant="app"}: "0+1x60 60+300x30"
+    quorumvault_lockouts_total{$1}: "0x60 0+10x30"
+    at 76m: ['{}']
+  a burst of logins came before the attack:
+    quorumvault_tenant_proofs_total{$1,tenant="app"}: "0+1x10 9000+1x80"
+    quorumvault_lockouts_total{$1}: "0x60 0+2x30"
+    at 80m: ['{}']
   fires:
     quorumvault_lockouts_total{$1}: "0+2x90"
     at 30m: ['{}']

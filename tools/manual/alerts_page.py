@@ -55,16 +55,23 @@ A weaker sign opens the ticket [UsersFailing](../runbooks/UsersFailing.md).
 
 | alerts | page if | what is usual | without a history |
 |---|---|---|---|
-| TokensRefused, AccountsNotFound | no call succeeds, 40 usual calls are missing, and failing \
-calls take their place | the calls of the last hour if there were over five a minute, and \
+| TokensRefused, AccountsNotFound | no call succeeds, and failing requests have taken the place \
+of 40 usual calls | the calls of the last hour if there were over five a minute, and \
 otherwise the recoveries at the same time a week ago | A busy tenant needs a few minutes of \
 successful calls. A quiet one needs a week, and gets only the ticket until then |
 | GuessesRunningOut, LockoutSpike | far more accounts than usual use all guesses | the losses for\
  each login, either on the last day or up to 13 days ago, whichever is lower, and at most 3 % | \
 The usual losses are 2 % of the logins |
 
-A tenant with fewer than about 40 recoveries a day may raise neither a page nor the ticket when \
-all its calls fail.
+Failing requests take the place of the usual calls while they number more than a quarter of those \
+calls, at the last hour's highest rate. One failing call makes two or three requests. A tenant with\
+ fewer than about 200 recoveries a day may raise neither a page nor the ticket when all its calls \
+fail.
+
+An attacker can add logins, so a tenant's usual losses in 15 minutes have a ceiling. It is 30, or \
+a fifth of the tenant's logins in a busy 15 minutes (the upper quartile of the last week), \
+whichever is higher. With up to 150 such logins, no added logins can hide more than 132 losses, \
+or somewhat more if the caller hangs up. The ceiling needs up to an hour of history.
 """
 _SECTIONS: Final = {
     "page": "## Alerts that page\n",
