@@ -22,6 +22,11 @@ route:
     - matchers: ['severity = "page"']
       receiver: page
       repeat_interval: 1h
+    # In a quiet vault, each good call ends this alert, and a stuck phone begins it again.
+    - matchers: ['alertname = "UsersFailing"']
+      receiver: ticket
+      group_by: [alertname, tenant, finding]
+      group_interval: 12h
 
 receivers:
   - name: page

@@ -125,6 +125,13 @@ def test_alertmanager_has_a_receiver_for_every_severity_and_inhibits_only_known_
     assert named <= set(map(name, ALERTS))
 
 
+def test_each_sign_of_failing_users_is_sent_at_most_twice_a_day():
+    routes = yaml.safe_load((ALERTMANAGER / "alertmanager.yml").read_text())["route"]["routes"]
+    (route,) = (each for each in routes if each["matchers"] == ['alertname = "UsersFailing"'])
+    assert milliseconds(route["group_interval"]) >= milliseconds("12h")
+    assert {"tenant", "finding"} <= set(route["group_by"]), "one sign must not delay another"
+
+
 def test_every_alarm_of_the_status_names_an_alert():
     tree = ast.parse(Path(alarms.__file__).read_text())
     calls = [each for each in ast.walk(tree) if isinstance(each, ast.Call)]
