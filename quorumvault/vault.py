@@ -14,18 +14,18 @@ from typing import TYPE_CHECKING, Self, TypeVar, cast
 
 import msgspec
 
-from quorumvault import _arguments, _confirmation
+from quorumvault import _arguments
 from quorumvault._constants import DEFAULT_TIMEOUT_S
 from quorumvault._io import background
 from quorumvault._io.account import Account, Pool
 from quorumvault._io.transport import Transport
 from quorumvault._protocol import operations, recovery
 from quorumvault._protocol.account_name import NameCheck
-from quorumvault._protocol.confirmed_status import confirmed_status
+from quorumvault._protocol.confirmed_status import Confirmation, confirmed_status
 from quorumvault._protocol.nodes import Endpoint
 from quorumvault._protocol.password import Guess, other_form, password_bytes
 from quorumvault._protocol.sealing import MAX_BACKUP_KEY_BYTES
-from quorumvault._tracebacks import methods_hide_secrets
+from quorumvault._tracebacks import hides_secrets, methods_hide_secrets
 from quorumvault.connection import SignedToken, VaultMap
 from quorumvault.errors import VaultError
 from quorumvault.previous import PreviousVault, RetiredVault
@@ -400,9 +400,7 @@ class AsyncVault:
         `timeout_s` overrides the client's time limit for this call.
         """
         timeout_s = None if timeout_s is None else _arguments.seconds(timeout_s, "timeout_s")
-        wanted = _confirmation.wanted_for(self._account.state_path)
-        flow = partial(confirmed_status, confirmation=wanted) if wanted else operations.status
-        return await self._account.call(flow, timeout_s, read_only=True)
+        return await self._account.call(operations.status, timeout_s, read_only=True)
 
     async def delete(self, *, only: bytes | None = None) -> None:
         """Delete the account's key permanently.
@@ -578,6 +576,20 @@ class Vault:
     def remove_state(self, *, force: bool = False) -> None:
         """See `AsyncVault.remove_state`."""
         self._run(self._vault.remove_state(force=force))
+
+    @hides_secrets
+    def _confirmed_status(
+        self, confirmation: Confirmation, timeout_s: float | None = None
+    ) -> RecordStatus | None:
+        """See `confirmed_status`. None in an app's fake that has not called `Vault.__init__`.
+
+        This avoids `status`, which a subclass may cache.
+        """
+        twin = getattr(self, "_vault", None)
+        if not isinstance(twin, AsyncVault):
+            return None
+        flow = partial(confirmed_status, confirmation=confirmation)
+        return self._run(twin._account.call(flow, timeout_s, read_only=True), timeout_s)  # noqa: SLF001 - its twin
 
     def _run(self, call: Coroutine[object, object, T], timeout_s: float | None = None) -> T:
         return background.run(call, timeout_s or self._vault._account.pool.timeout_s)  # noqa: SLF001 - its twin

@@ -84,7 +84,6 @@ class Account:
         if isinstance(token, NamedToken):
             self.name, token = token.account, token.source
         self._store = open_state(state_file)
-        self.state_path = self._store.path
         self._previous: _Access | None = None
         if pool.previous is not None:
             if previous_token is None:

@@ -98,8 +98,10 @@ class Backup:
         device: the folder for this device's settings and state, called its profile. It is created
             with mode 0700. Do not back it up or copy it to another device.
         vault: a function that takes the path of a state file and returns the account's `Vault`. It
-            is called only when the vault is needed. A wrapper or a fake needs only the public
-            methods. A wrapper must not cache `status`, which decides whether a key is replaced.
+            is called only when the vault is needed. A fake needs only the public methods, and must
+            not call `Vault.__init__`. To wrap a real `Vault`, subclass it or pass on its private
+            methods too. Otherwise the wrapper's `status` alone decides whether a key is replaced
+            or deleted, without a second data center.
         key_store: where the key is stored; default: files in `device`.
         storage_options: JSON-compatible options for fsspec; None uses the saved ones.
         device_name: the name that `list` shows; defaults to the saved name, else the host name.

@@ -9,14 +9,14 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 from msgspec.structs import replace
 
-from quorumvault._confirmation import Confirmation
 from quorumvault._io.state_file import StateFile
+from quorumvault._protocol.confirmed_status import Confirmation
+from quorumvault._protocol.record import RecordStatus
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
-    from quorumvault._protocol.record import RecordStatus
     from quorumvault._protocol.state import State
     from quorumvault.vault import Vault
 
@@ -61,18 +61,24 @@ class LazyVault:
                 self._vault = self._make(self._state_file)
             return self._vault
 
-    def confirmed_status(self, *, required: bool, **limit: float) -> RecordStatus:
+    def confirmed_status(self, *, required: bool) -> RecordStatus:
         """The status at two data centers; unless that is `required`, at one with a warning.
 
-        `limit` may have the `timeout_s` of `Vault.status`.
+        An app's stand-in that cannot confirm it answers with its public `status`.
         """
-        vault, shared = self.open(), None if required else self._shared
+        return self.try_confirming(required=required) or self.open().status()
+
+    def try_confirming(
+        self, *, required: bool, timeout_s: float | None = None
+    ) -> RecordStatus | None:
+        """Like `confirmed_status`, but None for a fake, or a wrapper with only public methods."""
+        ask = getattr(self.open(), "_confirmed_status", None)
+        shared = None if required else self._shared
         if shared and time.monotonic() - self._answered_at > MISS_LIFE_S:
             shared.was_missed = False
-        with (shared or Confirmation(required)).wanted(self._state_file):
-            status = vault.status(**limit)
+        status = ask(shared or Confirmation(required), timeout_s) if ask else None
         self._answered_at = time.monotonic()
-        return status
+        return status if isinstance(status, RecordStatus) else None  # a mock returns a mock
 
     @contextmanager
     def waiting_once(self) -> Iterator[None]:

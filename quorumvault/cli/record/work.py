@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, NoReturn
 import msgspec
 import typer
 
-from quorumvault._confirmation import Confirmation
+from quorumvault._protocol.confirmed_status import Confirmation
 from quorumvault._protocol.password import password_bytes
 from quorumvault._protocol.record import was_used
 from quorumvault.cli.exits import Exit, Failure, failing
@@ -192,8 +192,7 @@ def _confirm_replacement(vault: Vault, options: RecordOptions) -> bool:
     """Whether there is a registration to replace; a repeated command must not destroy a key."""
     seen = vault.status()
     if seen.state in {"none", "locked"}:  # one node could hide the key
-        with Confirmation(required=True).wanted():
-            seen = vault.status()
+        seen = vault._confirmed_status(Confirmation(required=True)) or seen  # noqa: SLF001 - not for apps
     if seen.state in {"none", "locked"}:  # an exhausted key can still be saved by its last guess
         return seen.registration_id is not None
     if not sys.stdin.isatty():

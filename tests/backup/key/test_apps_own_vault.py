@@ -1,8 +1,9 @@
-"""The library calls only the public methods of the `Vault` that an app gives it."""
+"""An app may give the library a subclass of `Vault`, a wrapper or a fake."""
 
 from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
+from functools import cache, partial
 from types import SimpleNamespace
 from unittest import mock
 
@@ -36,45 +37,69 @@ def answering(fake):
 
 
 FAKES = {
-    "subclass": lambda _: Fake.__new__(Fake),
-    "subclass with endpoints": lambda served: open_vault(served, kind=Fake),
-    "autospec": lambda _: answering(mock.create_autospec(Vault, instance=True)),
-    "mock": lambda _: answering(mock.MagicMock()),
-    "patched": lambda served: answering(open_vault(served)),
+    "subclass": lambda: Fake.__new__(Fake),
+    "autospec": lambda: answering(mock.create_autospec(Vault, instance=True)),
+    "mock": lambda: answering(mock.MagicMock()),
 }
 
 
 @pytest.mark.parametrize("fake", FAKES)
-def test_a_fake_turns_backups_on_without_a_request(tmp_path, served, fake):
-    with Backup(
-        tmp_path / "copies", tmp_path / "phone", vault=lambda _: FAKES[fake](served)
-    ) as app:
+def test_a_fake_turns_backups_on(tmp_path, fake):
+    with Backup(tmp_path / "copies", tmp_path / "phone", vault=lambda _: FAKES[fake]()) as app:
         assert app.enable_with_password(PASSWORD).mode == "password"
-    assert served.vault.calls == []
 
 
-class Logging(Vault):
+class Caching(Vault):
+    seen = None
+
     def status(self, **options):
-        return super().status(**options)
+        self.seen = self.seen or super().status(**options)
+        return self.seen
+
+
+class CachingProxy:
+    """Passes every method on in another thread."""
+
+    def __init__(self, vault):
+        self.vault, self.status = vault, cache(vault.status)
+
+    def __getattr__(self, name):
+        return partial(in_worker, getattr(self.vault, name))
+
+
+def in_worker(call, *arguments, **options):
+    with ThreadPoolExecutor(1) as worker:
+        return worker.submit(call, *arguments, **options).result()
 
 
 class InWorker(Vault):
     def status(self, **options):
-        with ThreadPoolExecutor(1) as worker:
-            return worker.submit(super().status, **options).result()
+        return in_worker(super().status, **options)
 
 
 def public_methods(vault):
     names = (name for name in vars(Vault) if not name.startswith("_"))
-    return SimpleNamespace(**{name: getattr(vault, name) for name in names})
+    return SimpleNamespace(**{name: partial(in_worker, getattr(vault, name)) for name in names})
 
 
 WRAPPERS = {
     "none": open_vault,
-    "subclass": lambda served, **options: open_vault(served, kind=Logging, **options),
+    "subclass": lambda served, **options: open_vault(served, kind=Caching, **options),
     "worker thread": lambda served, **options: open_vault(served, kind=InWorker, **options),
-    "public methods": lambda served, **options: public_methods(open_vault(served, **options)),
+    "proxy": lambda served, **options: CachingProxy(open_vault(served, **options)),
 }
+PUBLIC = {"public": lambda served, **options: public_methods(open_vault(served, **options))}
+
+
+@pytest.mark.parametrize("wrapper", WRAPPERS | PUBLIC)
+def test_disabling_through_a_wrapper_deletes_the_key(tmp_path, served, wrapper):
+    def make(state_file):
+        return (WRAPPERS | PUBLIC)[wrapper](served, state_file=state_file)
+
+    with Backup(tmp_path / "copies", tmp_path / "phone", vault=make) as app:
+        app.enable_with_password(PASSWORD)
+        assert app.disable(delete_copies=True).record_deleted
+    assert served.vault.active is None
 
 
 @pytest.mark.parametrize("wrapper", WRAPPERS)

@@ -16,7 +16,6 @@ from typing import Any
 
 import pytest
 
-from quorumvault._confirmation import WANTED
 from quorumvault._protocol.confirmed_status import confirmed_status
 from quorumvault.backup.client import Backup
 from quorumvault.backup.key import copies, replaced_keys
@@ -110,9 +109,10 @@ class FlowVault:
         return self._client.recover(password)
 
     def status(self, *, timeout_s=None):
-        if wanted := WANTED.get():
-            return PythonFlows(self._client).run(partial(confirmed_status, confirmation=wanted))
         return self._client.status()
+
+    def _confirmed_status(self, confirmation, _timeout_s=None):
+        return PythonFlows(self._client).run(partial(confirmed_status, confirmation=confirmation))
 
     def delete(self, *, only=None):
         self._client.delete(only)

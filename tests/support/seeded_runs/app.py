@@ -18,7 +18,6 @@ from typing import Self
 from unittest import mock
 
 from quorumvault import errors
-from quorumvault._confirmation import WANTED
 from quorumvault._io.state_file import StateFile
 from quorumvault._protocol import open_attempts
 from quorumvault.backup import Backup, BackupError
@@ -108,11 +107,9 @@ class _LibraryVault(FlowVault):
         phone.store = StateFile(path)
         self._client = phone
 
-    def status(self, *, timeout_s=None):
-        if not (wanted := WANTED.get()):
-            return super().status()
-        name = "confirmed status" if wanted.required else "status"
-        return self._client.watched(name, super().status)
+    def _confirmed_status(self, confirmation, _timeout_s=None):
+        read = partial(super()._confirmed_status, confirmation)
+        return self._client.watched("confirmed status" if confirmation.required else "status", read)
 
 
 class App(abc.ABC):
