@@ -59,7 +59,8 @@ class Profile(Struct, frozen=True, forbid_unknown_fields=True):
         last_created_s: when this device wrote its last backup (Unix time).
         change: the unfinished change of the key.
         old_folders: folders of keys that were given up, not deleted from the storage yet.
-        vault_answer: what the vault last said of the key, if a password locks it.
+        vault_answer: what the vault last said of the key, if a password locks it. During a switch
+            to the digits, None means that the outcome of the password's deletion is unknown.
         former: the keys that were replaced.
         retiring: the last key change is not yet recorded in the storage.
         moved: set if the storage has reported that another key replaced this one.

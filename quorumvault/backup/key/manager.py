@@ -179,13 +179,12 @@ class KeyManager(KeySteps):
         profile = self._save(
             profile,
             mode="digits",
-            vault_answer=None,
             verifier=None,
             change=SwitchToDigits(confirmed=True),
         )
         self.failed_call.remove()
         record = self._delete_record(profile.registration)
-        self._save(profile, registration=None, change=None)
+        self._save(profile, registration=None, vault_answer=None, change=None)
         return Secured("digits", WARNING["digits"], others=record == "others")
 
     def spare_key(self) -> bytes:
@@ -297,8 +296,8 @@ class KeyManager(KeySteps):
         """Undo an interrupted switch to digits, unless the vault no longer has the key."""
         status = self._vault.confirmed_status(required=False)
         if status.state == "active" and self._is_ours(profile, status):
-            return self._save(profile, mode="password", change=None)
-        return self._save(profile, registration=None, change=None)
+            return self._save(profile, mode="password", vault_answer=None, change=None)
+        return self._save(profile, registration=None, vault_answer=None, change=None)
 
     def _keep_backups(self, profile: Profile, change: Disable) -> Profile:
         """Undo an interrupted `disable`, which is possible while the key is on the device."""

@@ -15,6 +15,7 @@ vault, because the change may be years old, and the password in use on another d
 
 from __future__ import annotations
 
+import contextlib
 from typing import TYPE_CHECKING, Literal
 
 from msgspec.structs import replace
@@ -131,9 +132,10 @@ class KeySteps:
             if change.cleared or change.shared or not change.vault or self._is_vault_empty():
                 self.erase_device()  # this loses nothing, so the user need not confirm it
             return self._device.load()
-        is_deleting = change == SwitchToDigits(confirmed=True)
-        if is_deleting and self._is_vault_empty(unattended=not strict):
-            return self._save(profile, registration=None, change=None)
+        if change == SwitchToDigits(confirmed=True) and (
+            self._is_vault_empty() if strict else self._has_deletion_succeeded(profile)
+        ):
+            return self._save(profile, registration=None, vault_answer=None, change=None)
         if needs_user(change):
             return profile
         may_wait = not strict and profile.mode != "off"
@@ -146,23 +148,33 @@ class KeySteps:
                 raise
         return self._device.load()
 
-    def _is_vault_empty(self, *, unattended: bool = False) -> bool:
-        """Whether an interrupted deletion is known to have nothing left to delete.
-
-        During a backup nobody may read a warning, so one data center's word is not enough then.
-        """
-        vault, limit = self._vault, {"timeout_s": ASK_TIMEOUT_S} if unattended else {}
+    def _is_vault_empty(self) -> bool:
+        """Whether an interrupted deletion is known to have nothing left to delete."""
+        if not self._vault.configured or self._vault.has_pending_registration():
+            return False
         try:
             return (
-                vault.configured
-                and not vault.has_pending_registration()
-                and vault.open().status(timeout_s=ASK_TIMEOUT_S).registration_id is None
-                and vault.confirmed_status(required=unattended, **limit).registration_id is None
+                self._vault.open().status(timeout_s=ASK_TIMEOUT_S).registration_id is None
+                and self._vault.confirmed_status(required=False).registration_id is None
             )
-        except Exception as error:  # the app's functions open the vault and make tokens
-            if unattended or isinstance(error, VaultError):
+        except VaultError:
+            return False
+
+    def _has_deletion_succeeded(self, profile: Profile) -> bool:
+        """Ask on behalf of a backup, but only while the deletion's outcome is unknown.
+
+        Nobody may read a warning then, so one data center's word that it succeeded is not enough.
+        """
+        vault = self._vault
+        with contextlib.suppress(Exception):  # the app's functions open the vault and make tokens
+            if profile.vault_answer or not vault.configured or vault.has_pending_registration():
                 return False
-            raise
+            if vault.open().status(timeout_s=ASK_TIMEOUT_S).registration_id is None:
+                confirmed = vault.try_confirming(required=True, timeout_s=ASK_TIMEOUT_S)
+                if confirmed and confirmed.registration_id is None:
+                    return True
+            self.update(vault_answer=held_now())
+        return False
 
     def _continue(self, profile: Profile, change: Change) -> None:
         match change:
@@ -381,9 +393,12 @@ class KeySteps:
             except (Superseded, Conflict, Tampered):
                 vault.abandon_registration()
         status = self._vault.confirmed_status(required=False)
+        profile = self._device.load()
+        if profile.mode == "digits" and profile.vault_answer:  # it may be untrue from here on
+            profile = self._save(profile, vault_answer=None)
         if status.registration_id is None:
             return "none"
-        profile = replace(self._device.load(), registration=registration)
+        profile = replace(profile, registration=registration)
         if not self._is_ours(profile, status):
             return "others"
         vault.delete(only=status.registration_id)

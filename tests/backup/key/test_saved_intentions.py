@@ -130,6 +130,26 @@ def test_a_backup_notices_that_only_the_answer_to_the_deletion_was_lost(user):
     assert user.phone().status().unfinished is None
 
 
+def asks_the_vault(user: BackupUser) -> bool:
+    before = len(user.vault.calls)
+    assert warns(user)
+    return len(user.vault.calls) > before
+
+
+def test_backups_ask_only_until_they_see_that_the_deletion_has_failed(user):
+    for _ in range(2):
+        interrupt(user, "switch")
+        assert [asks_the_vault(user), asks_the_vault(user)] == [True, False]
+
+
+def test_backups_do_not_ask_about_a_deletion_that_was_never_sent(user):
+    user.vault.interfere = lambda *_: None
+    with pytest.raises(Unavailable):
+        INTENTIONS["switch"](user.phone(), user)
+    user.vault.interfere = None
+    assert not asks_the_vault(user)
+
+
 @pytest.mark.parametrize("error", [RuntimeError("signed out"), StateFileError("damaged")])
 def test_a_vault_that_cannot_be_opened_stops_no_backup_after_an_interrupted_switch(user, error):
     def fail(_):
