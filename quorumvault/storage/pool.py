@@ -2,8 +2,8 @@
 
 A server or its firewall may admit only a few connections, and its refusal can look like any other
 failure. So a connection that cannot be opened is no error while another one is open. That limit is
-only a guess, so the pool later asks for one more connection at a time. It does not repeat a refused
-login, because a server may ban a user for that.
+only a guess, so the pool later asks for one more connection at a time, in the background. Until it
+is closed, it does not repeat a refused login, because a server may ban a user for that.
 """
 
 from __future__ import annotations
@@ -56,12 +56,18 @@ class Pool(Generic[T]):
             if _is_answer(error):
                 self._give_back(connection)
             else:
-                self.close(connection)  # the idle ones have probably failed too
+                self._discard(connection)  # the idle ones have probably failed too
             raise
         self._give_back(connection)
 
-    def close(self, *lent: T) -> None:
-        """Close the idle connections and the given ones. Later calls may open new ones."""
+    def close(self) -> None:
+        """Close the idle connections, and forget all limits. Later calls may open new ones."""
+        with self._changed:
+            self._max_count = math.inf
+        self._discard()
+
+    def _discard(self, *lent: T) -> None:
+        """Close the idle connections and the given ones."""
         with self._changed:
             closing, self._idle = [*self._idle, *lent], []
             self._open_count -= len(closing)
@@ -77,30 +83,50 @@ class Pool(Generic[T]):
                     self._changed.wait(wait_s)
                 if self._idle:
                     return self._idle.pop()
+                if pause_s := self._pause_s:
+                    threading.Thread(target=self._try_again, args=[pause_s], daemon=True).start()
                 self._opening_count += 1
-                earlier_pause_s = self._pause_s
-            try:
-                connection = self._connect()
-            except Exception as error:  # each package has its own exceptions
-                with self._changed:
-                    if not self._open_count:
-                        raise
-                    if _may_pass(error):
-                        self._pause(max(FIRST_PAUSE_S, 2 * earlier_pause_s))
-                    else:
-                        self._max_count = self._open_count
-                log.info("The server seems to limit its connections, so the open ones are shared.")
-            else:
-                with self._changed:
-                    self._open_count += 1
-                    self._max_count = max(self._max_count, self._open_count)
-                    if self._pause_s:
-                        self._pause(FIRST_PAUSE_S)
+            if not pause_s and (connection := self._open(0)) is not None:
                 return connection
-            finally:
-                with self._changed:
-                    self._opening_count -= 1
-                    self._changed.notify_all()
+
+    def _try_again(self, pause_s: float) -> None:
+        """No call waits for this alone, because a firewall may let it run into the time limit."""
+        with contextlib.suppress(Exception):  # none is open, so the next call connects by itself
+            if (connection := self._open(pause_s)) is None:
+                return
+            with self._changed:
+                if self._pause_s:
+                    self._give_back(connection)
+                    return
+                self._open_count -= 1  # the pool was closed meanwhile
+                self._changed.notify_all()
+            self._disconnect(connection)
+
+    def _open(self, earlier_pause_s: float) -> T | None:
+        """One of `_opening_count`; None if it is refused while another connection is open."""
+        try:
+            connection = self._connect()
+        except Exception as error:  # each package has its own exceptions
+            with self._changed:
+                if not self._open_count:
+                    raise
+                if _may_pass(error):
+                    self._pause(max(FIRST_PAUSE_S, 2 * earlier_pause_s))
+                else:
+                    self._max_count = self._open_count
+            log.info("The server seems to limit its connections, so the open ones are shared.")
+            return None
+        else:
+            with self._changed:
+                self._open_count += 1
+                self._max_count = max(self._max_count, self._open_count)
+                if self._pause_s:
+                    self._pause(FIRST_PAUSE_S)
+            return connection
+        finally:
+            with self._changed:
+                self._opening_count -= 1
+                self._changed.notify_all()
 
     def _until_connecting(self) -> float | None:
         """The seconds until a connection may be opened, or None if waiting alone does not help."""

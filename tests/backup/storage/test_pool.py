@@ -113,3 +113,41 @@ def test_a_refused_login_is_not_repeated_even_when_a_lost_connection_is_replaced
     with ThreadPoolExecutor(THREADS) as threads:
         [*threads.map(call, range(THREADS))]
     assert len(server.dials) == THREADS + 1
+
+
+def test_closing_ends_the_limit_of_a_refused_login():
+    server = Server(FTP_LOGIN)
+    with long_calls(server) as connections:
+        wait_until(lambda: not connections._opening_count, "all were refused")
+    connections.close()
+    server.refusal = None
+    with ThreadPoolExecutor(1) as threads, connections.one() as first:
+        assert threads.submit(borrow, connections).result(5) is not first
+
+
+def borrow(connections):
+    with connections.one() as connection:
+        return connection
+
+
+def test_a_new_try_holds_up_no_call_and_leaves_no_connection_after_the_end():
+    dials, closed, may_answer = [], [], Event()
+
+    def connect():
+        dials.append(None)
+        if len(dials) == 1:
+            raise TimeoutError
+        may_answer.wait()
+        return "late"
+
+    connections = pool.Pool("first", connect, closed.append)
+    with ThreadPoolExecutor(1) as threads:
+        try:
+            with connections.one():
+                call = threads.submit(borrow, connections)
+                wait_until(lambda: len(dials) == 2, "the pool tries again")
+            assert call.result(5) == "first"
+            connections.close()
+        finally:
+            may_answer.set()
+    wait_until(lambda: closed == ["first", "late"], "both are closed", 5)
