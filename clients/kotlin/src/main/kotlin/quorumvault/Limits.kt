@@ -10,6 +10,7 @@ import kotlinx.coroutines.withContext
 import java.io.ByteArrayOutputStream
 import java.io.FileOutputStream
 import java.io.OutputStream
+import java.io.PipedOutputStream
 import java.util.concurrent.ArrayBlockingQueue
 import java.util.concurrent.CountDownLatch
 import java.util.concurrent.TimeUnit
@@ -23,7 +24,10 @@ private const val LINGER_SECONDS = 60L
 
 private val stretches = Semaphore(Runtime.getRuntime().availableProcessors())
 private val searches = Semaphore(Runtime.getRuntime().availableProcessors())
-private val lingering = ArrayBlockingQueue<CountDownLatch>(MAX_LINGERING)
+
+// Any other stream may wrap a pipe. Few do, so their writers do not push out those of known pipes.
+private val pipeWriters = ArrayBlockingQueue<CountDownLatch>(MAX_LINGERING)
+private val otherWriters = ArrayBlockingQueue<CountDownLatch>(MAX_LINGERING)
 
 /** Each Argon2id takes 64 MiB, so no more run at once than there are cores. */
 internal suspend fun <T> stretching(work: () -> T): T = detached(ownThreads()) { stretches.withPermit(work) }
@@ -34,10 +38,11 @@ internal suspend fun <T> searching(work: () -> T): T = detached(ownThreads()) { 
 /** Runs all of [work] on one thread of its own. */
 internal suspend fun streaming(output: OutputStream, work: CoroutineScope.() -> Unit) {
     val mayBePipe = output !is FileOutputStream && output !is ByteArrayOutputStream
+    val places = if (output is PipedOutputStream) pipeWriters else otherWriters
     val writer = AtomicReference<Thread>()
     val returned = CountDownLatch(1)
     try {
-        withContext(ownThreads { if (mayBePipe && Thread.currentThread() === writer.get()) linger(returned) }) {
+        withContext(ownThreads { if (mayBePipe && Thread.currentThread() === writer.get()) linger(returned, places) }) {
             writer.set(Thread.currentThread())
             work()
         }
@@ -48,13 +53,13 @@ internal suspend fun streaming(output: OutputStream, work: CoroutineScope.() -> 
 
 /**
  * A `PipedOutputStream` breaks if its last writer ends before the app closes it. So each writer stays alive until its call
- * has [returned], and the latest ones stay longer.
+ * has [returned], and the latest ones stay longer in [places].
  */
-private fun linger(returned: CountDownLatch) {
+private fun linger(returned: CountDownLatch, places: ArrayBlockingQueue<CountDownLatch>) {
     runCatching {
         returned.await(LINGER_SECONDS, TimeUnit.SECONDS)
         val dismissal = CountDownLatch(1)
-        while (!lingering.offer(dismissal)) lingering.poll()?.countDown()
+        while (!places.offer(dismissal)) places.poll()?.countDown()
         dismissal.await(LINGER_SECONDS, TimeUnit.SECONDS)
     }
 }

@@ -109,6 +109,17 @@ internal fun limits() {
         }
         key.decrypt(reading.get().inputStream(), Upload(CountDownLatch(0)))
     }
+    test("a pipe stays whole while 200 other streams end") {
+        val pipe = PipedInputStream()
+        val reading = FutureTask { pipe.readBytes() }
+        PipedOutputStream(pipe).use { output ->
+            withContext(Dispatchers.IO) { key.encrypt("Hello".byteInputStream(), output) }
+            repeat(200) { key.encrypt("Hello".byteInputStream(), ByteArrayOutputStream().buffered()) }
+            val reader = thread(block = reading::run)
+            while (reader.isAlive && reader.state != Thread.State.TIMED_WAITING) delay(10)
+        }
+        key.decrypt(reading.get().inputStream(), ByteArrayOutputStream())
+    }
     test("Argon2id does not wait for searches") {
         val (begun, mayEnd) = CountDownLatch(CORES) to CountDownLatch(1)
         coroutineScope {
