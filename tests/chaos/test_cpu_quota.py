@@ -46,6 +46,9 @@ def wake_ups(pid, thread):
 
 def test_the_quota_wakes_no_sleeping_thread_and_leaves_no_cgroup_behind(busy):
     skip_unless_mounting_is_allowed()  # who may do that may make cgroups
+    own = cpu_quota._own_cgroup()
+    if not (own / "cpu.cfs_quota_us").exists():
+        pytest.skip("in version 2, a cgroup with processes can give no quota to a child")
     pid, sleeper = busy
     cgroups = Path(f"/proc/{pid}/cgroup").read_text()
     with cpu_quota.limited([pid], CORES):
@@ -54,7 +57,7 @@ def test_the_quota_wakes_no_sleeping_thread_and_leaves_no_cgroup_behind(busy):
         assert cores_of(pid) < 1.3 * CORES
         assert wake_ups(pid, sleeper) - before < 5
     assert Path(f"/proc/{pid}/cgroup").read_text() == cgroups
-    assert not any((each / name).exists() for each in cpu_quota._cgroups_upwards())
+    assert not (own / name).exists()
 
 
 def test_without_cgroups_signals_hold_the_limit_and_the_user_is_told(
@@ -65,3 +68,20 @@ def test_without_cgroups_signals_hold_the_limit_and_the_user_is_told(
         assert cores_of(busy[0]) < 2 * CORES
     assert "signals pause the nodes" in capsys.readouterr().err
     cores_of(busy[0])  # it runs on
+
+
+def test_no_process_leaves_the_limits_of_the_callers_cgroup(tmp_path, monkeypatch, capsys):
+    own, tried = tmp_path / "own", []
+    own.mkdir()
+    for each in (tmp_path, own):
+        (each / "cgroup.procs").touch()
+
+    def refuse(**options):
+        tried.append(options["dir"])
+        raise PermissionError
+
+    monkeypatch.setattr(cpu_quota, "_own_cgroup", lambda: own)
+    monkeypatch.setattr(cpu_quota.tempfile, "mkdtemp", refuse)
+    with cpu_quota.limited([], CORES):
+        assert tried == [own]
+    assert "signals pause the nodes" in capsys.readouterr().err

@@ -24,7 +24,7 @@ SLICE_S: Final = 0.01
 CATCH_UP_S: Final = 0.1
 """Paused processes may make up for a delay of this length, but cannot save up for a burst."""
 NO_CGROUP: Final = (
-    "    this user may make no cgroup with a CPU quota, so signals pause the nodes. They wake every"
+    "    no CPU quota can be made within this cgroup, so signals pause the nodes. They wake every"
     " thread, which puts a build with more threads at a disadvantage"
 )
 
@@ -33,7 +33,7 @@ NO_CGROUP: Final = (
 def limited(pids: Collection[int], cores: float) -> Iterator[None]:
     """Limit these children of this process together; afterwards they run freely."""
     with contextlib.ExitStack() as releasing:
-        if not any(_enter(releasing, each, pids, cores) for each in _cgroups_upwards()):
+        if not _enter(releasing, pids, cores):
             typer.echo(NO_CGROUP, err=True)
             releasing.enter_context(_paused(pids, cores))
         yield
@@ -47,29 +47,24 @@ def _own_cgroup() -> Path:
     return CGROUPS / version / paths.get(version, "").lstrip("/")
 
 
-def _cgroups_upwards() -> list[Path]:
-    """In version 2, a cgroup with processes can give no quota to a child, but its parent can."""
-    try:
-        own = _own_cgroup()
-    except OSError:
-        return []
-    return [each for each in (own, *own.parents) if (each / "cgroup.procs").exists()]
+def _enter(releasing: contextlib.ExitStack, pids: Collection[int], cores: float) -> bool:
+    """Move the processes into a new cgroup below our own, if that can have a quota.
 
-
-def _enter(
-    releasing: contextlib.ExitStack, parent: Path, pids: Collection[int], cores: float
-) -> bool:
-    """Move the processes into a new cgroup below `parent`, if this user may."""
+    Anywhere else they would escape the caller's limits.
+    """
     quota_us, period_us = round(1e6 * SLICE_S), round(1e6 * SLICE_S / cores)
     with contextlib.suppress(OSError), contextlib.ExitStack() as undoing:
-        group = Path(tempfile.mkdtemp(prefix="quorumvault-bench-", dir=parent))
+        own = _own_cgroup()
+        if not (own / "cgroup.procs").exists():
+            return False
+        group = Path(tempfile.mkdtemp(prefix="quorumvault-bench-", dir=own))
         undoing.callback(group.rmdir)
         if (group / "cpu.max").exists():
             (group / "cpu.max").write_text(f"{quota_us} {period_us}")
         else:
             (group / "cpu.cfs_period_us").write_text(str(period_us))
             (group / "cpu.cfs_quota_us").write_text(str(quota_us))
-        undoing.callback(lambda: _move((group / "cgroup.procs").read_text().split(), _own_cgroup()))
+        undoing.callback(lambda: _move((group / "cgroup.procs").read_text().split(), own))
         _move([*map(str, pids)], group)
         releasing.push(undoing.pop_all())
         return True
